@@ -1,0 +1,117 @@
+package pactum.spring;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.Objects;
+import javax.sql.DataSource;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
+import org.jspecify.annotations.Nullable;
+import org.postgresql.core.BaseConnection;
+import org.postgresql.core.TransactionState;
+import org.springframework.jdbc.datasource.DataSourceUtils;
+import org.springframework.transaction.TransactionDefinition;
+
+/** A transaction's connection to one database. It is taken from the pool at the first use. */
+final class Branch {
+    private static final Log LOG = LogFactory.getLog(Branch.class);
+
+    final DataSource pool;
+
+    /** Whether the transaction has worked elsewhere since this branch last waited. */
+    boolean needsTurn;
+
+    /** Whether a cursor or the driver's own API can take locks here without a statement that Pactum sees. */
+    boolean hasHiddenWork;
+
+    private @Nullable Connection connection;
+    private @Nullable BaseConnection driver;
+    private @Nullable Integer previousIsolation;
+    private boolean previousAutoCommit;
+    private boolean isReadOnly;
+
+    Branch(DataSource pool) {
+        this.pool = pool;
+    }
+
+    boolean isConnected() {
+        return connection != null;
+    }
+
+    Connection connection() {
+        return Objects.requireNonNull(connection);
+    }
+
+    void connect() throws SQLException {
+        connection = pool.getConnection();
+        previousAutoCommit = connection.getAutoCommit();
+        driver = connection.isWrapperFor(BaseConnection.class) ? connection.unwrap(BaseConnection.class) : null;
+    }
+
+    void begin(TransactionDefinition definition, boolean entersNext) throws SQLException {
+        isReadOnly = definition.isReadOnly();
+        previousIsolation = DataSourceUtils.prepareConnectionForTransaction(connection(), definition);
+
+        // The driver would delay BEGIN until the application's statement, when a dead connection cannot be replaced.
+        if (driver != null && !entersNext) {
+            connection().setAutoCommit(true);
+            execute(isReadOnly ? "BEGIN READ ONLY" : "BEGIN");
+        }
+        connection().setAutoCommit(false);
+    }
+
+    boolean hasEnded() {
+        return driver != null && driver.getTransactionState() == TransactionState.IDLE;
+    }
+
+    String enter(String options) throws SQLException {
+        try {
+            return call("SELECT pactum.enter(?)", options);
+        } catch (SQLException error) {
+            if (driver == null || Errors.hasState(error, "3F000", "42883")) {
+                throw new SQLException(pool + " must connect to a Pactum gateway of version 0.3 or later", error);
+            }
+            throw error;
+        }
+    }
+
+    String call(String sql, String argument) throws SQLException {
+        try (var statement = connection().prepareStatement(sql)) {
+            statement.setString(1, argument);
+            var rows = statement.executeQuery();
+            rows.next();
+            return rows.getString(1);
+        }
+    }
+
+    void execute(String sql) throws SQLException {
+        try (var statement = connection().createStatement()) {
+            statement.execute(sql);
+        }
+    }
+
+    /** Rolls back what has not committed, and returns the connection to its pool. */
+    void release() {
+        if (connection == null) {
+            return;
+        }
+
+        try (var used = connection) {
+            try {
+                if (!used.getAutoCommit()) {
+                    used.rollback();
+                }
+                used.setAutoCommit(previousAutoCommit);
+                DataSourceUtils.resetConnectionAfterTransaction(used, previousIsolation, isReadOnly);
+            } catch (SQLException error) {
+                // The next user of the connection must not find this transaction.
+                used.abort(Runnable::run);
+                throw error;
+            }
+        } catch (SQLException error) {
+            LOG.debug("Discarded a broken connection", error);
+        } finally {
+            connection = null;
+        }
+    }
+}

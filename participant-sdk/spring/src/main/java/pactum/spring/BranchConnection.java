@@ -1,0 +1,131 @@
+package pactum.spring;
+
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
+import java.lang.reflect.Proxy;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.sql.Statement;
+import org.jspecify.annotations.Nullable;
+import org.springframework.transaction.support.DefaultTransactionDefinition;
+
+/** The connection that Spring and Hibernate see. It opens its branch late, and reports each statement. */
+final class BranchConnection implements InvocationHandler {
+    private final Thread owner = Thread.currentThread();
+    private final Resources resources;
+    private final Transaction transaction;
+    private final Branch branch;
+
+    private BranchConnection(Resources resources, Branch branch) {
+        this.resources = resources;
+        this.transaction = resources.transaction;
+        this.branch = branch;
+    }
+
+    static Connection of(Resources resources, Branch branch) {
+        return proxy(Connection.class, new BranchConnection(resources, branch));
+    }
+
+    @Override
+    public @Nullable Object invoke(Object self, Method method, Object[] arguments) throws Throwable {
+        return switch (method.getName()) {
+            case "equals" -> self == arguments[0];
+            case "hashCode" -> hashCode();
+            case "toString" -> "Pactum's connection to " + branch.pool;
+            case "isClosed" -> resources.isClosed;
+            case "getAutoCommit" -> false;
+            case "close" -> null;
+            case "getWarnings", "clearWarnings" -> branch.isConnected()
+                    ? forward(branch.connection(), method, arguments) : null;
+            case "setAutoCommit" -> arguments[0].equals(true) ? refuse(method) : null;
+            case "commit" -> resources.continueCommit() ? null : refuse(method);
+            case "rollback" -> {
+                if (arguments != null) {
+                    yield execute(open(), method, arguments);
+                }
+                transaction.fail("one of its connections was rolled back");
+                yield null;
+            }
+            case "setSavepoint", "releaseSavepoint" -> execute(open(), method, arguments);
+            case "unwrap" -> ((Class<?>) arguments[0]).isInstance(self) ? self : execute(open(), method, arguments);
+            default -> {
+                var result = forward(open(), method, arguments);
+                yield result instanceof Statement statement ? watch(statement, method.getReturnType(), self) : result;
+            }
+        };
+    }
+
+    private Object watch(Statement statement, Class<?> type, Object connection) {
+        var isInTransaction = !transaction.isOver;
+        return proxy(type, (self, method, arguments) -> switch (method.getName()) {
+            case "equals" -> self == arguments[0];
+            case "getConnection" -> connection;
+            case "execute", "executeQuery", "executeUpdate", "executeLargeUpdate", "executeBatch",
+                    "executeLargeBatch" -> {
+                checkAccess(resources.isClosed || isInTransaction && transaction.isOver);
+                branch.hasHiddenWork |= statement.getFetchSize() > 0;
+                yield execute(statement, method, arguments);
+            }
+            default -> forward(statement, method, arguments);
+        });
+    }
+
+    private Connection open() throws SQLException {
+        checkAccess(resources.isClosed);
+        if (!transaction.isOver) {
+            transaction.open(branch);
+        } else if (!branch.isConnected()) {
+            // A hook may still load the lazy associations of the transaction's entities.
+            var readOnly = new DefaultTransactionDefinition();
+            readOnly.setReadOnly(true);
+            branch.connect();
+            branch.begin(readOnly, false);
+        }
+        return branch.connection();
+    }
+
+    private void checkAccess(boolean hasEnded) throws SQLException {
+        if (Thread.currentThread() != owner) {
+            throw transaction.fail("another thread has used one of its connections");
+        }
+        if (hasEnded) {
+            throw new SQLException("The transaction of this connection has ended", "25000");
+        }
+    }
+
+    private @Nullable Object execute(Object target, Method method, Object[] arguments) throws Throwable {
+        if (transaction.isOver) {
+            return forward(target, method, arguments);
+        }
+
+        branch.hasHiddenWork |= method.getName().equals("unwrap");
+        transaction.beforeStatement(branch);
+        try {
+            return forward(target, method, arguments);
+        } catch (SQLException error) {
+            if (Errors.isConflict(error)) {
+                transaction.conflict = error;
+            }
+            throw error;
+        } finally {
+            transaction.afterStatement(branch);
+        }
+    }
+
+    private Object refuse(Method method) {
+        throw transaction.fail("only the transaction manager may call " + method.getName());
+    }
+
+    private static @Nullable Object forward(Object target, Method method, Object[] arguments) throws Throwable {
+        try {
+            return method.invoke(target, arguments);
+        } catch (InvocationTargetException error) {
+            throw error.getCause();
+        }
+    }
+
+    private static <T> T proxy(Class<T> type, InvocationHandler handler) {
+        return type.cast(Proxy.newProxyInstance(Branch.class.getClassLoader(), new Class<?>[] {type}, handler));
+    }
+}

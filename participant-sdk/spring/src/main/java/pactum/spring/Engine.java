@@ -1,0 +1,127 @@
+package pactum.spring;
+
+import java.util.List;
+import java.util.Objects;
+import java.util.stream.Stream;
+import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
+import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.transaction.SavepointManager;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionExecutionListener;
+import org.springframework.transaction.support.AbstractPlatformTransactionManager;
+import org.springframework.transaction.support.DefaultTransactionDefinition;
+import org.springframework.transaction.support.DefaultTransactionStatus;
+import org.springframework.transaction.support.ResourceHolderSupport;
+import org.springframework.transaction.support.SmartTransactionObject;
+import org.springframework.transaction.support.TransactionSynchronizationUtils;
+import org.springframework.util.Assert;
+import org.springframework.util.ClassUtils;
+
+/** Connects transactions to Spring's handling of propagations and synchronizations. */
+@SuppressWarnings("serial")
+final class Engine extends AbstractPlatformTransactionManager {
+    static final boolean HAS_JPA = Stream
+            .of("jakarta.persistence.EntityManager", "org.springframework.orm.jpa.EntityManagerHolder")
+            .allMatch(name -> ClassUtils.isPresent(name, Engine.class.getClassLoader()));
+
+    final List<DataSource> pools;
+    private final List<JpaUnit> units;
+
+    Engine(ListableBeanFactory beans) {
+        units = HAS_JPA ? JpaUnit.findAll(beans) : List.of();
+        var declared = beans.getBeansOfType(DataSource.class).values().stream().map(Resources::poolOf);
+        pools = Stream.concat(declared, units.stream().map(unit -> unit.pool)).distinct().toList();
+        Assert.state(!pools.isEmpty(), "Pactum needs a DataSource bean");
+
+        setNestedTransactionAllowed(true);
+        beans.getBeanProvider(TransactionExecutionListener.class).orderedStream().forEach(this::addListener);
+    }
+
+    @Override
+    protected Object doGetTransaction() {
+        return new Handle();
+    }
+
+    @Override
+    protected boolean isExistingTransaction(Object handle) {
+        return ((Handle) handle).resources != null;
+    }
+
+    @Override
+    protected void doBegin(Object handle, TransactionDefinition given) {
+        var definition = new DefaultTransactionDefinition(given);
+        definition.setTimeout(determineTimeout(given));
+
+        var resources = new Resources(new Transaction(definition, pools), units);
+        resources.bind();
+        ((Handle) handle).resources = resources;
+    }
+
+    @Override
+    protected Object doSuspend(Object handle) {
+        resources(handle).unbind();
+        return resources(handle);
+    }
+
+    @Override
+    protected void doResume(@Nullable Object handle, Object suspended) {
+        ((Resources) suspended).bind();
+    }
+
+    @Override
+    protected void doCommit(DefaultTransactionStatus status) {
+        resources(status.getTransaction()).commit();
+    }
+
+    @Override
+    protected void doRollback(DefaultTransactionStatus status) {
+        resources(status.getTransaction()).rollBack();
+    }
+
+    @Override
+    protected void doSetRollbackOnly(DefaultTransactionStatus status) {
+        resources(status.getTransaction()).holders.values().forEach(ResourceHolderSupport::setRollbackOnly);
+    }
+
+    @Override
+    protected void doCleanupAfterCompletion(Object handle) {
+        resources(handle).close();
+    }
+
+    private static Resources resources(Object handle) {
+        return Objects.requireNonNull(((Handle) handle).resources);
+    }
+
+    /** What Spring calls the transaction object. Each transactional method has its own. */
+    private static final class Handle implements SmartTransactionObject, SavepointManager {
+        private @Nullable Resources resources = Resources.current();
+
+        /** A failed transaction goes on to the commit, which throws the reason instead of Spring's general error. */
+        @Override
+        public boolean isRollbackOnly() {
+            return resources.transaction.failure == null && resources.isRollbackOnly();
+        }
+
+        @Override
+        public void flush() {
+            resources.contexts.forEach(JpaUnit.Context::flush);
+            TransactionSynchronizationUtils.triggerFlush();
+        }
+
+        @Override
+        public Object createSavepoint() {
+            return resources.savepoints.create();
+        }
+
+        @Override
+        public void rollbackToSavepoint(Object savepoint) {
+            resources.savepoints.rollBackTo(savepoint);
+        }
+
+        @Override
+        public void releaseSavepoint(Object savepoint) {
+            resources.savepoints.release(savepoint);
+        }
+    }
+}

@@ -1,0 +1,44 @@
+package pactum.spring;
+
+import java.sql.SQLException;
+import java.util.Objects;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+import org.springframework.dao.ConcurrencyFailureException;
+import org.springframework.jdbc.support.SQLExceptionTranslator;
+import org.springframework.jdbc.support.SQLStateSQLExceptionTranslator;
+
+/** Classifies errors by their SQLSTATE. */
+final class Errors {
+    private static final SQLExceptionTranslator TRANSLATOR = new SQLStateSQLExceptionTranslator();
+
+    private Errors() {}
+
+    static boolean hasState(SQLException error, String... prefixes) {
+        return error.getSQLState() != null && Stream.of(prefixes).anyMatch(error.getSQLState()::startsWith);
+    }
+
+    static boolean isLostAnswer(SQLException error) {
+        return error.getSQLState() == null || hasState(error, "08", "57", "HY");
+    }
+
+    static boolean isConflict(@Nullable Throwable error) {
+        return Stream.iterate(error, Objects::nonNull, Throwable::getCause)
+                .anyMatch(cause -> cause instanceof SQLException sql && hasState(sql, "40001", "40P01"));
+    }
+
+    static RuntimeException conflict(String reason) {
+        return translate(new SQLException(reason, "40001"));
+    }
+
+    /** Translates an error after which nothing has committed. */
+    static RuntimeException translate(SQLException error) {
+        if (isConflict(error)) {
+            return new ConcurrencyFailureException(error.getMessage(), error);
+        }
+
+        // Spring would take the rest of class 40 for conflicts too, which applications repeat.
+        var translated = hasState(error, "40") ? null : TRANSLATOR.translate("Transaction", null, error);
+        return translated != null ? translated : new TransactionAbortedException(error.getMessage(), error);
+    }
+}

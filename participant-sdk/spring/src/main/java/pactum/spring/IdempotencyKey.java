@@ -1,0 +1,38 @@
+package pactum.spring;
+
+import java.time.Duration;
+import java.util.Objects;
+import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
+import org.springframework.dao.DuplicateKeyException;
+import org.springframework.jdbc.core.JdbcTemplate;
+
+/**
+ * Lets the work of a request commit only once.
+ *
+ * @param database where the keys are stored
+ * @param scope the owner of the key, such as a customer
+ * @param key the text that the owner sends again with a repeated request
+ * @param request what was asked for, so that a reuse of the key is noticed
+ * @param keep how long the key is stored, or null for the default
+ */
+public record IdempotencyKey(DataSource database, String scope, String key, String request, @Nullable Duration keep) {
+    public IdempotencyKey(DataSource database, String scope, String key, String request) {
+        this(database, scope, key, request, null);
+    }
+
+    /** Returns the stored result, or null if the key is new. */
+    @Nullable String claim() {
+        var sql = "SELECT pactum_participant.claim_key(?, ?, ?, ?::interval)";
+        var interval = Objects.toString(keep, null);
+        try {
+            return new JdbcTemplate(database).queryForObject(sql, String.class, scope, key, request, interval);
+        } catch (DuplicateKeyException error) {
+            throw new KeyReusedException(error);
+        }
+    }
+
+    void store(String result) {
+        new JdbcTemplate(database).queryForList("SELECT pactum_participant.store_result(?, ?, ?)", scope, key, result);
+    }
+}

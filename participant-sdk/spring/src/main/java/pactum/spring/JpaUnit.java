@@ -1,0 +1,132 @@
+package pactum.spring;
+
+import jakarta.persistence.EntityManager;
+import jakarta.persistence.EntityManagerFactory;
+import jakarta.persistence.RollbackException;
+import java.sql.Connection;
+import java.util.List;
+import java.util.Objects;
+import javax.sql.DataSource;
+import org.hibernate.FlushMode;
+import org.hibernate.Session;
+import org.hibernate.SessionFactory;
+import org.hibernate.cfg.AvailableSettings;
+import org.hibernate.engine.spi.SessionFactoryImplementor;
+import org.hibernate.event.spi.EventType;
+import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.dao.support.DataAccessUtils;
+import org.springframework.orm.jpa.EntityManagerFactoryInfo;
+import org.springframework.orm.jpa.EntityManagerFactoryUtils;
+import org.springframework.orm.jpa.EntityManagerHolder;
+import org.springframework.orm.jpa.JpaDialect;
+import org.springframework.orm.jpa.vendor.HibernateJpaDialect;
+import org.springframework.transaction.support.ResourceHolderSupport;
+
+/** A persistence unit. Only this file uses JPA, so applications without JPA need none of its libraries. */
+final class JpaUnit {
+    private static final List<EventType<?>> POST_COMMIT =
+            List.of(EventType.POST_COMMIT_INSERT, EventType.POST_COMMIT_UPDATE, EventType.POST_COMMIT_DELETE);
+
+    final Object factory;
+    final DataSource pool;
+
+    private final boolean hasCache;
+    private final SessionFactory sessions;
+    private final JpaDialect dialect;
+
+    private JpaUnit(EntityManagerFactory factory) {
+        // A provider for tenants would be bypassed, since each session gets its connection from Pactum.
+        if (!(factory instanceof EntityManagerFactoryInfo info) || info.getDataSource() == null
+                || factory.getProperties().containsKey(AvailableSettings.MULTI_TENANT_CONNECTION_PROVIDER)) {
+            throw new IllegalStateException("Pactum needs each EntityManagerFactory to come from Spring's factory "
+                    + "bean, with a DataSource and without a MultiTenantConnectionProvider");
+        }
+        this.factory = factory;
+        pool = Resources.poolOf(info.getDataSource());
+        dialect = Objects.requireNonNullElseGet(info.getJpaDialect(), HibernateJpaDialect::new);
+        sessions = factory.unwrap(SessionFactoryImplementor.class);
+        hasCache = sessions.getStatistics().getSecondLevelCacheRegionNames().length > 0;
+    }
+
+    static List<JpaUnit> findAll(ListableBeanFactory beans) {
+        return beans.getBeansOfType(EntityManagerFactory.class).values().stream().map(JpaUnit::new).toList();
+    }
+
+    /** An extended EntityManager is bound under its own name, and would commit on a connection of its own. */
+    static boolean isResource(Object key, Object holder) {
+        return holder instanceof EntityManagerHolder || key instanceof EntityManager;
+    }
+
+    /** The unit's persistence context in one transaction. */
+    final class Context {
+        final Branch branch;
+        private final Session session;
+
+        Context(Branch branch, Connection connection, boolean isReadOnly) {
+            this.branch = branch;
+            session = sessions.withOptions().connection(connection).openSession();
+            if (isReadOnly) {
+                session.setDefaultReadOnly(true);
+                session.setHibernateFlushMode(FlushMode.MANUAL);
+            }
+            session.beginTransaction();
+        }
+
+        ResourceHolderSupport newHolder() {
+            return new EntityManagerHolder(session);
+        }
+
+        /** Whether a second-level cache or a post-commit listener relies on knowing what this context commits. */
+        boolean needsOutcome() {
+            var listeners = sessions.unwrap(SessionFactoryImplementor.class).getEventEngine().getListenerRegistry();
+            var hasListeners = POST_COMMIT.stream().anyMatch(type -> listeners.getEventListenerGroup(type).count() > 0);
+            return branch.isConnected() && (hasCache || hasListeners);
+        }
+
+        boolean isEmpty() {
+            return session.getStatistics().getEntityCount() == 0;
+        }
+
+        boolean isRollbackOnly() {
+            return session.getTransaction().isActive() && session.getTransaction().getRollbackOnly();
+        }
+
+        void flush() {
+            if (session.getHibernateFlushMode() != FlushMode.MANUAL) {
+                translating(session::flush);
+            }
+        }
+
+        void commit() {
+            translating(session.getTransaction()::commit);
+        }
+
+        void clear() {
+            session.clear();
+        }
+
+        void evictCache() {
+            sessions.getCache().evictAllRegions();
+        }
+
+        void rollBack() {
+            if (session.getTransaction().isActive()) {
+                session.getTransaction().rollback();
+            }
+        }
+
+        void close() {
+            EntityManagerFactoryUtils.closeEntityManager(session);
+        }
+
+        private void translating(Runnable step) {
+            try {
+                step.run();
+            } catch (RuntimeException error) {
+                var reason = error instanceof RollbackException && error.getCause() instanceof RuntimeException cause
+                        ? cause : error;
+                throw DataAccessUtils.translateIfNecessary(reason, dialect);
+            }
+        }
+    }
+}

@@ -1,0 +1,53 @@
+package pactum.spring;
+
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Function;
+import org.springframework.util.Assert;
+
+/** Passes the current transaction to a service, over any transport. Use it on the transaction's thread. */
+public final class OutgoingCall {
+    private final Transaction transaction;
+    private final Map<String, String> headers = new HashMap<>();
+
+    /** Makes the current transaction global. */
+    public OutgoingCall() {
+        var resources = Resources.current();
+        Assert.state(resources != null, "There is no transaction to pass on");
+        transaction = resources.transaction;
+        headers.put("pactum-context", transaction.context());
+        headers.compute("traceparent", (name, absent) -> Traces.orCurrent(transaction.traceparent));
+    }
+
+    /** Returns the headers for the request. */
+    public Map<String, String> headers() {
+        return Map.copyOf(headers);
+    }
+
+    /** Reports that no response has arrived. The service may still have taken locks. */
+    public void failed() {
+        transaction.used.forEach(branch -> branch.needsTurn = true);
+    }
+
+    /** Takes the response, as a function from a header's name to its values. Throws if the transaction must abort. */
+    public void completed(boolean isSuccess, Function<String, List<String>> response) {
+        Assert.state(!transaction.isOver, "The transaction has ended before the response arrived");
+        transaction.used.forEach(branch -> branch.needsTurn = true);
+
+        var aborts = response.apply("pactum-aborted");
+        if (!aborts.isEmpty()) {
+            transaction.abortOfService = aborts.get(0);
+            var reason = "a called service has answered: " + aborts.get(0);
+            var isConflict = aborts.get(0).split(";", 2)[0].strip().equals("conflict");
+            throw isConflict ? transaction.fail(Errors.conflict(reason)) : transaction.fail(reason);
+        }
+
+        var branches = String.join(",", response.apply("pactum-enlisted"));
+        if (!branches.isBlank()) {
+            transaction.enlisted.add(branches);
+        } else if (isSuccess) {
+            throw transaction.fail("a called service has not joined, so it may have committed alone");
+        }
+    }
+}

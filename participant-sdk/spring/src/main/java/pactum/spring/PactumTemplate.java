@@ -1,0 +1,136 @@
+package pactum.spring;
+
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+import org.springframework.dao.ConcurrencyFailureException;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.annotation.Isolation;
+import org.springframework.transaction.support.DefaultTransactionDefinition;
+import org.springframework.transaction.support.TransactionTemplate;
+import org.springframework.util.Assert;
+import tools.jackson.databind.json.JsonMapper;
+
+/**
+ * Runs a block in a global transaction, and runs it again after a conflict. Inside another transaction, the block is
+ * a savepoint. A template never changes, so each {@code with} method returns a new one.
+ */
+public final class PactumTemplate {
+    private static final int DEFAULT_RETRIES = 10;
+    private static final long FIRST_PAUSE_MS = 10;
+    private static final long LONGEST_PAUSE_MS = 1000;
+
+    private final PactumTransactionManager manager;
+    private final TransactionTemplate template;
+    private final int retries;
+    private final @Nullable String traceparent;
+
+    public PactumTemplate(PactumTransactionManager manager) {
+        this(manager, new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_NESTED),
+                DEFAULT_RETRIES, null);
+    }
+
+    private PactumTemplate(PactumTransactionManager manager, TransactionDefinition definition,
+            int retries, @Nullable String traceparent) {
+        this.manager = manager;
+        this.template = new TransactionTemplate(manager, definition);
+        this.retries = retries;
+        this.traceparent = traceparent;
+    }
+
+    /** Sets the time that each run may take. */
+    public PactumTemplate withTimeout(int seconds) {
+        return with(definition -> definition.setTimeout(seconds));
+    }
+
+    /** Sets the name that operators see. */
+    public PactumTemplate withName(String name) {
+        return with(definition -> definition.setName(name));
+    }
+
+    /** Sets the isolation level in each database. */
+    public PactumTemplate withIsolation(Isolation level) {
+        return with(definition -> definition.setIsolationLevel(level.value()));
+    }
+
+    /** Sets how often the block may run again. */
+    public PactumTemplate withRetries(int count) {
+        return new PactumTemplate(manager, template, count, traceparent);
+    }
+
+    /** Sets the span under which the commit appears, instead of OpenTelemetry's current one. */
+    public PactumTemplate withTraceparent(String header) {
+        return new PactumTemplate(manager, template, retries, header);
+    }
+
+    private PactumTemplate with(Consumer<DefaultTransactionDefinition> change) {
+        var definition = new DefaultTransactionDefinition(template);
+        change.accept(definition);
+        return new PactumTemplate(manager, definition, retries, traceparent);
+    }
+
+    /** Runs a block that has no result. */
+    public void run(Runnable block) {
+        execute(() -> {
+            block.run();
+            return null;
+        });
+    }
+
+    /** Returns the stored result of the key, or else runs the block and stores its result with Jackson 3. */
+    public <T extends @Nullable Object> T execute(IdempotencyKey key, Class<T> type, Supplier<T> block) {
+        Assert.state(Resources.current() == null, "Only the outermost transaction can have an idempotency key");
+        return execute(() -> {
+            var json = key.claim();
+            if (json == null) {
+                json = JsonMapper.shared().writeValueAsString(block.get());
+                key.store(json);
+            }
+
+            // The first run reads the JSON too, so that a result which cannot be read never commits.
+            return JsonMapper.shared().readValue(json, type);
+        });
+    }
+
+    /** Returns the result of the run that has committed. */
+    public <T extends @Nullable Object> T execute(Supplier<T> block) {
+        var outer = Resources.current();
+        if (outer != null) {
+            outer.transaction.demandIsolation(template.getIsolationLevel());
+            return template.execute(status -> block.get());
+        }
+
+        var pauseLimit = FIRST_PAUSE_MS;
+        for (int run = 0; true; run++) {
+            try {
+                return template.execute(status -> runGlobally(block));
+            } catch (RuntimeException error) {
+                if (!Errors.isConflict(error)) {
+                    throw error;
+                }
+                if (run >= retries || Thread.currentThread().isInterrupted()) {
+                    throw error instanceof ConcurrencyFailureException
+                            ? error : new ConcurrencyFailureException(error.getMessage(), error);
+                }
+            }
+
+            LockSupport.parkNanos(ThreadLocalRandom.current().nextLong(TimeUnit.MILLISECONDS.toNanos(pauseLimit)));
+            pauseLimit = Math.min(2 * pauseLimit, LONGEST_PAUSE_MS);
+        }
+    }
+
+    private <T extends @Nullable Object> T runGlobally(Supplier<T> block) {
+        var transaction = Resources.current().transaction;
+        transaction.isGlobal = true;
+        transaction.traceparent = traceparent;
+        try {
+            return block.get();
+        } catch (RuntimeException error) {
+            // The block may have replaced a service's conflict with an exception of its own.
+            throw Errors.isConflict(transaction.failure) ? transaction.failure : error;
+        }
+    }
+}

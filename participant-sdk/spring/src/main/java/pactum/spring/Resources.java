@@ -1,0 +1,185 @@
+package pactum.spring;
+
+import io.opentelemetry.context.Context;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.Iterator;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import javax.sql.DataSource;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
+import org.jspecify.annotations.Nullable;
+import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
+import org.springframework.transaction.IllegalTransactionStateException;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionSystemException;
+import org.springframework.transaction.TransactionTimedOutException;
+import org.springframework.transaction.support.ResourceHolderSupport;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/** The connections and persistence contexts that a transaction binds to its thread, where Spring looks for them. */
+final class Resources {
+    private static final Log LOG = LogFactory.getLog(Resources.class);
+
+    final Transaction transaction;
+    final List<JpaUnit.Context> contexts = new ArrayList<>();
+    final Map<Object, ResourceHolderSupport> holders = new HashMap<>();
+    final Hooks hooks = new Hooks(this);
+    final Savepoints savepoints;
+    boolean isClosed;
+
+    private @Nullable Iterator<JpaUnit.Context> uncommitted;
+    private @Nullable RuntimeException commitError;
+    private boolean hasCommitted;
+
+    Resources(Transaction transaction, List<JpaUnit> units) {
+        this.transaction = transaction;
+        savepoints = new Savepoints(this);
+
+        var definition = transaction.definition;
+        for (var branch : transaction.branches) {
+            var connection = BranchConnection.of(this, branch);
+            add(branch.pool, new ConnectionHolder(connection, true));
+            for (var unit : units) {
+                if (unit.pool == branch.pool) {
+                    var context = unit.new Context(branch, connection, definition.isReadOnly());
+                    contexts.add(context);
+                    add(unit.factory, context.newHolder());
+                }
+            }
+        }
+    }
+
+    static @Nullable Resources current() {
+        return (Resources) TransactionSynchronizationManager.getResource(Resources.class);
+    }
+
+    static DataSource poolOf(DataSource source) {
+        return source instanceof TransactionAwareDataSourceProxy proxy ? proxy.getTargetDataSource() : source;
+    }
+
+    private void add(Object key, ResourceHolderSupport holder) {
+        if (TransactionSynchronizationManager.hasResource(key)) {
+            close();
+            throw new IllegalTransactionStateException(key + " is already in use on this thread. Remove other "
+                    + "transaction managers, and set spring.jpa.open-in-view=false.");
+        }
+
+        holder.setSynchronizedWithTransaction(true);
+        if (transaction.definition.getTimeout() != TransactionDefinition.TIMEOUT_DEFAULT) {
+            holder.setTimeoutInSeconds(transaction.definition.getTimeout());
+        }
+
+        // A ConnectionHolder without any user would drop its connection.
+        holder.requested();
+        holders.put(key, holder);
+    }
+
+    void bind() {
+        TransactionSynchronizationManager.bindResource(Resources.class, this);
+        holders.forEach(TransactionSynchronizationManager::bindResource);
+    }
+
+    void unbind() {
+        TransactionSynchronizationManager.unbindResource(Resources.class);
+        holders.keySet().forEach(TransactionSynchronizationManager::unbindResource);
+    }
+
+    boolean isRollbackOnly() {
+        return holders.values().stream().anyMatch(ResourceHolderSupport::isRollbackOnly)
+                || contexts.stream().anyMatch(JpaUnit.Context::isRollbackOnly);
+    }
+
+    /**
+     * Commits all persistence contexts and the transaction.
+     *
+     * <p>Hibernate flushes, commits its connection, and then updates its cache and calls its listeners. So each
+     * context commits inside the previous one's Connection.commit, and the databases commit inside the last. This
+     * puts all flushes before the real commit, and all effects after it.
+     */
+    void commit() {
+        try {
+            transaction.check();
+            if (contexts.size() > 1) {
+                // A callback of one unit's entity may change an entity of another unit.
+                contexts.forEach(JpaUnit.Context::flush);
+            }
+            uncommitted = contexts.iterator();
+            continueCommit();
+        } catch (TransactionTimedOutException error) {
+            // Spring would report this kind of exception to hooks as STATUS_UNKNOWN.
+            throw new TransactionAbortedException("its timeout has passed", error);
+        } catch (OutcomeUnknownException | TransactionSystemException error) {
+            contexts.forEach(JpaUnit.Context::evictCache);
+            throw error;
+        } finally {
+            rollBack();
+        }
+        hooks.protect();
+    }
+
+    /** Takes the next step of {@link #commit}. Returns false if that method is not running. */
+    boolean continueCommit() {
+        if (uncommitted == null || transaction.isOver) {
+            return false;
+        }
+
+        try {
+            if (uncommitted.hasNext()) {
+                uncommitted.next().commit();
+            } else {
+                commitDatabases();
+            }
+            if (!hasCommitted) {
+                throw transaction.fail("Hibernate has rolled back");
+            }
+        } catch (RuntimeException error) {
+            if (!hasCommitted) {
+                // The first error is kept, because each enclosing context wraps it.
+                commitError = Objects.requireNonNullElse(commitError, error);
+                throw commitError;
+            }
+            LOG.error("A listener of Hibernate has failed after the commit", error);
+        }
+        return true;
+    }
+
+    private void commitDatabases() {
+        hooks.refuseUnmanagedWork();
+        if (transaction.isJoined && (hooks.exist() || contexts.stream().anyMatch(JpaUnit.Context::needsOutcome))) {
+            transaction.fail("a called service never learns the outcome, so it cannot have transaction "
+                    + "synchronizations, post-commit listeners or a second-level cache");
+        }
+        if (isRollbackOnly()) {
+            transaction.fail("it was marked as rollback-only");
+        }
+
+        transaction.commit();
+        hasCommitted = true;
+        end();
+    }
+
+    /** Rolls back what has not committed. */
+    void rollBack() {
+        end();
+        contexts.forEach(context -> Hooks.logFailure(context::rollBack));
+    }
+
+    /** Leaves the thread before hooks run, so that their work gets a transaction of its own. */
+    private void end() {
+        transaction.end();
+        if (current() == this) {
+            unbind();
+            TransactionSynchronizationManager.setActualTransactionActive(false);
+        }
+    }
+
+    void close() {
+        end();
+        contexts.forEach(JpaUnit.Context::close);
+        isClosed = true;
+    }
+}

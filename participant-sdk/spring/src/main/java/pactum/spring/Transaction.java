@@ -1,0 +1,262 @@
+package pactum.spring;
+
+import java.net.URLEncoder;
+import java.nio.charset.StandardCharsets;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.stream.Stream;
+import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionSystemException;
+import org.springframework.transaction.support.DefaultTransactionDefinition;
+import org.springframework.util.Assert;
+
+/** The gateway's protocol for one transaction, which stays local until it uses a second database or a service. */
+final class Transaction {
+    private static final long TIMEOUT_MAX_MS = 3_600_000;
+    private static final Duration RECONNECT_TIME = Duration.ofSeconds(30);
+
+    final DefaultTransactionDefinition definition;
+    final List<Branch> branches;
+
+    /** The branches in the order of their first use. The first is the root, except in a called service. */
+    final List<Branch> used = new ArrayList<>();
+
+    /** The branches of called services. */
+    final List<String> enlisted = new ArrayList<>();
+
+    /** The names of the open savepoints, which each new branch also gets. */
+    final List<String> savepoints = new ArrayList<>();
+
+    @Nullable String traceparent;
+
+    /** Why the transaction cannot commit. */
+    @Nullable RuntimeException failure;
+
+    /** The last conflict, which the application may have caught. */
+    @Nullable SQLException conflict;
+
+    /** The header pactum-aborted of a called service. */
+    @Nullable String abortOfService;
+
+    /** The last answer of pactum.finish: the receipt, or in a called service the branches. */
+    String finished = "";
+
+    boolean isGlobal;
+    boolean isJoined;
+    boolean isOver;
+
+    private final long began = System.nanoTime();
+    private @Nullable String context;
+    private boolean wasEndedByHand;
+
+    Transaction(DefaultTransactionDefinition definition, List<DataSource> pools) {
+        this.definition = definition;
+        this.branches = pools.stream().map(Branch::new).toList();
+    }
+
+    void join(String callersContext) {
+        context = callersContext;
+        isGlobal = true;
+        isJoined = true;
+    }
+
+    /** Prevents the commit, and returns the first reason for that. */
+    RuntimeException fail(RuntimeException reason) {
+        failure = Objects.requireNonNullElse(failure, reason);
+        return failure;
+    }
+
+    RuntimeException fail(String reason) {
+        return fail(new TransactionAbortedException(reason));
+    }
+
+    RuntimeException fail(SQLException error) {
+        var followsConflict = conflict != null && Errors.hasState(error, "25P02");
+        return fail(Errors.translate(followsConflict ? conflict : error));
+    }
+
+    void check() {
+        if (isGlobal && wasEndedByHand) {
+            fail("the application has sent COMMIT or ROLLBACK by hand");
+        }
+        if (failure != null) {
+            throw failure;
+        }
+    }
+
+    /** Applies the isolation level of an inner block, which is possible only before the first statement. */
+    void demandIsolation(int level) {
+        if (level != TransactionDefinition.ISOLATION_DEFAULT && level != definition.getIsolationLevel()) {
+            Assert.state(used.isEmpty(), "The transaction has already begun with another isolation level");
+            definition.setIsolationLevel(level);
+        }
+    }
+
+    /** Makes the transaction global, and returns its context. */
+    String context() {
+        isGlobal = true;
+        check();
+        if (context == null && used.isEmpty()) {
+            open(branches.get(0));
+        } else if (context == null) {
+            try {
+                context = used.get(0).enter(options());
+            } catch (SQLException error) {
+                throw fail(error);
+            }
+        }
+        return context;
+    }
+
+    void open(Branch branch) {
+        check();
+        if (branch.isConnected()) {
+            return;
+        }
+        if (!used.isEmpty()) {
+            context();
+        }
+
+        try {
+            begin(branch);
+            used.add(branch);
+            for (var name : savepoints) {
+                branch.execute("SAVEPOINT " + name);
+            }
+        } catch (SQLException error) {
+            throw fail(error);
+        } catch (RuntimeException error) {
+            throw fail(error);
+        }
+    }
+
+    /** Begins the branch, and skips connections that were closed while they lay in the pool. */
+    private void begin(Branch branch) throws SQLException {
+        var deadline = Instant.now().plus(RECONNECT_TIME);
+        while (true) {
+            try {
+                branch.connect();
+                branch.begin(definition, isGlobal);
+                if (isGlobal) {
+                    context = branch.enter(options());
+                }
+                return;
+            } catch (SQLException error) {
+                var wasDead = branch.isConnected() && Errors.hasState(error, "08", "57P01", "57P02", "57P05");
+                branch.release();
+                if (!wasDead || Instant.now().isAfter(deadline)) {
+                    throw error;
+                }
+            }
+        }
+    }
+
+    private String options() {
+        if (context != null) {
+            return option("context", context);
+        }
+
+        var options = option("name", definition.getName()) + option("traceparent", Traces.orCurrent(traceparent));
+        if (definition.getTimeout() == TransactionDefinition.TIMEOUT_DEFAULT) {
+            return options;
+        }
+
+        var left = Duration.ofSeconds(definition.getTimeout()).minusNanos(System.nanoTime() - began).toMillis();
+        if (left <= 0) {
+            throw fail("its timeout has passed");
+        }
+        return options + "timeout_ms=" + Math.min(left, TIMEOUT_MAX_MS);
+    }
+
+    private static String option(String name, @Nullable String value) {
+        return value == null ? "" : name + "=" + URLEncoder.encode(value, StandardCharsets.UTF_8) + "&";
+    }
+
+    void beforeStatement(Branch branch) {
+        check();
+        if (branch.needsTurn) {
+            try {
+                branch.execute("SELECT pactum.turn()");
+            } catch (SQLException error) {
+                throw fail(error);
+            }
+            branch.needsTurn = used.stream().anyMatch(other -> other != branch && other.hasHiddenWork);
+        }
+    }
+
+    void afterStatement(Branch branch) {
+        wasEndedByHand |= branch.hasEnded();
+        for (var other : used) {
+            if (other != branch) {
+                other.needsTurn = true;
+                branch.needsTurn |= other.hasHiddenWork;
+            }
+        }
+    }
+
+    /** Sends a statement about a savepoint. An error surfaces at the next check, so it hides no other exception. */
+    void executeEverywhere(String sql) {
+        try {
+            for (var branch : used) {
+                branch.execute(sql);
+            }
+        } catch (SQLException error) {
+            fail(error);
+        }
+    }
+
+    /** Commits the transaction. A called service only prepares its branches. */
+    void commit() {
+        check();
+        if (isJoined && used.isEmpty() && enlisted.isEmpty()) {
+            open(branches.get(0));
+        }
+
+        finished = String.join(",", enlisted);
+        for (int index = used.size() - 1; index >= 0; index--) {
+            var branch = used.get(index);
+            var mayHaveCommitted = false;
+            try {
+                if (isGlobal) {
+                    finished = branch.call("SELECT pactum.finish(?)", finished);
+                }
+                mayHaveCommitted = index == 0 && !isJoined;
+                branch.connection().commit();
+            } catch (SQLException error) {
+                if (!mayHaveCommitted || !Errors.isLostAnswer(error)) {
+                    throw fail(error);
+                }
+                recover(error);
+            }
+        }
+    }
+
+    /** Returns only if the transaction has committed. */
+    private void recover(SQLException lost) {
+        if (!isGlobal) {
+            throw new TransactionSystemException("The answer to COMMIT was lost", lost);
+        }
+
+        end();
+        var pools = Stream.concat(used.stream(), branches.stream()).distinct().map(branch -> branch.pool).toList();
+        var outcome = Outcomes.ask(pools, finished, !Errors.hasState(lost, "08007"));
+        if (outcome.equals("aborted")) {
+            throw Errors.conflict("The transaction has aborted, because its connection was lost during COMMIT");
+        }
+        if (!outcome.equals("committed")) {
+            throw new OutcomeUnknownException(finished, lost);
+        }
+    }
+
+    /** Rolls back what has not committed. */
+    void end() {
+        isOver = true;
+        branches.forEach(Branch::release);
+    }
+}

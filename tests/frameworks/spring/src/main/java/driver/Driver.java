@@ -1,0 +1,46 @@
+package driver;
+
+import com.zaxxer.hikari.HikariDataSource;
+import javax.sql.DataSource;
+import org.springframework.boot.SpringApplication;
+import org.springframework.boot.autoconfigure.SpringBootApplication;
+import org.springframework.boot.web.servlet.FilterRegistrationBean;
+import org.springframework.context.annotation.Bean;
+import org.springframework.resilience.annotation.EnableResilientMethods;
+import pactum.spring.PactumFilter;
+import pactum.spring.PactumTransactionManager;
+
+/** The driver's application. Its profile is the variant. */
+@SpringBootApplication
+@EnableResilientMethods
+public class Driver {
+    public static void main(String[] arguments) {
+        SpringApplication.run(Driver.class, arguments);
+    }
+
+    static HikariDataSource pool(String database) {
+        var pool = new HikariDataSource();
+        pool.setJdbcUrl("jdbc:postgresql://127.0.0.1:" + System.getenv("GATEWAY_PORT") + "/" + database);
+        pool.setUsername("me");
+        pool.setPassword("secret");
+        pool.setMaximumPoolSize(8);
+        return pool;
+    }
+
+    @Bean
+    DataSource orders() {
+        return pool(System.getenv("ORDERS"));
+    }
+
+    @Bean
+    DataSource stock() {
+        return pool(System.getenv("STOCK"));
+    }
+
+    @Bean
+    FilterRegistrationBean<PactumFilter> pactumFilter(PactumTransactionManager manager) {
+        var registration = new FilterRegistrationBean<>(new PactumFilter(manager));
+        registration.addUrlPatterns("/join/*");
+        return registration;
+    }
+}

@@ -1,0 +1,133 @@
+package driver;
+
+import io.opentelemetry.api.trace.Span;
+import io.opentelemetry.api.trace.SpanContext;
+import io.opentelemetry.api.trace.TraceFlags;
+import io.opentelemetry.api.trace.TraceState;
+import io.opentelemetry.context.Context;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import javax.sql.DataSource;
+import org.hibernate.engine.spi.SessionFactoryImplementor;
+import org.hibernate.event.spi.EventType;
+import org.hibernate.event.spi.PostCommitInsertEventListener;
+import org.hibernate.event.spi.PostInsertEvent;
+import org.hibernate.persister.entity.EntityPersister;
+import org.springframework.http.HttpStatus;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DataSourceUtils;
+import org.springframework.stereotype.Component;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.web.client.RestClient;
+import org.springframework.web.server.ResponseStatusException;
+
+/** Runs the steps that only test_spring.py uses. */
+@Component
+class Hazards {
+    private final DataSource unmanaged = Driver.pool("third");
+    private final Methods methods;
+    private final Databases databases;
+
+    Hazards(Methods methods, Databases databases) {
+        this.methods = methods;
+        this.databases = databases;
+    }
+
+    void run(Step step, Runnable inner, List<String> notes) {
+        switch (step.op()) {
+            case "nested" -> methods.nested(inner);
+            case "requires_new" -> methods.requiresNew(inner);
+            case "not_supported" -> methods.notSupported(inner);
+            case "read_only" -> methods.readOnly(inner);
+            case "serializable" -> methods.serializable(inner);
+            case "other_manager" -> databases.withOtherManager(step.db(), inner);
+            case "unmanaged" -> new JdbcTemplate(unmanaged).execute("SELECT 1");
+            case "respond_500" -> throw new ResponseStatusException(HttpStatus.INTERNAL_SERVER_ERROR);
+            case "synchronization" -> synchronize(inner, notes);
+            case "span" -> {
+                var span = SpanContext.create(
+                        step.text(), "b7ad6b7169203331", TraceFlags.getSampled(), TraceState.getDefault());
+                Context.current().with(Span.wrap(span)).wrap(inner).run();
+            }
+            case "commit" -> databases.jdbc(step.db()).execute((Connection connection) -> {
+                connection.commit();
+                return null;
+            });
+            case "late_statement" -> {
+                var kept = new ArrayList<Connection>();
+                methods.required(() -> kept.add(DataSourceUtils.getConnection(databases.pool(step.db()))));
+                execute(kept.get(0), step.text());
+            }
+            case "other_thread" -> {
+                var connection = DataSourceUtils.getConnection(databases.pool(step.db()));
+                CompletableFuture.runAsync(() -> execute(connection, step.text())).join();
+            }
+            case "find" -> notes.add(databases.entities(step.db()).find(Note.class, 0).n.toString());
+            case "change" -> databases.entities(step.db()).find(Note.class, 0).n = step.n();
+            case "load_in_hook" -> {
+                var lazy = databases.entities(step.db()).getReference(Note.class, 0);
+                synchronize(() -> notes.add(lazy.getN().toString()), notes);
+            }
+            case "extended" -> {
+                try (var entities = databases.entities(step.db()).getEntityManagerFactory().createEntityManager()) {
+                    entities.joinTransaction();
+                    entities.createNativeQuery(step.text()).executeUpdate();
+                }
+            }
+            case "listener" -> listen(step, inner);
+            default -> throw new IllegalArgumentException("unknown step " + step.op());
+        }
+    }
+
+    private static void execute(Connection connection, String sql) {
+        try (var statement = connection.createStatement()) {
+            statement.execute(sql);
+        } catch (SQLException error) {
+            throw new IllegalStateException(error);
+        }
+    }
+
+    private static void synchronize(Runnable afterCommit, List<String> notes) {
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+            @Override
+            public void afterCommit() {
+                afterCommit.run();
+            }
+
+            @Override
+            public void afterCompletion(int status) {
+                notes.add(List.of("committed", "rolled back", "unknown").get(status));
+            }
+        });
+    }
+
+    /** Runs the work with a post-commit listener, which visits the step's URL. */
+    private void listen(Step step, Runnable work) {
+        var unit = databases.entities(step.db()).getEntityManagerFactory().unwrap(SessionFactoryImplementor.class);
+        var listeners = unit.getEventListenerRegistry().getEventListenerGroup(EventType.POST_COMMIT_INSERT);
+        listeners.appendListener(new PostCommitInsertEventListener() {
+            @Override
+            public void onPostInsert(PostInsertEvent event) {
+                RestClient.create().get().uri(step.url()).retrieve().toBodilessEntity();
+            }
+
+            @Override
+            public void onPostInsertCommitFailed(PostInsertEvent event) {}
+
+            @Override
+            public boolean requiresPostCommitHandling(EntityPersister persister) {
+                return true;
+            }
+        });
+
+        try {
+            work.run();
+        } finally {
+            listeners.clearListeners();
+        }
+    }
+}

@@ -1,0 +1,25 @@
+package driver;
+
+import jakarta.persistence.Cacheable;
+import jakarta.persistence.Entity;
+import jakarta.persistence.GeneratedValue;
+import jakarta.persistence.Id;
+import jakarta.persistence.SequenceGenerator;
+import jakarta.persistence.Table;
+
+/** Its id comes from a sequence, so that Hibernate delays the INSERT until the flush. */
+@Entity
+@Cacheable
+@Table(name = "notes")
+public class Note {
+    @Id
+    @GeneratedValue(generator = "ids")
+    @SequenceGenerator(name = "ids", sequenceName = "notes_id_seq", allocationSize = 1)
+    Integer id;
+
+    Integer n;
+
+    public Integer getN() {
+        return n;
+    }
+}

@@ -1,0 +1,204 @@
+"""Propagations, the late start of a global transaction, and Hibernate."""
+
+import json
+from contextlib import closing
+
+import pytest
+from clients import Driver
+from stage import value
+from steps import (
+    DATABASES,
+    RAISE,
+    atomic,
+    both,
+    both_now,
+    call,
+    caught,
+    conflict,
+    each_database,
+    fails,
+    hook,
+    insert,
+    note,
+    sql,
+    write,
+)
+
+with_jpa = pytest.mark.only("spring:jpa")
+
+
+def step(op, *steps, **fields):
+    return {"op": op, "steps": steps, **fields}
+
+
+def demand(setting, text):
+    return [sql(db, f"SELECT 1 / count(*) WHERE current_setting('{setting}') = '{text}'") for db in DATABASES]
+
+
+@pytest.fixture
+def context(app, stage):
+    with closing(stage.connect("fourth")) as root:
+        yield value(root, "SELECT pactum.begin()")
+
+
+def test_only_a_second_database_needs_the_gateway(variant, stage):
+    with Driver(variant, stage, stage.server.port) as direct:
+        direct.run(atomic(write("stock", 1), sql("stock", "CREATE TEMP TABLE scratch ()"), atomic(write("stock", 2))))
+        with fails("must connect to a Pactum gateway"):
+            direct.run(atomic(insert("orders", 3), caught(insert("stock", 3))))
+    stage.expect(stock=[1, 2])
+
+
+def test_an_annotated_method_skips_closed_connections(app, stage):
+    app.run(atomic(*both(1)), stage.visit(stage.balancer.cut), atomic(*both(2)))
+    stage.expect([1, 2], [1, 2])
+
+
+def test_a_rollback_by_hand_before_the_second_database_is_noticed(app):
+    with fails("by hand"):
+        app.run(atomic(insert("orders", 1), sql("orders", "ROLLBACK"), *both_now(2)))
+
+
+@pytest.mark.parametrize("propagation", ["requires_new", "not_supported"])
+def test_a_suspended_transaction_is_independent(app, stage, propagation):
+    with fails("raised"):
+        app.run(atomic(*both_now(1), step(propagation, *both(2)), *both_now(3), RAISE))
+    app.run(atomic(*both(4), caught(step(propagation, RAISE)), *both(5)))
+    stage.expect([2, 4, 5], [2, 4, 5])
+
+
+def test_the_annotation_holds_in_each_database(app):
+    app.run(step("read_only", *demand("transaction_read_only", "on")))
+    app.run(step("serializable", *demand("transaction_isolation", "serializable")))
+    app.run(atomic(*demand("transaction_read_only", "off"), *demand("transaction_isolation", "read committed")))
+
+
+def test_the_methods_name_timeout_and_span_reach_the_gateway(app, stage):
+    trace, headers = "4bf92f3577b34da6a3ce929d0e0e4736", []
+    service = stage.serve(lambda sent: (headers.append(sent) or 409, {}))
+    app.run(step("span", step("serializable", *both_now(1), caught(call(service))), text=trace))
+
+    details = value(stage.direct["log"], "SELECT details FROM pactum.decisions ORDER BY decided_at DESC LIMIT 1")
+    assert json.loads(details)["name"] == "driver.Methods.serializable"
+    assert trace in str(details) and trace in headers[0]["traceparent"]
+    assert 30_000 < int(headers[0]["pactum-context"].rpartition("-")[2]) < 600_000
+    stage.expect([1], [1])
+
+
+@pytest.mark.parametrize("failing", [conflict("stock", 2), caught(conflict("stock", 2))], ids=["thrown", "swallowed"])
+def test_retryable_repeats_an_annotated_method(app, stage, failing):
+    notes = app.run(atomic(note("run"), *both(1), hook(note("hook")), failing))
+    assert (notes.count("run"), notes.count("hook")) == (3, 1)
+    stage.expect([1], [1])
+
+
+def test_a_conflict_after_the_commit_repeats_nothing(app, stage):
+    assert app.run(atomic(*both(1), step("synchronization", conflict("stock", 1)))) == ["committed"]
+    stage.expect([1], [1])
+
+
+def test_a_synchronization_learns_of_an_abort_and_of_an_unknown_outcome(app, stage):
+    def cut_off():
+        stage.balancer.targets = []
+        stage.balancer.cut()
+
+    with fails("notes_n_key") as failure:
+        app.run(atomic(*both(1), write("orders", 1), step("synchronization")))
+    assert failure.value.notes == ["rolled back"]
+
+    stage.once_before("stock", "COMMIT PREPARED", cut_off)
+    with fails("OutcomeUnknown") as failure:
+        app.run(atomic(*both(1), step("synchronization")))
+    assert failure.value.notes == ["unknown"]
+    stage.expect([1], [1])
+
+
+def test_an_unmanaged_data_source_is_reported(app):
+    with fails("does not manage"):
+        app.run(atomic(*both(1), step("unmanaged")))
+    app.run(atomic(step("not_supported", step("unmanaged"))))
+
+
+def test_another_manager_commits_no_part(app):
+    with fails("other transaction managers"):
+        app.run(step("other_manager", step("nested", *both(1)), db="stock"))
+    with fails("raised"):
+        app.run(atomic(caught(step("other_manager", *both_now(1), db="stock")), RAISE))
+
+
+def test_a_connection_serves_only_its_transaction(app):
+    statement = insert("stock", 2)
+    with fails("has ended"):
+        app.run(statement | {"op": "late_statement"})
+    with fails("another thread"):
+        app.run(atomic(*both(1), caught(statement | {"op": "other_thread"})))
+    with fails("only the transaction manager"):
+        app.run(atomic(statement, caught(step("commit", db="stock"))))
+
+
+def test_a_service_reports_a_conflict_that_its_handler_has_caught(app, context):
+    response = app.join(context, caught(conflict("stock", 1)), step("respond_500"))
+    assert response.status == 500 and response.headers["pactum-aborted"].startswith("conflict;")
+
+
+def test_a_service_refuses_an_asynchronous_handler(app, context):
+    assert app.post("/join/async", both(1), {"pactum-context": context}).status == 500
+
+
+def test_a_service_applies_or_refuses_the_isolation_level_of_a_method(app, context):
+    assert app.join(context, insert("stock", 1), step("serializable")).status == 500
+    assert app.join(context, step("serializable", *demand("transaction_isolation", "serializable"))).status == 200
+
+
+@with_jpa
+def test_a_savepoint_is_refused_while_entities_are_managed(app):
+    with fails("cannot restore JPA entities"):
+        app.run(atomic(write("orders", 1), step("nested")))
+
+
+@with_jpa
+def test_an_extended_entity_manager_is_refused(app):
+    with fails("does not manage"):
+        app.run(atomic(write("orders", 1), insert("stock", 1) | {"op": "extended"}))
+
+
+@with_jpa
+def test_a_hook_can_load_a_lazy_entity(app, stage):
+    stage.direct["stock"].execute("INSERT INTO notes VALUES (0, 7)")
+    assert app.run(atomic(step("load_in_hook", db="stock"))) == ["7", "committed"]
+    stage.expect(stock=[7])
+
+
+@with_jpa
+@each_database
+def test_a_post_commit_listener_runs_only_after_the_global_commit(app, stage, db):
+    seen = []
+    look = stage.visit(lambda: seen.append([stage.rows(each) for each in DATABASES]))
+    aborted = caught(atomic(*both(1), write("orders", 1)))
+    undone = caught(atomic(caught(atomic(*both(2), RAISE))))
+    app.run(step("listener", aborted, undone, atomic(*both(3)), db=db, url=look["url"]))
+    assert seen == [[[3], [3]]]
+    stage.expect([3], [3])
+
+
+@with_jpa
+def test_the_second_level_cache_gets_only_committed_rows(variant, stage, context):
+    stage.direct["stock"].execute("INSERT INTO notes VALUES (0, 1)")
+    find = atomic(step("find", db="stock"))
+
+    with Driver(variant, stage, CACHE="1") as cached:
+        cached.run(atomic(insert("orders", 2), step("change", db="stock", n=2)))
+
+        # A change behind Hibernate's back shows that the cache is in use.
+        stage.direct["stock"].execute("UPDATE notes SET n = 3")
+        assert cached.run(find) == ["2"]
+
+        with fails("notes_n_key"):
+            cached.run(atomic(insert("orders", 2), step("change", db="stock", n=4)))
+        assert cached.run(find) == ["3"]
+        assert cached.join(context, step("change", db="stock", n=5)).status == 500
+        assert cached.run(find) == ["3"]
+
+    assert stage.rows("stock") == [3]
+    for db in DATABASES:
+        stage.direct[db].execute("DELETE FROM notes")
