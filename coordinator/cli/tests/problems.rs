@@ -4,6 +4,7 @@ mod branches;
 mod databases;
 mod output;
 mod processes;
+mod statements;
 
 use std::process::{Command, Output};
 use std::time::Duration;

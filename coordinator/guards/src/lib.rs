@@ -38,6 +38,7 @@
 
 pub mod address;
 pub mod durability;
+pub mod failures;
 pub mod hosting;
 pub mod hosts;
 pub mod last_branch;

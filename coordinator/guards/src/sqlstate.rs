@@ -6,3 +6,31 @@ pub fn is_of_server_state(sqlstate: &str) -> bool {
         .iter()
         .any(|start| sqlstate.starts_with(start))
 }
+
+/// The step of a branch at which its server has answered with an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// The login, or the begin of the local transaction.
+    Begin,
+    /// A statement of the application.
+    Work,
+    /// Pactum's statements that prepare or commit the branch.
+    Vote,
+}
+
+impl Step {
+    /// Whether an error with this SQLSTATE at this step is a matter for operators.
+    ///
+    /// Fewer codes count before the vote, because an application can cause the others: 25006 by a write in a reader, 55000 by an
+    /// early `currval`, 58P01 by a wrong path, and XX000 by bad input for an extension. Lost connections are left to the pings.
+    /// The Python SDK has the same codes in `_series.py`.
+    pub fn blames_server(self, sqlstate: &str) -> bool {
+        let is_exhausted_or_damaged =
+            matches!(sqlstate, "53000" | "53100" | "53200" | "53300" | "58000" | "58030" | "XX001" | "XX002");
+        match self {
+            Self::Begin => is_exhausted_or_damaged || sqlstate.starts_with("28"),
+            Self::Work => is_exhausted_or_damaged,
+            Self::Vote => is_of_server_state(sqlstate),
+        }
+    }
+}

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use pactum_core::vote::{AbortCause, AbortReason};
-use pactum_guards::sqlstate::is_of_server_state;
+use pactum_guards::failures::Series;
+use pactum_guards::sqlstate::Step;
 use pactum_proto::v1;
-use pactum_timers::coordinator::{FAILURES_CURED, FAILURES_KEPT};
 use tokio::time::Instant;
 
 use super::resources::ResourceMeter;
@@ -19,9 +19,6 @@ const RECENT: Duration = Duration::from_hours(1);
 
 /// The most groups. Aborts of further ones are only counted in the metrics.
 const GROUPS_MAX: usize = 256;
-
-/// Fewer failures at a resource are bad luck, as at a quick restart of its database.
-const FAILURES_MIN: u64 = 3;
 
 #[derive(Debug, Default)]
 pub(crate) struct Aborts {
@@ -45,20 +42,7 @@ struct Group {
 #[derive(Clone, Debug)]
 pub(crate) struct Failures {
     pub(crate) meter: Arc<ResourceMeter>,
-    pub(crate) count: u64,
-    pub(crate) since: SystemTime,
-    /// That of the latest failure.
-    pub(crate) message: Arc<str>,
-    last_at: Instant,
-    /// How many branches had been prepared at the resource by then.
-    successes: u64,
-}
-
-impl Failures {
-    fn are_over(&self) -> bool {
-        let is_cured = self.meter.successes() > self.successes;
-        self.last_at.elapsed() >= if is_cured { FAILURES_CURED.get() } else { FAILURES_KEPT.get() }
-    }
+    pub(crate) series: Series,
 }
 
 fn sqlstate(reason: &AbortReason) -> Option<&str> {
@@ -94,7 +78,7 @@ impl Aborts {
 
     /// A branch has voted no. That counts as a failure if the database's server is at fault.
     pub(crate) fn voted_no(&self, reason: &AbortReason, meter: &Arc<ResourceMeter>) {
-        if sqlstate(reason).is_some_and(is_of_server_state) {
+        if sqlstate(reason).is_some_and(|code| Step::Vote.blames_server(code)) {
             self.failed(reason, meter);
         }
     }
@@ -102,23 +86,15 @@ impl Aborts {
     /// A transaction has failed at a resource for a reason outside the application.
     pub(crate) fn failed(&self, reason: &AbortReason, meter: &Arc<ResourceMeter>) {
         let mut all = lock(&self.failures);
-        let earlier = all.get(&meter.name).filter(|earlier| !earlier.are_over());
-        let failures = Failures {
-            meter: Arc::clone(meter),
-            count: earlier.map_or(0, |earlier| earlier.count) + 1,
-            since: earlier.map_or_else(SystemTime::now, |earlier| earlier.since),
-            message: Arc::clone(&reason.message),
-            last_at: Instant::now(),
-            successes: meter.successes(),
-        };
-        all.insert(Arc::clone(&meter.name), failures);
+        let earlier = all.get(&meter.name).map(|earlier| &earlier.series);
+        let series = Series::after(earlier, reason, meter.successes());
+        all.insert(Arc::clone(&meter.name), Failures { meter: Arc::clone(meter), series });
     }
 
     /// The resources at which transactions keep failing.
     pub(crate) fn failing(&self) -> Vec<Failures> {
-        let mut all = lock(&self.failures);
-        all.retain(|_, failures| !failures.are_over());
-        all.values().filter(|failures| failures.count >= FAILURES_MIN).cloned().collect()
+        let all = lock(&self.failures);
+        all.values().filter(|it| it.series.is_problem(it.meter.successes())).cloned().collect()
     }
 
     /// The aborts of the last hour.
@@ -144,6 +120,7 @@ impl Aborts {
 #[cfg(test)]
 mod tests {
     use pactum_core::vote::AbortKind;
+    use pactum_timers::coordinator::FAILURES_CURED;
     use tokio::time::advance;
 
     use super::*;
@@ -163,7 +140,7 @@ mod tests {
 
         aborts.voted_no(&refusal("55000"), &stock);
         advance(FAILURES_CURED.get()).await;
-        assert_eq!(aborts.failing()[0].count, 3);
+        assert_eq!(aborts.failing()[0].series.count, 3);
 
         stock.count(Call::PrepareCommit);
         assert!(aborts.failing().is_empty());

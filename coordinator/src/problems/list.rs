@@ -29,7 +29,7 @@ const OF_RESOURCE: [Kind; 6] = [
 ];
 
 /// The same for the log.
-const OF_LOG: [Kind; 3] = [kind::LOG_STANDBY, kind::LOG_UNAVAILABLE, kind::UNANSWERED];
+const OF_LOG: [Kind; 4] = [kind::LOG_STANDBY, kind::LOG_UNAVAILABLE, kind::UNANSWERED, kind::NOTES_MISSING];
 
 /// The kinds that keep a prepared branch from ending, at its resource and at the log.
 const BLOCKING: [Kind; 4] =

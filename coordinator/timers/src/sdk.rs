@@ -126,9 +126,6 @@ timers! {
     /// A database cannot take part if transactions have held all of its slots for prepared transactions for so long.
     SLOTS_HELD_MAX = Duration::from_secs(10);
 
-    /// A gateway reports that its database refuses to prepare branches until so long after the last refusal.
-    REFUSALS_KEPT = Duration::from_secs(30);
-
     /// Waiting messages need an operator once their destination has had no relay for so long. A restart takes less.
     RELAY_ABSENT_MAX = Duration::from_secs(30);
 

@@ -15,6 +15,7 @@ use pactum::application::Commit;
 use pactum::resource::postgres::LentBranch;
 use pactum::resource::postgres::driver::Session as _;
 use pactum::{AbortKind, AbortReason, Certainty, CommitOrder, Context, Outcome, Transaction};
+use pactum_guards::sqlstate;
 use pactum_timers::gateway::{CLEAR_WITHIN, REASON_WITHIN};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -69,6 +70,8 @@ impl Session {
         if let Some(error) = self.serve().await {
             self.link.proxy.end_with(&error);
         }
+        self.note_server_failure();
+
         // The server would notice the end only after its statement.
         let must_cancel =
             (self.open.take().is_some() || self.link.proxy.must_be_cleared()) && self.link.proxy.is_busy();
@@ -85,6 +88,8 @@ impl Session {
         let mut leaving = pin!(self.shared.leaving.clone().cancelled_owned());
         let mut stalled = self.cancel.stalled.subscribe();
         loop {
+            self.note_server_failure();
+
             let aborted = self.open.as_ref().map(|open| open.branch.aborted());
             let cancel_at = self
                 .clearing
@@ -119,6 +124,12 @@ impl Session {
             if let Break(error) = step {
                 return Some(error);
             }
+        }
+    }
+
+    fn note_server_failure(&mut self) {
+        if let Some(error) = self.link.proxy.server_failure.take() {
+            self.served.note_error(sqlstate::Step::Work, &error);
         }
     }
 

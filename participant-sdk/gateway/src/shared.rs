@@ -7,6 +7,7 @@ use std::time::Duration;
 use pactum::observe::Observer;
 use pactum::resource::postgres::Servers;
 use pactum::{Pactum, Participant, TransactionId};
+use pactum_guards::sqlstate::Step;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -17,6 +18,7 @@ use crate::exporter::Exporters;
 use crate::metrics::{DatabaseMetrics, Metrics};
 use crate::neighbours::{Neighbour, Neighbours, Way};
 use crate::protocol::Report;
+use crate::protocol::message::Field;
 use crate::watch::Watch;
 
 /// Added to the name of a database, it gives a session in which only branches may write.
@@ -61,6 +63,13 @@ pub(crate) struct Served {
 }
 
 impl Served {
+    /// Counts an error that the server has sent to a client, if the state of the server has caused it.
+    pub(crate) fn note_error(&self, step: Step, error: &Report) {
+        let [sqlstate, message] =
+            [Field::Sqlstate, Field::Message].map(|field| error.field(field).unwrap_or_default());
+        self.database.resource().note_error(step, &sqlstate, &message);
+    }
+
     pub(crate) fn name(&self) -> &str {
         self.database.name()
     }

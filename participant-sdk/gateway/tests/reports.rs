@@ -7,6 +7,7 @@ use pactum_gateway::{Database, Gateway, Listener, Options};
 use pactum_process::wait::until_ok;
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
+use pactum_timers::coordinator::FAILURES_CURED;
 use pactum_timers::sdk::FITNESS_TRUSTED;
 use tokio::net::TcpListener;
 
@@ -51,9 +52,18 @@ async fn order(client: &mut Client, id: i32) -> Vec<String> {
     client.ask("COMMIT").await
 }
 
+/// Rolls a branch back after a statement has failed with this code.
+async fn fail(client: &mut Client, sqlstate: &str) {
+    client.begin().await;
+    let answers = client.ask(&format!("DO $$BEGIN RAISE SQLSTATE '{sqlstate}'; END$$")).await;
+    assert_eq!(answers[0], format!("E {sqlstate}"));
+    client.ask("ROLLBACK").await;
+}
+
 #[tokio::test]
-async fn an_unfit_tenant_failing_prepares_and_a_missing_relay_are_reported_until_they_are_cured() {
+async fn an_unfit_tenant_failing_branches_and_a_missing_relay_are_reported_until_they_are_cured() {
     FITNESS_TRUSTED.set(Duration::ZERO);
+    FAILURES_CURED.set(Duration::ZERO);
     let server = start_server(&[]);
     let sql = |database, sql: &str| server.psql(database, sql).map(drop).unwrap();
     let urls = TENANTS.map(|name| server.create_database(name).unwrap());
@@ -84,4 +94,25 @@ async fn an_unfit_tenant_failing_prepares_and_a_missing_relay_are_reported_until
     sql("t3", "DELETE FROM pactum_participant.outbox");
     assert_eq!(order(&mut client, 0).await, ["C COMMIT", "Z I"]);
     until_reported(&admin, &[]).await;
+
+    // The mistakes of the clients of t0 do not count, but a full disk at a statement in t2 does.
+    let mut mistaken = Client::log_in(port, "app", "t0").await.unwrap();
+    for _ in 0..3 {
+        for sqlstate in ["25006", "55000", "08P01", "XX000"] {
+            fail(&mut mistaken, sqlstate).await;
+        }
+        fail(&mut client, "53100").await;
+    }
+    until_reported(&admin, &[("t2", "SQLSTATE 53100")]).await;
+
+    for (change, words) in [("CONNECTION LIMIT 0", "SQLSTATE 53300"), ("NOLOGIN", "SQLSTATE 28000")] {
+        assert_eq!(order(&mut client, 0).await, ["C COMMIT", "Z I"]);
+        until_reported(&admin, &[]).await;
+
+        sql("postgres", &format!("ALTER ROLE other {change}"));
+        for _ in 0..3 {
+            assert!(Client::log_in(port, "other", "t2").await.is_err());
+        }
+        until_reported(&admin, &[("t2", words)]).await;
+    }
 }

@@ -14,14 +14,16 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import grpc
+import psycopg
 import pytest
 from conftest import Shop
 from psycopg.conninfo import make_conninfo
+from psycopg_pool import ConnectionPool
 from stores import Folder
 from support import PATIENCE, Coordinator, Database, Process, add, copy_of_the_server, eventually
 
 import pactum
-from pactum import _fitness
+from pactum import _fitness, _series
 from pactum.v1 import participants_pb2 as p
 from pactum.v1.admin_pb2 import CONCERN_CRITICAL, CONCERN_NONE, CONCERN_WARNING, Waiting
 from pactum.v1.reports_pb2 import REPORT_KIND_DATABASE, REPORT_KIND_MESSAGES, ReportRequest
@@ -212,3 +214,45 @@ def test_a_no_vote_has_the_sqlstate(one_phase: bool, coordinator: Coordinator, s
     with shop.pactum, pytest.raises(pactum.Aborted, match=r"\(SQLSTATE 53100\)$"):
         with pactum.transaction(), shop.orders.begin() as order:
             add(order, "a")
+
+
+def reported(database: pactum.Postgres) -> str:
+    assert database._participant is not None
+    return "".join(problem.text for problem in database._participant._problems(database, ""))
+
+
+def test_errors_that_describe_a_server_are_reported_for_its_database_alone(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_series, "CURED", 0)
+    for sqlstate in ["25006", "55000", "08P01", "XX000", "53100"]:
+        for _ in range(3):
+            assert not reported(shop.stock)
+            with pytest.raises(psycopg.Error), pactum.transaction(), shop.stock.begin() as shelf, shop.orders.begin():
+                shelf.execute(f"do $$begin raise sqlstate '{sqlstate}'; end$$".encode())
+
+    assert "SQLSTATE 53100" in reported(shop.stock)
+    assert not reported(shop.orders)
+
+    with pactum.transaction(), shop.stock.begin() as shelf:
+        add(shelf, "a")
+    assert not reported(shop.stock)
+
+
+@pytest.mark.parametrize("role", ["full_alone", "full_in_pool"])
+def test_logins_that_a_full_server_refuses_are_reported(role: str, coordinator: Coordinator, stock: Database) -> None:
+    stock.run(f"create role {role} login password 'secret'")
+    url = make_conninfo(stock.url, user=role, password="secret")
+
+    with ConnectionPool(url, min_size=0, max_size=1, timeout=0.5) as pool:
+        database = pactum.Postgres("stock", url, pool=pool if role == "full_in_pool" else None)
+        with pactum.connect(coordinator.url, databases=[database]):
+            stock.run(f"alter role {role} connection limit 0")
+
+            def is_reported() -> bool:
+                with pytest.raises(psycopg.OperationalError), pactum.transaction(), database.begin():
+                    pass
+                return "a login has failed" in reported(database)
+
+            eventually(is_reported)
+            stock.run(f"alter role {role} connection limit -1")

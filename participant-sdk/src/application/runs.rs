@@ -25,6 +25,7 @@ use futures::future::{BoxFuture, Either};
 use pactum_core::deadlock::is_with_itself;
 use pactum_core::id::Gid;
 use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
+use pactum_guards::sqlstate::Step;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Shared;
@@ -93,6 +94,8 @@ pub(super) struct Failure {
     is_certain: bool,
     /// The code of the statement that has failed, if the error shows it.
     sqlstate: Option<String>,
+    /// The error of that statement, if the state of a database's server has caused it.
+    of_database: Option<AbortReason>,
     /// Whether it is a status of gRPC or HTTP that does not blame the request.
     is_server_error: bool,
 }
@@ -310,6 +313,10 @@ async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
     if !is_conflict && failure.is_server_error && failure.may_hide_conflict() {
         is_conflict = transaction.context().look_for_hidden_failure().await;
     }
+    if let Some(reason) = &failure.of_database {
+        transaction.context().blame_database(reason).await;
+    }
+
     // If this does not reach the coordinator, the transaction aborts at its deadline.
     match transaction.abort().message(&failure.message).await {
         // Its statements were cancelled because of a deadlock, and the closure's error is only a result of that.
@@ -370,12 +377,20 @@ impl Failure {
                 .is_some_and(|inner| inner.certainty() != Certainty::DidNotHappen)
         };
         let is_certain = !causes().any(is_uncertain);
-        let sqlstate = SqlError::find(error).and_then(|error| error.sqlstate().map(str::to_owned));
+
+        let refusal = SqlError::find(error);
+        let sqlstate = refusal.as_ref().and_then(SqlError::sqlstate).map(str::to_owned);
+        let of_database = refusal.and_then(|refusal| {
+            let code = refusal.sqlstate().filter(|code| Step::Work.blames_server(code))?;
+            Some(AbortReason::of_statement(AbortKind::LocalFailure, code, None, &refusal.to_string()))
+        });
+
         Self {
             message: error.to_string(),
             again: again.filter(|_| is_certain),
             is_certain,
             sqlstate,
+            of_database,
             is_server_error: is_server_error(error),
         }
     }
@@ -394,6 +409,7 @@ impl Failure {
             again: None,
             is_certain: false,
             sqlstate: None,
+            of_database: None,
             is_server_error: false,
         }
     }
@@ -446,6 +462,9 @@ impl<'a> Joined<'a> {
             let is_outermost = !self.context.is_own() && !self.context.enlists_dropped();
             if is_outermost && failure.may_hide_conflict() {
                 self.context.look_for_hidden_failure().await;
+            }
+            if is_outermost && let Some(reason) = &failure.of_database {
+                self.context.blame_database(reason).await;
             }
             drop(self);
         })

@@ -1,11 +1,14 @@
 //! What a called service tells its caller: the branches of the call, or why the transaction must abort.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all};
 use http::header::{HeaderMap, HeaderValue};
 use pactum_core::id::{Branch, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_guards::failures::Failures;
+use pactum_guards::sqlstate::Step;
 use pactum_proto::headers::{self, ABORTED_HEADER, EnlistedHeader};
 
 use super::{Context, ENLISTED_HEADER, Enlisted, STILL_JOINED, incomplete};
@@ -18,7 +21,7 @@ type PostMortem = Box<dyn FnOnce() -> BoxFuture<'static, bool> + Send>;
 /// What a call knows of its own work.
 #[derive(Default)]
 pub(super) struct Answer {
-    post_mortems: BTreeMap<ResourceName, PostMortem>,
+    post_mortems: BTreeMap<ResourceName, (Arc<Failures>, PostMortem)>,
     /// A statement has failed, and the handler's error does not show why.
     has_hidden_failure: bool,
 }
@@ -120,16 +123,37 @@ impl Context {
         });
     }
 
-    pub(crate) fn add_post_mortem(&self, resource: &ResourceName, look: PostMortem) {
-        self.lock().answer.post_mortems.insert(resource.clone(), look);
+    pub(crate) fn add_post_mortem(&self, resource: &ResourceName, failures: Arc<Failures>, look: PostMortem) {
+        self.lock().answer.post_mortems.insert(resource.clone(), (failures, look));
     }
 
     /// A closure has failed with an error that shows no error of a database. Returns whether a statement had failed all the same.
     pub(crate) async fn look_for_hidden_failure(&self) -> bool {
-        let post_mortems = std::mem::take(&mut self.lock().answer.post_mortems);
-        let has_failed = join_all(post_mortems.into_values().map(|look| look())).await.contains(&true);
+        let has_failed = !self.failed_databases().await.is_empty();
         self.lock().answer.has_hidden_failure |= has_failed;
         has_failed
+    }
+
+    /// A closure has failed with an error that describes a server. The error does not name its database, and may come from a
+    /// connection outside of the transaction. So it counts only if a statement has failed in exactly one database.
+    pub(crate) async fn blame_database(&self, reason: &AbortReason) {
+        if let [only] = self.failed_databases().await.as_slice() {
+            only.note(Step::Work, reason);
+        }
+    }
+
+    /// Rolls the work back, and returns the record of failures of each database in which a statement had failed.
+    async fn failed_databases(&self) -> Vec<Arc<Failures>> {
+        let post_mortems = std::mem::take(&mut self.lock().answer.post_mortems);
+        let (databases, looks): (Vec<_>, Vec<_>) =
+            post_mortems.into_values().map(|(failures, look)| (failures, look())).unzip();
+
+        let have_failed = join_all(looks).await;
+        databases
+            .into_iter()
+            .zip(have_failed)
+            .filter_map(|(failures, has_failed)| has_failed.then_some(failures))
+            .collect()
     }
 
     /// The handler has returned. `is_server_error`: its status does not blame the request.

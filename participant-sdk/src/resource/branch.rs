@@ -8,8 +8,10 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Once};
 
+use futures::TryFutureExt as _;
 use pactum_core::id::{BranchId, PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_guards::sqlstate::Step;
 use pactum_timers::sdk::CANCEL_PATIENCE;
 
 use super::begun::{BegunBranches, InProgress};
@@ -116,7 +118,12 @@ impl<D: Database> Branch<D> {
             return Err(BranchError::Ended(reason));
         }
         let (begun, sibling) = (Arc::clone(database.begun()), draw());
-        context.add_post_mortem(database.name(), Box::new(move || Box::pin(post_mortem(begun, sibling))));
+        let failures = Arc::clone(&enlister.availability(database.name()).failures);
+        context.add_post_mortem(
+            database.name(),
+            failures,
+            Box::new(move || Box::pin(post_mortem(begun, sibling))),
+        );
         let global = Some((context.clone(), enlister.clone()));
         if let Some(mut work) = Work::resume(purpose, database, context, &enlister, draw(), options).await? {
             work.local.report(State::InUse);
@@ -324,8 +331,12 @@ async fn begin_caught_up<D: Database>(
     name: PreparedName,
     options: BeginOptions,
 ) -> Result<D::Local, BranchError> {
+    let note = |error: &BranchError| {
+        database.availability().failures.note(Step::Begin, &error.reason(AbortKind::LocalFailure));
+    };
+
     // A wait for the pool depends on the transaction's other branches.
-    let begin = || database.begin(name.clone(), context.deadline(), options).with(context);
+    let begin = || database.begin(name.clone(), context.deadline(), options).with(context).inspect_err(note);
     let (has_turned, local) = tokio::try_join!(catch_up(database, context), begin())?;
     if !(has_turned && local.has_early_snapshot() && local.keeps_snapshot()) {
         return Ok(local);

@@ -218,7 +218,7 @@ pub(super) async fn ready<D: Database>(
         Some(operation) => operation::execute(database, branch, operation).await?,
         None => match database.begun().take(&branch.name) {
             Some(Work::Finished(Finished { local, checked: Some(checked), .. })) => {
-                return Ok(Ready::Open(Open { local, checked }));
+                return Ok(succeeded(database, Open { local, checked }));
             }
             Some(Work::Finished(Finished { local, is_optional: true, .. })) => {
                 return Ok(Box::pin(checked(database, local)).await.map_or(Ready::Left, Ready::Open));
@@ -231,7 +231,15 @@ pub(super) async fn ready<D: Database>(
             None => return Ok(Ready::Nothing),
         },
     };
-    checked(database, local).await.map(Ready::Open)
+    checked(database, local).await.map(|open| succeeded(database, open))
+}
+
+/// Notes that work has passed its check. A reader proves no cure, since it also succeeds on a full disk.
+fn succeeded<D: Database>(database: &D, open: Open<D>) -> Ready<D> {
+    if !open.local.is_read_only() {
+        database.availability().failures.note_success();
+    }
+    Ready::Open(open)
 }
 
 /// Checks finished work, and rolls it back if it cannot be prepared.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::ResourceName;
+use pactum_guards::failures::Failures;
 use tokio::sync::{Notify, watch};
 
 use crate::context::Context;
@@ -34,6 +35,8 @@ pub struct Availability {
     /// The transactions whose work holds a connection to the resource.
     users: Mutex<BTreeMap<u64, Context>>,
     last_user: AtomicU64,
+    /// The failures that no coordinator sees as votes. `fitness.rs` reports them.
+    pub(crate) failures: Arc<Failures>,
 }
 
 #[derive(Debug, Default)]

@@ -37,7 +37,7 @@ impl Fitness {
         Self { resource, shared, tasks, last: watch::Sender::new(at_start) }
     }
 
-    /// Why the resource cannot take part, according to the newest check.
+    /// Why the resource cannot take part, according to the newest check or the failures of its branches.
     pub(super) async fn problem(&self) -> Option<String> {
         if self.claim_check() {
             let (fitness, stop) = (self.clone(), self.shared.stop.clone());
@@ -46,7 +46,9 @@ impl Fitness {
 
         let mut last = self.last.subscribe();
         drop(timeout(FITNESS_WAIT.get(), last.wait_for(|check| check.ended.is_some())).await);
-        self.last.borrow().problem.clone()
+
+        let problem = self.last.borrow().problem.clone();
+        problem.or_else(|| self.shared.availabilities.of(self.resource.name()).failures.problem())
     }
 
     /// Whether the caller must start a check. A resource that is down gets none.
@@ -67,6 +69,10 @@ impl Fitness {
 
     async fn check(&self) {
         let answer = timeout(CHECK_TIMEOUT.get(), caught(self.resource.why_unfit())).await;
+        if matches!(answer, Ok(Ok(Ok(None)))) && self.last.borrow().problem.is_some() {
+            // The cured problem explains the failures, so they must not outlast it.
+            self.shared.availabilities.of(self.resource.name()).failures.clear();
+        }
 
         self.last.send_modify(|last| {
             last.ended = Some(Instant::now());

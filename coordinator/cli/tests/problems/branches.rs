@@ -7,7 +7,7 @@ use pactum_core::outcome::HeuristicOutcome;
 use pactum_proto::v1;
 use tokio::task::block_in_place;
 
-use super::{TIMERS, document, only_problem, until_no_problem};
+use super::{TIMERS, document, only_problem, problems_when, until_no_problem};
 use crate::common::database::Database;
 use crate::common::{DEADLINE, Node, config};
 use crate::support::{ask_at, assert_exit, until};
@@ -88,5 +88,35 @@ async fn a_heuristic_outcome_outlasts_its_coordinator_and_stays_until_it_is_forg
         until_no_problem(&admin);
         assert_eq!(document(&admin, &["heuristic", "list"])["heuristics"], serde_json::json!([]));
         assert_exit(&ask_at(&admin, &["check"]), 0);
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_does_not_count_an_abort_that_only_another_coordinator_knows() {
+    let log = MemoryLog::new();
+    let (owner, other) = (node(&log).await, node(&log).await);
+    let mut bank = Database::attach(&owner, "bank-a").await;
+    let mut refusing = owner.participant("bank-b").await;
+    bank.habits(|habits| habits.finishes = false);
+
+    let id = owner.draw().await;
+    let (in_a, in_b) = (bank.enlist(&id, 1).await, refusing.enlist(&id, 2).await);
+    let commit = owner.commit(&id, &[&in_a, &in_b], v1::Wait::Decision);
+    let prepare = refusing.prepare().await;
+    bank.stands(&id, 1, v1::BranchPresence::Prepared).await;
+    let reason = v1::AbortReason { kind: v1::AbortKind::VotedNo.into(), ..v1::AbortReason::default() };
+    refusing.vote(&prepare, v1::vote::Vote::Abort(reason)).await;
+    commit.await.unwrap().unwrap();
+    drop(refusing);
+
+    let retry = |node: &Node| {
+        let (admin, id) = (node.coordinator.admin_url(), "branches_failing:bank-a");
+        problems_when(&admin, |problems| problems.iter().any(|problem| problem["id"] == id));
+        ask_at(&admin, &["problem", "retry", id])
+    };
+    block_in_place(|| {
+        let refused = retry(&other);
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("done for 0 of 1"), "{refused:?}");
+        assert_exit(&retry(&owner), 0);
     });
 }

@@ -178,3 +178,18 @@ fn check_and_status_name_a_database_that_cannot_prepare_until_it_can_again() {
         until_no_problem(admin);
     }
 }
+
+#[test]
+fn notes_that_cannot_be_read_are_a_problem_until_they_can() {
+    let shop = Shop::open();
+    let [admin, _] = shop.admins();
+    until("a sale commits", || shop.sell(0).ok());
+
+    shop.orders.psql("orders", "ALTER TABLE pactum.notes RENAME content TO damaged").unwrap();
+    let problem = only_problem(admin, |problem| problem["id"] == "notes_missing:log");
+    assert!(problem["cause"].as_str().unwrap().contains("content"), "{problem}");
+    assert_exit(&ask_at(admin, &["check"]), 1);
+
+    shop.orders.psql("orders", "ALTER TABLE pactum.notes RENAME damaged TO content").unwrap();
+    until_no_problem(admin);
+}

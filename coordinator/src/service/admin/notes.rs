@@ -82,18 +82,23 @@ impl Admin {
         self.exchange_notes(Duration::MAX).await;
     }
 
-    /// Writes what has changed, and returns all that is known. The others' notes are at most `age_max` old, if the log answers.
+    /// Writes what has changed, and returns all that is known. The others' notes are at most `age_max` old, or a problem says
+    /// why they are not.
     pub(super) async fn exchange_notes(&self, age_max: Duration) -> Cluster {
-        if self.lifecycle.is_log_available() {
-            match timeout(LOG_PATIENCE.get(), self.exchange(age_max)).await {
-                Ok(Ok(cluster)) => return cluster,
-                Ok(Err(error)) => {
-                    tracing::debug!(error = %chain(&error), "the notes for operators were not exchanged");
-                }
-                Err(_elapsed) => tracing::debug!("the notes for operators were not exchanged in time"),
-            }
+        if !self.lifecycle.is_log_available() {
+            return self.cluster(self.own_note().await);
         }
-        self.cluster(self.own_note().await)
+
+        let why = match timeout(LOG_PATIENCE.get(), self.exchange(age_max)).await {
+            Ok(Ok(cluster)) => return cluster,
+            Ok(Err(error)) => chain(&error),
+            Err(_elapsed) => String::from("the log did not answer in time"),
+        };
+        tracing::debug!(error = why, "the notes for operators were not exchanged");
+
+        let mut own = self.own_note().await;
+        own.observed.push(self.notes_not_exchanged(&why));
+        self.cluster(own)
     }
 
     /// If this is cancelled, the next call does the same again.

@@ -14,6 +14,7 @@ mod statements;
 use std::sync::Arc;
 
 use bytes::{Buf as _, BytesMut};
+use pactum_guards::sqlstate::Step;
 
 use self::own::Prepared;
 pub use self::own::Reply;
@@ -135,6 +136,8 @@ pub struct Proxy {
     pub to_client: BytesMut,
     /// Why the gateway has cancelled the running statement. The client gets this instead of the server's error.
     pub(crate) cancel_reason: Option<Report>,
+    /// The latest error of a branch's statement that the state of the server has caused. The shell takes it.
+    pub(crate) server_failure: Option<Report>,
     /// Whether only its branches may write.
     pub is_strict: bool,
     /// Whether it should end at a good moment.
@@ -314,6 +317,7 @@ impl Proxy {
                 self.block.ready(Status::read(body))
             }
             Backend::Error => {
+                self.note_server_failure(&owner, body);
                 self.replace_error(&owner, body);
                 None
             }
@@ -325,6 +329,17 @@ impl Proxy {
             End::Escaped => Event::Escaped,
             End::BegunByHand => Event::ByHand("BEGIN"),
         }))
+    }
+
+    fn note_server_failure(&mut self, owner: &Owner, body: &[u8]) {
+        if *owner != Owner::Client || self.block.role.is_none() {
+            return;
+        }
+
+        let error = Report::read(body);
+        if error.field(Field::Sqlstate).is_some_and(|code| Step::Work.blames_server(&code)) {
+            self.server_failure = Some(error);
+        }
     }
 
     fn replace_error(&mut self, owner: &Owner, body: &[u8]) {

@@ -16,6 +16,8 @@ from typing import Any
 
 import psycopg
 
+from ._series import Series
+
 #: How long a ping may take before the database counts as silent.
 PING_USUAL = 0.5
 _LOOK_AGAIN = 0.01
@@ -36,6 +38,7 @@ class Availability:
         #: Whether pings hang, as opposed to being refused.
         self.is_silent = False
         self.failed_pings = 0
+        self.failures = Series()
         #: Whether the pool has given no connection since an outage. Its pauses between attempts grow with the outage.
         self.is_pool_away = False
         self.waiting_for_pool = threading.Lock()

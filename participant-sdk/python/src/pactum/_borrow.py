@@ -36,11 +36,13 @@ async def borrow(database: Postgres, pool: Any, *, in_loop: bool, **options: flo
     get = _in_task if in_loop else _in_thread
     if pool is None:
         kind: Any = psycopg.AsyncConnection if in_loop else psycopg.Connection
-        return await get(availability, partial(kind.connect, database.own.conninfo()), kind.close)
+        with _noting_refusal(availability):
+            return await get(availability, partial(kind.connect, database.own.conninfo()), kind.close)
 
     if not is_of_psycopg(pool):
         # Another kind of pool may depend on its caller's thread or task.
-        return await pool.getconn() if in_loop else pool.getconn()
+        with _noting_refusal(availability):
+            return await pool.getconn() if in_loop else pool.getconn()
 
     if availability.is_pool_away:
         with _after_outage(database) as limit:
@@ -53,7 +55,24 @@ async def borrow(database: Postgres, pool: Any, *, in_loop: bool, **options: flo
         with contextlib.suppress(PoolTimeout):
             coming = pool.getconn(timeout=min(PING_USUAL, options.get("timeout", pool.timeout)))
             return await coming if in_loop else coming
-    return await get(availability, partial(pool.getconn, **options), pool.putconn)
+
+    with _noting_refusal(availability, lambda: pool.get_stats().get("connections_errors", 0)):
+        return await get(availability, partial(pool.getconn, **options), pool.putconn)
+
+
+@contextlib.contextmanager
+def _noting_refusal(availability: Availability, failed_in_pool: Callable[[], int] = lambda: 0) -> Iterator[None]:
+    """Counts a login that fails while the server answers pings.
+
+    A failed login has no SQLSTATE, and psycopg's pool shows only how many of its logins have failed.
+    """
+    pings, logins = availability.failed_pings, failed_in_pool()
+    try:
+        yield
+    except psycopg.OperationalError as error:
+        if (error.pgconn is not None or failed_in_pool() > logins) and availability.failed_pings == pings:
+            availability.failures.note(f"a login has failed: {error}")
+        raise
 
 
 @contextlib.contextmanager

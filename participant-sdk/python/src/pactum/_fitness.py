@@ -46,7 +46,7 @@ class Fitness:
         self._place = database.own.place
 
     def problem(self) -> str:
-        """Why the database cannot take part, according to the newest check. It is empty if the database can."""
+        """Why the database cannot take part, according to the newest check or its failed branches. Empty if it can."""
         with self._lock:
             if (self._checking is None or self._checking.done()) and self._is_due():
                 self._checking = self._threads.submit(self._check)
@@ -54,7 +54,7 @@ class Fitness:
 
         if checking is not None:
             wait([checking], _WAIT)
-        return self._problem
+        return self._problem or self._database._availability.failures.problem()
 
     def _is_due(self) -> bool:
         is_doubtful = self._problem or self._place != self._database.own.place
@@ -63,6 +63,9 @@ class Fitness:
     def _check(self) -> None:
         try:
             self._apply_rules()
+            if self._problem:
+                # The cured problem explains the failures, so they must not outlast it.
+                self._database._availability.failures.clear()
             self._problem = ""
         except psycopg.OperationalError as error:
             log.debug("database %s could not be checked: %s", self._database.name, error)

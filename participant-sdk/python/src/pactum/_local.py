@@ -330,6 +330,8 @@ class LocalWork(Work[Session]):
     def _take_if_done(self) -> Session | None:
         if self._inside:
             return None
+
+        self.database._availability.failures.note_success()
         session, self.session = self.session, None
         return session
 

@@ -99,11 +99,11 @@ class Pinger(ABC):
 
     def _ping_until_answered(self) -> None:
         state, self._problem = self._state, _NO_ANSWER
-        head_start = PING_USUAL
+        head_start, failed_before = PING_USUAL, state.failed_pings
         while not self._kept_answers(head_start) and not self._participant.stopping.is_set():
             self._probe_began = time.monotonic()
             if (problem := self._probe()) is None:
-                return
+                break
             self._problem, head_start = problem, 0
             state.is_silent = time.monotonic() - self._probe_began > PING_USUAL
             state.failed_pings += 1
@@ -112,6 +112,10 @@ class Pinger(ABC):
                 time.sleep(_RETRY_MIN)
                 state.ping_wanted.wait(_INTERVAL / 4)
                 state.ping_wanted.clear()
+
+        if state.failed_pings > failed_before:
+            # The outage explains the failed logins, so they must not outlast it.
+            state.failures.clear()
 
     def _kept_answers(self, seconds: float) -> bool:
         """Whether a kept connection answers, which saves the probe."""

@@ -62,7 +62,6 @@ pub(super) mod manual_end;
 pub(super) mod marker;
 pub(super) mod prepare;
 pub(super) mod probe;
-pub(super) mod refusals;
 pub(super) mod required;
 pub(super) mod same_database;
 pub(super) mod server_wait;

@@ -110,12 +110,7 @@ impl Resource for Inner {
     }
 
     async fn why_unfit(&self) -> Result<Option<String>, HookError> {
-        let problem = visits::why_unfit(self).await?;
-        if problem.is_some() {
-            // The problem explains the refusals, so they must not outlast its cure.
-            self.refusals.clear();
-        }
-        Ok(problem.or_else(|| self.refusals.problem()))
+        visits::why_unfit(self).await
     }
 
     fn bind(&self, enlister: Enlister) {

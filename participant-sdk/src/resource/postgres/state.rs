@@ -12,7 +12,6 @@ use super::branch::deciders::Deciders;
 use super::branch::early_votes::Early;
 use super::branch::end_limits::Ending;
 use super::branch::last::Room;
-use super::branch::refusals::Refusals;
 use super::branch::settings;
 use super::declared::{Declared, Translate};
 use super::driver::{Pooled, ServicePool};
@@ -73,7 +72,6 @@ pub(super) struct Inner {
     pub(super) begun: Arc<BegunBranches<Finished>>,
     /// The same for branches on lent sessions.
     pub(super) early: Early,
-    pub(super) refusals: Refusals,
     /// The branches that have a session, or wait for one.
     pub(super) ages: Arc<Ages>,
     pub(super) cancelling: Arc<Cancelling>,
@@ -141,7 +139,6 @@ impl Inner {
             key_locks: Locks::default(),
             begun: Arc::default(),
             early: Early::default(),
-            refusals: Refusals::default(),
             ages,
             cancelling: Arc::default(),
             usual: Arc::default(),

@@ -22,7 +22,7 @@ use super::{Caller, End, Refusal, caller, reason};
 use crate::decision_log::{AuditDraft, AuditKind, HeuristicRecord};
 use crate::error::ServiceError;
 use crate::problems::kind::PROCESS_VANISHED;
-use crate::problems::note::Cluster;
+use crate::problems::note::{Cluster, Driven};
 
 /// How many transactions are changed at once.
 const AT_ONCE: usize = 32;
@@ -45,6 +45,7 @@ struct ProblemPlan {
     acts: Vec<Act>,
     /// The notes to remove.
     notes: Vec<String>,
+    cluster: Cluster,
 }
 
 impl Admin {
@@ -91,7 +92,7 @@ impl Admin {
             shown.steps.clear();
             shown.refusal = Some(public::call_error(ErrorCode::NothingToDo, &message, None));
         }
-        Ok(ProblemPlan { problem, name, shown, acts, notes })
+        Ok(ProblemPlan { problem, name, shown, acts, notes, cluster })
     }
 
     async fn perform_for_problem(
@@ -117,7 +118,7 @@ impl Admin {
             Some(refusal) => {
                 (End::Refused(Refusal::new(ErrorCode::NothingToDo, &refusal.message)), BTreeMap::new())
             }
-            None if plan.notes.is_empty() => self.act_on_each(&plan.acts, reason).await,
+            None if plan.notes.is_empty() => self.act_on_each(&plan.acts, &plan.cluster, reason).await,
             None => (self.dismiss(&plan.notes).await, BTreeMap::new()),
         };
         self.metrics.act(plan.name, end.name());
@@ -168,8 +169,13 @@ impl Admin {
     }
 
     /// Also returns why each transaction that is left was not changed.
-    async fn act_on_each(&self, acts: &[Act], reason: &str) -> (End, BTreeMap<String, String>) {
-        let each: Vec<_> = acts.iter().map(|act| self.act_on_one(act, reason)).collect();
+    async fn act_on_each(
+        &self,
+        acts: &[Act],
+        cluster: &Cluster,
+        reason: &str,
+    ) -> (End, BTreeMap<String, String>) {
+        let each: Vec<_> = acts.iter().map(|act| self.act_on_one(act, cluster, reason)).collect();
         let ends: Vec<End> = futures::stream::iter(each).buffered(AT_ONCE).collect().await;
 
         let (mut left, mut first) = (BTreeMap::new(), None);
@@ -192,11 +198,10 @@ impl Admin {
         (end, left)
     }
 
-    async fn act_on_one(&self, act: &Act, reason: &str) -> End {
+    async fn act_on_one(&self, act: &Act, cluster: &Cluster, reason: &str) -> End {
         let work = match self.plan(act).await {
             Ok(planned) => planned.work,
-            // The transaction has ended meanwhile, or only its own coordinator knows it and keeps trying.
-            Err(ServiceError::NoTransaction { .. }) => return End::Done(String::new()),
+            Err(ServiceError::NoTransaction { .. }) => return without_work(act, cluster),
             Err(error) => Err(Refusal::new(ErrorCode::LogUnavailable, error.to_string())),
         };
         match work {
@@ -208,7 +213,7 @@ impl Admin {
                 End::Refused(Refusal::new(ErrorCode::PlanChanged, "its branch no longer waits for another"))
             }
             Err(Refusal { code: ErrorCode::NothingToDo | ErrorCode::BranchNotPrepared, .. }) => {
-                End::Done(String::new())
+                without_work(act, cluster)
             }
             Err(refusal) => End::Refused(refusal),
         }
@@ -222,6 +227,23 @@ impl Admin {
             }
         }
     }
+}
+
+/// The end of an act for which this coordinator has found nothing to do. The transaction has ended meanwhile, unless another
+/// coordinator works on it without a commit record.
+fn without_work(act: &Act, cluster: &Cluster) -> End {
+    let Act::Retry { gid } = act else { return End::Done(String::new()) };
+    let gid = gid.parse::<Gid>().ok();
+    let is_left = |Driven { transaction, .. }: &Driven| {
+        let found = transaction.id.as_ref().and_then(|id| Gid::from_slice(&id.gid).ok());
+        transaction.state() != v1::TransactionState::Committing && found == gid
+    };
+
+    let Some(owner) = cluster.others.iter().find(|note| note.driven.iter().any(is_left)) else {
+        return End::Done(String::new());
+    };
+    let message = format!("only {} works on it, and keeps trying: retry it there", owner.node.name);
+    End::Refused(Refusal::new(ErrorCode::NotOwner, message))
 }
 
 fn gids(problem: &v1::Problem) -> impl Iterator<Item = Gid> {

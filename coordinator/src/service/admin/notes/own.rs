@@ -55,6 +55,16 @@ impl Admin {
         v1::Problem { host: host.clone(), ..kind.at(name, &format!("{name} {cause}")) }
     }
 
+    /// The problem of a coordinator that must answer from old notes.
+    pub(super) fn notes_not_exchanged(&self, why: &str) -> v1::Problem {
+        let name = &self.notes.node.name;
+        let cause = format!(
+            "this list may be out of date, because {name} cannot read or write the table pactum.notes: {why}"
+        );
+        let next = "remove the cause that the error names, or end the session that locks the table";
+        v1::Problem { next: next.to_owned(), ..kind::NOTES_MISSING.at(LOG, &cause) }
+    }
+
     /// False during a start or a stop, which are no problem, and while the log is down, which is a problem of its own.
     pub(in crate::service::admin) fn should_be_ready(&self) -> bool {
         self.lifecycle.own().is_some() && !self.lifecycle.is_draining() && self.lifecycle.is_log_available()
@@ -112,10 +122,11 @@ impl Admin {
         }
 
         for failures in self.metrics.aborts().failing() {
-            let cause = format!("transactions keep failing at {}: {}", failures.meter.name, failures.message);
+            let cause =
+                format!("transactions keep failing at {}: {}", failures.meter.name, failures.series.message);
             all.push(v1::Problem {
-                since: Some(failures.since.into()),
-                transactions_affected: failures.count,
+                since: Some(failures.series.since.into()),
+                transactions_affected: failures.series.count,
                 ..kind::TRANSACTIONS_FAILING.at(&failures.meter.name, &cause)
             });
         }

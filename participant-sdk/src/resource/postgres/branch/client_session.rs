@@ -21,6 +21,7 @@ use futures::future::BoxFuture;
 use pactum_core::commit_order::CommitOrder;
 use pactum_core::id::{Branch, BranchId, PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_guards::sqlstate::Step;
 use pactum_timers::sdk::JOIN_WAIT;
 use sqlx::PgPool;
 use tokio::time::timeout;
@@ -339,10 +340,12 @@ impl LentBranch {
                 return Err(AbortReason::new(AbortKind::Requested, "the transaction has aborted"));
             };
             let voted = voting::vote(&self.inner, session, &self.branch, &self.admitted, commits_first).await;
+
+            // The program aborts after an error, so no coordinator would count this vote.
             match &voted {
-                Ok((Prepared::Yes(_), _)) => self.inner.refusals.clear(),
+                Ok((Prepared::Yes(_), _)) => self.inner.availability().failures.note_success(),
                 Ok((Prepared::ReadOnly, _)) => {}
-                Err(reason) => self.inner.refusals.note(reason),
+                Err(reason) => self.inner.availability().failures.note(Step::Vote, reason),
             }
 
             *vote = Some(voted.as_ref().map(|(prepared, _)| prepared.clone()).map_err(Clone::clone));
