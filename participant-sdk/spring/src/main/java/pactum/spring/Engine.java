@@ -105,7 +105,7 @@ final class Engine extends AbstractPlatformTransactionManager {
 
         @Override
         public void flush() {
-            resources.contexts.forEach(JpaUnit.Context::flush);
+            resources.contexts.forEach(Entities::flush);
             TransactionSynchronizationUtils.triggerFlush();
         }
 

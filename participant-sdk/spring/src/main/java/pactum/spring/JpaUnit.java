@@ -58,8 +58,8 @@ final class JpaUnit {
     }
 
     /** The unit's persistence context in one transaction. */
-    final class Context {
-        final Branch branch;
+    final class Context implements Entities {
+        private final Branch branch;
         private final Session session;
 
         Context(Branch branch, Connection connection, boolean isReadOnly) {
@@ -76,46 +76,54 @@ final class JpaUnit {
             return new EntityManagerHolder(session);
         }
 
-        /** Whether a second-level cache or a post-commit listener relies on knowing what this context commits. */
-        boolean needsOutcome() {
+        @Override
+        public boolean needsOutcome() {
             var listeners = sessions.unwrap(SessionFactoryImplementor.class).getEventEngine().getListenerRegistry();
             var hasListeners = POST_COMMIT.stream().anyMatch(type -> listeners.getEventListenerGroup(type).count() > 0);
             return branch.isConnected() && (hasCache || hasListeners);
         }
 
-        boolean isEmpty() {
+        @Override
+        public boolean isEmpty() {
             return session.getStatistics().getEntityCount() == 0;
         }
 
-        boolean isRollbackOnly() {
+        @Override
+        public boolean isRollbackOnly() {
             return session.getTransaction().isActive() && session.getTransaction().getRollbackOnly();
         }
 
-        void flush() {
+        @Override
+        public void flush() {
             if (session.getHibernateFlushMode() != FlushMode.MANUAL) {
                 translating(session::flush);
             }
         }
 
-        void commit() {
+        @Override
+        public void commit() {
             translating(session.getTransaction()::commit);
         }
 
-        void clear() {
+        @Override
+        public void clear() {
             session.clear();
         }
 
-        void evictCache() {
+        @Override
+        public void evictCache() {
             sessions.getCache().evictAllRegions();
         }
 
-        void rollBack() {
+        @Override
+        public void rollBack() {
             if (session.getTransaction().isActive()) {
                 session.getTransaction().rollback();
             }
         }
 
-        void close() {
+        @Override
+        public void close() {
             EntityManagerFactoryUtils.closeEntityManager(session);
         }
 

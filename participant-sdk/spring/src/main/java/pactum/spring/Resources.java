@@ -25,13 +25,13 @@ final class Resources {
     private static final Log LOG = LogFactory.getLog(Resources.class);
 
     final Transaction transaction;
-    final List<JpaUnit.Context> contexts = new ArrayList<>();
+    final List<Entities> contexts = new ArrayList<>();
     final Map<Object, ResourceHolderSupport> holders = new HashMap<>();
     final Hooks hooks = new Hooks(this);
     final Savepoints savepoints;
     boolean isClosed;
 
-    private @Nullable Iterator<JpaUnit.Context> uncommitted;
+    private @Nullable Iterator<Entities> uncommitted;
     private @Nullable RuntimeException commitError;
     private boolean hasCommitted;
 
@@ -90,7 +90,7 @@ final class Resources {
 
     boolean isRollbackOnly() {
         return holders.values().stream().anyMatch(ResourceHolderSupport::isRollbackOnly)
-                || contexts.stream().anyMatch(JpaUnit.Context::isRollbackOnly);
+                || contexts.stream().anyMatch(Entities::isRollbackOnly);
     }
 
     /**
@@ -105,7 +105,7 @@ final class Resources {
             transaction.check();
             if (contexts.size() > 1) {
                 // A callback of one unit's entity may change an entity of another unit.
-                contexts.forEach(JpaUnit.Context::flush);
+                contexts.forEach(Entities::flush);
             }
             uncommitted = contexts.iterator();
             continueCommit();
@@ -113,7 +113,7 @@ final class Resources {
             // Spring would report this kind of exception to hooks as STATUS_UNKNOWN.
             throw new TransactionAbortedException("its timeout has passed", error);
         } catch (OutcomeUnknownException | TransactionSystemException error) {
-            contexts.forEach(JpaUnit.Context::evictCache);
+            contexts.forEach(Entities::evictCache);
             throw error;
         } finally {
             rollBack();
@@ -149,7 +149,7 @@ final class Resources {
 
     private void commitDatabases() {
         hooks.refuseUnmanagedWork();
-        if (transaction.isJoined && (hooks.exist() || contexts.stream().anyMatch(JpaUnit.Context::needsOutcome))) {
+        if (transaction.isJoined && (hooks.exist() || contexts.stream().anyMatch(Entities::needsOutcome))) {
             transaction.fail("a called service never learns the outcome, so it cannot have transaction "
                     + "synchronizations, post-commit listeners or a second-level cache");
         }
@@ -179,7 +179,7 @@ final class Resources {
 
     void close() {
         end();
-        contexts.forEach(JpaUnit.Context::close);
+        contexts.forEach(Entities::close);
         isClosed = true;
     }
 }

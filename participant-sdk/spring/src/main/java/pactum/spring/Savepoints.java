@@ -19,13 +19,13 @@ final class Savepoints {
     }
 
     Object create() {
-        if (!resources.contexts.stream().allMatch(JpaUnit.Context::isEmpty)) {
+        if (!resources.contexts.stream().allMatch(Entities::isEmpty)) {
             throw new NestedTransactionNotSupportedException("A savepoint cannot restore JPA entities. Call flush() "
                     + "and clear() on each EntityManager before a nested transaction, and load the entities again.");
         }
 
         // An empty context may still have to delete an entity that it has never loaded.
-        resources.contexts.forEach(JpaUnit.Context::flush);
+        resources.contexts.forEach(Entities::flush);
 
         var depth = transaction.savepoints.size();
         var name = "pactum_" + depth;
@@ -40,13 +40,13 @@ final class Savepoints {
         if (transaction.enlisted.size() > mark.services) {
             transaction.fail("a savepoint cannot undo the work of a called service");
         }
-        if (resources.contexts.stream().anyMatch(JpaUnit.Context::needsOutcome)) {
+        if (resources.contexts.stream().anyMatch(Entities::needsOutcome)) {
             transaction.fail("a savepoint cannot undo work for a second-level cache or a post-commit listener");
         }
 
         transaction.executeEverywhere("ROLLBACK TO SAVEPOINT " + mark.name);
         keep(mark.depth + 1);
-        resources.contexts.forEach(JpaUnit.Context::clear);
+        resources.contexts.forEach(Entities::clear);
         resources.hooks.undoAllExcept(mark.hooks);
         if (!mark.wasRollbackOnly) {
             resources.holders.values().forEach(ResourceHolderSupport::resetRollbackOnly);
