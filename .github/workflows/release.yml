@@ -19,7 +19,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: apt-get update && apt-get install -y --no-install-recommends dpkg-dev python3-venv
+      - run: apt-get update && apt-get install -y --no-install-recommends dpkg-dev python3-venv npm maven default-jdk-headless
       - name: The tag names the version of the packages
         if: github.ref_type == 'tag'
         run: test "$GITHUB_REF_NAME" = "v$(python3 coordinator/deploy/version.py)"

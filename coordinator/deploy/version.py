@@ -1,4 +1,4 @@
-"""Prints the version of all crates and Python packages. Fails if they differ. Run it at the top of the repository."""
+"""Prints the version of all crates and packages. Fails if they differ. Run it at the top of the repository."""
 
 import json
 import re
@@ -7,6 +7,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
+from xml.etree import ElementTree
 
 
 def packages() -> Iterator[tuple[str, str]]:
@@ -18,6 +19,9 @@ def packages() -> Iterator[tuple[str, str]]:
         # Python 3.10 has no parser for TOML.
         found = re.search(r'^version = "(.+)"$', project.read_text(encoding="utf-8"), re.MULTILINE)
         yield str(project), found[1] if found else "no version"
+    node, spring = Path("participant-sdk/node/package.json"), Path("participant-sdk/spring/pom.xml")
+    yield str(node), json.loads(node.read_bytes())["version"]
+    yield str(spring), ElementTree.parse(spring).findtext("{*}version", "no version")
 
 
 def main() -> None:

@@ -91,7 +91,15 @@ LAYERS = {
         "the gateway's scanner, pipelines, kills, memory and connections",
         f"{FROM_SEED} {TEST} gateway && {LARGE} {TEST} cli gateway:: {ALOUD} --include-ignored",
     ),
-    "gateway_clients": Layer("the gateway's helpers for six frameworks", "tests/checks/gateway_clients"),
+    "gateway_clients": Layer(
+        "all variants of the gateway's clients, and their READMEs", "tests/checks/gateway_clients"
+    ),
+    "copied_helpers": Layer("the helpers that users have copied from earlier versions", "tests/checks/copied_helpers"),
+    "client_speed": Layer(
+        "each package beside the same calls by hand",
+        "cargo build --locked --release && PACTUM=$(realpath ${CARGO_TARGET_DIR:-target}/release/pactum) "
+        "WARM_UP=10 ROUNDS=21 tests/frameworks/run --speed",
+    ),
     "gateway_django": Layer("a Django shop through restarts and kills of two gateways", "tests/checks/gateway_django"),
     "django_packages": Layer("Wagtail, allauth, tenants, queues and Django's tests", "tests/checks/django_packages"),
     "waiting_speed": Layer("what the waiting rule costs in Rust, beside 0.3.0", "tests/checks/waiting_speed"),
@@ -130,6 +138,7 @@ FOR_RELEASE = {
     **{name: LAYERS[name] for name in ("features", "lean", "brokers", "oldest_rust", "dependencies")},
     **{name: LAYERS[name] for name in ("package", "release", "tutorial", "rustdoc", "book", "traffic")},
     **{name: LAYERS[name] for name in ("serial", "serial_released", "image", "incidents")},
+    **{name: LAYERS[name] for name in ("gateway_clients", "copied_helpers")},
     # At full size, a single gauntlet takes up to an hour.
     **{name: layer.shortened() for name, layer in LAYERS.items() if name.endswith("gauntlet")},
 }

@@ -24,6 +24,7 @@ GROUPS = {
     "coordinator": ["coordinator/*"],
     "sdk": ["*sdk/*"],
     "gateway": ["gateway/*", "cli/gateway", "cli/django", "cli/runbooks.*"],
+    "clients": ["clients/*"],
     "relay": ["relay/*", "cli/relay"],
     "python": ["system/python_sdk", "system/other_language", "cli/plain_http"],
     "conformance": ["*/conformance", "conformance/*"],
@@ -57,6 +58,7 @@ ONLY_IN_FULL = ["gateway_gauntlet", "last_branch_gauntlet", "majority_gauntlet"]
 
 #: The longest jobs. They begin first, so that none of them runs alone at the end.
 FIRST = [
+    "clients/suite",
     "system/ways",
     "system/conformance",
     "system/console",
@@ -119,7 +121,9 @@ def checks(python: Path) -> list[Job]:
     """The jobs that need no test program. `python` is the folder with the programs of the Python environment."""
     ruff, mypy = str(python / "ruff"), [str(python / "mypy"), "--strict", "--cache-dir", str(python.parent / "mypy")]
     interpreter = [str(python / "python"), "-B"]
+    clients = ["env", f"PACTUM={python.parents[1] / 'debug/pactum'}", "tests/frameworks/run", "--first-variants"]
     return [
+        Job("clients/suite", clients, Lane.WAITS),
         # It comes before clippy, since it would wait for cargo's lock until that has ended.
         Job("docs/examples", cargo("test", *TESTED, "--doc", "--no-fail-fast"), tests=1),
         Job("lints/rustfmt", ["cargo", "fmt", "--all", "--check"]),
@@ -137,7 +141,6 @@ def checks(python: Path) -> list[Job]:
         Job("lints/mypy_proxies", [*mypy, "tests/checks/proxies_run.py"]),
         Job("lints/mypy_release", [*mypy, "coordinator/deploy", *map(str, Path("tests/checks").glob("release_*.py"))]),
         Job("lints/mypy_django", [*mypy, "--explicit-package-bases", "."], directory=Path("examples/gateway/django")),
-        Job("lints/mypy_sqlalchemy", [*mypy, "."], directory=Path("examples/gateway/sqlalchemy")),
         Job("lints/references", [*interpreter, "tests/runner/references.py"]),
         Job("lints/circles", [*interpreter, "tests/runner/circles.py"]),
         Job("lints/layers", [*interpreter, "tests/runner/layers.py"]),

@@ -1,6 +1,5 @@
 """The hazards of Laravel: unchecked connections, second connections, and hooks that run inside its commit."""
 
-from rails.helper_scenarios import *  # noqa: F403
 from steps import atomic, both, fails, hook, sql, write
 
 

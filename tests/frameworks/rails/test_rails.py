@@ -1,6 +1,5 @@
 """The hazards of Rails: jumps, the query cache, and the callbacks of records."""
 
-from rails.helper_scenarios import *  # noqa: F403
 from steps import RAISE, atomic, both, caught, fails, hook, lock, note, sql, transaction, write
 from test_locks import late_rival
 

@@ -1,4 +1,4 @@
-//! The examples in Python. `tests/checks/gateway_clients` runs the others.
+//! The example for Django. `tests/frameworks` tests the other clients.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -23,31 +23,29 @@ pub(crate) static PYTHON: LazyLock<PathBuf> = LazyLock::new(|| {
     Path::new(stdout(&made).trim()).join("python")
 });
 
-fn buy(framework: &str, gateway: &Gateway, item: &str) -> Command {
-    let program: &[&str] =
-        if framework == "django" { &["-m", "django", "buy", "--settings", "settings"] } else { &["buy.py"] };
+fn buy(gateway: &Gateway, item: &str) -> Command {
     let mut command = Command::new(&*PYTHON);
-    command.arg("-B").args(program).arg(item).current_dir(example(framework));
+    command
+        .args(["-B", "-m", "django", "buy", "--settings", "settings", item])
+        .current_dir(example("django"));
     command.env("GATEWAY_PORT", gateway.port().to_string());
     command
 }
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs Django: tests/run all")]
-fn django_and_sqlalchemy_commit_in_both_databases_or_in_none() {
-    for framework in ["django", "sqlalchemy"] {
-        let shop = Shop::open();
-        let gateway = Gateway::start(&mut shop.command(shop.0.port()));
-        // The stock has no chair, and the orders refuse a second vase at their COMMIT.
-        for (item, commits, sold) in
-            [("lamp", true, 1), ("chair", false, 1), ("vase", true, 2), ("vase", false, 2)]
-        {
-            let output = buy(framework, &gateway, item).output().unwrap();
-            assert_exit(&output, i32::from(!commits));
-            assert_eq!(stdout(&output).contains("bought"), commits);
-            assert!(commits || stderr(&output).contains("IntegrityError"), "{}", stderr(&output));
-            assert_eq!(shop.sold(), sold, "{framework}: {item}");
-        }
+fn django_commits_in_both_databases_or_in_none() {
+    let shop = Shop::open();
+    let gateway = Gateway::start(&mut shop.command(shop.0.port()));
+    // The stock has no chair, and the orders refuse a second vase at their COMMIT.
+    for (item, commits, sold) in
+        [("lamp", true, 1), ("chair", false, 1), ("vase", true, 2), ("vase", false, 2)]
+    {
+        let output = buy(&gateway, item).output().unwrap();
+        assert_exit(&output, i32::from(!commits));
+        assert_eq!(stdout(&output).contains("bought"), commits);
+        assert!(commits || stderr(&output).contains("IntegrityError"), "{}", stderr(&output));
+        assert_eq!(shop.sold(), sold, "{item}");
     }
 }
 
@@ -123,8 +121,7 @@ fn django_stays_atomic_when_the_gateway_or_the_service_is_killed() {
         let mut outcomes = [0; 2];
         for step in 0.. {
             trap.is_counting.store(false, Ordering::Relaxed);
-            let service =
-                buy("django", &gateway, "lamp").stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+            let service = buy(&gateway, "lamp").stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
             let victim = if kills_gateway { &gateway.child } else { &service };
             trap.victim.store(victim.id().try_into().unwrap(), Ordering::Relaxed);
             trap.left.store(step, Ordering::Relaxed);

@@ -1,4 +1,0 @@
-<!-- No log: the result and exceptions are all that this prints. -->
-<configuration>
-  <root level="off"/>
-</configuration>

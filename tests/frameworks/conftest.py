@@ -1,0 +1,92 @@
+"""A test with the fixture `app` runs for each chosen variant, and one with `package` for each chosen package."""
+
+import pytest
+
+pytest.register_assert_rewrite("stage")
+
+from clients import CLIENTS, PACKAGES, Driver  # noqa: E402
+from stage import Stage  # noqa: E402
+from steps import atomic, both_now  # noqa: E402
+
+MODES = ("readme", "speed")
+
+
+def pytest_addoption(parser):
+    parser.addoption("--client", action="append", help="a client such as go, or a variant such as go:gorm")
+    parser.addoption("--first-variants", action="store_true", help="one variant of each package")
+    parser.addoption("--readme", action="store_true", help="install the packages, and run their READMEs' programs")
+    parser.addoption("--speed", action="store_true", help="compare the packages with the same calls by hand")
+
+
+def is_among(name, words):
+    return name in words or name.partition(":")[0] in words
+
+
+def chosen(config):
+    if config.option.first_variants:
+        return [f"{client}:{variants[0]}" for client, variants in PACKAGES.items()]
+    names = [f"{client}:{variant}" for client, variants in CLIENTS.items() for variant in variants]
+    words = config.option.client or CLIENTS
+    if unknown := set(words) - {*names, *CLIENTS}:
+        raise pytest.UsageError(f"There is no client {unknown.pop()}. Choose from {', '.join(names)}.")
+    return [name for name in names if is_among(name, words)]
+
+
+def chosen_packages(config):
+    return [package for package in PACKAGES if any(is_among(name, [package]) for name in chosen(config))]
+
+
+def pytest_generate_tests(metafunc):
+    if "variant" in metafunc.fixturenames:
+        metafunc.parametrize("variant", chosen(metafunc.config), scope="session", indirect=True)
+    if "package" in metafunc.fixturenames:
+        metafunc.parametrize("package", chosen_packages(metafunc.config))
+
+
+def applies(item):
+    if any(bool(item.get_closest_marker(mode)) != item.config.getoption(mode) for mode in MODES):
+        return False
+    if "all_packages" in item.fixturenames:
+        return chosen_packages(item.config) == list(PACKAGES)
+    if "variant" not in item.fixturenames:
+        return True
+
+    limits = [mark.args for mark in item.iter_markers("only")] + [PACKAGES for _ in item.iter_markers("packages")]
+    if item.path.parent.name in CLIENTS:
+        limits.append([item.path.parent.name])
+    return all(is_among(item.callspec.params["variant"], words) for words in limits)
+
+
+def pytest_collection_modifyitems(items):
+    items[:] = filter(applies, items)
+
+
+@pytest.fixture(scope="session")
+def stage():
+    return Stage()
+
+
+@pytest.fixture(scope="session")
+def variant(request):
+    return request.param
+
+
+@pytest.fixture
+def all_packages():
+    return [f"{package}:{variants[0]}" for package, variants in PACKAGES.items()]
+
+
+@pytest.fixture(scope="session")
+def driver(variant, stage):
+    with Driver(variant, stage) as started:
+        yield started
+
+
+@pytest.fixture
+def app(driver, stage):
+    """A driver. After the test, no unexpected row may exist, and the driver must be able to commit."""
+    yield driver
+    stage.restore()
+    stage.expect()
+    driver.run(atomic(*both_now(9), retries=0))
+    stage.expect([9], [9])

@@ -1,0 +1,82 @@
+"""The steps that a driver runs. README.md describes them."""
+
+import pytest
+from clients import Failed
+
+DATABASES = ("orders", "stock")
+each_database = pytest.mark.parametrize("db", DATABASES)
+
+RAISE = {"op": "raise"}
+
+
+def fails(pattern=None):
+    return pytest.raises(Failed, match=pattern)
+
+
+def other(db):
+    return "stock" if db == "orders" else "orders"
+
+
+def atomic(*steps, **options):
+    return {"op": "atomic", "steps": steps, **options}
+
+
+def transaction(db, *steps):
+    return {"op": "transaction", "db": db, "steps": steps}
+
+
+def write(db, n):
+    return {"op": "write", "db": db, "n": n}
+
+
+def both(n):
+    """Writes to both databases. An ORM may delay that until the commit."""
+    return [write(db, n) for db in DATABASES]
+
+
+def sql(db, text):
+    return {"op": "sql", "db": db, "text": text}
+
+
+def insert(db, n):
+    """Writes at once."""
+    return sql(db, f"INSERT INTO notes (n) VALUES ({n})")
+
+
+def both_now(n):
+    """Makes `orders` the root."""
+    return [insert(db, n) for db in DATABASES]
+
+
+def lock(db):
+    return sql(db, "UPDATE locks SET n = 0")
+
+
+def next_number(db):
+    """After a read of old rows, the number is taken, and the commit fails."""
+    return sql(db, "INSERT INTO notes (n) SELECT count(*) + 1 FROM notes")
+
+
+def conflict(db, times):
+    """Fails with 40001 so many times in one test."""
+    return sql(db, f"SELECT conflict({times})")
+
+
+def note(text):
+    return {"op": "note", "text": text}
+
+
+def caught(*steps):
+    return {"op": "try", "steps": steps}
+
+
+def hook(*steps):
+    return {"op": "hook", "steps": steps}
+
+
+def call(url, *steps):
+    return {"op": "call", "url": url, "steps": steps}
+
+
+def repeat(n, *steps):
+    return {"op": "repeat", "n": n, "steps": steps}

@@ -1,0 +1,111 @@
+"""Lost connections, lost answers, a killed gateway and a deploy."""
+
+import itertools
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from clients import PACKAGES
+from gateway_stage import processes
+from steps import atomic, both, both_now, caught, each_database, fails, hook, lock, note, transaction
+
+
+@each_database
+def test_nothing_commits_after_a_lost_connection(app, stage, db):
+    lose = caught(transaction(db, stage.visit(stage.balancer.cut), lock(db)))
+    with fails():
+        app.run(atomic(*both_now(1), lose, *map(caught, both_now(2) * 2), retries=0))
+
+
+@pytest.mark.packages
+def test_a_pool_full_of_closed_connections_fails_no_request(app, stage):
+    meet = stage.visit(threading.Barrier(8, timeout=processes.LIMIT).wait)
+    with ThreadPoolExecutor(8) as threads:
+        list(threads.map(lambda n: app.run(atomic(*both_now(n), meet)), range(1, 9)))
+    stage.balancer.cut()
+    assert app.run(atomic(note("run"), *both_now(9), retries=0)) == ["run"]
+    stage.expect(range(1, 10), range(1, 10))
+
+
+def test_a_commit_whose_answer_is_lost_succeeds(app, stage):
+    was_cut = stage.once_before("stock", "COMMIT PREPARED", stage.balancer.cut)
+    assert app.run(atomic(note("run"), *both_now(1), hook(note("hook")))) == ["run", "hook"]
+    assert was_cut.is_set()
+    stage.expect([1], [1])
+
+
+def test_without_any_gateway_the_error_has_the_receipt(app, stage):
+    def cut_off():
+        stage.balancer.targets = []
+        stage.balancer.cut()
+
+    stage.once_before("stock", "COMMIT PREPARED", cut_off)
+    with fails("OutcomeUnknown") as failure:
+        app.run(atomic(note("run"), *both_now(1), hook(note("hook")), retries=3))
+    assert failure.value.notes == ["run"]
+
+    stage.restore()
+    assert app.run({"op": "outcome", "text": failure.value.receipt}) == ["committed"]
+    stage.expect([1], [1])
+
+
+def kill_gateway_before(stage, statement):
+    """Moves all clients to one gateway, which is killed when it sends this statement to `orders`."""
+    victim, survivor = stage.balancer.targets
+    stage.balancer.targets = [victim]
+    stage.balancer.cut()
+
+    def kill():
+        stage.balancer.targets = [survivor]
+        stage.stop_gateway(victim, signal.SIGKILL)
+
+    return stage.once_before("orders", statement, kill)
+
+
+def test_a_gateway_is_killed_after_the_decision(app, stage):
+    was_killed = kill_gateway_before(stage, "COMMIT PREPARED")
+    assert app.run(atomic(note("run"), *both_now(1), hook(note("hook")), retries=3)) == ["run", "hook"]
+    assert was_killed.wait(processes.LIMIT)
+    stage.expect([1], [1])
+
+
+def test_a_gateway_is_killed_before_the_decision(app, stage):
+    was_killed = kill_gateway_before(stage, "PREPARE TRANSACTION")
+    sale = atomic(note("run"), *both_now(1), hook(note("hook")), retries=3)
+    if app.client in PACKAGES:
+        notes = app.run(sale)
+        assert notes[:2] == ["run", "run"] and notes.count("hook") == 1
+        stage.expect([1], [1])
+    else:
+        with fails() as failure:
+            app.run(sale)
+        assert failure.value.notes == ["run"] and not failure.value.receipt
+    assert was_killed.wait(processes.LIMIT)
+
+
+def test_a_deploy_of_both_gateways_fails_no_request(app, stage):
+    numbers, committed, is_over = itertools.count(1), [], threading.Event()
+
+    def customer():
+        while not is_over.wait(0.05):
+            app.run(atomic(*both(n := next(numbers))))
+            committed.append(n)
+
+    def await_more_sales():
+        goal = len(committed) + 4
+        processes.wait_until(lambda: len(committed) >= goal or any(each.done() for each in customers), "no sales")
+
+    with ThreadPoolExecutor() as threads:
+        customers = [threads.submit(customer) for _ in range(2)]
+        try:
+            for port in list(stage.balancer.targets):
+                await_more_sales()
+                stage.stop_gateway(port)
+                stage.restore()
+            await_more_sales()
+        finally:
+            is_over.set()
+    stage.expect(sorted(committed), sorted(committed))
+    for each in customers:
+        each.result()
