@@ -9,6 +9,7 @@ from stage import Stage  # noqa: E402
 from steps import atomic, both_now  # noqa: E402
 
 MODES = ("readme", "speed")
+FIRST_VARIANTS = [f"{package}:{variants[0]}" for package, variants in PACKAGES.items()]
 
 
 def pytest_addoption(parser):
@@ -23,13 +24,11 @@ def is_among(name, words):
 
 
 def chosen(config):
-    if config.option.first_variants:
-        return [f"{client}:{variants[0]}" for client, variants in PACKAGES.items()]
     names = [f"{client}:{variant}" for client, variants in CLIENTS.items() for variant in variants]
     words = config.option.client or CLIENTS
     if unknown := set(words) - {*names, *CLIENTS}:
         raise pytest.UsageError(f"There is no client {unknown.pop()}. Choose from {', '.join(names)}.")
-    return [name for name in names if is_among(name, words)]
+    return [name for name in (FIRST_VARIANTS if config.option.first_variants else names) if is_among(name, words)]
 
 
 def chosen_packages(config):
@@ -73,7 +72,7 @@ def variant(request):
 
 @pytest.fixture
 def all_packages():
-    return [f"{package}:{variants[0]}" for package, variants in PACKAGES.items()]
+    return FIRST_VARIANTS
 
 
 @pytest.fixture(scope="session")

@@ -91,9 +91,7 @@ LAYERS = {
         "the gateway's scanner, pipelines, kills, memory and connections",
         f"{FROM_SEED} {TEST} gateway && {LARGE} {TEST} cli gateway:: {ALOUD} --include-ignored",
     ),
-    "gateway_clients": Layer(
-        "all variants of the gateway's clients, and their READMEs", "tests/checks/gateway_clients"
-    ),
+    "gateway_clients": Layer("all clients of the gateway, and their READMEs", "tests/checks/gateway_clients"),
     "copied_helpers": Layer("the helpers that users have copied from earlier versions", "tests/checks/copied_helpers"),
     "client_speed": Layer(
         "each package beside the same calls by hand",

@@ -37,6 +37,9 @@ GROUPS = {
     "tools": ["*"],
 }
 
+#: The packages that tests/frameworks judges.
+CLIENT_PACKAGES = ["spring", "go", "node", "sqlalchemy"]
+
 #: How many tests of a job that waits run at once, if not three.
 THREADS = {
     "system/ways": 4,
@@ -58,7 +61,6 @@ ONLY_IN_FULL = ["gateway_gauntlet", "last_branch_gauntlet", "majority_gauntlet"]
 
 #: The longest jobs. They begin first, so that none of them runs alone at the end.
 FIRST = [
-    "clients/suite",
     "system/ways",
     "system/conformance",
     "system/console",
@@ -70,6 +72,7 @@ FIRST = [
     "cli/django",
     "system/log_full",
     "system/crash_points",
+    "clients/*",
 ]
 
 
@@ -123,7 +126,8 @@ def checks(python: Path) -> list[Job]:
     interpreter = [str(python / "python"), "-B"]
     clients = ["env", f"PACTUM={python.parents[1] / 'debug/pactum'}", "tests/frameworks/run", "--first-variants"]
     return [
-        Job("clients/suite", clients, Lane.WAITS),
+        *(Job(f"clients/{name}", [*clients, "--client", name], Lane.WAITS) for name in CLIENT_PACKAGES),
+        Job("clients/together", [*clients, "-k", "all_languages"], Lane.WAITS),
         # It comes before clippy, since it would wait for cargo's lock until that has ended.
         Job("docs/examples", cargo("test", *TESTED, "--doc", "--no-fail-fast"), tests=1),
         Job("lints/rustfmt", ["cargo", "fmt", "--all", "--check"]),
