@@ -202,3 +202,10 @@ def test_the_second_level_cache_gets_only_committed_rows(variant, stage, context
     assert stage.rows("stock") == [3]
     for db in DATABASES:
         stage.direct[db].execute("DELETE FROM notes")
+
+
+@with_jpa
+def test_a_filter_that_would_be_lost_is_refused(variant, stage):
+    with Driver(variant, stage, FILTER="1") as app, fails("the filter tenant"):
+        app.run(atomic(*both(1)))
+    stage.expect()

@@ -69,7 +69,7 @@ final class Branch {
             return call("SELECT pactum.enter(?)", options);
         } catch (SQLException error) {
             if (driver == null || Errors.hasState(error, "3F000", "42883")) {
-                throw new SQLException(pool + " must connect to a Pactum gateway of version 0.3 or later", error);
+                throw new SQLException(pool + " must connect to a Pactum gateway that has pactum.enter", error);
             }
             throw error;
         }

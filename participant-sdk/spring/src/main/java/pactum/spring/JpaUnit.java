@@ -57,6 +57,24 @@ final class JpaUnit {
         return holder instanceof EntityManagerHolder || key instanceof EntityManager;
     }
 
+    /** Spring's entityManagerInitializer cannot run on Pactum's sessions, which would lack a tenant's filter. */
+    void refuseInitializedFilters() {
+        if (sessions.getDefinedFilterNames().isEmpty()) {
+            return;
+        }
+
+        try (var initialized = ((EntityManagerFactoryInfo) factory).createNativeEntityManager(null);
+                var plain = sessions.openSession()) {
+            var session = initialized.unwrap(Session.class);
+            for (var name : sessions.getDefinedFilterNames()) {
+                if (session.getEnabledFilter(name) != null && plain.getEnabledFilter(name) == null) {
+                    throw new IllegalStateException("Pactum does not run the entityManagerInitializer that turns on "
+                            + "the filter " + name + ". Use @FilterDef(autoEnabled = true) instead.");
+                }
+            }
+        }
+    }
+
     /** The unit's persistence context in one transaction. */
     final class Context implements Entities {
         private final Branch branch;

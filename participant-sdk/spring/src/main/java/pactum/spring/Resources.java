@@ -39,6 +39,8 @@ final class Resources {
         this.transaction = transaction;
         savepoints = new Savepoints(this);
 
+        units.forEach(JpaUnit::refuseInitializedFilters);
+
         var definition = transaction.definition;
         for (var branch : transaction.branches) {
             var connection = BranchConnection.of(this, branch);

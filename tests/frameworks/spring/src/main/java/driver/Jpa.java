@@ -4,6 +4,7 @@ import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
 import java.util.Map;
 import javax.sql.DataSource;
+import org.hibernate.Session;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Profile;
@@ -48,6 +49,9 @@ class Jpa {
         unit.setJpaPropertyMap(Map.of(
                 "hibernate.cache.use_second_level_cache", System.getenv("CACHE") != null,
                 "hibernate.cache.region_prefix", name));
+        if (System.getenv("FILTER") != null) {
+            unit.setEntityManagerInitializer(entities -> entities.unwrap(Session.class).enableFilter("tenant"));
+        }
         return unit;
     }
 

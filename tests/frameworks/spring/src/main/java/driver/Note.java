@@ -6,10 +6,12 @@ import jakarta.persistence.GeneratedValue;
 import jakarta.persistence.Id;
 import jakarta.persistence.SequenceGenerator;
 import jakarta.persistence.Table;
+import org.hibernate.annotations.FilterDef;
 
 /** Its id comes from a sequence, so that Hibernate delays the INSERT until the flush. */
 @Entity
 @Cacheable
+@FilterDef(name = "tenant")
 @Table(name = "notes")
 public class Note {
     @Id
