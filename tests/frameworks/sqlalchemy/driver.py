@@ -135,6 +135,10 @@ class Program:
                 session().add(self.kept.setdefault(db, models[db](n=step["n"])))
             case "increment_kept":
                 within(session().begin_nested(), lambda _: setattr(self.kept[db], "n", self.kept[db].n + 1))
+            case "change_kept":
+                self.kept[db].n = step["n"]
+            case "return_computed":
+                self.notes.append(wait(pactum.run(native(self.compute, db))).n)
             case "delete_kept":
                 wait(session().delete(self.kept[db]))
             case "spawn":
@@ -155,6 +159,11 @@ class Program:
         result = wait(pactum.run(native(self.run, step["steps"], None, step.get("text")), key=key, **options))
         if key:
             self.notes.append(result)
+
+    def compute(self, db):
+        row = wait(pactum.session(makers[db]).merge(self.kept[db]))
+        row.n = models[db].n + 1
+        return row
 
     def by_hand(self, steps):
         sessions = {db: maker() for db, maker in makers.items()}

@@ -114,6 +114,18 @@ def test_one_session_with_binds_covers_both_databases(variant, stage):
     stage.expect([3], [1, 3])
 
 
+def test_a_conflict_cannot_drop_the_changes_of_a_detached_object(app, stage):
+    save = step("add_kept", n=1)
+    with fails("detached object"):
+        app.run(atomic(save), step("change_kept", n=2), atomic(save, write("stock", 2), conflict("stock", 1)))
+    stage.expect([1], [])
+
+
+def test_a_returned_object_has_its_computed_columns(app, stage):
+    assert app.run(atomic(step("add_kept", n=1)), step("return_computed")) == [2]
+    stage.expect([2], [])
+
+
 def test_the_error_names_a_missing_gateway(variant, stage):
     with Driver(variant, stage, stage.server.port) as app, fails("PostgreSQL itself"):
         app.run(atomic(*both(1)))

@@ -13,9 +13,10 @@ from typing_extensions import Unpack
 from . import ending, keys, statements
 from .calls import Call
 from .databases import Databases
-from .errors import OutcomeUnknown, Refused, is_conflict
+from .errors import Aborted, OutcomeUnknown, Refused, is_conflict
 from .keys import Key
 from .options import BlockOptions, JoinOptions, Options
+from .results import load_result
 from .savepoints import Savepoint
 from .transactions import Transaction, current, inside
 
@@ -24,6 +25,10 @@ T = TypeVar("T")
 S = TypeVar("S", bound=Session)
 
 UNFINISHED = "a block cannot yield, so decorate the route and not a dependency; for `async def`, use AsyncPactum"
+UNREPEATABLE = (
+    "the block cannot run again after its conflict, since the rollback has erased the changes of a detached object: "
+    "load and change that object in the block, or use session.merge() instead of session.add()"
+)
 
 
 class Pactum:
@@ -139,6 +144,8 @@ def run(databases: Databases, work: Callable[[], T], options: Options, key: Key 
             ending.roll_back(transaction)
             if not isinstance(error, Exception) or retries <= 0 or not is_conflict(cause):
                 raise
+            if transaction.has_outside_changes:
+                raise Aborted(UNREPEATABLE) from error
 
         databases.sleep(random.uniform(0, pause_max))
         retries, pause_max = retries - 1, min(2 * pause_max, 1)
@@ -150,6 +157,7 @@ def run_once(transaction: Transaction, work: Callable[[], T], key: Key | None) -
         return cast(T, json.loads(stored))
 
     result = work()
+    load_result(transaction, result)
     if key:
         keys.store(transaction, key, result)
     ending.Commit(transaction).run()

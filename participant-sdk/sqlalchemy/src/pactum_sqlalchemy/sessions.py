@@ -82,6 +82,10 @@ class Levels:
         finally:
             self.stack.pop()
 
+    def note_attached(self, instance: object) -> None:
+        if not self.is_restoring and self.session.is_modified(instance):
+            self.transaction.has_outside_changes = True
+
     def restore_objects(self) -> None:
         """Resets objects as a rollback does. SQLAlchemy forgets those of a level that was ended with `close()`."""
         level = self.stack[-1]
@@ -147,6 +151,7 @@ def block_class(base: type[Session]) -> type[BlockSession]:
     mixed = type(base.__name__, (BlockSession, base), {})
     event.listen(mixed, "pending_to_persistent", lambda session, row: session.pactum.stack[-1].inserted.append(row))
     event.listen(mixed, "persistent_to_deleted", lambda session, row: session.pactum.stack[-1].deleted.append(row))
+    event.listen(mixed, "detached_to_persistent", lambda session, row: session.pactum.note_attached(row))
     # A failed flush rolls back without `Levels.roll_back`.
     event.listen(mixed, "after_rollback", lambda session: session.pactum.restore_objects())
     return mixed

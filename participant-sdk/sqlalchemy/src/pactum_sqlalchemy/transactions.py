@@ -56,6 +56,8 @@ class Transaction:
         self.ended = 0
         #: A server-side cursor can take locks at any later fetch, which no event reports.
         self.has_cursor = False
+        #: A detached object has brought changes into the block. A rollback erases them, so no other run has them.
+        self.has_outside_changes = False
 
         #: Why the transaction cannot commit, even if the application has caught the error.
         self.failure: BaseException | None = None
