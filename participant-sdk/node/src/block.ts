@@ -92,7 +92,7 @@ export class Block {
     }
 
     for (let inner = this.#child; inner; inner = inner.#child) {
-      if (inner.#saved.has(branch)) inner.#irreversible = "an outer block has used its database at the same time";
+      inner.#irreversible = "an outer block has worked at the same time: put all that work into one nested atomic()";
     }
   }
 

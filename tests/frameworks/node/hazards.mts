@@ -104,6 +104,16 @@ test("a nested rollback cannot drop a statement of the outer block", async () =>
   await assert.rejects(atomic(work), /at the same time/);
 });
 
+test("a nested rollback cannot leave its half in another database", async () => {
+  const work = async () => {
+    const trx = await orders.transaction();
+    await trx("notes").insert({ n: 1 });
+    await pool.query("INSERT INTO notes (n) VALUES (1)");
+    await trx.rollback();
+  };
+  await assert.rejects(atomic(work), /at the same time/);
+});
+
 test("a block with a running statement or an open transaction commits nothing", async () => {
   const forget = () => void pool.query("SELECT pg_sleep(0.2)").catch(() => {});
   await assert.rejects(
