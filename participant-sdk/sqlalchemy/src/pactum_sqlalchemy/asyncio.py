@@ -13,6 +13,7 @@ from sqlalchemy.util import await_only, greenlet_spawn
 from typing_extensions import Unpack
 
 from . import blocks, statements
+from .arguments import check_arguments
 from .calls import Call
 from .databases import Databases, Maker
 from .errors import Refused
@@ -46,6 +47,7 @@ class AsyncPactum:
 
             @wraps(function)
             async def block(*arguments: P.args, **keywords: P.kwargs) -> T:
+                check_arguments(self.databases, [*arguments, *keywords.values()])
                 return await self.run(partial(function, *arguments, **keywords), **options)
 
             return block

@@ -11,6 +11,7 @@ from sqlalchemy.orm import Session, sessionmaker
 from typing_extensions import Unpack
 
 from . import ending, keys, statements
+from .arguments import check_arguments
 from .calls import Call
 from .databases import Databases
 from .errors import Aborted, OutcomeUnknown, Refused, is_conflict
@@ -52,6 +53,7 @@ class Pactum:
 
             @wraps(function)
             def block(*arguments: P.args, **keywords: P.kwargs) -> T:
+                check_arguments(self.databases, [*arguments, *keywords.values()])
                 return self.run(partial(function, *arguments, **keywords), **options)
 
             return block
