@@ -23,6 +23,12 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: tests/frameworks/go/go.mod
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
       - run: .ci/run
       - if: failure()
         uses: actions/upload-artifact@v4
@@ -43,6 +49,12 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # For Oracle's MySQL.
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: tests/frameworks/go/go.mod
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
       - run: tests/full
       - if: always()
         uses: actions/upload-artifact@v4

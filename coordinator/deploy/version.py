@@ -19,6 +19,9 @@ def packages() -> Iterator[tuple[str, str]]:
         # Python 3.10 has no parser for TOML.
         found = re.search(r'^version = "(.+)"$', project.read_text(encoding="utf-8"), re.MULTILINE)
         yield str(project), found[1] if found else "no version"
+    go = Path("participant-sdk/go/client.go")
+    found = re.search(r'^const Version = "(.+)"$', go.read_text(encoding="utf-8"), re.MULTILINE)
+    yield str(go), found[1] if found else "no version"
     node, spring = Path("participant-sdk/node/package.json"), Path("participant-sdk/spring/pom.xml")
     yield str(node), json.loads(node.read_bytes())["version"]
     yield str(spring), ElementTree.parse(spring).findtext("{*}version", "no version")

@@ -130,7 +130,7 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 		return t.adopt(text)
 	})
 	if hasState(err, "3F000", "42883") {
-		err = fmt.Errorf("the pool leads to PostgreSQL itself, or to a gateway older than 0.3.0: %w", err)
+		err = fmt.Errorf("the pool leads to PostgreSQL itself, or to a gateway without pactum.enter: %w", err)
 	}
 	if err != nil {
 		return nil, t.fail(err)
