@@ -38,6 +38,7 @@ pub(super) struct Managed {
 
 /// The transaction block of a session.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 pub(super) struct Block {
     pub(super) status: Status,
     pub(super) savepoints: Savepoints,

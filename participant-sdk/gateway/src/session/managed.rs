@@ -117,7 +117,7 @@ impl Options {
                 }
                 "name" => options.root.name = Some(value.into_owned()),
                 "traceparent" => {
-                    options.root.traceparent = headers::is_traceparent(&value).then(|| value.into())
+                    options.root.traceparent = headers::is_traceparent(&value).then(|| value.into());
                 }
                 "savepoints" if value.is_empty() => return Err(invalid("a prefix in the option savepoints")),
                 "savepoints" => options.savepoint_prefix = value.into_owned(),
