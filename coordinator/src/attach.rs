@@ -13,14 +13,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use futures::future::join_all;
 use pactum_core::coordinator::{Answer as CoreAnswer, Event, InquiryAnswer};
 use pactum_core::deadlock::{Deadlock, LockWait};
 use pactum_core::id::{Gid, ResourceName};
 use pactum_core::spelling;
 use pactum_core::vote::{AbortKind, AbortReason};
-use pactum_proto::frames::Frame;
-use tonic::Streaming;
+use pactum_proto::values::ParticipantMessage;
+use tokio::sync::watch;
+use tokio_stream::wrappers::WatchStream;
 
 use crate::access::caller::{self, Caller};
 use crate::decision_log::DecisionLog;
@@ -35,7 +37,7 @@ use crate::session::Session;
 use crate::shard::{Input, Request, Shards};
 use crate::stalls::Stalls;
 use crate::tasks::Tasks;
-use crate::wire::{self, Answer, FromParticipant, Hello, Refused, ToParticipant};
+use crate::wire::{self, Answer, FromParticipant, Hello, Inbound, Refused, ToParticipant};
 use crate::witness;
 use rights::{may_say, speaks_as_itself};
 
@@ -60,7 +62,7 @@ impl SessionContext {
     /// Serves one stream from its Hello to its end.
     pub(crate) async fn serve(
         self,
-        mut inbound: Streaming<Frame>,
+        mut inbound: Inbound<ParticipantMessage>,
         outbox: Outbox<ToParticipant>,
         peer: String,
         caller: Option<Caller>,
@@ -108,7 +110,7 @@ impl SessionContext {
             session.is_heard.store(true, Ordering::Relaxed);
         };
         let error = tokio::select! {
-            error = self.converse(&session, &mut inbound, rest, &mut standing, hearing) => error,
+            error = self.converse(&session, &mut inbound, rest, standing, hearing) => error,
             error = caller::ended(session.caller.as_ref()) => Err(error),
         };
         match &error {
@@ -123,15 +125,16 @@ impl SessionContext {
     /// Reads the first request, which must begin with a Hello, and checks that the caller may register its resources.
     async fn hello(
         &self,
-        inbound: &mut Streaming<Frame>,
+        inbound: &mut Inbound<ParticipantMessage>,
         caller: Option<&Caller>,
     ) -> Result<(Hello, Vec<wire::Read>), ServiceError> {
-        let first = tokio::time::timeout(self.hello_timeout, inbound.message())
+        let first = tokio::time::timeout(self.hello_timeout, inbound.next())
             .await
             .map_err(|_elapsed| ServiceError::malformed("messages", "no hello in time"))?
+            .transpose()
             .map_err(|status| ServiceError::from_stream(&status))?
             .ok_or_else(|| ServiceError::malformed("messages", "the stream ended before a hello"))?;
-        let (hello, rest) = wire::opening(&first.0)?;
+        let (hello, rest) = wire::opening(first)?;
         caller.map_or(Ok(()), |caller| caller.speaks_for(hello.resources.keys()))?;
         Ok((hello, rest))
     }
@@ -140,28 +143,26 @@ impl SessionContext {
     async fn converse(
         &self,
         session: &Arc<Session>,
-        inbound: &mut Streaming<Frame>,
+        inbound: &mut Inbound<ParticipantMessage>,
         rest: Vec<wire::Read>,
-        standing: &mut tokio::sync::watch::Receiver<Standing>,
+        standing: watch::Receiver<Standing>,
         hearing: impl Future<Output = ()>,
     ) -> Result<(), ServiceError> {
-        let mut hearing = pin!(hearing);
+        let (mut hearing, mut ended) = (pin!(hearing), pin!(session.ended.cancelled()));
+        let mut changes = WatchStream::from_changes(standing);
         self.hand_on(session, rest).await;
         loop {
             tokio::select! {
                 biased;
-                () = session.ended.cancelled() => return Ok(()),
+                () = &mut ended => return Ok(()),
                 () = &mut hearing, if !session.is_heard.load(Ordering::Relaxed) => {}
-                Ok(()) = standing.changed() => {
-                    session.send(wire::welcome_participant(&standing.borrow_and_update()));
+                Some(standing) = changes.next() => {
+                    session.send(wire::welcome_participant(&standing));
                 }
-                frame = inbound.message() => match frame {
-                    Ok(Some(frame)) => {
-                        let messages = wire::participant_messages(&frame.0)?;
-                        self.hand_on(session, messages).await;
-                    }
-                    Ok(None) => return Ok(()),
-                    Err(status) => return Err(ServiceError::from_stream(&status)),
+                batch = inbound.next() => match batch {
+                    Some(Ok(batch)) => self.hand_on(session, wire::participant_messages(batch)?).await,
+                    Some(Err(status)) => return Err(ServiceError::from_stream(&status)),
+                    None => return Ok(()),
                 },
             }
         }
@@ -187,6 +188,7 @@ impl SessionContext {
         }
         // Stop waiting for room if the stream is ended meanwhile.
         tokio::select! {
+            biased;
             () = self.shards.send_all(inputs) => {}
             () = session.ended.cancelled() => {}
         }

@@ -71,4 +71,4 @@ pub use pactum_access::{identities, operator};
 pub use pactum_log as decision_log;
 #[cfg(feature = "contract")]
 pub use pactum_log::decision_log_contract;
-pub use serve::{Coordinator, Listeners, ServeError, follow_certificate, serve};
+pub use serve::{Coordinator, InProcess, Listeners, ServeError, follow_certificate, serve};

@@ -6,10 +6,11 @@ mod left_prepared;
 mod lock_waits;
 mod reported;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{Duration, Instant};
 
+use foldhash::HashMap;
 use pactum_core::id::{Branch, InstanceId, ResourceName};
 
 use crate::error::ServiceError;

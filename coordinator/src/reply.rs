@@ -28,8 +28,7 @@ impl ReplyTo {
                 }
             }
             Self::Pipeline { call_id, permit, outbox } => {
-                let answer = wire::pipeline_answer(call_id, reply);
-                hung_up(outbox.push(ToApplication::Answer(answer, permit)).is_err());
+                hung_up(outbox.push(wire::pipeline_answer(call_id, reply, permit)).is_err());
             }
             Self::Enlist { call_id, outbox } => {
                 hung_up(outbox.push(wire::enlist_answer(call_id, reply)).is_err());

@@ -16,10 +16,10 @@ use pactum_access::identities::Identities;
 use pactum_timers::coordinator::LAST_ANSWERS;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout_at};
-use tonic::service::Routes;
 
 #[cfg(feature = "bench")]
 pub mod bench;
+mod in_process;
 mod parts;
 mod ports;
 mod tls;
@@ -42,6 +42,7 @@ use crate::service::admin::{Admin, Latest};
 use crate::service::snapshots::Readers;
 use crate::shard::{Inspect, Phases, Selection};
 use crate::tasks::Tasks;
+pub use in_process::InProcess;
 use parts::{Parts, advertised, report_health, start_shards};
 use ports::{Ports, Server};
 pub use tls::follow_certificate;
@@ -231,8 +232,12 @@ impl Coordinator {
 
     /// The services for applications and participants, for calls within this process.
     #[doc(hidden)]
-    pub fn calls(&self) -> Routes {
-        self.parts.routes(&self.config).prepare()
+    pub fn in_process(&self) -> InProcess {
+        InProcess {
+            routes: self.parts.routes(&self.config).prepare(),
+            transactions: self.parts.transactions(&self.config),
+            participants: self.parts.participants(&self.config),
+        }
     }
 
     fn start_on(

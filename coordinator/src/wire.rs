@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::stream::BoxStream;
 use pactum_core::commit_order::{CommitOrder, Nesting, UnknownOrder};
 use pactum_core::coordinator::{Event, Operation, RequestId, SubmittedBranch, Wait};
 use pactum_core::id::{Branch, BranchId, CALLS_MAX, Gid, InstanceId, ResourceName, TransactionId};
@@ -21,10 +22,11 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::frames::read::{self, OperationFields, SubmitFields};
 use pactum_proto::frames::{Frame, write};
 use pactum_proto::limits::{BATCH_MESSAGES_MAX, PAYLOAD_BYTES_MAX, PAYLOADS_BYTES_MAX};
-use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call as PipelineCall;
+use pactum_proto::{v1, values};
 use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
+use tonic::Status;
 
 pub(crate) use answers::{
     Reply, abort, begun, commit, enlist_answer, inquiry_answer, known, member, outcome, pipeline_answer,
@@ -49,72 +51,81 @@ pub(crate) struct Limits {
 
 // ---- streams' messages ---------------------------------------------------------------------------
 
-/// A message to a participant: an encoded `CoordinatorMessage`. The shard encodes it, and the stream's task only joins
-/// the waiting messages into a frame.
-#[derive(Debug)]
-pub(crate) struct ToParticipant(Vec<u8>);
+/// What a peer sends on its stream, over the network or from this process.
+pub(crate) type Inbound<M> = BoxStream<'static, Result<values::Batch<M>, Status>>;
 
-impl From<v1::CoordinatorMessage> for ToParticipant {
-    fn from(message: v1::CoordinatorMessage) -> Self {
-        Self(message.encode_to_vec())
-    }
-}
+pub(crate) type ToParticipant = values::CoordinatorMessage;
 
 impl Measured for ToParticipant {
     fn bytes(&self) -> usize {
-        self.0.len()
+        self.bytes_max()
     }
 }
 
-/// Joins a batch into one `AttachResponse`.
-pub(crate) fn to_participant(batch: &[ToParticipant]) -> Frame {
-    let mut frame = Vec::with_capacity(batch.iter().map(|message| message.0.len() + 4).sum());
-    for message in batch {
-        write::entry(&mut frame, 1, &message.0);
-    }
-    frame.into()
-}
-
-/// An encoded message to an application. An answer holds its call's permit until it is read.
+/// A message to an application. An answer holds its call's permit until it is read.
 #[derive(Debug)]
 pub(crate) enum ToApplication {
-    /// A `Welcome`.
-    Welcome(Vec<u8>),
-    /// A `PipelineAnswer`.
-    Answer(Vec<u8>, OwnedSemaphorePermit),
+    Welcome(Box<v1::Welcome>),
+    /// The usual answer to this call: committed, and all branches have finished.
+    Committed(u64, OwnedSemaphorePermit),
+    Answer(Box<v1::PipelineAnswer>, OwnedSemaphorePermit),
 }
+
+/// The longest encoding of [`ToApplication::Committed`].
+const COMMITTED_BYTES_MAX: usize = 16;
 
 impl Measured for ToApplication {
     fn bytes(&self) -> usize {
-        let (Self::Welcome(encoded) | Self::Answer(encoded, _)) = self;
-        encoded.len()
+        match self {
+            Self::Welcome(welcome) => welcome.encoded_len(),
+            Self::Committed(..) => COMMITTED_BYTES_MAX,
+            Self::Answer(answer, _) => answer.encoded_len(),
+        }
     }
 }
 
-/// Joins a batch into one `PipelineResponse`. Of several Welcomes, only the last one counts.
+/// Joins a batch into one encoded `PipelineResponse`. Of several Welcomes, only the last one counts.
 pub(crate) fn to_application(batch: &[ToApplication]) -> Frame {
-    let mut frame = Vec::with_capacity(batch.iter().map(|message| message.bytes() + 4).sum());
-    let mut welcomes = batch.iter().filter_map(|message| match message {
-        ToApplication::Welcome(welcome) => Some(welcome),
-        ToApplication::Answer(..) => None,
-    });
-    if let Some(welcome) = welcomes.next_back() {
-        write::entry(&mut frame, 1, welcome);
+    let mut frame = Vec::with_capacity(batch.len() * (COMMITTED_BYTES_MAX + 2));
+    if let Some(ToApplication::Welcome(welcome)) =
+        batch.iter().rfind(|it| matches!(it, ToApplication::Welcome(_)))
+    {
+        write::entry(&mut frame, 1, &welcome.encode_to_vec());
     }
     for message in batch {
-        if let ToApplication::Answer(answer, _permit) = message {
-            write::entry(&mut frame, 2, answer);
+        match message {
+            ToApplication::Welcome(_) => {}
+            ToApplication::Committed(call_id, _permit) => {
+                write::entry(&mut frame, 2, &write::pipeline_committed(*call_id));
+            }
+            ToApplication::Answer(answer, _permit) => write::entry(&mut frame, 2, &answer.encode_to_vec()),
         }
     }
     frame.into()
 }
 
-#[cfg(test)]
-impl ToParticipant {
-    /// The message as the participant decodes it.
-    pub(crate) fn decoded(&self) -> v1::CoordinatorMessage {
-        v1::CoordinatorMessage::decode(self.0.as_slice()).expect("what was encoded is decoded")
+/// The same as a value, for an application in this process.
+pub(crate) fn to_local_application(batch: Vec<ToApplication>) -> v1::PipelineResponse {
+    let mut response = v1::PipelineResponse { welcome: None, answers: Vec::with_capacity(batch.len()) };
+    for message in batch {
+        match message {
+            ToApplication::Welcome(welcome) => response.welcome = Some(*welcome),
+            ToApplication::Committed(call_id, _permit) => {
+                let outcome =
+                    v1::Outcome { state: v1::OutcomeState::Committed.into(), ..v1::Outcome::default() };
+                let answer = Some(v1::pipeline_answer::Answer::Outcome(outcome));
+                response.answers.push(v1::PipelineAnswer { call_id, answer });
+            }
+            ToApplication::Answer(answer, _permit) => response.answers.push(*answer),
+        }
     }
+    response
+}
+
+/// A message as the participant decodes it.
+#[cfg(test)]
+pub(crate) fn decoded(message: &ToParticipant) -> v1::CoordinatorMessage {
+    v1::CoordinatorMessage::decode(message.encode().as_slice()).expect("what was encoded is decoded")
 }
 
 // ---- from the wire -------------------------------------------------------------------------------

@@ -2,14 +2,13 @@
 //!
 //! ```no_run
 //! use pactum::Pactum;
-//! use sqlx::PgPool;
 //!
 //! # async fn example() -> Result<(), pactum::BoxError> {
 //! let (orders, stock) = ("postgres://shop@localhost/orders", "postgres://shop@localhost/stock");
 //! // Decisions are stored in a database that the service has anyway.
 //! let pactum = Pactum::embedded_strict(stock).await?;
-//! let orders = pactum.postgres("orders", PgPool::connect(orders).await?).await?;
-//! let stock = pactum.postgres("stock", PgPool::connect(stock).await?).await?;
+//! let orders = pactum.connect_postgres("orders", orders).await?;
+//! let stock = pactum.connect_postgres("stock", stock).await?;
 //! pactum
 //!     .atomic(async |tx| -> Result<_, pactum::BoxError> {
 //!         sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(&mut *orders.begin(&tx).await?).await?;
@@ -50,14 +49,19 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::BoxFuture;
-use pactum_coordinator::{Coordinator, OpenLogError, ServeError, open_log_with, open_log_with_credentials};
+use pactum_coordinator::{
+    Coordinator, InProcess, OpenLogError, ServeError, open_log_with, open_log_with_credentials,
+};
 use pactum_guards::last_branch::LastBranches;
 use pactum_guards::panics::caught;
+use pactum_proto::v1;
+use pactum_proto::values::{Batch, CoordinatorMessage, ParticipantMessage};
 use pactum_timers::sdk::{EMBEDDED_READY, EMBEDDED_RESTART};
 use tokio::net::TcpListener;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
-use tonic::service::Routes;
+use tonic::Status;
+use tonic::body::Body;
 
 pub use pactum_coordinator::Config;
 pub use pactum_coordinator::decision_log::postgres::Credentials;
@@ -66,7 +70,7 @@ use crate::application::Pactum;
 use crate::application::mode::{Mode, mode_options};
 use crate::application::{Builder, Tls};
 use crate::error::ConnectError;
-use crate::transport::here::{Calls, HERE};
+use crate::transport::here::{Answer, Calls, HERE, Opened, Services};
 
 impl Pactum {
     /// Starts a coordinator inside this process, in [strict mode](crate#strict-mode).
@@ -182,17 +186,8 @@ impl Embedded {
         let (credentials, last_branches) = (credentials.map(|given| given.0), LastBranches::default());
         let settings = Settings { log, config, admin, credentials, last_branches: last_branches.clone() };
         let coordinator = settings.start().await?;
-        let routes = Arc::new(Mutex::new(Some(coordinator.calls())));
-        let calls = {
-            let routes = Arc::clone(&routes);
-            Calls::new(last_branches, move |request| {
-                let routes = routes.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                async move {
-                    let mut routes = routes.ok_or("the coordinator of this process has stopped")?;
-                    Ok(tower_service::Service::call(&mut routes, request).await?)
-                }
-            })
-        };
+        let running = Arc::new(Running(Mutex::new(Some(coordinator.in_process()))));
+        let calls = Calls::new(last_branches, Arc::<Running>::clone(&running));
         let asked_to_stop = Arc::clone(&calls.stopping);
         let mut builder = Builder::new([HERE]).here(calls, mode);
         if let Some(tls) = tls {
@@ -200,12 +195,12 @@ impl Embedded {
         }
         let pactum = builder.connect().await?;
         let (stop, stopping) = oneshot::channel();
-        let running = tokio::spawn(settings.run(coordinator, routes, stopping));
+        let task = tokio::spawn(settings.run(coordinator, running, stopping));
         pactum.keep(Box::pin(async move {
             asked_to_stop.store(true, Ordering::Release);
             // If this is dropped now, the coordinator stops all the same.
             stop.send(()).ok();
-            running.await.ok();
+            task.await.ok();
         }));
         Ok(pactum)
     }
@@ -216,6 +211,32 @@ impl Embedded {
 #[cfg(feature = "opentelemetry")]
 pub fn tracer() -> pactum_coordinator::trace::Tracer {
     crate::application::spans::recorded::tracer()
+}
+
+/// The services of the coordinator that runs now. They are removed while none runs, so that nothing keeps the log open.
+struct Running(Mutex<Option<InProcess>>);
+
+const STOPPED: &str = "the coordinator of this process has stopped";
+
+impl Running {
+    fn with<T>(&self, call: impl FnOnce(&InProcess) -> T) -> Option<T> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(call)
+    }
+}
+
+impl Services for Running {
+    fn call(&self, request: http::Request<Body>) -> BoxFuture<'static, Answer> {
+        let routes = self.with(InProcess::routes);
+        Box::pin(async move { Ok(tower_service::Service::call(&mut routes.ok_or(STOPPED)?, request).await?) })
+    }
+
+    fn attach(&self, requests: mpsc::Receiver<Vec<ParticipantMessage>>) -> Opened<Batch<CoordinatorMessage>> {
+        self.with(|services| services.attach(requests)).ok_or_else(|| Status::unavailable(STOPPED))?
+    }
+
+    fn pipeline(&self, requests: mpsc::Receiver<v1::PipelineRequest>) -> Opened<v1::PipelineResponse> {
+        self.with(|services| services.pipeline(requests)).ok_or_else(|| Status::unavailable(STOPPED))?
+    }
 }
 
 /// What a coordinator is started with.
@@ -253,14 +274,14 @@ impl Settings {
     }
 
     /// Keeps a coordinator running until `stopping` is answered or closed. A separate one would be restarted by the system
-    /// if it fails; here we do that. `routes` are removed while none runs, so that nothing keeps the log open.
+    /// if it fails; here we do that.
     async fn run(
         self,
         mut coordinator: Coordinator,
-        routes: Arc<Mutex<Option<Routes>>>,
+        running: Arc<Running>,
         mut stopping: oneshot::Receiver<()>,
     ) {
-        let serve = |calls| *routes.lock().unwrap_or_else(PoisonError::into_inner) = calls;
+        let serve = |services| *running.0.lock().unwrap_or_else(PoisonError::into_inner) = services;
         let stopped = || {
             serve(None);
             self.last_branches.close();
@@ -295,7 +316,7 @@ impl Settings {
                     }
                 }
             };
-            serve(Some(coordinator.calls()));
+            serve(Some(coordinator.in_process()));
         }
     }
 }

@@ -25,6 +25,8 @@ pub mod hello;
 pub mod limits;
 pub mod port;
 pub mod settings;
+#[doc(hidden)]
+pub mod values;
 
 /// The messages, clients and servers of package `pactum.v1`.
 #[allow(

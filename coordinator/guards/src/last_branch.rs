@@ -7,11 +7,11 @@
 //! ```
 //! A branch is taken once, so it either gets the record or is rolled back.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use foldhash::HashMap;
 use futures::future::BoxFuture;
 use pactum_core::id::{BranchId, Incarnation, TransactionId};
 

@@ -64,7 +64,7 @@ impl Peer {
 
     async fn next(&mut self) -> Down {
         let batch = soon(self.messages.next()).await.unwrap().unwrap();
-        batch.first().unwrap().decoded().message.unwrap()
+        wire::decoded(batch.first().unwrap()).message.unwrap()
     }
 
     async fn examine(&mut self) -> v1::Examine {

@@ -190,7 +190,7 @@ impl Parts {
     }
 
     /// The service for applications.
-    fn transactions(&self, config: &Config) -> Transactions {
+    pub(super) fn transactions(&self, config: &Config) -> Transactions {
         // The limits of a pipeline bound its answers, plus a reserve of one batch. Welcomes come on top: a peer that
         // leaves another batch of them unread does not read at all.
         let answers = config.pipeline_in_flight_max.saturating_add(2 * BATCH_MESSAGES_MAX);
@@ -210,8 +210,7 @@ impl Parts {
         }
     }
 
-    /// The services for applications and participants.
-    pub(super) fn calls(&self, config: &Config) -> Calls {
+    pub(super) fn participants(&self, config: &Config) -> Participants {
         let limits =
             OutboxLimits { messages_max: config.outbox_messages_max, bytes_max: config.outbox_bytes_max };
         let sessions = SessionContext {
@@ -226,11 +225,16 @@ impl Parts {
             hello_timeout: config.handshake_timeout,
             grace: config.participant_grace,
         };
-        let participants = Participants { sessions, limits, tasks: self.tasks.clone() };
+        Participants { sessions, limits, tasks: self.tasks.clone() }
+    }
+
+    /// The services for applications and participants.
+    pub(super) fn calls(&self, config: &Config) -> Calls {
         (
             TransactionsServiceServer::new(self.transactions(config))
                 .max_decoding_message_size(STREAM_BYTES_MAX),
-            ParticipantsServiceServer::new(participants).max_decoding_message_size(STREAM_BYTES_MAX),
+            ParticipantsServiceServer::new(self.participants(config))
+                .max_decoding_message_size(STREAM_BYTES_MAX),
         )
     }
 

@@ -1,23 +1,39 @@
 //! The service for participants: one stream each, for everything.
 
-use futures::StreamExt;
 use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _};
 use pactum_proto::frames::Frame;
 use pactum_proto::frames::participants_service_server::ParticipantsService;
+use pactum_proto::values::{self, Batch, ParticipantMessage};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::access::caller::Caller;
 use crate::attach::SessionContext;
 use crate::connection::peer;
-use crate::outbox::{Outbox, OutboxLimits};
+use crate::outbox::{Drain, Outbox, OutboxLimits};
 use crate::tasks::Tasks;
-use crate::wire;
+use crate::wire::{Inbound, ToParticipant};
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Participants {
     pub(crate) sessions: SessionContext,
     pub(crate) limits: OutboxLimits,
     pub(crate) tasks: Tasks,
+}
+
+impl Participants {
+    /// Serves a participant's stream, and returns the batches of messages to it.
+    pub(crate) fn open(
+        &self,
+        inbound: Inbound<ParticipantMessage>,
+        peer: String,
+        caller: Option<Caller>,
+    ) -> Result<Response<Drain<ToParticipant>>, Status> {
+        self.sessions.lifecycle.serves()?;
+        let (outbox, drain) = Outbox::new(self.limits);
+        self.tasks.spawn(self.sessions.clone().serve(inbound, outbox, peer, caller));
+        Ok(self.sessions.lifecycle.outages.with_patience(drain))
+    }
 }
 
 #[tonic::async_trait]
@@ -28,12 +44,11 @@ impl ParticipantsService for Participants {
         &self,
         request: Request<Streaming<Frame>>,
     ) -> Result<Response<Self::AttachStream>, Status> {
-        self.sessions.lifecycle.serves()?;
         let peer = peer(&request).map_or_else(String::new, |address| address.to_string());
-        let (outbox, drain) = Outbox::new(self.limits);
         let caller = request.extensions().get::<Caller>().cloned();
-        self.tasks.spawn(self.sessions.clone().serve(request.into_inner(), outbox, peer, caller));
-        let responses = drain.map(|batch| Ok(wire::to_participant(&batch?)));
-        Ok(self.sessions.lifecycle.outages.with_patience(responses.boxed()))
+        let response = self.open(request.into_inner().map_ok(Batch::Encoded).boxed(), peer, caller)?;
+        Ok(response.map(|drain| {
+            drain.map(|batch| Ok(values::frame(batch?.iter().map(ToParticipant::encode)))).boxed()
+        }))
     }
 }

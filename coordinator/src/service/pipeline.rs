@@ -2,25 +2,24 @@
 //!
 //! `in_flight.rs` limits the calls in flight.
 
-use futures::StreamExt;
-use futures::stream::BoxStream;
+use futures::StreamExt as _;
 use pactum_core::coordinator::{Answer, RequestId, TransactionOutcome};
 use pactum_core::id::Gid;
-use pactum_proto::frames::Frame;
 use pactum_proto::v1;
-use prost::Message as _;
+use pactum_proto::values::Batch;
 use tokio::sync::OwnedSemaphorePermit;
-use tonic::{Status, Streaming};
+use tokio_stream::wrappers::WatchStream;
+use tonic::{Response, Status};
 
 use super::in_flight::{InFlight, Size};
 use super::transactions::Transactions;
 use crate::access::caller::{self, Caller};
 use crate::error::ServiceError;
 use crate::lifecycle::Standing;
-use crate::outbox::{Outbox, OutboxLimits};
+use crate::outbox::{Drain, Outbox, OutboxLimits};
 use crate::reply::ReplyTo;
 use crate::shard::{Input, Request};
-use crate::wire::{self, Call, PipelineEntry, ToApplication};
+use crate::wire::{self, Call, Inbound, PipelineEntry, ToApplication};
 
 /// What all pipelines share.
 #[derive(Clone, Debug)]
@@ -29,22 +28,22 @@ pub(crate) struct PipelineContext {
     pub(crate) in_flight_max: usize,
 }
 
-impl PipelineContext {
-    /// Opens a pipeline: the stream of its answers, and the body that reads its calls.
+impl Transactions {
+    /// Serves a pipeline, and returns the batches of its answers.
     ///
     /// `releases`: when we stop, the application will tell us that its transactions have ended.
-    pub(crate) fn open(
-        self,
-        transactions: Transactions,
-        inbound: Streaming<Frame>,
+    pub(crate) fn open_pipeline(
+        &self,
+        inbound: Inbound<v1::PipelineCall>,
         caller: Option<Caller>,
         releases: bool,
-    ) -> (BoxStream<'static, Result<Frame, Status>>, impl Future<Output = ()> + Send) {
-        let (outbox, drain) = Outbox::new(self.limits);
-        let responses = drain.map(|batch| Ok(wire::to_application(&batch?))).boxed();
-        let in_flight = InFlight::new(self.in_flight_max);
-        let pipeline = Pipeline { transactions, outbox, in_flight, caller, releases };
-        (responses, pipeline.serve(inbound))
+    ) -> Result<Response<Drain<ToApplication>>, Status> {
+        self.lifecycle.serves()?;
+        let (outbox, drain) = Outbox::new(self.pipelines.limits);
+        let in_flight = InFlight::new(self.pipelines.in_flight_max);
+        let pipeline = Pipeline { transactions: self.clone(), outbox, in_flight, caller, releases };
+        self.tasks.spawn(pipeline.serve(inbound));
+        Ok(self.lifecycle.outages.with_patience(drain))
     }
 }
 
@@ -57,7 +56,7 @@ struct Pipeline {
 }
 
 impl Pipeline {
-    async fn serve(self, inbound: Streaming<Frame>) {
+    async fn serve(self, inbound: Inbound<v1::PipelineCall>) {
         // A pipeline also ends while it waits for room, or for its last answers.
         let error = tokio::select! {
             biased;
@@ -67,24 +66,31 @@ impl Pipeline {
         self.outbox.close(error);
     }
 
-    async fn converse(&self, mut inbound: Streaming<Frame>) -> Result<(), ServiceError> {
+    async fn converse(&self, mut inbound: Inbound<v1::PipelineCall>) -> Result<(), ServiceError> {
         let lifecycle = &self.transactions.lifecycle;
         let mut awaited = self.releases.then(|| lifecycle.applications.token());
         let mut standing = lifecycle.subscribe();
         let mut open = self.welcome(&standing.borrow_and_update());
+        let mut changes = WatchStream::from_changes(standing);
         while open {
             tokio::select! {
-                Ok(()) = standing.changed() => {
-                    open = self.welcome(&standing.borrow_and_update());
-                }
-                batch = inbound.message() => match batch.map_err(|status| ServiceError::from_stream(&status))? {
-                    Some(batch) if batch.0.is_empty() && lifecycle.is_draining() => drop(awaited.take()),
-                    Some(batch) => {
-                        self.batch(&batch).await?;
-                        open = !self.outbox.is_closed();
+                Some(standing) = changes.next() => open = self.welcome(&standing),
+                batch = inbound.next() => {
+                    let Some(batch) = batch else { break };
+                    let frame;
+                    let calls = match batch.map_err(|status| ServiceError::from_stream(&status))? {
+                        Batch::Encoded(encoded) => {
+                            frame = encoded;
+                            wire::pipeline_calls(&frame.0)?
+                        }
+                        Batch::Values(calls) => calls.into_iter().map(PipelineEntry::Other).collect(),
+                    };
+                    if calls.is_empty() && lifecycle.is_draining() {
+                        drop(awaited.take());
                     }
-                    None => open = false,
-                },
+                    self.batch(calls).await?;
+                    open = !self.outbox.is_closed();
+                }
             }
         }
         // The application sends no more calls. Those in flight are still answered.
@@ -101,13 +107,12 @@ impl Pipeline {
     /// Sends a Welcome. Returns whether the outbox took it.
     fn welcome(&self, standing: &Standing) -> bool {
         let mark = self.caller.as_ref().map(|caller| caller.mark().to_vec()).unwrap_or_default();
-        let welcome = v1::Welcome { gid_mark: mark, ..wire::welcome(standing) }.encode_to_vec();
-        self.outbox.push(ToApplication::Welcome(welcome)).is_ok()
+        let welcome = v1::Welcome { gid_mark: mark, ..wire::welcome(standing) };
+        self.outbox.push(ToApplication::Welcome(Box::new(welcome))).is_ok()
     }
 
     /// Passes on one batch. A malformed call gets an error as its answer; the others are not affected.
-    async fn batch(&self, frame: &Frame) -> Result<(), ServiceError> {
-        let calls = wire::pipeline_calls(&frame.0)?;
+    async fn batch(&self, calls: Vec<PipelineEntry<'_>>) -> Result<(), ServiceError> {
         let mut inputs: Vec<(Gid, Input)> = Vec::with_capacity(calls.len());
         for call in calls {
             let call = self.read(call);

@@ -6,11 +6,13 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _};
 use pactum_core::coordinator::{Answer, Event, RequestId, TransactionOutcome};
 use pactum_core::id::TransactionId;
 use pactum_proto::frames::Frame;
 use pactum_proto::frames::transactions_service_server::TransactionsService;
 use pactum_proto::v1;
+use pactum_proto::values::Batch;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::pipeline::PipelineContext;
@@ -170,13 +172,11 @@ impl TransactionsService for Transactions {
         &self,
         request: Request<Streaming<Frame>>,
     ) -> Result<Response<Self::PipelineStream>, Status> {
-        self.lifecycle.serves()?;
-        let context = self.pipelines.clone();
         let caller = caller(&request);
         let releases = request.metadata().contains_key(pactum_proto::headers::RELEASES_HEADER);
-        let (responses, body) = context.open(self.clone(), request.into_inner(), caller, releases);
-        self.tasks.spawn(body);
-        Ok(self.lifecycle.outages.with_patience(responses))
+        let response =
+            self.open_pipeline(request.into_inner().map_ok(Batch::Encoded).boxed(), caller, releases)?;
+        Ok(response.map(|drain| drain.map(|batch| Ok(wire::to_application(&batch?))).boxed()))
     }
 }
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 use pactum_core::coordinator::{Answer, InquiryAnswer, Operation, TransactionOutcome};
 use pactum_core::id::{Branch, BranchId, TransactionId};
 use pactum_core::vote::Evidence;
-use pactum_proto::frames::write;
+use pactum_proto::frames::read::ToParticipant as Order;
 use pactum_proto::v1::coordinator_message::Message as ToParticipantMessage;
 use pactum_proto::{features, v1};
-use prost::Message as _;
+use tokio::sync::OwnedSemaphorePermit;
 
-use super::{Refused, ToParticipant};
+use super::{Refused, ToApplication, ToParticipant};
 use crate::decision_log::Replication;
 use crate::error::ServiceError;
 use crate::lifecycle::{Member, Standing};
@@ -34,8 +34,8 @@ pub(crate) fn known(answer: Answer) -> Result<TransactionOutcome, ServiceError> 
     }
 }
 
-/// The same as an encoded message on a pipeline.
-pub(crate) fn pipeline_answer(call_id: u64, reply: Reply) -> Vec<u8> {
+/// The same as a message on a pipeline.
+pub(crate) fn pipeline_answer(call_id: u64, reply: Reply, permit: OwnedSemaphorePermit) -> ToApplication {
     if let Ok(Answer::Outcome(TransactionOutcome::Committed {
         read_only: false,
         unfinished,
@@ -43,13 +43,13 @@ pub(crate) fn pipeline_answer(call_id: u64, reply: Reply) -> Vec<u8> {
     })) = &reply
         && unfinished.is_empty()
     {
-        return write::pipeline_committed(call_id);
+        return ToApplication::Committed(call_id, permit);
     }
     let answer = match reply.and_then(outcome) {
         Ok(outcome) => v1::pipeline_answer::Answer::Outcome(outcome),
         Err(error) => v1::pipeline_answer::Answer::Error(error.call_error()),
     };
-    v1::PipelineAnswer { call_id, answer: Some(answer) }.encode_to_vec()
+    ToApplication::Answer(Box::new(v1::PipelineAnswer { call_id, answer: Some(answer) }), permit)
 }
 
 /// The answer to Begin.
@@ -62,13 +62,12 @@ pub(crate) fn begun(id: TransactionId, timeout: Duration) -> v1::BeginResponse {
 /// The answer to Enlist.
 pub(crate) fn enlist_answer(call_id: u64, reply: Reply) -> ToParticipant {
     let error = match reply {
-        Ok(Answer::Enlisted) => None,
-        Ok(Answer::Refused(refusal)) => Some(ServiceError::Refused(refusal)),
-        Ok(answer) => Some(ServiceError::unexpected(&answer)),
-        Err(error) => Some(error),
+        Ok(Answer::Enlisted) => return ToParticipant::Enlisted(call_id),
+        Ok(Answer::Refused(refusal)) => ServiceError::Refused(refusal),
+        Ok(answer) => ServiceError::unexpected(&answer),
+        Err(error) => error,
     };
-    let error = error.map(|error| error.call_error());
-    message(ToParticipantMessage::EnlistAnswer(v1::EnlistAnswer { call_id, error }))
+    message(ToParticipantMessage::EnlistAnswer(v1::EnlistAnswer { call_id, error: Some(error.call_error()) }))
 }
 
 /// The answer to an inquiry; `None` if nothing is known.
@@ -89,7 +88,7 @@ pub(crate) fn inquiry_answer(id: TransactionId, branch: BranchId, reply: Reply) 
 }
 
 pub(super) fn message(message: ToParticipantMessage) -> ToParticipant {
-    v1::CoordinatorMessage { message: Some(message) }.into()
+    message.into()
 }
 
 /// Tells a participant that one of its messages was refused.
@@ -160,15 +159,16 @@ pub(crate) fn prepare(
     time_left: Duration,
     traceparent: &str,
 ) -> ToParticipant {
-    ToParticipant(write::prepare(id, branch, operation, one_phase, time_left, traceparent))
+    let (branch, operation, traceparent) = (branch.clone(), operation.cloned(), traceparent.to_owned());
+    ToParticipant::Order(Order::Prepare { id, branch, operation, one_phase, time_left, traceparent })
 }
 
 pub(crate) fn commit(id: TransactionId, branch: &Branch, evidence: &Evidence) -> ToParticipant {
-    ToParticipant(write::commit(id, branch, evidence))
+    ToParticipant::Order(Order::Commit(id, branch.clone(), evidence.clone()))
 }
 
 pub(crate) fn abort(id: TransactionId, branch: &Branch) -> ToParticipant {
-    ToParticipant(write::abort(id, branch))
+    ToParticipant::Order(Order::Abort(id, branch.clone()))
 }
 
 pub(crate) fn settle(id: TransactionId, branch: &Branch) -> ToParticipant {

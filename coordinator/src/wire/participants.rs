@@ -8,11 +8,12 @@ use std::time::Duration;
 use pactum_core::coordinator::Event;
 use pactum_core::deadlock::{LockHolder, LockWait};
 use pactum_core::id::{Branch, BranchId, Gid, ResourceName, TransactionId};
-use pactum_core::vote::{AbortReason, Evidence};
+use pactum_core::vote::{AbortReason, Evidence, Vote};
 use pactum_proto::frames::read;
 use pactum_proto::hello::Hello;
 use pactum_proto::v1;
 use pactum_proto::v1::participant_message::Message;
+use pactum_proto::values::{self, Batch, ParticipantMessage};
 use prost::Message as _;
 
 use super::examined::{self, Answer};
@@ -126,20 +127,28 @@ impl Refused {
 /// A message, or its refusal.
 pub(crate) type Read = Result<FromParticipant, Box<Refused>>;
 
-/// The messages of an `AttachRequest`, in order.
+/// The messages of a batch, in order.
 ///
 /// # Errors
-/// The frame cannot be split into messages, or has too many.
-pub(crate) fn participant_messages(frame: &[u8]) -> Result<Vec<Read>, ServiceError> {
-    Ok(batch("messages", frame)?.into_iter().map(message).collect())
+/// A frame cannot be split into messages, or has too many.
+pub(crate) fn participant_messages(messages: Batch<ParticipantMessage>) -> Result<Vec<Read>, ServiceError> {
+    Ok(match messages {
+        Batch::Encoded(frame) => batch("messages", &frame.0)?.into_iter().map(message).collect(),
+        Batch::Values(values) => values.into_iter().map(value).collect(),
+    })
 }
 
-/// The first `AttachRequest`: the participant's Hello, and the messages after it.
+/// The first batch: the participant's Hello, and the messages after it.
 ///
 /// # Errors
 /// It does not begin with a valid Hello.
-pub(crate) fn opening(frame: &[u8]) -> Result<(Hello, Vec<Read>), ServiceError> {
-    let entries = batch("messages", frame)?;
+pub(crate) fn opening(messages: Batch<ParticipantMessage>) -> Result<(Hello, Vec<Read>), ServiceError> {
+    // A stream has only one such batch, so it is always read as a frame.
+    let frame = match messages {
+        Batch::Encoded(frame) => frame,
+        Batch::Values(values) => values::frame(values.iter().map(ParticipantMessage::encode)),
+    };
+    let entries = batch("messages", &frame.0)?;
     let (first, rest) = entries
         .split_first()
         .ok_or_else(|| ServiceError::malformed("messages", "the first message must be a hello"))?;
@@ -148,6 +157,24 @@ pub(crate) fn opening(frame: &[u8]) -> Result<(Hello, Vec<Read>), ServiceError> 
         return Err(ServiceError::malformed("messages", "the first message must be a hello"));
     };
     Ok((given.try_into()?, rest.iter().copied().map(message).collect()))
+}
+
+fn value(message: ParticipantMessage) -> Read {
+    Ok(match message {
+        ParticipantMessage::Enlist { call_id, id, branch, time_left } => {
+            FromParticipant::Enlist { call_id, id, branch, time_left }
+        }
+        ParticipantMessage::VoteCommit(id, branch, evidence) => {
+            FromParticipant::Fact(id.gid, Event::VoteReceived { id, branch, vote: Vote::Commit(evidence) })
+        }
+        ParticipantMessage::Finished(id, branch, outcome) => {
+            FromParticipant::Fact(id.gid, Event::BranchFinished { id, branch, outcome })
+        }
+        ParticipantMessage::Other(other) => {
+            let given = need("message", other.message.clone());
+            return given.and_then(meaning).map_err(|error| Refused::unread(other.message, error));
+        }
+    })
 }
 
 fn message(entry: &[u8]) -> Read {

@@ -15,25 +15,22 @@ mod batch;
 mod hold;
 mod outdated;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use backon::BackoffBuilder as _;
+use foldhash::HashMap;
+use futures::TryStreamExt as _;
 use pactum_core::id::{Cluster, Gid, Incarnation};
 use pactum_guards::panics::{before_restart, caught};
-use pactum_proto::headers::RELEASES_HEADER;
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_answer::Answer as WireAnswer;
 use pactum_proto::v1::pipeline_call::Call;
-use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
 use pactum_timers::sdk::PIPELINE_CLOSE;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 use tracing::{debug, info, warn};
 
 use self::batch::{BATCH_CALLS_MAX, cut};
@@ -44,7 +41,7 @@ use super::gid::{LogClock, Mark};
 use crate::error::chain;
 use crate::members::{self, Member};
 use crate::transport::endpoint::Target;
-use crate::transport::here::Connection;
+use crate::transport::here::{Connection, Responses};
 use crate::transport::patience::Patience;
 
 /// The most calls that wait for the task. If the queue is full, callers wait until their own deadlines.
@@ -56,9 +53,6 @@ const OUTBOX_MAX: usize = 1;
 
 /// The most unanswered calls on one stream. Further calls wait for answers.
 const IN_FLIGHT_MAX: usize = 65_536;
-
-/// The largest response that is read: 1024 answers that list 64 unfinished branches each.
-const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// Shortest and longest pause before reconnecting. Jitter keeps clients from reconnecting at the same time. In a rolling
 /// restart, a coordinator that is back must be connected before the next one stops.
@@ -316,7 +310,7 @@ struct Open {
     connection: Connection,
     headers: tonic::metadata::MetadataMap,
     outbox: mpsc::Sender<v1::PipelineRequest>,
-    responses: Streaming<v1::PipelineResponse>,
+    responses: Responses<v1::PipelineResponse>,
     in_flight: HashMap<u64, oneshot::Sender<Answer>>,
     next_call_id: u64,
 }
@@ -451,7 +445,7 @@ impl Task {
         let end = loop {
             let room = open.in_flight.len() < IN_FLIGHT_MAX;
             tokio::select! {
-                response = open.responses.message() => match response {
+                response = open.responses.try_next() => match response {
                     Ok(Some(response)) => {
                         if let Err(end) = self.take_in(response, &mut open.in_flight) {
                             break end;
@@ -485,7 +479,7 @@ impl Task {
                     }
                     // The transport closes this end before the responses end. The responses say why.
                     Err(_closed) => {
-                        let rest = timeout(PIPELINE_CLOSE.get(), open.responses.message()).await;
+                        let rest = timeout(PIPELINE_CLOSE.get(), open.responses.try_next()).await;
                         break End::Broken(match rest {
                             Ok(Err(status)) => status_text(&status),
                             _ => String::from("the stream was closed"),
@@ -504,7 +498,7 @@ impl Task {
         match &end {
             End::Closed => {
                 let drained = timeout(PIPELINE_CLOSE.get(), async {
-                    while let Ok(Some(_)) = responses.message().await {}
+                    while let Ok(Some(_)) = responses.try_next().await {}
                 });
                 if drained.await.is_err() {
                     debug!(address = self.address, "the coordinator did not end the stream in time");
@@ -561,19 +555,16 @@ async fn open(address: String, target: Target) -> Result<(Open, Welcome), String
 
 async fn dial(address: &str, target: &Target) -> Result<(Open, Welcome), String> {
     let connection = target.connect().await?;
-    let mut client =
-        TransactionsServiceClient::new(connection.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
     let (outbox, requests) = mpsc::channel(OUTBOX_MAX);
-    let mut request = tonic::Request::new(ReceiverStream::new(requests));
-    request.metadata_mut().insert(RELEASES_HEADER, 1.into());
-    let response = client.pipeline(request).await;
+    let response = connection.pipeline(requests).await;
     let (headers, mut responses, _) = response.map_err(|status| status_text(&status))?.into_parts();
-    let first = responses.message().await.map_err(|status| status_text(&status))?;
+    let first = responses.try_next().await.map_err(|status| status_text(&status))?;
     let welcome = first.and_then(|first| first.welcome);
     let welcome = welcome.ok_or("the stream did not open with a Welcome")?;
     outdated::warn_if_without_order(address, &welcome, &connection);
     let welcome = read_welcome(&welcome)?;
-    let open = Open { connection, headers, outbox, responses, in_flight: HashMap::new(), next_call_id: 1 };
+    let open =
+        Open { connection, headers, outbox, responses, in_flight: HashMap::default(), next_call_id: 1 };
     Ok((open, welcome))
 }
 

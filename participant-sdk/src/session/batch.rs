@@ -1,11 +1,9 @@
-//! Messages that wait for a stream. They are encoded by their senders, and cut into frames within the
-//! protocol's limits.
+//! Cuts the messages that wait for a stream into batches within the protocol's limits.
 
 use pactum_core::id::{BranchId, Gid};
-use pactum_proto::frames::{Frame, write};
 use pactum_proto::v1;
 use pactum_proto::v1::participant_message::Message as ToCoordinator;
-use prost::Message as _;
+pub(super) use pactum_proto::values::ParticipantMessage as Outgoing;
 
 use crate::observe::Step;
 
@@ -15,26 +13,11 @@ pub(super) const BATCH_MESSAGES_MAX: usize = 1024;
 /// The most bytes in one batch: the protocol's 1 MiB, less the framing of the messages.
 const BATCH_BYTES_MAX: usize = (1 << 20) - BATCH_MESSAGES_MAX * 8;
 
-/// An encoded message.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Outgoing {
-    /// A `ParticipantMessage`.
-    pub(super) encoded: Vec<u8>,
-    /// The step to report once the transport has taken the message.
-    pub(super) step: Option<Step>,
-}
-
-impl From<v1::ParticipantMessage> for Outgoing {
-    fn from(message: v1::ParticipantMessage) -> Self {
-        Self { encoded: message.encode_to_vec(), step: step(&message) }
-    }
-}
-
 /// Takes as many messages from the front as fit into one batch.
 pub(super) fn cut(batch: &mut Vec<Outgoing>) -> Vec<Outgoing> {
     let mut bytes = 0;
     let fitting = batch.iter().take(BATCH_MESSAGES_MAX).take_while(|message| {
-        bytes += message.encoded.len();
+        bytes += message.bytes_max();
         bytes <= BATCH_BYTES_MAX
     });
     // A single message always fits.
@@ -43,17 +26,17 @@ pub(super) fn cut(batch: &mut Vec<Outgoing>) -> Vec<Outgoing> {
     std::mem::replace(batch, rest)
 }
 
-/// Puts a batch into one `AttachRequest`.
-pub(super) fn frame(batch: &[Outgoing]) -> Frame {
-    let mut frame = Vec::with_capacity(batch.iter().map(|message| message.encoded.len() + 4).sum());
-    for message in batch {
-        write::entry(&mut frame, 1, &message.encoded);
+/// The step that is done once the transport has taken the message.
+pub(super) fn step(message: &Outgoing) -> Option<Step> {
+    match message {
+        Outgoing::Enlist { .. } => None,
+        Outgoing::VoteCommit(id, branch, _) => Some(Step::VoteSent { gid: id.gid, branch: branch.id }),
+        Outgoing::Finished(id, branch, _) => Some(Step::AckSent { gid: id.gid, branch: branch.id }),
+        Outgoing::Other(message) => step_of_other(message),
     }
-    frame.into()
 }
 
-/// The step that is done once the message is taken.
-fn step(message: &v1::ParticipantMessage) -> Option<Step> {
+fn step_of_other(message: &v1::ParticipantMessage) -> Option<Step> {
     let gid = |id: &Option<v1::TransactionId>| Gid::from_slice(&id.as_ref()?.gid).ok();
     let id = |branch: &Option<v1::Branch>| Some(BranchId::new(branch.as_ref()?.id));
     match message.message.as_ref()? {
@@ -82,6 +65,8 @@ mod tests {
     use pactum_core::id::{Branch, Incarnation, InstanceId, ResourceName, TransactionId};
     use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
     use pactum_core::vote::{AbortKind, AbortReason, Evidence, Vote};
+    use pactum_proto::values::frame;
+    use prost::Message as _;
     use uuid::Uuid;
 
     use super::*;
@@ -106,7 +91,7 @@ mod tests {
             while !waiting.is_empty() {
                 let messages = cut(&mut waiting);
                 assert!(!messages.is_empty() && messages.len() <= BATCH_MESSAGES_MAX);
-                let batch = frame(&messages);
+                let batch = frame(messages.iter().map(Outgoing::encode));
                 assert!(batch.0.len() <= 1 << 20);
                 sent.extend(
                     v1::AttachRequest::decode(batch.0).unwrap().messages.into_iter().map(Outgoing::from),
@@ -134,31 +119,34 @@ mod tests {
             Vote::Abort(AbortReason::new(AbortKind::LogRefused, "no")),
         ];
         for vote in votes {
-            let written = wire::vote(id, branch(), vote.clone());
+            let written = Outgoing::vote(id, branch(), vote.clone());
             let generated = ToCoordinator::Vote(v1::Vote {
                 id: Some(id.into()),
                 branch: Some(branch().into()),
                 vote: Some(vote.into()),
             });
             let generated = Outgoing::from(v1::ParticipantMessage { message: Some(generated) });
-            assert_eq!((&written, &written.step), (&generated, &Some(vote_sent.clone())));
+            assert_eq!((written.encode(), step(&written)), (generated.encode(), Some(vote_sent.clone())));
         }
         for outcome in [BranchOutcome::Committed, BranchOutcome::Heuristic(HeuristicOutcome::Hazard)] {
-            let written = wire::finished(id, &branch(), &outcome);
+            let written = Outgoing::finished(id, branch(), outcome.clone());
             let generated = ToCoordinator::Finished(v1::Finished {
                 id: Some(id.into()),
                 branch: Some(branch().into()),
                 outcome: v1::BranchOutcome::from(outcome).into(),
             });
             let generated = Outgoing::from(v1::ParticipantMessage { message: Some(generated) });
-            assert_eq!((&written, &written.step), (&generated, &Some(Step::AckSent { gid, branch: number })));
+            assert_eq!(
+                (written.encode(), step(&written)),
+                (generated.encode(), Some(Step::AckSent { gid, branch: number }))
+            );
         }
     }
 
     #[test]
     fn a_long_failure_is_cut_at_a_character() {
         let [message] = messages(1, &"é".repeat(300)).try_into().unwrap();
-        let message = v1::ParticipantMessage::decode(&message.encoded[..]).unwrap();
+        let message = v1::ParticipantMessage::decode(&message.encode()[..]).unwrap();
         let Some(ToCoordinator::Failed(failed)) = message.message else { panic!("another message") };
         assert_eq!(failed.message, "é".repeat(256));
     }

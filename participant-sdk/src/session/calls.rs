@@ -1,10 +1,10 @@
 //! The calls in which a service has enlisted branches. Work of a call can fail after its answer, and only a vote can then
 //! abort the transaction (`context/running.rs`).
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use foldhash::HashMap;
 use pactum_core::id::{BranchId, TransactionId};
 
 use super::turns::LocalOwners;

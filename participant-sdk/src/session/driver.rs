@@ -19,11 +19,14 @@ use pactum_core::outcome::{BranchOutcome, Decision};
 use pactum_core::participant::{BranchKey, Event, Participant, SessionId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::WatchStream;
 use tracing::{debug, info, warn};
 
 use self::found::Found;
 use self::second_branch::FirstBranches;
 use super::absent::AbsentOwners;
+use super::batch::Outgoing;
 use super::enlister::EnlistError;
 use super::enlists::Enlists;
 use super::erased::DynResource;
@@ -131,7 +134,7 @@ impl Driver {
     pub(crate) async fn run(mut self, mut inputs: mpsc::Receiver<Input>) {
         let stop = self.shared.stop.clone();
         let mut stopped = pin!(stop.cancelled());
-        let mut draining = self.shared.draining.subscribe();
+        let mut draining = WatchStream::from_changes(self.shared.draining.subscribe());
         let mut alarm = pin!(sleep_until(Instant::now()));
         let mut taken = Vec::new();
         loop {
@@ -148,15 +151,14 @@ impl Driver {
                 () = &mut stopped => break,
                 _ = inputs.recv_many(&mut taken, INPUTS_MAX) => {}
                 () = &mut alarm, if due.is_some() => {}
-                Ok(()) = draining.changed() => changed = true,
+                Some(_) = draining.next() => changed = true,
             }
             self.now = Instant::now();
             for input in taken.drain(..) {
                 self.take_in(input);
             }
             if changed {
-                let draining = *draining.borrow_and_update();
-                self.tell_draining(draining);
+                self.tell_draining(self.shared.is_draining());
             }
             self.alarm();
             self.carry_out();
@@ -269,7 +271,7 @@ impl Driver {
                 if let Some(to) =
                     self.peers.owner(id.incarnation).or_else(|| self.peers.other_than(id.incarnation))
                 {
-                    self.send(to, wire::finished(id, &branch, &BranchOutcome::Heuristic(outcome)));
+                    self.send(to, Outgoing::finished(id, branch, BranchOutcome::Heuristic(outcome)));
                 }
             }
             Input::LockWaits { resource, waits } => {

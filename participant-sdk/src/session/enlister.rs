@@ -117,8 +117,7 @@ impl Enlister {
         self.apply_mode(context);
         let deadline = context.deadline();
         // A branch's name contains the cluster's. Without it, no hook could end the branch.
-        let cluster = timeout_at(Instant::from_std(deadline), self.wait_for_cluster()).await;
-        if cluster.is_err() {
+        if self.cluster_by(deadline).await.is_none() {
             return Err(EnlistError::NotAttached);
         }
         let (reply, answer) = oneshot::channel();
@@ -262,6 +261,14 @@ impl Enlister {
                 // Cannot happen: `self` holds the sender.
                 std::future::pending::<()>().await;
             }
+        }
+    }
+
+    /// The same with a limit.
+    pub(crate) async fn cluster_by(&self, deadline: std::time::Instant) -> Option<Cluster> {
+        match self.cluster() {
+            Some(cluster) => Some(cluster),
+            None => Box::pin(timeout_at(deadline.into(), self.wait_for_cluster())).await.ok(),
         }
     }
 

@@ -4,16 +4,16 @@
 //! sent again on the next one, and the coordinator recognises the repetition (`docs/failures.md`, E11). It
 //! ends with an answer or at the transaction's deadline.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
+use foldhash::HashMap;
 use pactum_core::id::{Branch, Incarnation};
 use pactum_core::participant::{BranchKey, SessionId};
-use pactum_proto::v1;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::batch::Outgoing;
 use super::enlister::EnlistError;
-use super::wire;
 use crate::error::Refusal;
 
 /// Gets the result of an enlistment.
@@ -64,19 +64,14 @@ impl Enlists {
     }
 
     /// The message that enlists the branch on this session.
-    pub(crate) fn call(
-        &mut self,
-        key: BranchKey,
-        session: SessionId,
-        now: Instant,
-    ) -> Option<v1::ParticipantMessage> {
+    pub(crate) fn call(&mut self, key: BranchKey, session: SessionId, now: Instant) -> Option<Outgoing> {
         let pending = self.pending.get_mut(&key)?;
         self.last_call += 1;
         self.calls.insert(self.last_call, (session, key));
         pending.sent = true;
         pending.call = Some(self.last_call);
         let left = pending.deadline.saturating_duration_since(now);
-        Some(wire::enlist(self.last_call, key.id, &pending.branch, left))
+        Some(Outgoing::enlist(self.last_call, key.id, pending.branch.clone(), left))
     }
 
     /// Forgets the calls of a session that has ended, since they will not be answered.

@@ -8,25 +8,22 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use futures::TryStreamExt as _;
 use pactum_core::id::{Incarnation, ResourceName};
 use pactum_core::participant::SessionId;
 use pactum_proto::error::{ErrorCode, ErrorFacts};
-use pactum_proto::frames::Frame;
-use pactum_proto::frames::participants_service_client::ParticipantsServiceClient;
 use pactum_proto::v1;
+use pactum_proto::values::{Batch, CoordinatorMessage};
 use pactum_timers::sdk::SESSION_CLOSE;
-use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
-use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::Streaming;
 use tracing::{debug, info, warn};
 
 use super::Input;
 use super::attachment::Attachment;
-use super::batch::{BATCH_MESSAGES_MAX, Outgoing, cut, frame};
+use super::batch::{BATCH_MESSAGES_MAX, Outgoing, cut, step};
 use super::checks::recheck;
 use super::erased::DynResource;
 use super::reports::report;
@@ -36,7 +33,7 @@ use super::wire::{self, Clock, Incoming, Malformed, Welcome};
 use crate::error::chain;
 use crate::observe::Step;
 use crate::transport::endpoint::Target;
-use crate::transport::here::Connection;
+use crate::transport::here::{Connection, Responses};
 
 /// The most messages that wait for one stream. With more, the coordinator reads too slowly. The stream is
 /// then ended and its messages are dropped, which the protocol handles like any lost message.
@@ -50,8 +47,8 @@ const BATCHES_AHEAD: usize = 1;
 pub(super) struct Stream {
     session: SessionId,
     connection: Connection,
-    requests: mpsc::Sender<Frame>,
-    responses: Streaming<Frame>,
+    requests: mpsc::Sender<Vec<Outgoing>>,
+    responses: Responses<Batch<CoordinatorMessage>>,
     /// Messages that arrived with the Welcome.
     first: Vec<Result<Incoming, Malformed>>,
     pub(super) welcome: Welcome,
@@ -121,16 +118,13 @@ impl Stream {
         clock: Clock,
     ) -> Result<Self, End> {
         let (requests, outgoing) = mpsc::channel(BATCHES_AHEAD);
-        let hello = v1::AttachRequest { messages: vec![hello] }.encode_to_vec();
-        requests.try_send(hello.into()).map_err(|error| broken(error.to_string()))?;
-        let response =
-            ParticipantsServiceClient::new(connection.clone()).attach(ReceiverStream::new(outgoing)).await;
-        let (headers, mut responses, _) = response?.into_parts();
-        let first = responses.message().await?;
+        requests.try_send(vec![hello.into()]).map_err(|error| broken(error.to_string()))?;
+        let (headers, mut responses, _) = connection.attach(outgoing).await?.into_parts();
+        let first = responses.try_next().await?;
         let first = first.ok_or_else(|| broken("the coordinator ended the stream at once"))?;
         let no_welcome = || broken("the stream did not open with a Welcome");
-        let first = wire::frame(&first.0, session, clock.now());
-        let mut first = first.map_err(|error| broken(error.to_string()))?;
+        let first = wire::batch(first, session, clock.now());
+        let mut first = first.map_err(|error| broken(error.to_string()))?.into_iter();
         let welcome = match first.next().ok_or_else(no_welcome)? {
             Ok(Incoming::Welcome(welcome)) => welcome,
             Ok(_) => return Err(no_welcome()),
@@ -177,10 +171,10 @@ impl Attachment {
             }
             tokio::select! {
                 () = &mut stopped => break End::Stopped,
-                response = responses.message() => {
+                response = responses.try_next() => {
                     end = match response {
-                        Ok(Some(response)) => match wire::frame(&response.0, session, self.clock.now()) {
-                            Ok(messages) => self.take_in(session, messages.collect(), led_to).await.err(),
+                        Ok(Some(response)) => match wire::batch(response, session, self.clock.now()) {
+                            Ok(messages) => self.take_in(session, messages, led_to).await.err(),
                             Err(error) => Some(broken(error.to_string())),
                         },
                         Ok(None) => Some(broken("the coordinator ended the stream")),
@@ -206,14 +200,14 @@ impl Attachment {
                         if !batch.is_empty() {
                             let messages = cut(&mut batch);
                             if self.observer.looks() {
-                                taken = messages.iter().filter_map(|message| message.step.clone()).collect();
+                                taken = messages.iter().filter_map(step).collect();
                             }
-                            permit.send(frame(&messages));
+                            permit.send(messages);
                         }
                     }
                     // The transport closes this end before the responses end. The responses say why.
                     Err(_closed) => {
-                        let rest = timeout(SESSION_CLOSE.get(), responses.message()).await;
+                        let rest = timeout(SESSION_CLOSE.get(), responses.try_next()).await;
                         end = Some(match rest {
                             Ok(Err(status)) => status.into(),
                             _ => broken("the stream was closed"),
@@ -284,8 +278,8 @@ impl Attachment {
     /// Sends the remaining messages, and ends the stream properly.
     async fn close(
         &self,
-        requests: mpsc::Sender<Frame>,
-        mut responses: Streaming<Frame>,
+        requests: mpsc::Sender<Vec<Outgoing>>,
+        mut responses: Responses<Batch<CoordinatorMessage>>,
         mut waiting: mpsc::Receiver<Outgoing>,
         mut batch: Vec<Outgoing>,
     ) {
@@ -298,13 +292,13 @@ impl Attachment {
             }
 
             while !batch.is_empty() {
-                if requests.send(frame(&cut(&mut batch))).await.is_err() {
+                if requests.send(cut(&mut batch)).await.is_err() {
                     break;
                 }
             }
             drop(requests);
             // Ignore further messages. The coordinator sends them again on another stream.
-            while let Ok(Some(_)) = responses.message().await {}
+            while let Ok(Some(_)) = responses.try_next().await {}
         };
         if timeout(SESSION_CLOSE.get(), closing).await.is_err() {
             debug!(address = self.address, "the coordinator did not end the stream in time");

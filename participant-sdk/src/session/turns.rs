@@ -4,11 +4,11 @@
 //! another service, and resources of the user's own. So work never meets a local transaction that is in use, unless it would
 //! wait for itself.
 
-use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use foldhash::HashMap;
 use pactum_core::id::{BranchId, PreparedName, ResourceName, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_timers::sdk::TASKS_PATIENCE;

@@ -12,12 +12,10 @@ use std::time::Duration;
 use pactum_core::coordinator::{InquiryAnswer, Operation, RegisterAnswer};
 use pactum_core::deadlock::{LockHolder, LockWait};
 use pactum_core::id::{Branch, BranchId, Cluster, Gid, Incarnation, InstanceId, ResourceName, TransactionId};
-use pactum_core::outcome::BranchOutcome;
 use pactum_core::participant::{BranchKey, Event, SessionId};
 use pactum_core::time::Timestamp;
-use pactum_core::vote::{Evidence, Vote};
+use pactum_core::vote::Evidence;
 use pactum_proto::frames::read::{self as read_frame, ToParticipant};
-use pactum_proto::frames::write;
 use pactum_proto::hello::{
     OLDEST_FIRST, ORDERED_OPERATIONS, REPLACES_MAX, SETTING_KEY_BYTES_MAX, SETTING_VALUE_BYTES_MAX,
     SETTINGS_MAX,
@@ -25,15 +23,14 @@ use pactum_proto::hello::{
 use pactum_proto::settings::{DATABASE_HOST, PROCESS};
 use pactum_proto::v1::coordinator_message::Message as FromCoordinator;
 use pactum_proto::v1::participant_message::Message as ToCoordinator;
+use pactum_proto::values::{Batch, CoordinatorMessage};
 use pactum_proto::{features, v1};
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::batch::Outgoing;
 use super::resource::Registration;
 use crate::error::Refusal;
 use crate::members::{self, Member};
-use crate::observe::Step;
 
 /// The longest text of a failure, in bytes. Longer ones are cut.
 const FAILURE_BYTES_MAX: usize = 512;
@@ -128,33 +125,45 @@ fn malformed(problem: impl fmt::Display) -> Malformed {
     Malformed(format!("{problem}"))
 }
 
-/// Reads the messages of one frame in their order, each on its own.
+/// Reads the messages of one batch in their order, each on its own.
 ///
 /// # Errors
-/// The frame cannot be split into messages.
-pub(crate) fn frame(
-    frame: &[u8],
+/// A frame cannot be split into messages.
+pub(crate) fn batch(
+    batch: Batch<CoordinatorMessage>,
     from: SessionId,
     now: Timestamp,
-) -> Result<impl Iterator<Item = Result<Incoming, Malformed>>, Malformed> {
-    let entries = read_frame::entries(frame, 1).map_err(malformed)?;
-    Ok(entries.into_iter().map(move |encoded| entry(encoded, from, now)))
+) -> Result<Vec<Result<Incoming, Malformed>>, Malformed> {
+    let entry = |encoded: &[u8]| match read_frame::coordinator_message(encoded) {
+        Some(usual) => Ok(order(usual, from, now)),
+        None => read(v1::CoordinatorMessage::decode(encoded).map_err(malformed)?, from, now),
+    };
+    let value = |message| match message {
+        CoordinatorMessage::Enlisted(call_id) => Ok(Incoming::EnlistAnswer { call_id, refusal: None }),
+        CoordinatorMessage::Order(usual) => Ok(order(usual, from, now)),
+        CoordinatorMessage::Other(other) => read(*other, from, now),
+    };
+    Ok(match batch {
+        Batch::Encoded(frame) => {
+            read_frame::entries(&frame.0, 1).map_err(malformed)?.into_iter().map(entry).collect()
+        }
+        Batch::Values(messages) => messages.into_iter().map(value).collect(),
+    })
 }
 
-fn entry(encoded: &[u8], from: SessionId, now: Timestamp) -> Result<Incoming, Malformed> {
-    Ok(match read_frame::coordinator_message(encoded) {
-        Some(ToParticipant::Prepare { id, branch, operation, one_phase, time_left, traceparent }) => {
+fn order(order: ToParticipant, from: SessionId, now: Timestamp) -> Incoming {
+    match order {
+        ToParticipant::Prepare { id, branch, operation, one_phase, time_left, traceparent } => {
             let key = BranchKey { id, branch: branch.id };
             let deadline = now + time_left.min(TIME_LEFT_MAX);
             let event = Event::PrepareReceived { from, id, branch, operation, one_phase, deadline };
             Incoming::Prepare { key, event, traceparent }
         }
-        Some(ToParticipant::Commit(id, branch, evidence)) => {
+        ToParticipant::Commit(id, branch, evidence) => {
             Incoming::Fact(Event::CommitReceived { from, id, branch, evidence })
         }
-        Some(ToParticipant::Abort(id, branch)) => Incoming::Fact(Event::AbortReceived { from, id, branch }),
-        None => read(v1::CoordinatorMessage::decode(encoded).map_err(malformed)?, from, now)?,
-    })
+        ToParticipant::Abort(id, branch) => Incoming::Fact(Event::AbortReceived { from, id, branch }),
+    }
 }
 
 /// Reads one message that has just arrived on this session.
@@ -323,35 +332,6 @@ fn cut(text: &str, bytes_max: usize) -> &str {
         end -= 1;
     }
     &text[..end]
-}
-
-pub(crate) fn enlist(
-    call_id: u64,
-    id: TransactionId,
-    branch: &Branch,
-    time_left: Duration,
-) -> v1::ParticipantMessage {
-    message(ToCoordinator::Enlist(v1::Enlist {
-        call_id,
-        id: Some(id.into()),
-        branch: Some(branch.clone().into()),
-        // The context limits the time left, so it fits into a protobuf duration.
-        time_left: time_left.min(TIME_LEFT_MAX).try_into().ok(),
-    }))
-}
-
-pub(crate) fn vote(id: TransactionId, branch: Branch, vote: Vote) -> Outgoing {
-    if let Vote::Commit(evidence) = &vote {
-        let step = Some(Step::VoteSent { gid: id.gid, branch: branch.id });
-        return Outgoing { encoded: write::vote_commit(id, &branch, evidence), step };
-    }
-    let vote = v1::Vote { id: Some(id.into()), branch: Some(branch.into()), vote: Some(vote.into()) };
-    message(ToCoordinator::Vote(vote)).into()
-}
-
-pub(crate) fn finished(id: TransactionId, branch: &Branch, outcome: &BranchOutcome) -> Outgoing {
-    let step = Some(Step::AckSent { gid: id.gid, branch: branch.id });
-    Outgoing { encoded: write::finished(id, branch, outcome), step }
 }
 
 pub(crate) fn failed(id: TransactionId, branch: Branch, error: &str) -> v1::ParticipantMessage {

@@ -1,20 +1,29 @@
 //! Calls to a coordinator that runs in this process.
 //!
-//! The messages are the same as on a network, and so is the code on both sides. Only HTTP/2 is left out. Encoding them
-//! costs too little to pay for a second path.
+//! The two streams exchange [values](pactum_proto::values), which both sides handle with the same code as messages from the network.
+//! The other calls are rare. They are encoded as usual, and only HTTP/2 is left out.
 
 use std::fmt;
-use std::future::Future;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _};
 use http::header::{AUTHORIZATION, HeaderValue};
 use pactum_guards::last_branch::LastBranches;
+use pactum_proto::frames::participants_service_client::ParticipantsServiceClient;
+use pactum_proto::headers::RELEASES_HEADER;
+use pactum_proto::v1;
+use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
+use pactum_proto::values::{self, Batch, CoordinatorMessage, ParticipantMessage};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
 use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
 use tower_service::Service;
 
 use crate::error::BoxError;
@@ -22,12 +31,31 @@ use crate::error::BoxError;
 /// Stands for the address of the coordinator in this process.
 pub(crate) const HERE: &str = "this process";
 
-type Answer = Result<http::Response<Body>, BoxError>;
+/// The largest response of a pipeline that is read: 1024 answers that list 64 unfinished branches each.
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
+
+pub(crate) type Answer = Result<http::Response<Body>, BoxError>;
+
+/// What a coordinator sends on a stream.
+pub(crate) type Responses<T> = BoxStream<'static, Result<T, Status>>;
+
+/// The answer to a call that opens a stream.
+pub(crate) type Opened<T> = Result<Response<Responses<T>>, Status>;
+
+/// The services of the coordinator in this process.
+pub(crate) trait Services: Send + Sync + UnwindSafe + RefUnwindSafe {
+    /// Gets the same requests as a server.
+    fn call(&self, request: http::Request<Body>) -> BoxFuture<'static, Answer>;
+
+    fn attach(&self, requests: mpsc::Receiver<Vec<ParticipantMessage>>) -> Opened<Batch<CoordinatorMessage>>;
+
+    fn pipeline(&self, requests: mpsc::Receiver<v1::PipelineRequest>) -> Opened<v1::PipelineResponse>;
+}
 
 /// The coordinator in this process.
 #[derive(Clone)]
 pub(crate) struct Calls {
-    call: Arc<Call>,
+    services: Arc<dyn Services>,
     /// Set when it is asked to stop. Its clients then expect to lose it.
     pub(crate) stopping: Arc<AtomicBool>,
     /// Whether it was started for a test. Its participants then accept databases that are not durable.
@@ -35,26 +63,13 @@ pub(crate) struct Calls {
     pub(crate) last_branches: LastBranches,
 }
 
-type Call =
-    dyn Fn(http::Request<Body>) -> BoxFuture<'static, Answer> + Send + Sync + UnwindSafe + RefUnwindSafe;
-
 impl Calls {
-    /// Makes calls by `call`, which gets the same requests as a server.
     #[cfg_attr(
         not(feature = "embedded-lean"),
         expect(dead_code, reason = "no coordinator can run in this process")
     )]
-    pub(crate) fn new<C, F>(last_branches: LastBranches, call: C) -> Self
-    where
-        C: Fn(http::Request<Body>) -> F + Send + Sync + UnwindSafe + RefUnwindSafe + 'static,
-        F: Future<Output = Answer> + Send + 'static,
-    {
-        Self {
-            call: Arc::new(move |request| Box::pin(call(request))),
-            stopping: Arc::default(),
-            for_tests: false,
-            last_branches,
-        }
+    pub(crate) fn new(last_branches: LastBranches, services: Arc<dyn Services>) -> Self {
+        Self { services, stopping: Arc::default(), for_tests: false, last_branches }
     }
 }
 
@@ -73,6 +88,39 @@ pub(crate) enum Connection {
         authorization: Option<HeaderValue>,
     },
     Here(Calls),
+}
+
+impl Connection {
+    /// Opens the stream of a participant.
+    pub(crate) async fn attach(
+        &self,
+        requests: mpsc::Receiver<Vec<ParticipantMessage>>,
+    ) -> Opened<Batch<CoordinatorMessage>> {
+        if let Self::Here(calls) = self {
+            return calls.services.attach(requests);
+        }
+
+        let frames = ReceiverStream::new(requests)
+            .map(|batch| values::frame(batch.iter().map(ParticipantMessage::encode)));
+        let response = ParticipantsServiceClient::new(self.clone()).attach(frames).await?;
+        Ok(response.map(|frames| frames.map_ok(Batch::Encoded).boxed()))
+    }
+
+    /// Opens the stream of an application.
+    pub(crate) async fn pipeline(
+        &self,
+        requests: mpsc::Receiver<v1::PipelineRequest>,
+    ) -> Opened<v1::PipelineResponse> {
+        if let Self::Here(calls) = self {
+            return calls.services.pipeline(requests);
+        }
+
+        let mut request = Request::new(ReceiverStream::new(requests));
+        request.metadata_mut().insert(RELEASES_HEADER, 1.into());
+        let mut client =
+            TransactionsServiceClient::new(self.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+        Ok(client.pipeline(request).await?.map(futures::StreamExt::boxed))
+    }
 }
 
 impl Service<http::Request<Body>> for Connection {
@@ -96,7 +144,7 @@ impl Service<http::Request<Body>> for Connection {
                 let answer = channel.call(request);
                 Box::pin(async move { Ok(answer.await?) })
             }
-            Self::Here(calls) => (calls.call)(request),
+            Self::Here(calls) => calls.services.call(request),
         }
     }
 }

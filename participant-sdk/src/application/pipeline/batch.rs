@@ -1,7 +1,6 @@
 //! Cuts waiting calls into messages within the protocol's limits.
 
-use std::collections::HashMap;
-
+use foldhash::HashMap;
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
 use tokio::sync::oneshot;

@@ -6,6 +6,7 @@ use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::id::{Branch, PreparedName, TransactionId};
 use pactum_core::participant::{BranchKey, Command, Event, SessionId};
 use pactum_core::vote::{AbortKind, AbortReason, Evidence, Vote};
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
 use tracing::field::Empty;
 use tracing::{Span, debug, error, error_span, warn};
@@ -68,9 +69,9 @@ impl Driver {
                     served.runner.stop_waiting(context);
                 }
             }
-            Command::SendVote { to, id, branch, vote } => self.send(to, wire::vote(id, branch, vote)),
+            Command::SendVote { to, id, branch, vote } => self.send(to, Outgoing::vote(id, branch, vote)),
             Command::SendFinished { to, id, branch, outcome } => {
-                self.send(to, wire::finished(id, &branch, &outcome));
+                self.send(to, Outgoing::finished(id, branch, outcome));
             }
             Command::SendFailed { to, id, branch, error } => {
                 self.send(to, wire::failed(id, branch, &error));
@@ -109,8 +110,10 @@ impl Driver {
     /// ended, the coordinator asks again on its next one.
     pub(super) fn send(&mut self, to: SessionId, message: impl Into<Outgoing>) {
         let Some(peer) = self.peers.get(to) else { return };
-        if peer.outbox.try_send(message.into()).is_err() {
-            warn!(session = to.0, "closing a session that reads too slowly");
+        if let Err(refused) = peer.outbox.try_send(message.into()) {
+            if matches!(refused, TrySendError::Full(_)) {
+                warn!(session = to.0, "closing a session that reads too slowly");
+            }
             self.detached(to);
         }
     }

@@ -1,0 +1,59 @@
+//! The services of a coordinator for an SDK in the same process.
+//!
+//! The two streams carry all messages of a transaction, so they exchange values. The other calls are rare, and use the routes of
+//! gRPC without a socket.
+
+use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _};
+use pactum_proto::v1;
+use pactum_proto::values::{Batch, CoordinatorMessage, ParticipantMessage};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::service::Routes;
+use tonic::{Response, Status};
+
+use crate::service::participants::Participants;
+use crate::service::transactions::Transactions;
+use crate::wire;
+
+/// The answer to a call that opens a stream.
+type Opened<T> = Result<Response<BoxStream<'static, Result<T, Status>>>, Status>;
+
+/// Made by [`Coordinator::in_process`](super::Coordinator::in_process). No part of the interface.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct InProcess {
+    pub(super) routes: Routes,
+    pub(super) transactions: Transactions,
+    pub(super) participants: Participants,
+}
+
+impl InProcess {
+    /// All services for applications and participants.
+    pub fn routes(&self) -> Routes {
+        self.routes.clone()
+    }
+
+    /// The call `Attach`.
+    ///
+    /// # Errors
+    /// The coordinator takes no calls.
+    pub fn attach(
+        &self,
+        requests: mpsc::Receiver<Vec<ParticipantMessage>>,
+    ) -> Opened<Batch<CoordinatorMessage>> {
+        let inbound = ReceiverStream::new(requests).map(|messages| Ok(Batch::Values(messages)));
+        let response = self.participants.open(inbound.boxed(), String::new(), None)?;
+        Ok(response.map(|drain| drain.map_ok(Batch::Values).err_into().boxed()))
+    }
+
+    /// The call `Pipeline`, for an application that tells a stopping coordinator when its transactions have ended.
+    ///
+    /// # Errors
+    /// The coordinator takes no calls.
+    pub fn pipeline(&self, requests: mpsc::Receiver<v1::PipelineRequest>) -> Opened<v1::PipelineResponse> {
+        let inbound = ReceiverStream::new(requests).map(|request| Ok(Batch::Values(request.calls)));
+        let response = self.transactions.open_pipeline(inbound.boxed(), None, true)?;
+        Ok(response.map(|drain| drain.map_ok(wire::to_local_application).err_into().boxed()))
+    }
+}

@@ -1,0 +1,290 @@
+//! The messages of a participant's stream as values.
+//!
+//! Both sides queue their messages in this form. A stream over the network encodes them into [frames](crate::frames). Between a
+//! participant and a coordinator in one process they are passed on as they are.
+//!
+//! The messages of an ordinary commit have the core's types, and are valid by construction. All others have the generated types,
+//! and their receiver checks them as if they came from the network.
+
+use std::time::Duration;
+
+use pactum_core::id::{Branch, TransactionId};
+use pactum_core::outcome::BranchOutcome;
+use pactum_core::vote::{Evidence, Vote};
+use prost::Message as _;
+
+use crate::frames::read::ToParticipant;
+use crate::frames::{Frame, write};
+use crate::v1;
+use crate::v1::{coordinator_message, participant_message};
+
+/// An upper bound for the ids, numbers and framing of a usual message, in bytes.
+const FIXED_BYTES_MAX: usize = 128;
+
+/// The messages that arrive on a stream at one time.
+#[derive(Debug)]
+pub enum Batch<M> {
+    /// From the network.
+    Encoded(Frame),
+    /// From this process.
+    Values(Vec<M>),
+}
+
+/// A message of a participant. Make it with the functions of this type, which keep invalid parts out of the usual variants.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ParticipantMessage {
+    /// Adds a branch to a transaction.
+    Enlist {
+        /// The id of the call on its stream.
+        call_id: u64,
+        /// The transaction.
+        id: TransactionId,
+        /// The branch.
+        branch: Branch,
+        /// The time until the transaction's deadline.
+        time_left: Duration,
+    },
+    /// A vote to commit.
+    VoteCommit(TransactionId, Branch, Evidence),
+    /// How a branch has ended.
+    Finished(TransactionId, Branch, BranchOutcome),
+    /// Any other message.
+    Other(Box<v1::ParticipantMessage>),
+}
+
+impl ParticipantMessage {
+    /// Adds a branch to a transaction.
+    pub fn enlist(call_id: u64, id: TransactionId, branch: Branch, time_left: Duration) -> Self {
+        if id.gid.is_nil() {
+            return generated_enlist(call_id, id, branch, time_left).into();
+        }
+        Self::Enlist { call_id, id, branch, time_left }
+    }
+
+    /// A branch's vote.
+    pub fn vote(id: TransactionId, branch: Branch, vote: Vote) -> Self {
+        match vote {
+            Vote::Commit(evidence) if !id.gid.is_nil() && is_valid(&evidence) => {
+                Self::VoteCommit(id, branch, evidence)
+            }
+            Vote::Commit(_) | Vote::ReadOnly | Vote::Abort(_) => {
+                let vote =
+                    v1::Vote { id: Some(id.into()), branch: Some(branch.into()), vote: Some(vote.into()) };
+                participant_message::Message::Vote(vote).into()
+            }
+        }
+    }
+
+    /// How a branch has ended.
+    pub fn finished(id: TransactionId, branch: Branch, outcome: BranchOutcome) -> Self {
+        if id.gid.is_nil() {
+            let (id, branch) = (Some(id.into()), Some(branch.into()));
+            let finished = v1::Finished { id, branch, outcome: v1::BranchOutcome::from(outcome).into() };
+            return participant_message::Message::Finished(finished).into();
+        }
+        Self::Finished(id, branch, outcome)
+    }
+
+    /// The message as an encoded `ParticipantMessage`.
+    pub fn encode(&self) -> Vec<u8> {
+        match self {
+            Self::Enlist { call_id, id, branch, time_left } => {
+                let message = Some(generated_enlist(*call_id, *id, branch.clone(), *time_left));
+                v1::ParticipantMessage { message }.encode_to_vec()
+            }
+            Self::VoteCommit(id, branch, evidence) => write::vote_commit(*id, branch, evidence),
+            Self::Finished(id, branch, outcome) => write::finished(*id, branch, outcome),
+            Self::Other(message) => message.encode_to_vec(),
+        }
+    }
+
+    /// An upper bound for its encoded length.
+    pub fn bytes_max(&self) -> usize {
+        match self {
+            Self::Enlist { branch, .. } | Self::Finished(_, branch, _) => bytes_with(branch),
+            Self::VoteCommit(_, branch, evidence) => bytes_with(branch) + bytes_of(evidence),
+            Self::Other(message) => message.encoded_len(),
+        }
+    }
+}
+
+impl From<v1::ParticipantMessage> for ParticipantMessage {
+    fn from(message: v1::ParticipantMessage) -> Self {
+        Self::Other(Box::new(message))
+    }
+}
+
+impl From<participant_message::Message> for ParticipantMessage {
+    fn from(message: participant_message::Message) -> Self {
+        v1::ParticipantMessage { message: Some(message) }.into()
+    }
+}
+
+/// A message of a coordinator to a participant.
+#[derive(Clone, Debug, PartialEq)]
+pub enum CoordinatorMessage {
+    /// The answer that the branch of this call is enlisted.
+    Enlisted(u64),
+    /// A Prepare, a Commit or an Abort.
+    Order(ToParticipant),
+    /// Any other message.
+    Other(Box<v1::CoordinatorMessage>),
+}
+
+impl CoordinatorMessage {
+    /// The message as an encoded `CoordinatorMessage`.
+    pub fn encode(&self) -> Vec<u8> {
+        match self {
+            Self::Enlisted(call_id) => {
+                let answer = v1::EnlistAnswer { call_id: *call_id, error: None };
+                v1::CoordinatorMessage { message: Some(coordinator_message::Message::EnlistAnswer(answer)) }
+                    .encode_to_vec()
+            }
+            Self::Order(ToParticipant::Prepare {
+                id,
+                branch,
+                operation,
+                one_phase,
+                time_left,
+                traceparent,
+            }) => write::prepare(*id, branch, operation.as_ref(), *one_phase, *time_left, traceparent),
+            Self::Order(ToParticipant::Commit(id, branch, evidence)) => write::commit(*id, branch, evidence),
+            Self::Order(ToParticipant::Abort(id, branch)) => write::abort(*id, branch),
+            Self::Other(message) => message.encode_to_vec(),
+        }
+    }
+
+    /// An upper bound for its encoded length.
+    pub fn bytes_max(&self) -> usize {
+        match self {
+            Self::Enlisted(_) => 16,
+            Self::Order(ToParticipant::Prepare { branch, operation, traceparent, .. }) => {
+                // An operation names its resource again.
+                let operation = operation
+                    .as_ref()
+                    .map(|it| branch.resource.as_str().len() + it.name.len() + it.payload.len());
+                bytes_with(branch) + operation.unwrap_or(0) + traceparent.len()
+            }
+            Self::Order(ToParticipant::Commit(_, branch, evidence)) => {
+                bytes_with(branch) + bytes_of(evidence)
+            }
+            Self::Order(ToParticipant::Abort(_, branch)) => bytes_with(branch),
+            Self::Other(message) => message.encoded_len(),
+        }
+    }
+}
+
+impl From<coordinator_message::Message> for CoordinatorMessage {
+    fn from(message: coordinator_message::Message) -> Self {
+        Self::Other(Box::new(v1::CoordinatorMessage { message: Some(message) }))
+    }
+}
+
+/// Joins encoded messages into an `AttachRequest` or an `AttachResponse`.
+pub fn frame(messages: impl ExactSizeIterator<Item = Vec<u8>>) -> Frame {
+    let mut frame = Vec::with_capacity(messages.len() * FIXED_BYTES_MAX);
+    for message in messages {
+        write::entry(&mut frame, 1, &message);
+    }
+    frame.into()
+}
+
+fn generated_enlist(
+    call_id: u64,
+    id: TransactionId,
+    branch: Branch,
+    time_left: Duration,
+) -> participant_message::Message {
+    let (id, branch) = (Some(id.into()), Some(branch.into()));
+    participant_message::Message::Enlist(v1::Enlist {
+        call_id,
+        id,
+        branch,
+        time_left: time_left.try_into().ok(),
+    })
+}
+
+/// Whether a coordinator would accept this evidence from the network. A resource of the user's own may return any.
+fn is_valid(evidence: &Evidence) -> bool {
+    let is_text = |text: &str| text.len() <= Evidence::BYTES_MAX && !text.contains('\0');
+    !evidence.execution.is_empty() && is_text(&evidence.execution) && is_text(&evidence.anchor)
+}
+
+fn bytes_with(branch: &Branch) -> usize {
+    FIXED_BYTES_MAX + branch.resource.as_str().len()
+}
+
+fn bytes_of(evidence: &Evidence) -> usize {
+    evidence.execution.len() + evidence.anchor.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use pactum_core::coordinator::Operation;
+    use pactum_core::id::{BranchId, Gid, Incarnation, InstanceId, ResourceName};
+    use uuid::Uuid;
+
+    use super::*;
+
+    const MOST: Uuid = Uuid::max();
+    const ID: TransactionId =
+        TransactionId { incarnation: Incarnation::from_uuid(MOST), gid: Gid::from_uuid(MOST) };
+
+    fn branch() -> Branch {
+        let resource = ResourceName::new(&"r".repeat(64)).unwrap();
+        Branch { id: BranchId::new(u64::MAX), resource, instance: InstanceId::from_uuid(MOST), marker: true }
+    }
+
+    #[test]
+    fn no_message_is_longer_than_its_bound() {
+        let evidence = Evidence::new("x".repeat(Evidence::BYTES_MAX), "a".repeat(Evidence::BYTES_MAX));
+        let time_left = Duration::new(u64::from(u32::MAX), 999_999_999);
+        for message in [
+            ParticipantMessage::enlist(u64::MAX, ID, branch(), time_left),
+            ParticipantMessage::vote(ID, branch(), Vote::Commit(evidence.clone())),
+            ParticipantMessage::finished(ID, branch(), BranchOutcome::Committed),
+        ] {
+            assert!(message.encode().len() <= message.bytes_max(), "{message:?}");
+        }
+
+        let operation = Some(Operation { name: "n".repeat(64).into(), payload: vec![7; 65_536].into() });
+        let traceparent = "t".repeat(200);
+        let prepare = ToParticipant::Prepare {
+            id: ID,
+            branch: branch(),
+            operation,
+            one_phase: true,
+            time_left,
+            traceparent,
+        };
+        let orders =
+            [prepare, ToParticipant::Commit(ID, branch(), evidence), ToParticipant::Abort(ID, branch())];
+        for message in
+            orders.map(CoordinatorMessage::Order).into_iter().chain([CoordinatorMessage::Enlisted(u64::MAX)])
+        {
+            assert!(message.encode().len() <= message.bytes_max(), "{message:?}");
+        }
+    }
+
+    #[test]
+    fn a_value_skips_the_checks_only_if_it_would_pass_them() {
+        let long = "x".repeat(Evidence::BYTES_MAX + 1);
+        let halves = ["", "1", "a\0b", &long[1..], &long];
+        for evidence in
+            halves.iter().flat_map(|execution| halves.map(|anchor| Evidence::new(*execution, anchor)))
+        {
+            let passes = Evidence::try_from(v1::Evidence::from(evidence.clone())).is_ok();
+            let vote = ParticipantMessage::vote(ID, branch(), Vote::Commit(evidence));
+            assert_eq!(matches!(vote, ParticipantMessage::VoteCommit(..)), passes, "{vote:?}");
+        }
+
+        let nil = TransactionId { gid: Gid::NIL, ..ID };
+        for message in [
+            ParticipantMessage::enlist(1, nil, branch(), Duration::ZERO),
+            ParticipantMessage::vote(nil, branch(), Vote::Commit(Evidence::new("1", ""))),
+            ParticipantMessage::finished(nil, branch(), BranchOutcome::Aborted),
+        ] {
+            assert!(matches!(message, ParticipantMessage::Other(_)), "{message:?}");
+        }
+    }
+}
