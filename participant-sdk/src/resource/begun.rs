@@ -16,9 +16,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use foldhash::HashMap;
 use pactum_core::id::{BranchId, PreparedName, ResourceName, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
 
@@ -27,15 +27,41 @@ use crate::lone_commit::Watch;
 
 /// The branches that were begun at one resource. `L` is an open local transaction.
 pub(crate) struct BegunBranches<L> {
-    all: Mutex<BTreeMap<PreparedName, Entry<L>>>,
+    all: Mutex<Entries<L>>,
     /// The options that idempotency keys have named for this database.
     preferred: Mutex<BTreeMap<TransactionId, BeginOptions>>,
 }
 
+/// The branches of each transaction, in the order of their begin. Ids are random, and must not decide which work is continued.
+struct Entries<L>(HashMap<TransactionId, Vec<Entry<L>>>);
+
+impl<L> Entries<L> {
+    fn of(&mut self, id: TransactionId) -> &mut [Entry<L>] {
+        self.0.get_mut(&id).map_or(&mut [], |entries| entries)
+    }
+
+    /// The other branches of the same transaction.
+    fn beside(&mut self, name: &PreparedName) -> impl Iterator<Item = &Entry<L>> {
+        self.of(name.id).iter().filter(|entry| entry.branch != name.branch)
+    }
+
+    fn get_mut(&mut self, name: &PreparedName) -> Option<&mut Entry<L>> {
+        self.of(name.id).iter_mut().find(|entry| entry.branch == name.branch)
+    }
+
+    fn remove(&mut self, name: &PreparedName) -> Option<Entry<L>> {
+        let entries = self.0.get_mut(&name.id)?;
+        let entry = entries.remove(entries.iter().position(|entry| entry.branch == name.branch)?);
+        if entries.is_empty() {
+            self.0.remove(&name.id);
+        }
+        Some(entry)
+    }
+}
+
 struct Entry<L> {
+    branch: BranchId,
     work: Work<L>,
-    /// Counts the branches of its transaction here.
-    number: usize,
     /// Whether later work of its transaction would expect to see its changes.
     is_shared_writer: bool,
     /// Whether it only reads, and would expect to see the changes of other work.
@@ -48,6 +74,10 @@ struct Entry<L> {
 impl<L> Entry<L> {
     fn writes(&self) -> bool {
         self.is_shared_writer && self.is_open()
+    }
+
+    fn is_reader_in_use(&self) -> bool {
+        self.is_shared_reader && matches!(self.work, Work::Unfinished(Unfinished::InProgress))
     }
 
     fn is_open(&self) -> bool {
@@ -99,21 +129,16 @@ impl Unfinished {
 impl<L> BegunBranches<L> {
     /// Adds a branch that has no work yet. Call this before the coordinator knows of the branch.
     pub(crate) fn begin(self: &Arc<Self>, name: PreparedName, is_shared_writer: bool) -> InProgress<L> {
-        let work = Work::Unfinished(Unfinished::InProgress);
-        let mut all = self.lock();
-        let number = all.range(siblings(&name)).map(|(_, entry)| entry.number + 1).max().unwrap_or(0);
-        let earlier = all.insert(
-            name.clone(),
-            Entry {
-                work,
-                number,
-                is_shared_writer,
-                is_shared_reader: false,
-                keeps_snapshot: false,
-                watch: None,
-            },
-        );
-        debug_assert!(earlier.is_none(), "branch ids are drawn at random");
+        let entry = Entry {
+            branch: name.branch,
+            work: Work::Unfinished(Unfinished::InProgress),
+            is_shared_writer,
+            is_shared_reader: false,
+            keeps_snapshot: false,
+            watch: None,
+        };
+        debug_assert!(!self.contains(&name), "branch ids are drawn at random");
+        self.lock().0.entry(name.id).or_insert_with(|| Vec::with_capacity(1)).push(entry);
         InProgress { begun: Arc::clone(self), name, dropped: Some(Unfinished::Left) }
     }
 
@@ -124,15 +149,13 @@ impl<L> BegunBranches<L> {
         fits: impl Fn(&L) -> bool,
     ) -> Option<(InProgress<L>, L)> {
         let mut begun = self.lock();
-        let (name, work) = oldest_first(&mut begun, name)
-            .find(|(_, work)| matches!(work, Work::Finished(local) if fits(local)))?;
+        let is_fit = |entry: &&mut Entry<L>| matches!(&entry.work, Work::Finished(local) if fits(local));
+        let Entry { branch, work, .. } = begun.of(name.id).iter_mut().find(is_fit)?;
         let Work::Finished(local) = std::mem::replace(work, Work::Unfinished(Unfinished::InProgress)) else {
             return None;
         };
-        Some((
-            InProgress { begun: Arc::clone(self), name: name.clone(), dropped: Some(Unfinished::Left) },
-            local,
-        ))
+        let name = PreparedName { branch: *branch, ..name.clone() };
+        Some((InProgress { begun: Arc::clone(self), name, dropped: Some(Unfinished::Left) }, local))
     }
 
     /// Shows each finished work of the same transaction as `name` to `look`, until that returns something.
@@ -141,7 +164,7 @@ impl<L> BegunBranches<L> {
         name: &PreparedName,
         mut look: impl FnMut(&mut L) -> Option<T>,
     ) -> Option<T> {
-        oldest_first(&mut self.lock(), name).find_map(|(_, work)| match work {
+        self.lock().of(name.id).iter_mut().find_map(|entry| match &mut entry.work {
             Work::Finished(local) => look(local),
             Work::Unfinished(_) => None,
         })
@@ -149,34 +172,27 @@ impl<L> BegunBranches<L> {
 
     /// Whether this branch misses changes of its own transaction, because another branch has them.
     pub(crate) fn overlaps(&self, name: &PreparedName) -> bool {
-        self.lock().range(siblings(name)).any(|(other, entry)| other != name && entry.writes())
+        self.lock().beside(name).any(Entry::writes)
     }
 
     /// Whether a read-only branch of the same transaction is in use, which would miss the changes of this one.
     pub(crate) fn has_open_reader(&self, name: &PreparedName) -> bool {
-        self.lock().range(siblings(name)).any(|(other, entry)| {
-            other != name
-                && entry.is_shared_reader
-                && matches!(entry.work, Work::Unfinished(Unfinished::InProgress))
-        })
+        self.lock().beside(name).any(Entry::is_reader_in_use)
     }
 
     /// Whether such a branch has a snapshot, which this one would not share.
     pub(crate) fn has_open_snapshot(&self, name: &PreparedName) -> bool {
-        self.lock().range(siblings(name)).any(|(other, entry)| {
-            let is_in_use = matches!(entry.work, Work::Unfinished(Unfinished::InProgress));
-            other != name && is_in_use && entry.is_shared_reader && entry.keeps_snapshot
-        })
+        self.lock().beside(name).any(|entry| entry.is_reader_in_use() && entry.keeps_snapshot)
     }
 
     /// Whether the transaction has a branch here whose changes its later work would expect to see.
     pub(crate) fn has_writer(&self, id: TransactionId) -> bool {
-        self.lock().iter().any(|(name, entry)| name.id == id && entry.writes())
+        self.lock().of(id).iter().any(Entry::writes)
     }
 
     /// Whether the transaction has a branch here that has only read so far, and that its later work would continue.
     pub(crate) fn has_reader(&self, id: TransactionId) -> bool {
-        self.lock().iter().any(|(name, entry)| name.id == id && entry.is_shared_reader && entry.is_open())
+        self.lock().of(id).iter().any(|entry| entry.is_shared_reader && entry.is_open())
     }
 
     /// Whether the transaction has a branch here that its later work would continue.
@@ -187,7 +203,7 @@ impl<L> BegunBranches<L> {
 
     /// Why work of the transaction was rolled back here, if some was found unable to go on.
     pub(crate) fn failure(&self, id: TransactionId) -> Option<AbortReason> {
-        self.lock().iter().filter(|(name, _)| name.id == id).find_map(|(_, entry)| match &entry.work {
+        self.lock().of(id).iter().find_map(|entry| match &entry.work {
             Work::Unfinished(Unfinished::Failed(reason)) => Some(reason.clone()),
             Work::Unfinished(_) | Work::Finished(_) => None,
         })
@@ -230,7 +246,7 @@ impl<L> BegunBranches<L> {
 
     /// `None` unless the branch could commit alone.
     pub(crate) fn watch(&self, name: &PreparedName) -> Option<Watch> {
-        self.lock().get(name)?.watch.clone()
+        self.lock().get_mut(name)?.watch.clone()
     }
 
     /// Takes a branch. If its work is not finished, its service can no longer finish it.
@@ -240,29 +256,13 @@ impl<L> BegunBranches<L> {
 
     /// Whether the branch was begun here and has not been asked to vote yet.
     pub(crate) fn contains(&self, name: &PreparedName) -> bool {
-        self.lock().contains_key(name)
+        self.lock().get_mut(name).is_some()
     }
 
     /// No panic is possible while the lock is held.
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PreparedName, Entry<L>>> {
+    fn lock(&self) -> MutexGuard<'_, Entries<L>> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// The names of all branches of the same transaction.
-fn siblings(name: &PreparedName) -> RangeInclusive<PreparedName> {
-    let with = |branch| PreparedName { branch: BranchId::new(branch), ..name.clone() };
-    with(0)..=with(u64::MAX)
-}
-
-/// Their work in the order of its begin. Ids are random, and must not decide which work is continued.
-fn oldest_first<'a, L>(
-    all: &'a mut BTreeMap<PreparedName, Entry<L>>,
-    name: &PreparedName,
-) -> impl Iterator<Item = (&'a PreparedName, &'a mut Work<L>)> + use<'a, L> {
-    let mut entries: Vec<_> = all.range_mut(siblings(name)).collect();
-    entries.sort_by_key(|(_, entry)| entry.number);
-    entries.into_iter().map(|(name, entry)| (name, &mut entry.work))
 }
 
 /// A branch that a service is working on.
@@ -361,13 +361,13 @@ impl<L> fmt::Debug for InProgress<L> {
 
 impl<L> Default for BegunBranches<L> {
     fn default() -> Self {
-        Self { all: Mutex::default(), preferred: Mutex::default() }
+        Self { all: Mutex::new(Entries(HashMap::default())), preferred: Mutex::default() }
     }
 }
 
 impl<L> fmt::Debug for BegunBranches<L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BegunBranches").field("count", &self.lock().len()).finish()
+        f.debug_struct("BegunBranches").field("transactions", &self.lock().0.len()).finish()
     }
 }
 

@@ -27,8 +27,8 @@ impl Splice for &'static str {}
 #[derive(Debug)]
 pub(super) struct Sql {
     text: String,
-    /// Where the commands after the first begin. Only a literal of this crate can end one.
-    starts: Vec<usize>,
+    /// Where the values are that contain a semicolon. Only a literal of this crate can end a command.
+    values: Vec<Range<usize>>,
     /// Where the query begins whose rows are read.
     asked: Option<usize>,
 }
@@ -41,15 +41,13 @@ const USUAL_BYTES: usize = 512;
 
 impl Default for Sql {
     fn default() -> Self {
-        Self { text: String::with_capacity(USUAL_BYTES), starts: Vec::new(), asked: None }
+        Self { text: String::with_capacity(USUAL_BYTES), values: Vec::new(), asked: None }
     }
 }
 
 impl Sql {
     /// Appends a literal of this crate.
     pub(super) fn text(mut self, literal: &'static str) -> Self {
-        let ends = literal.match_indices(';').filter(|(at, _)| literal[*at..].starts_with(NEXT));
-        self.starts.extend(ends.map(|(at, _)| self.text.len() + at + NEXT.len()));
         self.text.push_str(literal);
         self
     }
@@ -62,9 +60,14 @@ impl Sql {
 
     /// Where its commands are.
     pub(super) fn commands(&self) -> impl Iterator<Item = Range<usize>> {
-        let starts = [0].into_iter().chain(self.starts.iter().copied());
-        let ends = self.starts.iter().map(|next| next - NEXT.len()).chain([self.text.len()]);
-        starts.zip(ends).map(|(start, end)| start..end).filter(|command| !command.is_empty())
+        let is_in_value = |at: &usize| self.values.iter().any(|value| value.contains(at));
+        let ends = self.text.match_indices(';').map(|(at, _)| at);
+        let ends = ends.filter(move |at| self.text[*at..].starts_with(NEXT) && !is_in_value(at));
+        let mut start = 0;
+        let commands = ends
+            .chain([self.text.len()])
+            .map(move |end| std::mem::replace(&mut start, end + NEXT.len())..end);
+        commands.filter(|command| !command.is_empty())
     }
 
     /// Whether the rows of this command are read.
@@ -75,21 +78,31 @@ impl Sql {
     /// Appends a value that needs no quoting.
     pub(super) fn splice(mut self, value: &dyn Splice) -> Self {
         use fmt::Write as _;
+        let start = self.text.len();
         write!(self.text, "{value}").expect("writing to a String cannot fail");
+        self.end_value(start)
+    }
+
+    fn end_value(mut self, start: usize) -> Self {
+        if self.text.as_bytes()[start..].contains(&b';') {
+            self.values.push(start..self.text.len());
+        }
         self
     }
 
     /// Appends other text of this kind.
     pub(super) fn append(mut self, other: &Self) -> Self {
-        self.starts.extend(other.starts.iter().map(|start| self.text.len() + start));
+        let shift = self.text.len();
+        self.values.extend(other.values.iter().map(|value| value.start + shift..value.end + shift));
         self.text.push_str(&other.text);
         self
     }
 
     /// Appends a statement of the service, which has declared it safe.
     pub(super) fn given(mut self, sql: &SqlStr) -> Self {
+        let start = self.text.len();
         self.text.push_str(sql.as_str());
-        self
+        self.end_value(start)
     }
 
     /// Declares the text safe. All parts are literals of this crate or
@@ -100,5 +113,20 @@ impl Sql {
 
     pub(super) fn as_str(&self) -> &str {
         &self.text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sqlx::SqlSafeStr as _;
+
+    use super::Sql;
+
+    #[test]
+    fn only_a_literal_ends_a_command() {
+        let inner = Sql::default().text("B '").splice(&"x; y").text("'; ").given(&"C; D;".into_sql_str());
+        let sql = Sql::default().text("A; ").append(&inner).text(" E; ");
+        let commands: Vec<_> = sql.commands().map(|command| &sql.as_str()[command]).collect();
+        assert_eq!(commands, ["A", "B 'x; y'", "C; D; E"]);
     }
 }

@@ -247,7 +247,8 @@ impl BranchId {
 
 impl fmt::Display for BranchId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
+        // The digits of a UUID take a fifth of the instructions of `{:016x}`.
+        f.write_str(&Uuid::from_u64_pair(0, self.0).simple().encode_lower(&mut [0; 32])[16..])
     }
 }
 

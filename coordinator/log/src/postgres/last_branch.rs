@@ -95,6 +95,12 @@ struct Json<'a>(&'a str);
 
 impl fmt::Display for Json<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Usually nothing needs quoting. Without an early exit, the compiler checks many bytes at once.
+        let is_plain = |byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'\'' | b'\\');
+        if self.0.bytes().filter(|byte| !is_plain(*byte)).count() == 0 {
+            return write!(f, "E'{}'", self.0);
+        }
+
         f.write_str("E'")?;
         for unit in self.0.encode_utf16() {
             match u8::try_from(unit) {
@@ -106,5 +112,22 @@ impl fmt::Display for Json<'_> {
             }
         }
         f.write_str("'")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Json;
+
+    #[test]
+    fn json_becomes_ascii_and_cannot_leave_its_quotes() {
+        for (json, literal) in [
+            ("", "E''"),
+            (r#"{"a":1}"#, r#"E'{"a":1}'"#),
+            (r#""'\"""#, r#"E'"''\\""'"#),
+            ("\"\u{e9}x\u{1f600}\u{7f}\"", r#"E'"\\u00e9x\\ud83d\\ude00\\u007f"'"#),
+        ] {
+            assert_eq!(Json(json).to_string(), literal);
+        }
     }
 }

@@ -8,7 +8,6 @@ use futures::future::BoxFuture;
 use pactum_core::id::{BranchId, PreparedName};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_timers::sdk::CLAIM_MARGIN;
-use tokio::time::timeout_at;
 use tracing::Instrument as _;
 use uuid::Uuid;
 
@@ -66,8 +65,10 @@ impl Journal {
         Box::pin(async move {
             let enlister = self.memory().enlister.clone().ok_or(BranchError::NotStarted)?;
             let (deadline, branch) = (context.deadline(), BranchId::remote(rand::random()));
-            let cluster = timeout_at(deadline.into(), enlister.wait_for_cluster()).await;
-            let cluster = cluster.ok().ok_or(BranchError::NotEnlisted(EnlistError::NotAttached))?;
+            let cluster = enlister
+                .cluster_by(deadline)
+                .await
+                .ok_or(BranchError::NotEnlisted(EnlistError::NotAttached))?;
             let name = PreparedName { cluster, id: context.id(), branch };
             self.open(&name);
             let mut unknown = Unknown(self, Some(&name));

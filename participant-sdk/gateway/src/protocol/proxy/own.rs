@@ -35,9 +35,7 @@ impl Reply {
             Backend::DataRow if self.rows.len() < ROWS_MAX => {
                 let mut row = Reader(body);
                 let columns = (0..row.count().unwrap_or(0)).map_while(|_| row.value());
-                self.rows.push(
-                    columns.map(|text| text.map(|text| String::from_utf8_lossy(text).into_owned())).collect(),
-                );
+                self.rows.push(columns.map(|column| column.map(lossy_text)).collect());
             }
             Backend::Notice if self.warning.is_none() => {
                 self.warning = Some(Report::read(body))
@@ -89,6 +87,11 @@ impl Prepared {
         }
         true
     }
+}
+
+/// The strict conversion comes first, since it is much faster.
+fn lossy_text(bytes: &[u8]) -> String {
+    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), str::to_owned)
 }
 
 impl Proxy {

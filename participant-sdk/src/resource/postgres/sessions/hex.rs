@@ -23,7 +23,7 @@ impl Splice for Hex {}
 
 impl fmt::Display for Hex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.bytes().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(&self.0))
     }
 }
 
@@ -31,8 +31,6 @@ impl FromStr for Hex {
     type Err = ();
 
     fn from_str(digits: &str) -> Result<Self, ()> {
-        let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-        let bytes: Option<Vec<u8>> = (0..digits.len()).step_by(2).map(byte).collect();
-        String::from_utf8(bytes.ok_or(())?).map(Self).or(Err(()))
+        String::from_utf8(hex::decode(digits).or(Err(()))?).map(Self).or(Err(()))
     }
 }
