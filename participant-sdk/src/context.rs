@@ -290,6 +290,11 @@ impl Context {
         }
     }
 
+    /// Whether a branch has [asked for its turn](Self::turn_to_enlist). A coordinator may know it before this context does.
+    pub(crate) fn has_begun_to_enlist(&self) -> bool {
+        self.lock().enlisting.is_some()
+    }
+
     /// Adds a branch that no coordinator was told of. Returns false if commit or abort was called before.
     pub(crate) fn record_declared(&self, branch: Branch) -> bool {
         self.change(|enlisted| {

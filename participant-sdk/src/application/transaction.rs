@@ -260,7 +260,7 @@ impl Drop for Transaction {
         if !self.ended {
             let set = self.context.branch_set();
             // If no coordinator can know the transaction, it needs no abort.
-            if set.may_miss || !set.branches.is_empty() {
+            if set.may_miss || !set.branches.is_empty() || self.context.has_begun_to_enlist() {
                 self.tell_abort(&set, DROPPED);
             }
         }
