@@ -49,7 +49,7 @@ pub use self::mysql::{MysqlBranch, MysqlResource};
 pub use self::operation::{NoVote, OperationFuture};
 pub use self::options::BeginOptions;
 pub use self::postgres::{
-    Lease, LeaseError, Parameter, PostgresBranch, PostgresResource, SqlError, Statement,
+    Lease, LeaseError, Parameter, PostgresBranch, PostgresResource, SessionOptions, SqlError, Statement,
 };
 pub use self::store::{Store, StoreResource};
 pub use self::transaction_view::TransactionView;

@@ -25,6 +25,8 @@ mod marker;
 #[cfg(feature = "embedded")]
 mod nested;
 mod overrule;
+#[cfg(feature = "embedded")]
+mod owned;
 mod pooler;
 mod refused;
 mod released;

@@ -188,6 +188,21 @@ async fn a_borrow_waits_with_sqlx() {
 }
 
 #[tokio::test]
+async fn a_borrow_and_a_first_begin_wait_on_owned_sessions() {
+    let mut stage = Stage::start().await;
+    let counter = stage.pactum.connect_postgres("counter", &database().await).await.unwrap();
+    check_borrows!(stage, counter, execute);
+
+    let first = async |tx, sql| {
+        stage.in_locks(&tx, TOUCH).await?;
+        (stage.in_counter)(tx, sql).await
+    };
+    // While no branch is prepared, the begin itself looks for some.
+    stage.pactum.atomic(|tx| first(tx, TOUCH)).await.unwrap();
+    stage.check("a first begin", first).await;
+}
+
+#[tokio::test]
 async fn a_borrow_waits_with_tokio_postgres() {
     let (mut stage, url) = (Stage::start().await, database().await);
     let manager = deadpool_postgres::Manager::new(url.parse().unwrap(), tokio_postgres::NoTls);

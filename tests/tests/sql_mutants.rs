@@ -5,6 +5,7 @@
 //! without a change and fail with the mutant. A mutant whose text is no longer in the statement fails the test too.
 
 mod log;
+mod owned;
 mod resource;
 
 use std::io::Write as _;
@@ -21,11 +22,17 @@ type Verdict = Result<(), String>;
 struct Front {
     rules: Vec<Rule>,
     proxies: Mutex<Vec<Rewriter>>,
+    /// Whether the scenario's resources open their sessions themselves.
+    owns_sessions: bool,
 }
 
 impl Front {
     fn new(rules: &[Rule]) -> Self {
-        Self { rules: rules.to_vec(), proxies: Mutex::default() }
+        Self { rules: rules.to_vec(), proxies: Mutex::default(), owns_sessions: false }
+    }
+
+    fn with_sessions(self, owns_sessions: bool) -> Self {
+        Self { owns_sessions, ..self }
     }
 
     /// The same URL, through a proxy that applies the mutant.
@@ -46,10 +53,19 @@ impl Front {
 
 /// Runs the scenario without the mutant and with it, and counts the mutant if it is caught.
 async fn caught(name: &str, mutant: &[Rule], scenario: impl AsyncFn(&Front) -> Verdict) {
-    if let Err(violation) = scenario(&Front::new(&[])).await {
+    caught_with(false, name, mutant, scenario).await;
+}
+
+async fn caught_with(
+    owns_sessions: bool,
+    name: &str,
+    mutant: &[Rule],
+    scenario: impl AsyncFn(&Front) -> Verdict,
+) {
+    if let Err(violation) = scenario(&Front::new(&[]).with_sessions(owns_sessions)).await {
         panic!("the scenario fails without the mutant: {violation}");
     }
-    let front = Front::new(mutant);
+    let front = Front::new(mutant).with_sessions(owns_sessions);
     let verdict = scenario(&front).await;
     assert_eq!(front.idle(), [], "{name}: the mutant's text is in no statement");
     let Err(violation) = verdict else { panic!("no test noticed the mutant: {name}") };

@@ -52,6 +52,8 @@ suite! {
     gateway:        Gateway        always           always           always;
     journal:        Journal        full             full             always;
     messages:       Messages       always           full             full;
+    owned:          Owned          full             full             always;
+    owned_last:     OwnedLastBranch full            always           always;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,7 +6,6 @@
 mod databases;
 
 use pactum::{BoxError, Pactum};
-use sqlx::PgPool;
 
 use self::databases::Databases;
 
@@ -17,8 +16,8 @@ async fn main() -> Result<(), BoxError> {
 
     // The decisions are stored in a database that the service has anyway: best the one that it begins last.
     let pactum = Pactum::embedded_strict(stock).await?;
-    let orders = pactum.postgres("orders", PgPool::connect(orders).await?).await?;
-    let stock = pactum.postgres("stock", PgPool::connect(stock).await?).await?;
+    let orders = pactum.connect_postgres("orders", orders).await?;
+    let stock = pactum.connect_postgres("stock", stock).await?;
 
     pactum
         .atomic(async |tx| -> Result<_, BoxError> {

@@ -17,7 +17,7 @@ use crate::error::BoxError;
 use crate::members::Dialer;
 use crate::observe::Observer;
 use crate::participant::{Participant, ParticipantBuilder, Recovery, RecoveryError, StartError};
-use crate::resource::{PostgresResource, Resource, Store, StoreResource};
+use crate::resource::{PostgresResource, Resource, SessionOptions, Store, StoreResource};
 use crate::session::leaving::{Gate, all_done};
 use crate::transport::here::Connection;
 
@@ -73,6 +73,40 @@ impl Drop for Claim<'_> {
 impl Pactum {
     /// Adds a PostgreSQL database of this service, so that transactions can change it. Use the same name in every
     /// process that uses this database, and for no other database of the services on one log.
+    ///
+    /// Pactum opens up to 10 sessions for the work of transactions. See [`PostgresResource::from_url`].
+    ///
+    /// ```no_run
+    /// # async fn example(pactum: pactum::Pactum) -> Result<(), Box<dyn std::error::Error>> {
+    /// let orders = pactum.connect_postgres("orders", "postgres://shop@localhost/orders").await?;
+    /// # drop(orders);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As of [`attach`](Self::attach), or the name or the URL is invalid.
+    pub async fn connect_postgres(&self, name: &str, url: &str) -> Result<PostgresResource, StartError> {
+        self.connect_postgres_with(name, url, SessionOptions::new()).await
+    }
+
+    /// The same as [`connect_postgres`](Self::connect_postgres), with options such as the number of sessions.
+    ///
+    /// # Errors
+    /// As of [`attach`](Self::attach), or the name or the URL is invalid.
+    pub async fn connect_postgres_with(
+        &self,
+        name: &str,
+        url: &str,
+        options: SessionOptions,
+    ) -> Result<PostgresResource, StartError> {
+        let resource = PostgresResource::from_url(name, url, options)?;
+        self.attach_postgres(resource.clone()).await?;
+        Ok(resource)
+    }
+
+    /// Adds a PostgreSQL database like [`connect_postgres`](Self::connect_postgres), but transactions borrow the connections of your
+    /// pool. That is slower. Choose it if the pool has hooks for each use of a connection, or to save connections.
     ///
     /// ```no_run
     /// # async fn example(pactum: pactum::Pactum, pool: sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {

@@ -12,8 +12,8 @@ use futures::future::{BoxFuture, join_all};
 use pactum_core::id::{ResourceName, TransactionId};
 use tokio::task::JoinHandle;
 
-use super::Context;
 use super::running::PollId;
+use super::{Context, Enlisted};
 
 /// Where a program may have seen a part of another transaction.
 #[derive(Clone, Debug, Default)]
@@ -111,13 +111,23 @@ impl Sightings {
     }
 }
 
+impl Enlisted {
+    fn is_wait_due(&mut self, name: &ResourceName, point: WaitPoint) -> bool {
+        // The program may know the result of a call whose response it has not recorded.
+        self.unanswered > 0 && point == WaitPoint::Await || self.sightings.is_wait_due(name, point)
+    }
+}
+
 impl Context {
+    /// Whether the transaction must wait before it begins work in this database.
+    pub(crate) fn is_wait_due(&self, name: &ResourceName) -> bool {
+        self.lock().is_wait_due(name, WaitPoint::Await)
+    }
+
     /// What the transaction has used beside this database, if it must wait there now.
     pub(crate) fn unseen(&self, name: &ResourceName, point: WaitPoint) -> Option<Used> {
         let mut enlisted = self.lock();
-        // The program may know the result of a call whose response it has not recorded.
-        let has_open_call = enlisted.unanswered > 0 && point == WaitPoint::Await;
-        if !has_open_call && !enlisted.sightings.is_wait_due(name, point) {
+        if !enlisted.is_wait_due(name, point) {
             return None;
         }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::BoxFuture;
@@ -81,9 +82,16 @@ pub struct Backlog {
     looks: LookUps<(), Entries>,
     last: Mutex<Entries>,
     hidden: LookUps<Branches, Hidden>,
+    /// Whether the latest look has found any prepared branch, decided or not.
+    had_prepared: AtomicBool,
 }
 
 impl Backlog {
+    /// Whether the next look will probably find nothing. This only chooses the cheaper way to look.
+    pub(crate) fn was_empty(&self) -> bool {
+        !self.had_prepared.load(Ordering::Relaxed)
+    }
+
     /// The entries at some moment after this call began. `ask` gets transactions, and whether their branches are needed.
     pub(crate) async fn look<L, A>(
         &self,
@@ -98,6 +106,7 @@ impl Backlog {
         let look = |callers: Vec<()>| async move {
             let last = Arc::clone(&self.last.lock().unwrap_or_else(PoisonError::into_inner));
             let prepared = listing().await?;
+            self.had_prepared.store(!prepared.is_empty(), Ordering::Relaxed);
             let (ids, with_branches) = questions(&prepared, &last);
             let answers = ask(ids, with_branches).await.map_err(|error| Arc::from(error.to_string()));
             let entry = |name: PreparedName| {

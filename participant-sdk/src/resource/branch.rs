@@ -90,11 +90,7 @@ impl<D: Database> Branch<D> {
         if enlister.is_draining() {
             return Err(BranchError::NotEnlisted(EnlistError::Draining));
         }
-        let deadline = context.deadline();
-        let cluster = tokio::time::timeout_at(deadline.into(), enlister.wait_for_cluster()).await;
-        let Ok(cluster) = cluster else {
-            return Err(BranchError::DeadlinePassed);
-        };
+        let cluster = enlister.cluster_by(context.deadline()).await.ok_or(BranchError::DeadlinePassed)?;
         let draw = || PreparedName {
             cluster: cluster.clone(),
             id: context.id(),
@@ -125,7 +121,13 @@ impl<D: Database> Branch<D> {
             Box::new(move || Box::pin(post_mortem(begun, sibling))),
         );
         let global = Some((context.clone(), enlister.clone()));
-        if let Some(mut work) = Work::resume(purpose, database, context, &enlister, draw(), options).await? {
+        let name = draw();
+        let fits = |earlier: &mut Finished<D>| options.may_continue(earlier.local.options()).then_some(());
+        if database.begun().find_finished(&name, fits).is_some()
+            && !context.is_closed()
+            && let Some(mut work) =
+                Box::pin(Work::resume(purpose, database, context, &enlister, &name, options)).await?
+        {
             work.local.report(State::InUse);
             *work.local.user() = Some(context.clone());
             return Ok(Self {
@@ -140,14 +142,13 @@ impl<D: Database> Branch<D> {
         if let Some(preferred) = database.begun().preferred(context.id()).filter(|_| !options.separate) {
             options = options.or(preferred);
         }
-        let name = draw();
         // The statements must see this work, so they will run on its connection instead.
         if options.is_shared_writer()
             && let Some((place, unused)) =
                 database.begun().resume(&name, |earlier| earlier.local.is_placeholder())
         {
             place.leave();
-            unused.local.roll_back().await;
+            Box::pin(unused.local.roll_back()).await;
         }
         // Until the service works, the transaction may commit without this branch.
         let place = database.begun().begin(name.clone(), options.is_shared_writer());
@@ -336,15 +337,36 @@ async fn begin_caught_up<D: Database>(
     };
 
     // A wait for the pool depends on the transaction's other branches.
-    let begin = || database.begin(name.clone(), context.deadline(), options).with(context).inspect_err(note);
-    let (has_turned, local) = tokio::try_join!(catch_up(database, context), begin())?;
-    if !(has_turned && local.has_early_snapshot() && local.keeps_snapshot()) {
+    let begin =
+        |options| database.begin(name.clone(), context.deadline(), options).with(context).inspect_err(note);
+
+    // If nothing is prepared in the database, there is nothing to wait for. The begin can find that out on its way.
+    let clock = context.sightings_clock();
+    let is_due = context.is_wait_due(database.name());
+    if !is_due || database.can_look_at_begin() && database.backlog().was_empty() && !options.may_raise_level()
+    {
+        let mut options = options;
+        options.looks_for_prepared = is_due;
+        let local = begin(options).await?;
+        if local.found_none_prepared() {
+            context.caught_up(database.name(), clock);
+        } else if is_due {
+            Box::pin(catch_up(database, context)).await?;
+        }
         return Ok(local);
     }
 
-    // This driver takes the snapshot at the begin, which was too soon.
-    Box::pin(local.roll_back()).await;
-    Box::pin(begin()).await
+    Box::pin(async {
+        let (has_turned, local) = tokio::try_join!(catch_up(database, context), begin(options))?;
+        if !(has_turned && local.has_early_snapshot() && local.keeps_snapshot()) {
+            return Ok(local);
+        }
+
+        // This driver takes the snapshot at the begin, which was too soon.
+        local.roll_back().await;
+        Box::pin(begin(options)).await
+    })
+    .await
 }
 
 /// Whether a write in this branch would be apart from reads of its transaction. A reader that is still in use would miss it. And
@@ -386,21 +408,17 @@ impl<D: Database> Work<D> {
         Self { local, place, part, was_optional: true }
     }
 
-    /// Continues the transaction's finished work in this database, if there is some. `name` is a new one.
+    /// Continues the transaction's finished work in this database, if some fits. `name` is a new one.
     async fn resume(
         purpose: Purpose,
         database: &Arc<D>,
         context: &Context,
         enlister: &Enlister,
-        name: PreparedName,
+        name: &PreparedName,
         options: BeginOptions,
     ) -> Result<Option<Self>, BranchError> {
         let begun = database.begun();
         let fits = |earlier: &Finished<D>| options.may_continue(earlier.local.options());
-        if begun.find_finished(&name, |earlier| fits(earlier).then_some(())).is_none() || context.is_closed()
-        {
-            return Ok(None);
-        }
         enlister.add_for_call(context, database.name()).await.map_err(BranchError::NotEnlisted)?;
         if purpose != Purpose::KeyRow {
             catch_up(database, context).await?;
@@ -410,10 +428,10 @@ impl<D: Database> Work<D> {
         let surely = |earlier: &Finished<D>| {
             written(earlier) && !earlier.local.is_placeholder() && options.continues(earlier.local.options())
         };
-        let found = begun.resume(&name, surely).or_else(|| begun.resume(&name, written));
+        let found = begun.resume(name, surely).or_else(|| begun.resume(name, written));
         let found =
-            found.or_else(|| begun.resume(&name, |earlier| options.continues(earlier.local.options())));
-        let Some((place, earlier)) = found.or_else(|| begun.resume(&name, fits)) else { return Ok(None) };
+            found.or_else(|| begun.resume(name, |earlier| options.continues(earlier.local.options())));
+        let Some((place, earlier)) = found.or_else(|| begun.resume(name, fits)) else { return Ok(None) };
         let mut work = Self::new(earlier.local, place, Some(options));
         work.was_optional = earlier.is_optional;
         if work.local.options().may_write_later {

@@ -39,7 +39,7 @@ use self::login::NoSession;
 pub(super) use self::ping::Pings;
 use super::ending::Failed;
 use super::errors::unsettled;
-use super::pool::{Source, again_if_moved};
+use super::pool::{PoolStatus, Source, again_if_moved};
 use crate::session::resource::HookError;
 
 /// Fewest and most connections for ending branches, by default. Ending a branch is one forced write, and the
@@ -113,6 +113,11 @@ pub(super) trait Purpose: fmt::Debug + Send + Sync + 'static {
     /// Whether the session should not be used again.
     fn is_used_up(known: &Self::Known) -> bool {
         let _ = known;
+        false
+    }
+
+    /// Whether sqlx may log the statements. The text of declared statements contains their values.
+    fn may_log_statements(&self) -> bool {
         false
     }
 
@@ -212,6 +217,19 @@ impl<P: Purpose> Connections<P> {
         &self.shared.purpose
     }
 
+    /// How many connections are idle and in use, as for a service's pool.
+    pub(super) fn status(&self) -> PoolStatus {
+        let Shared { connections_max: max, room, .. } = &*self.shared;
+        let idle = self.shared.lock().all.len();
+        PoolStatus::new(idle, idle + max - room.available_permits(), *max)
+    }
+
+    /// Drops the idle connections, which are dead or lead to a former primary.
+    pub(super) fn drop_idle(&self) {
+        let idle = std::mem::take(&mut self.shared.lock().all);
+        drop(idle);
+    }
+
     /// Chooses the connections for a short query that a commit needs. If none of these is idle, the `kept` ones save a login,
     /// which a full server would refuse. They are passed over if they are all in use, as in a wait for a standby.
     pub(super) fn or<'a>(&'a self, kept: &'a Self) -> &'a Self {
@@ -301,8 +319,7 @@ impl<P: Purpose> Connections<P> {
                 Err(_silence) => tracing::debug!("an idle connection does not answer"),
             }
             // The other idle connections are probably dead as well.
-            let others = std::mem::take(&mut self.shared.lock().all);
-            drop(others);
+            self.drop_idle();
         }
     }
 
@@ -376,8 +393,12 @@ impl<P: Purpose> Connections<P> {
     async fn connect_once(&self) -> Result<Session<P>, NoSession> {
         let (purpose, maker) = (&self.shared.purpose, &self.shared.maker);
         let options = self.shared.pool.connect_options();
-        // The text of declared statements contains their values.
-        maker.set_connect_options((*options).clone().disable_statement_logging());
+        let of_session = (*options).clone();
+        maker.set_connect_options(if purpose.may_log_statements() {
+            of_session
+        } else {
+            of_session.disable_statement_logging()
+        });
         let connecting = async {
             P::admit(&options).await?;
             let mut connection = maker.acquire().await?.detach();
@@ -526,6 +547,10 @@ impl<P: Purpose> Control<P> {
         (&mut session.connection, &mut session.known)
     }
 
+    pub(super) fn session_ref(&self) -> &Connection<P> {
+        &self.session.as_ref().expect(TAKEN).connection
+    }
+
     /// What is known of the session.
     pub(super) fn known(&self) -> &P::Known {
         &self.session.as_ref().expect(TAKEN).known
@@ -533,8 +558,7 @@ impl<P: Purpose> Control<P> {
 
     /// Drops the idle sessions of the same purpose, which may have become useless like this one.
     pub(super) fn renew(&self) {
-        let idle = std::mem::take(&mut self.home.shared.lock().all);
-        drop(idle);
+        self.home.drop_idle();
     }
 
     /// Call this when the right server has answered everything. The session can then be reused.
@@ -547,6 +571,12 @@ impl<P: Purpose> Control<P> {
         self.room = None;
         drop(self.seat.take());
         self.answered = true;
+    }
+
+    /// Makes this close a connection whose state is not known when it is dropped. The idle ones are tested before their next use.
+    pub(super) fn discard(&mut self) {
+        self.home.suspect();
+        (self.room, self.answered) = (None, true);
     }
 
     /// Returns the connection if the right server answered, and distinguishes refused orders from lost ones.

@@ -64,6 +64,11 @@ pub(super) trait Database: Listing + Sized + 'static {
         options: BeginOptions,
     ) -> impl Future<Output = Result<Self::Local, BranchError>> + Send;
 
+    /// Whether a begin can [look for prepared branches](Local::found_none_prepared) without a round trip of its own.
+    fn can_look_at_begin(&self) -> bool {
+        false
+    }
+
     /// Makes the server hold the next statement back until the transaction has [caught up](super::waiting). Returns false if the
     /// driver cannot send that now.
     fn send_wait(self: &Arc<Self>, local: &mut Self::Local, context: &Context, used: Used) -> bool;
@@ -161,6 +166,11 @@ pub(super) trait Local: Send + 'static {
         self.options().isolation != Some(Isolation::ReadCommitted)
     }
 
+    /// Whether its begin has looked for prepared branches in the database, and found none.
+    fn found_none_prepared(&self) -> bool {
+        false
+    }
+
     /// Whether a statement of Pactum has taken its snapshot, before the service got the connection.
     fn has_early_snapshot(&self) -> bool {
         false
@@ -204,7 +214,14 @@ pub(super) enum Ready<D: Database> {
     Nothing,
 }
 
-/// Takes a branch's work for its vote. Runs the operation first, if there is one.
+/// A branch's work at its vote.
+pub(super) enum Taken<D: Database> {
+    Ready(Ready<D>),
+    /// Work that must still pass its check.
+    Unchecked(D::Local),
+}
+
+/// Takes a branch's work for its vote, and checks it. Runs the operation first, if there is one.
 ///
 /// # Errors
 /// The branch must vote no, and has ended.
@@ -213,33 +230,54 @@ pub(super) async fn ready<D: Database>(
     branch: &BranchContext,
     operation: Option<&Operation>,
 ) -> Result<Ready<D>, AbortReason> {
+    match take(database, branch, operation).await? {
+        Taken::Ready(ready) => Ok(ready),
+        Taken::Unchecked(local) => checked_for_vote(database, local).await.map(Ready::Open),
+    }
+}
+
+/// The first half of [`ready`].
+pub(super) async fn take<D: Database>(
+    database: &D,
+    branch: &BranchContext,
+    operation: Option<&Operation>,
+) -> Result<Taken<D>, AbortReason> {
+    if let Some(operation) = operation {
+        return Box::pin(operation::execute(database, branch, operation)).await.map(Taken::Unchecked);
+    }
+
     let watch = database.begun().watch(&branch.name);
-    let local = match operation {
-        Some(operation) => operation::execute(database, branch, operation).await?,
-        None => match database.begun().take(&branch.name) {
-            Some(Work::Finished(Finished { local, checked: Some(checked), .. })) => {
-                return Ok(succeeded(database, Open { local, checked }));
-            }
-            Some(Work::Finished(Finished { local, is_optional: true, .. })) => {
-                return Ok(Box::pin(checked(database, local)).await.map_or(Ready::Left, Ready::Open));
-            }
-            Some(Work::Finished(Finished { local, .. })) => local,
-            Some(Work::Unfinished(how)) => {
-                let Some(reason) = how.reason(database.name()) else { return Ok(Ready::Left) };
-                return Err(lone_commit::find(watch).await.unwrap_or(reason));
-            }
-            None => return Ok(Ready::Nothing),
+    let ready = match database.begun().take(&branch.name) {
+        Some(Work::Finished(Finished { local, checked: Some(checked), .. })) => {
+            note_success(database, local.is_read_only());
+            Ready::Open(Open { local, checked })
+        }
+        Some(Work::Finished(Finished { local, is_optional: true, .. })) => {
+            Box::pin(checked(database, local)).await.map_or(Ready::Left, Ready::Open)
+        }
+        Some(Work::Finished(Finished { local, .. })) => return Ok(Taken::Unchecked(local)),
+        Some(Work::Unfinished(how)) => match how.reason(database.name()) {
+            Some(reason) => return Err(Box::pin(lone_commit::find(watch)).await.unwrap_or(reason)),
+            None => Ready::Left,
         },
+        None => Ready::Nothing,
     };
-    checked(database, local).await.map(|open| succeeded(database, open))
+    Ok(Taken::Ready(ready))
+}
+
+/// The second half of [`ready`].
+pub(super) async fn checked_for_vote<D: Database>(
+    database: &D,
+    local: D::Local,
+) -> Result<Open<D>, AbortReason> {
+    checked(database, local).await.inspect(|open| note_success(database, open.local.is_read_only()))
 }
 
 /// Notes that work has passed its check. A reader proves no cure, since it also succeeds on a full disk.
-fn succeeded<D: Database>(database: &D, open: Open<D>) -> Ready<D> {
-    if !open.local.is_read_only() {
+pub(super) fn note_success(database: &impl Database, is_read_only: bool) {
+    if !is_read_only {
         database.availability().failures.note_success();
     }
-    Ready::Open(open)
 }
 
 /// Checks finished work, and rolls it back if it cannot be prepared.

@@ -14,6 +14,8 @@ pub struct BeginOptions {
     pub(super) may_write_later: bool,
     /// Whether such a reader is checked for writes only afterwards, instead of being made read-only.
     pub(super) is_checked_later: bool,
+    /// Whether the begin should also find out if any branch is prepared in the database.
+    pub(super) looks_for_prepared: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

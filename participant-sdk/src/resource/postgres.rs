@@ -40,7 +40,7 @@
 //! [`forget_markers_older_than`](PostgresResource::forget_markers_older_than) regularly.
 
 // `hooks` leads to the work of each hook. The folders: the life of a `branch`, `declared` statements, `recovery` and evidence,
-// `sessions` and their checks, and the optional `tables`. All reach a service's connection through `driver`.
+// `sessions` and their checks, the `owned` sessions of a service without a pool, and the optional `tables`. All reach a service's connection through `driver`.
 mod backlog;
 mod branch;
 mod declared;
@@ -48,6 +48,7 @@ pub mod driver;
 mod hooks;
 #[cfg(feature = "outbox")]
 pub mod idempotency;
+mod owned;
 mod recovery;
 mod rolled_back;
 pub(crate) mod sessions;
@@ -66,6 +67,7 @@ use pactum_core::id::{Gid, NameError, ResourceName};
 // For `Statement::new`, in services that do not depend on sqlx.
 pub use sqlx::AssertSqlSafe;
 use sqlx::PgPool;
+use sqlx::postgres::PgPoolOptions;
 
 pub use self::branch::client_session::{JoinError, LentBranch, LentResource, Returned};
 pub use self::branch::handle::PostgresBranch;
@@ -73,6 +75,7 @@ pub use self::declared::statement::Statement;
 pub use self::declared::value::Parameter;
 pub use self::driver::SqlError;
 use self::driver::{Driver, Pooled, ServicePool};
+pub use self::owned::options::SessionOptions;
 #[doc(hidden)]
 pub use self::recovery::evidence;
 pub use self::sessions::primary::follow_primary;
@@ -102,8 +105,8 @@ pub struct PostgresResource<D = PgPool> {
 }
 
 impl PostgresResource {
-    /// Makes a resource from a pool. Use the same name in every process that uses this database. This does
-    /// not connect yet.
+    /// Makes a resource that borrows the connections of a pool. Use the same name in every process that uses this database.
+    /// This does not connect yet. [`from_url`](Self::from_url) is faster.
     ///
     /// Each branch uses one connection of the pool from begin to vote. To commit and roll back prepared
     /// branches the resource opens [connections of its own](Self::ending_connections) with the pool's
@@ -116,6 +119,29 @@ impl PostgresResource {
     /// The name must have 1 to 64 characters of `a-z 0-9 - _ .` and start with a letter or digit.
     pub fn new(name: &str, pool: PgPool) -> Result<Self, NameError> {
         Ok(Self::of(ResourceName::new(name)?, pool.clone(), pool))
+    }
+
+    /// Makes a resource that opens the sessions of its branches itself. They serve nothing else, so each is set up only once, and a
+    /// transaction needs about half as many statements as with a [pool](Self::new). A branch still derefs to an ordinary
+    /// connection of sqlx. The resource is [guarded](Self::guarded). This does not connect yet.
+    ///
+    /// The URL may list [several hosts](follow_primary). Use the same name in every process that uses this database.
+    ///
+    /// # Errors
+    /// The name or the URL is invalid.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn from_url(name: &str, url: &str, options: SessionOptions) -> Result<Self, StartError> {
+        let resource = ResourceName::new(name)?;
+        let (own, follower) = match own_pool(options.into_pool_options(), url) {
+            Ok(made) => made,
+            Err(problem) => return Err(StartError::Check { resource, problem }),
+        };
+
+        let sessions = ServicePool::of(owned::OwnedSessions::like(&own));
+        let inner = Inner::new(resource, sessions, own, true).following(follower).owning_sessions();
+        Ok(Self { inner: Arc::new(inner), driver: PhantomData })
     }
 
     /// Creates the marker tables in the schema `pactum_participant`, if they are missing. A transaction with
@@ -170,7 +196,7 @@ impl<D: Driver> PostgresResource<D> {
     /// Outside of a tokio runtime.
     pub fn with_driver(name: &str, pool: D, url: &str) -> Result<Self, StartError> {
         let resource = ResourceName::new(name)?;
-        match own_pool(url) {
+        match own_pool(PgPoolOptions::new(), url) {
             Ok((own, follower)) => {
                 let inner = Inner::new(resource, ServicePool::new(pool), own, false).following(follower);
                 Ok(Self { inner: Arc::new(inner), driver: PhantomData }.guarded())
@@ -183,8 +209,8 @@ impl<D: Driver> PostgresResource<D> {
         Self { inner: Arc::new(Inner::new(name, ServicePool::new(pool), own, true)), driver: PhantomData }
     }
 
-    /// A pool of sqlx to this database, whose options the resource's own connections have. Services with another driver
-    /// use it for [`install`](PostgresResource::install) and for [leases](Lease), and to set a new password:
+    /// A pool of sqlx to this database, whose options the resource's own connections have. Services without a pool of sqlx
+    /// use it for queries outside of transactions, for [`install`](PostgresResource::install) and for [leases](Lease), and to set a new password:
     /// `pool.set_connect_options((*pool.connect_options()).clone().password(new))`.
     pub fn own_pool(&self) -> &PgPool {
         &self.inner.own
@@ -302,7 +328,7 @@ impl<D: Driver> PostgresResource<D> {
             + 'static,
     {
         let handler: operation::Handler<Box<dyn Pooled>> =
-            Arc::new(move |pooled, payload| handler(branch::handle::connection::<D>(&mut **pooled), payload));
+            Arc::new(move |pooled, payload| handler(D::connection(&mut **pooled), payload));
         self.inner.settings().operations.insert(name.to_owned(), Handler::Work(handler));
         self
     }

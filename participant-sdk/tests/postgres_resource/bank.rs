@@ -172,6 +172,12 @@ pub(crate) fn resource(url: &str) -> PostgresResource {
     PostgresResource::new("bank", pool(url, 4)).unwrap()
 }
 
+/// A resource that opens its sessions itself.
+pub(crate) fn owned(url: &str, sessions: u32) -> PostgresResource {
+    let options = pactum::SessionOptions::new().max_connections(sessions).acquire_timeout(PATIENCE);
+    PostgresResource::from_url("bank", url, options).unwrap()
+}
+
 pub(crate) async fn write(session: &mut PgConnection, key: i64) {
     sqlx::query("INSERT INTO ledger (key) VALUES ($1)").bind(key).execute(session).await.unwrap();
 }

@@ -5,13 +5,14 @@ use pactum::testing::{self, Fixture};
 use pactum_core::coordinator::Operation;
 use pactum_postgres_server::PostgresServer;
 
-use crate::postgres_resource::bank::{Bank, pool, resource};
+use crate::postgres_resource::bank::{Bank, owned, pool, resource};
 
 #[derive(Default)]
 struct Options {
     witnessed: bool,
     /// Whether operations consist of statements.
     statements: bool,
+    owns_sessions: bool,
 }
 
 struct Ledger {
@@ -27,7 +28,8 @@ impl Fixture for Ledger {
     type Resource = PostgresResource;
 
     async fn restart(&self) -> PostgresResource {
-        let resource = resource(&self.bank.url);
+        let resource =
+            if self.options.owns_sessions { owned(&self.bank.url, 4) } else { resource(&self.bank.url) };
         let resource = if self.options.witnessed { resource.witnessed() } else { resource };
         if self.options.statements {
             return resource
@@ -93,7 +95,7 @@ async fn the_contract_holds_with_marker_tables() {
 #[tokio::test]
 #[ignore = "tests/full repetitions"]
 async fn the_contract_holds_with_statements_and_no_marker_tables() {
-    let options = Options { statements: true, witnessed: false };
+    let options = Options { statements: true, ..Options::default() };
     let checked = testing::contract(&Ledger { bank: Bank::open().await, options }).await.unwrap();
     assert_eq!(checked.len(), 24, "{checked:?}");
 }
@@ -101,7 +103,14 @@ async fn the_contract_holds_with_statements_and_no_marker_tables() {
 /// [H5]
 #[tokio::test]
 async fn the_contract_holds_with_operations_of_statements() {
-    let options = Options { statements: true, witnessed: false };
+    let options = Options { statements: true, ..Options::default() };
+    let checked = testing::contract(&Ledger { bank: Bank::open_with_marker().await, options }).await.unwrap();
+    assert_eq!(checked.len(), 27, "{checked:?}");
+}
+
+#[tokio::test]
+async fn the_contract_holds_on_owned_sessions() {
+    let options = Options { owns_sessions: true, ..Options::default() };
     let checked = testing::contract(&Ledger { bank: Bank::open_with_marker().await, options }).await.unwrap();
     assert_eq!(checked.len(), 27, "{checked:?}");
 }

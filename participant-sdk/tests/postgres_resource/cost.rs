@@ -22,6 +22,13 @@ struct Cost {
     unprepared_queries: usize,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Owned,
+    Borrowed,
+    AtCommit,
+}
+
 /// Removes the whole messages from what a server has sent, and returns how many of them complete a statement.
 fn take_completions(received: &mut Vec<u8>) -> usize {
     let mut completions = 0;
@@ -70,7 +77,7 @@ async fn count(mut client: TcpStream, cost: Arc<Mutex<Cost>>) -> std::io::Result
 
 /// The README's program, with the log in the second database. Returns the cheapest of some transfers, since others include
 /// the first use of a session or a periodic scan.
-async fn cost_of_a_transfer(at_commit: bool) -> Cost {
+async fn cost_of_a_transfer(way: Way) -> Cost {
     let cost = Arc::<Mutex<Cost>>::default();
     let counted = Arc::clone(&cost);
     let forwarder = Forwarder::start(move |socket| {
@@ -86,13 +93,20 @@ async fn cost_of_a_transfer(at_commit: bool) -> Cost {
             .connect_lazy_with(options.ssl_mode(PgSslMode::Disable))
     });
     let pactum = Pactum::embedded_strict(banks[1].url.as_str()).await.unwrap();
-    let first = pactum.postgres("first", pools[0].clone()).await.unwrap();
-    let second = pactum.postgres("second", pools[1].clone()).await.unwrap();
+    let add = async |name, place: usize| match way {
+        Way::Owned => {
+            pactum
+                .connect_postgres(name, &format!("{}?sslmode=disable", forwarder.url(&banks[place].url)))
+                .await
+        }
+        Way::Borrowed | Way::AtCommit => pactum.postgres(name, pools[place].clone()).await,
+    };
+    let (first, second) = (add("first", 0).await.unwrap(), add("second", 1).await.unwrap());
     let mut costs = Vec::new();
     for key in 0..20_i64 {
         let transfer = async |tx: Context| -> Result<(), BoxError> {
             for resource in [&first, &second] {
-                if at_commit {
+                if way == Way::AtCommit {
                     resource.at_commit(&tx, Statement::new(INSERT).bind(key)).await?;
                 } else {
                     let mut branch = resource.begin(&tx).await?;
@@ -109,12 +123,22 @@ async fn cost_of_a_transfer(at_commit: bool) -> Cost {
     costs.into_iter().min().unwrap()
 }
 
+/// Each branch has a round trip for its begin and its work. The first is then checked and prepared in one, and committed in another.
+/// The second is checked in one, and committed with the decision in another. Its begin has looked for prepared branches.
+#[tokio::test]
+async fn a_transfer_on_owned_sessions() {
+    assert_eq!(
+        cost_of_a_transfer(Way::Owned).await,
+        Cost { round_trips: 8, statements: 22, unprepared_queries: 3 }
+    );
+}
+
 /// Each branch has a round trip for its begin, its work, its check, its PREPARE or COMMIT, and its return to the pool. The
 /// eleventh is the COMMIT PREPARED, and the twelfth lists the prepared branches at the turn to the second database.
 #[tokio::test]
-async fn a_transfer_on_connections_of_sqlx() {
+async fn a_transfer_on_borrowed_connections() {
     assert_eq!(
-        cost_of_a_transfer(false).await,
+        cost_of_a_transfer(Way::Borrowed).await,
         Cost { round_trips: 12, statements: 38, unprepared_queries: 3 }
     );
 }
@@ -122,7 +146,7 @@ async fn a_transfer_on_connections_of_sqlx() {
 #[tokio::test]
 async fn a_transfer_with_at_commit() {
     assert_eq!(
-        cost_of_a_transfer(true).await,
+        cost_of_a_transfer(Way::AtCommit).await,
         Cost { round_trips: 4, statements: 22, unprepared_queries: 0 }
     );
 }

@@ -86,6 +86,8 @@ impl Database {
             );
             let pool = deadpool_postgres::Pool::builder(manager).max_size(CONNECTIONS).build()?;
             Self::TokioPostgres(pactum.postgres_with(name, pool, url).await?, address)
+        } else if way.owns_sessions() {
+            Self::Postgres(pactum.connect_postgres(name, url).await?)
         } else if way == Way::SeaOrm {
             Self::SeaOrm(pactum.sea_orm(name, sea_orm::Database::connect(url).await?).await?)
         } else if way == Way::Diesel {

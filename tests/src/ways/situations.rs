@@ -30,7 +30,7 @@ const NOT_HANDED_OVER: Ending = Fails(&[
 ]);
 
 /// The ways with their own code for sessions and pools, and one of the adapters for other drivers.
-const DISTINCT: [Way; 7] = [
+const DISTINCT: [Way; 8] = [
     Way::Connection,
     Way::AtCommit,
     Way::LastBranch,
@@ -38,6 +38,7 @@ const DISTINCT: [Way; 7] = [
     Way::Python,
     Way::TokioPostgres,
     Way::Gateway,
+    Way::Owned,
 ];
 
 struct Situation {

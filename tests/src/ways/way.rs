@@ -38,10 +38,14 @@ pub enum Way {
     Journal,
     /// All work also publishes a message. A relay in the service sends it to a consumer with an inbox.
     Messages,
+    /// `begin` on sessions that the resource owns.
+    Owned,
+    /// The same with a last branch, as in the README's program.
+    OwnedLastBranch,
 }
 
 impl Way {
-    pub(super) const ALL: [Self; 15] = [
+    pub(super) const ALL: [Self; 17] = [
         Self::Connection,
         Self::AtCommit,
         Self::Embedded,
@@ -57,6 +61,8 @@ impl Way {
         Self::Gateway,
         Self::Journal,
         Self::Messages,
+        Self::Owned,
+        Self::OwnedLastBranch,
     ];
 
     pub(super) fn title(self) -> &'static str {
@@ -76,11 +82,17 @@ impl Way {
             Self::Gateway => "gateway",
             Self::Journal => "journal",
             Self::Messages => "messages",
+            Self::Owned => "owned sessions",
+            Self::OwnedLastBranch => "owned sessions, last branch",
         }
     }
 
     pub(super) fn has_last_branch(self) -> bool {
-        matches!(self, Self::LastBranch | Self::LastAtCommit)
+        matches!(self, Self::LastBranch | Self::LastAtCommit | Self::OwnedLastBranch)
+    }
+
+    pub(super) fn owns_sessions(self) -> bool {
+        matches!(self, Self::Owned | Self::OwnedLastBranch)
     }
 
     pub(super) fn is_embedded(self) -> bool {
@@ -131,7 +143,9 @@ impl Way {
             | Self::Diesel
             | Self::Gateway
             | Self::Journal
-            | Self::Messages => None,
+            | Self::Messages
+            | Self::Owned
+            | Self::OwnedLastBranch => None,
         }
     }
 }

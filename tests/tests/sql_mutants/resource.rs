@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pactum::resource::{
-    BeginOptions, BranchContext, PostgresBranch, PostgresResource, Prepared, Resource as _,
+    BeginOptions, BranchContext, PostgresBranch, PostgresResource, Prepared, Resource as _, SessionOptions,
 };
 use pactum::{Cluster, testing};
 use pactum_core::coordinator::{Operation, RegisterAnswer};
@@ -16,43 +16,55 @@ use pactum_tests::wait::{SOON, eventually};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{AssertSqlSafe, PgPool};
 
-use crate::sql_mutants::{Front, Verdict, caught};
+use crate::sql_mutants::{Front, Verdict, caught, caught_with};
+
+/// Runs the scenario on borrowed sessions, and on owned ones.
+async fn caught_on_both(name: &str, mutant: &[Rule], scenario: impl AsyncFn(&Front) -> Verdict) {
+    caught(name, mutant, &scenario).await;
+    caught_with(true, &format!("{name}, on owned sessions"), mutant, &scenario).await;
+}
 
 /// A database with a ledger, and a resource whose statements pass the mutant.
-struct Bank {
+pub(super) struct Bank {
     /// Through the mutant.
     url: String,
     /// Without the mutant.
-    direct: PgPool,
-    resource: PostgresResource,
+    pub(super) direct: PgPool,
+    pub(super) resource: PostgresResource,
+    owns_sessions: bool,
 }
 
 impl Bank {
-    async fn open(front: &Front, server: &PostgresServer) -> Self {
+    pub(super) async fn open(front: &Front, server: &PostgresServer) -> Self {
         let url = postgres::database(server, "bank");
         let direct = pool(&url);
         sqlx::raw_sql("create table ledger (key bigint)").execute(&direct).await.unwrap();
         PostgresResource::install(&direct).await.unwrap();
         let url = front.url(server, &url).await;
-        Self { resource: resource(&url), url, direct }
+        Self {
+            resource: resource(&url, front.owns_sessions),
+            url,
+            direct,
+            owns_sessions: front.owns_sessions,
+        }
     }
 
     /// On the server that the tests share.
-    async fn shared(front: &Front) -> Self {
+    pub(super) async fn shared(front: &Front) -> Self {
         Self::open(front, postgres::shared()).await
     }
 
     /// The resource after a restart of its process.
     fn restarted(&self) -> PostgresResource {
-        resource(&self.url)
+        resource(&self.url, self.owns_sessions)
     }
 
-    fn branch() -> BranchContext {
+    pub(super) fn branch() -> BranchContext {
         testing::branch_context(&Cluster::new("test").unwrap(), SOON)
     }
 
     /// Begins a branch and writes `key`.
-    async fn begun(&self, key: i64) -> (BranchContext, PostgresBranch) {
+    pub(super) async fn begun(&self, key: i64) -> (BranchContext, PostgresBranch) {
         let branch = Self::branch();
         let mut work = testing::begin(&self.resource, &branch, BeginOptions::new()).await.unwrap();
         sqlx::query("insert into ledger values ($1)").bind(key).execute(&mut *work).await.unwrap();
@@ -74,7 +86,7 @@ impl Bank {
     }
 
     /// Whether the branch that wrote `key` has committed.
-    async fn has(&self, key: i64) -> bool {
+    pub(super) async fn has(&self, key: i64) -> bool {
         eventually("the ledger", || async {
             let query = sqlx::query_scalar("select exists (select from ledger where key = $1)").bind(key);
             query.fetch_one(&self.direct).await.ok()
@@ -87,7 +99,7 @@ impl Bank {
         sqlx::query_scalar(query).fetch_one(&self.direct).await.unwrap()
     }
 
-    async fn by_hand(&self, sql: String) {
+    pub(super) async fn by_hand(&self, sql: String) {
         sqlx::raw_sql(AssertSqlSafe(sql)).execute(&self.direct).await.unwrap();
     }
 }
@@ -96,7 +108,10 @@ fn pool(url: &str) -> PgPool {
     PgPoolOptions::new().max_connections(4).acquire_timeout(SOON).connect_lazy(url).unwrap()
 }
 
-fn resource(url: &str) -> PostgresResource {
+fn resource(url: &str, owns_sessions: bool) -> PostgresResource {
+    if owns_sessions {
+        return PostgresResource::from_url("bank", url, SessionOptions::new().max_connections(4)).unwrap();
+    }
     PostgresResource::new("bank", pool(url)).unwrap()
 }
 
@@ -120,7 +135,7 @@ async fn all_learn_the_same_outcome(front: &Front) -> Verdict {
 async fn a_marker_insert_that_ignores_conflicts_is_caught() {
     // H5.
     let mutant = [Rule::Replace(", true); COMMIT", ", true) ON CONFLICT DO NOTHING; COMMIT")];
-    caught("marker insert unchecked", &mutant, all_learn_the_same_outcome).await;
+    caught_on_both("marker insert unchecked", &mutant, all_learn_the_same_outcome).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -128,7 +143,7 @@ async fn taking_a_missing_marker_for_an_abort_is_caught() {
     // H5.
     let mutant =
         [Rule::Replace(", false WHERE ", ", false WHERE false AND "), Rule::Replace("'none'", "'false'")];
-    caught("absence of a marker read as abort", &mutant, all_learn_the_same_outcome).await;
+    caught_on_both("absence of a marker read as abort", &mutant, all_learn_the_same_outcome).await;
 }
 
 /// If the branch votes yes, it must be prepared, and its work must be there after COMMIT PREPARED (AC3).
@@ -162,6 +177,7 @@ async fn a_yes_vote_keeps_what_was_checked(front: &Front, end: &'static str) -> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn preparing_without_a_guard_is_caught() {
+    // On an owned session this mutant changes nothing, since the message's CLOSE ALL fails first.
     caught("no guard before PREPARE TRANSACTION", &[NO_GUARD], async |front: &Front| {
         a_yes_vote_keeps_what_was_checked(front, "select 1 / 0").await
     })
@@ -170,14 +186,14 @@ async fn preparing_without_a_guard_is_caught() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn preparing_an_ended_transaction_without_a_guard_is_caught() {
-    caught("no guard outside of a transaction", &[NO_GUARD], async |front: &Front| {
+    caught_on_both("no guard outside of a transaction", &[NO_GUARD], async |front: &Front| {
         a_yes_vote_keeps_what_was_checked(front, "rollback").await
     })
     .await;
 }
 
 /// An operation writes 1, executes `between`, and writes 2. If the branch votes yes, 1 must not be lost (C6).
-async fn a_yes_vote_keeps_all_of_an_operation(front: &Front, between: &'static str) -> Verdict {
+pub(super) async fn a_yes_vote_keeps_all_of_an_operation(front: &Front, between: &'static str) -> Verdict {
     let bank = Bank::shared(front).await;
     let resource = bank.restarted().operation("careless", move |session, _| {
         Box::pin(async move {
@@ -187,6 +203,10 @@ async fn a_yes_vote_keeps_all_of_an_operation(front: &Front, between: &'static s
             Ok(())
         })
     });
+    if bank.owns_sessions {
+        // From then on, the check travels with the PREPARE.
+        resource.check().await.unwrap();
+    }
     let (branch, careless) = (Bank::branch(), Operation { name: "careless".into(), payload: [].into() });
     a_yes_vote_can_be_committed(&bank, &branch, &resource, Some(&careless)).await
 }
@@ -194,7 +214,7 @@ async fn a_yes_vote_keeps_all_of_an_operation(front: &Front, between: &'static s
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn not_checking_whether_an_operation_ended_its_transaction_is_caught() {
     let mutant = [Rule::Replace("IS NOT DISTINCT FROM $1)", "IS DISTINCT FROM $1 || 'other')")];
-    caught("check after an operation accepts another transaction", &mutant, async |front: &Front| {
+    caught_on_both("check after an operation accepts another transaction", &mutant, async |front: &Front| {
         a_yes_vote_keeps_all_of_an_operation(front, "rollback; begin read write").await
     })
     .await;
@@ -216,7 +236,7 @@ async fn preparing_an_operation_without_a_guard_is_caught() {
 async fn a_begin_that_does_not_name_its_branch_is_caught() {
     // AC4.
     let mutant = [Rule::Cut("; SET LOCAL pactum.branch", "; SET LOCAL lock_timeout")];
-    caught("a plain BEGIN", &mutant, async |front: &Front| {
+    let scenario = async |front: &Front| {
         let bank = Bank::shared(front).await;
         let (branch, work) = bank.begun(1).await;
         if let Err(error) = work.enlist().await {
@@ -226,8 +246,10 @@ async fn a_begin_that_does_not_name_its_branch_is_caught() {
             Ok(Prepared::Yes(_)) => Ok(()),
             other => Err(format!("AC4: nothing failed, but the vote is {other:?}")),
         }
-    })
-    .await;
+    };
+    caught("a plain BEGIN", &mutant, scenario).await;
+    let mutant = [Rule::Replace("set_config('pactum.branch', $1, true), ", "")];
+    caught_with(true, "a prepared begin without the name", &mutant, scenario).await;
 }
 
 /// A branch that was rolled back by hand must not be acknowledged as committed (D3, D8).
@@ -247,7 +269,7 @@ async fn an_acknowledged_commit_is_there(front: &Front) -> Verdict {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn taking_42704_for_success_is_caught() {
     let mutant = [Rule::Pardon { statement: "COMMIT PREPARED", sqlstate: "42704" }];
-    caught("42704 taken for success", &mutant, an_acknowledged_commit_is_there).await;
+    caught_on_both("42704 taken for success", &mutant, an_acknowledged_commit_is_there).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -256,7 +278,7 @@ async fn evidence_that_always_says_committed_is_caught() {
         "SELECT pg_xact_status($1::text::xid8)",
         "SELECT 'committed'::text FROM (SELECT $1::text) AS asked",
     )];
-    caught("evidence ignored", &mutant, an_acknowledged_commit_is_there).await;
+    caught_on_both("evidence ignored", &mutant, an_acknowledged_commit_is_there).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -266,7 +288,7 @@ async fn committing_another_execution_than_the_decided_one_is_caught() {
         "SELECT gid, transaction::text,",
         "SELECT gid, (SELECT min(key) FROM ledger_xid)::text,",
     )];
-    caught("evidence not compared", &mutant, async |front: &Front| {
+    caught_on_both("evidence not compared", &mutant, async |front: &Front| {
         let bank = Bank::shared(front).await;
         let (branch, decided) = bank.prepared(1).await;
         let xid = decided.execution.parse::<u64>().unwrap();
@@ -290,7 +312,7 @@ async fn trusting_a_transaction_id_after_a_restore_is_caught() {
     // H6: the server's position seems never to go back.
     let mutant = [Rule::Replace("pg_current_wal_insert_lsn()::text", "'FFFFFFFF/0'::text")];
     let server = postgres::own(&[]);
-    caught("transaction id trusted after a restore", &mutant, async |front: &Front| {
+    caught_on_both("transaction id trusted after a restore", &mutant, async |front: &Front| {
         let bank = Bank::open(front, &server).await;
         let copy = server.copy().unwrap();
         bank.by_hand("insert into ledger select generate_series(1000, 20000)".to_owned()).await;
@@ -319,7 +341,7 @@ async fn a_one_phase_commit_that_is_not_forced_is_caught() {
     let mutant = [Rule::Replace("ELSE 'on' END", "ELSE 'off' END")];
     let lazy = [("wal_writer_delay", "10s"), ("wal_writer_flush_after", "1GB"), ("autovacuum", "off")];
     let server = postgres::own(&[&lazy[..], &[("synchronous_commit", "off")]].concat());
-    caught("one-phase commit not forced", &mutant, async |front: &Front| {
+    caught_on_both("one-phase commit not forced", &mutant, async |front: &Front| {
         let bank = Bank::open(front, &server).await;
         server.psql("postgres", "checkpoint").unwrap();
         for key in 1..=20 {

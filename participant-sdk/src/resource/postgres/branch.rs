@@ -2,15 +2,16 @@
 //!
 //! | Step | Files |
 //! |---|---|
-//! | begin | `begin`, `same_database`; `client_session` if the session belongs to a client of the gateway |
+//! | begin | `begin`, `opening`, `same_database`; `client_session` if the session belongs to a client of the gateway |
 //! | work | `handle` is what the service holds; `guard` and `manual_end` handle a COMMIT by hand; `required`; `server_wait` catches up |
-//! | vote | `probe` and `settings` check the work; then `prepare`, or `last` with `deciders`, or `marker` for a single branch; `early_votes` |
-//! | end | `finish`, with `end_command` and `end_limits` |
+//! | vote | `probe` and `settings` check the work; then `prepare`, or `last` with `deciders`, or `marker` for a single branch; `then`; `early_votes` |
+//! | end | `finish`, with `end_command` and `end_limits`; `rollback` before the vote |
 //!
 //! # What is checked, and how often
 //!
 //! A fact is remembered only if it cannot change, or if an outdated one cannot harm the data. The test
-//! `postgres_resource/cost.rs` counts the statements and round trips of a transfer.
+//! `postgres_resource/cost.rs` counts the statements and round trips of a transfer. Borrowed sessions and
+//! [owned](super::owned) ones have the same checks, but an owned session needs fewer statements for them.
 //!
 //! | For the resource | The fault that it prevents | If it is outdated |
 //! |---|---|---|
@@ -60,9 +61,12 @@ pub(super) mod handle;
 pub(super) mod last;
 pub(super) mod manual_end;
 pub(super) mod marker;
+pub(super) mod opening;
 pub(super) mod prepare;
 pub(super) mod probe;
 pub(super) mod required;
+pub(super) mod rollback;
 pub(super) mod same_database;
 pub(super) mod server_wait;
 pub(super) mod settings;
+pub(super) mod then;

@@ -16,6 +16,7 @@ use super::branch::server_wait::Watcher;
 use super::branch::{early_votes, last, manual_end, marker, prepare};
 use super::declared::{execute, in_transaction};
 use super::driver::Pooled;
+use super::owned::vote;
 use super::recovery::examine;
 use super::sessions::lock_waits;
 use super::state::{Finished, Handler, Inner};
@@ -26,7 +27,9 @@ use crate::lone_commit::State;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
 use crate::resource::begun::BegunBranches;
-use crate::resource::database::{Database, Local as _, Ready, give_up, nothing_open, ready};
+use crate::resource::database::{
+    Database, Local as _, Ready, Taken, checked_for_vote, give_up, nothing_open, take,
+};
 use crate::resource::errors::BranchError;
 use crate::resource::options::BeginOptions;
 use crate::resource::{ending, operation, register};
@@ -68,6 +71,10 @@ impl Database for Inner {
         options: BeginOptions,
     ) -> Result<LocalTransaction, BranchError> {
         LocalTransaction::begin(self, &name, deadline, options).await
+    }
+
+    fn can_look_at_begin(&self) -> bool {
+        self.owns_sessions
     }
 
     fn send_wait(self: &Arc<Self>, local: &mut LocalTransaction, context: &Context, used: Used) -> bool {
@@ -134,15 +141,22 @@ impl Resource for Inner {
         let may_be_last = operation.is_none()
             && self.last_branches().is_some_and(|last| last.allows(branch.name.id, branch.name.branch));
         if let Some(statements) = self.statements_of(&branch.name, operation) {
-            return execute::prepare(self, branch, statements?, may_be_last).await;
+            return Box::pin(execute::prepare(self, branch, statements?, may_be_last)).await;
         }
-        match ready(self, branch, operation).await? {
-            Ready::Left => Ok(Prepared::ReadOnly),
-            Ready::Open(open) => {
-                prepare::prepare(self, branch, open, may_be_last.then(|| self.last_connections())).await
+
+        let open = match take(self, branch, operation).await? {
+            Taken::Ready(Ready::Left) => return Ok(Prepared::ReadOnly),
+            Taken::Ready(Ready::Nothing) => return Err(nothing_open()),
+            Taken::Ready(Ready::Open(open)) => open,
+            Taken::Unchecked(local) if may_be_last || !vote::fits(self, &local) => {
+                checked_for_vote(self, local).await?
             }
-            Ready::Nothing => Err(nothing_open()),
-        }
+            Taken::Unchecked(local) => match vote::check_and_prepare(self, branch, local).await? {
+                vote::Step::Voted(vote) => return Ok(vote),
+                vote::Step::Checked(open) => *open,
+            },
+        };
+        prepare::prepare(self, branch, open, may_be_last.then(|| self.last_connections())).await
     }
 
     async fn commit(

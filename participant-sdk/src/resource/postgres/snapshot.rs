@@ -8,7 +8,6 @@ use futures::future::BoxFuture;
 use pactum_core::id::ResourceName;
 
 use super::PostgresResource;
-use super::branch::handle::{connection, shared_connection};
 use super::driver::{Driver, Session};
 use super::rolled_back::RolledBack;
 use crate::error::BoxError;
@@ -105,13 +104,13 @@ impl<D: Driver> Deref for PostgresView<D> {
     type Target = <D::Pooled as Deref>::Target;
 
     fn deref(&self) -> &Self::Target {
-        shared_connection::<D>(self.reading.transaction.session_ref())
+        D::shared_connection(self.reading.transaction.session_ref())
     }
 }
 
 impl<D: Driver> DerefMut for PostgresView<D> {
     fn deref_mut(&mut self) -> &mut Self::Target {
-        connection::<D>(self.reading.transaction.session())
+        D::connection(self.reading.transaction.session())
     }
 }
 

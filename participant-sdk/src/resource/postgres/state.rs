@@ -17,6 +17,7 @@ use super::declared::{Declared, Translate};
 use super::driver::{Pooled, ServicePool};
 #[cfg(feature = "outbox")]
 use super::idempotency::locks::Locks;
+use super::owned::separate_checks::SeparateChecks;
 use super::recovery::lookup;
 use super::recovery::lost_commits::Commits;
 use super::sessions::connections::{Connections, Control, Task};
@@ -40,8 +41,10 @@ const STATEMENT_CONNECTIONS: u32 = 16;
 /// State that all clones share.
 pub(super) struct Inner {
     pub(super) name: ResourceName,
-    /// The service's pool.
+    /// The service's pool, or the [owned](super::owned) sessions that take its place.
     pub(super) pool: ServicePool,
+    pub(super) owns_sessions: bool,
+    pub(super) separate_checks: SeparateChecks,
     /// Has the options of the resource's own connections.
     pub(super) own: PgPool,
     /// Keeps `own` on the primary, if the resource has made that pool from a URL.
@@ -122,6 +125,8 @@ impl Inner {
         Self {
             name,
             pool,
+            owns_sessions: false,
+            separate_checks: SeparateChecks::default(),
             own,
             follower: Follower::default(),
             own_is_like_pool,
@@ -153,6 +158,15 @@ impl Inner {
 
     pub(super) fn following(self, follower: Follower) -> Self {
         Self { follower, ..self }
+    }
+
+    pub(super) fn owning_sessions(self) -> Self {
+        Self { owns_sessions: true, ..self }
+    }
+
+    /// Whether its branches refuse a COMMIT of the service.
+    pub(super) fn is_guarded(&self) -> bool {
+        self.owns_sessions || self.is_strict() || self.settings().guarded
     }
 
     /// How many connections may run statements.

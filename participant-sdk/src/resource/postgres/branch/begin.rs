@@ -9,110 +9,35 @@ use std::time::{Duration, Instant};
 
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
-use pactum_guards::statistics::{PAUSE, RESUME, Tracking};
-use pactum_timers::sdk::{ABANDONED_GRACE, CANCEL_PATIENCE, ROLLBACK_PATIENCE, ROLLBACK_TIME_MAX};
+use pactum_guards::statistics::Tracking;
+use pactum_timers::sdk::{ABANDONED_GRACE, ROLLBACK_TIME_MAX};
+use tokio::time::timeout;
 
-use super::guard::{AFTER_ROLLBACK, CURSOR, Cursor, Guard};
-use super::manual_end::is_busy_outside;
+use super::guard::{CURSOR, Cursor, Guard};
+use super::opening::{Opening, READ_ONLY_PART, time_limits};
+use super::rollback::PlainRollback;
 use super::server_wait::{Watcher, wait_sql};
-use super::settings::{Before, Limits, Usual, milliseconds, rounded, shorter};
+use super::settings::{Before, Limits, Usual, milliseconds, rounded};
+use super::then::Then;
 use crate::context::Context;
-use crate::lone_commit::{Reporter, State};
+use crate::lone_commit::Reporter;
 use crate::resource::ages::Age;
 use crate::resource::database::Local;
 use crate::resource::errors::{BranchError, describe};
 use crate::resource::limits::{bounded, limited};
 use crate::resource::options::{BeginOptions, Isolation};
-use crate::resource::pool::{self, Doubtful, InTransaction, RollBack};
+use crate::resource::pool::{self, Doubtful, InTransaction};
 use crate::resource::postgres::declared::statement::Statement;
-use crate::resource::postgres::driver::{Pooled, ServicePool, Session};
-use crate::resource::postgres::sessions::connections::Connections;
-use crate::resource::postgres::sessions::lock_waits::cancel_abandoned;
+use crate::resource::postgres::driver::{Message, Pooled, Session};
+use crate::resource::postgres::owned::facts_of;
+use crate::resource::postgres::owned::statements::Facts;
 use crate::resource::postgres::sessions::sql::{Sql, abort_reason, code, one_row, run};
 use crate::resource::postgres::state::Inner;
 use crate::resource::waiting::ahead::send_ahead;
-use crate::resource::waits::{Cancelling, SessionName};
-
-/// Follows the savepoint of a part that only reads. The setting ends with that savepoint.
-const READ_ONLY_PART: &str = "; SET LOCAL transaction_read_only = on";
 
 /// Whether a transaction has written, and whether it is read-only.
 const AFTER_READER: &str =
     "SELECT (pg_current_xact_id_if_assigned() IS NOT NULL)::text, current_setting('transaction_read_only')";
-
-/// The statements that begin a branch.
-fn statement(
-    options: BeginOptions,
-    guard: Guard,
-    with_cursor: bool,
-    name: &PreparedName,
-    left: Duration,
-    before: Before,
-    tracking: Option<Tracking>,
-) -> Sql {
-    let if_allowed =
-        |sql: Sql, command| if before.may_pause_tracking { sql.text("; ").text(command) } else { sql };
-    let sql = Sql::default().text("BEGIN");
-    let sql = match options.isolation {
-        None => sql,
-        Some(isolation) => sql.text(" ISOLATION LEVEL ").text(isolation.sql()),
-    };
-    let sql = sql.text(if options.may_write() { "" } else { " READ ONLY" });
-    // If the pause is refused, that must happen before the guard has changed the session. The guard's commit ends it.
-    let sql = guard.set(if_allowed(sql, PAUSE));
-    let sql = if_allowed(sql, PAUSE);
-    let sql = if with_cursor { sql.text("; ").text(CURSOR) } else { sql };
-    // `pg_stat_statements` may keep an entry for each value of a `SET`, but has only one for a query. A query must be planned,
-    // and takes the transaction's snapshot. So it is used only where it saves entries, and the cursor has taken the snapshot.
-    let by_query = with_cursor && tracking.is_some() && !before.may_pause_tracking;
-    let sql = name_and_limit(sql, by_query, options, name, left, before.limits);
-    let sql = if_allowed(sql, RESUME);
-    if options.is_shared_reader() && !options.is_checked_later {
-        sql.text("; SAVEPOINT pactum_part").text(READ_ONLY_PART)
-    } else {
-        sql
-    }
-}
-
-/// Gives the transaction the name and the time limits of its branch.
-fn name_and_limit(
-    sql: Sql,
-    by_query: bool,
-    options: BeginOptions,
-    name: &PreparedName,
-    left: Duration,
-    usual: Limits,
-) -> Sql {
-    let [start, between, end] = if by_query {
-        [
-            "; SELECT pg_catalog.set_config('pactum.branch', '",
-            "', true), pg_catalog.set_config('application_name', '",
-            "', true)",
-        ]
-    } else {
-        ["; SET LOCAL pactum.branch = '", "'; SET LOCAL application_name = '", "'"]
-    };
-    let sql = sql.text(start).splice(name).text(between).splice(&SessionName::new(name)).text(end);
-    time_limits(sql, options, left, usual)
-}
-
-/// Limits the waits of the work that follows, unless the session has shorter limits.
-fn time_limits(sql: Sql, options: BeginOptions, left: Duration, usual: Limits) -> Sql {
-    let limit = |sql: Sql, setting, usual, longest| {
-        sql.text("; SET LOCAL ").text(setting).text(" = ").splice(&shorter(usual, milliseconds(longest)))
-    };
-    let usual_lock = if options.has_lock_timeout() { 0 } else { usual.lock };
-    let sql = limit(sql, "lock_timeout", usual_lock, options.lock_time_max(left));
-    // The database must end the transaction if this process is paused or disconnected.
-    let sql = limit(
-        sql,
-        "idle_in_transaction_session_timeout",
-        usual.idle,
-        left.saturating_add(ABANDONED_GRACE.get()),
-    );
-    // Last, since the server sets a timer for each command that follows.
-    limit(sql, "statement_timeout", usual.statement, left)
-}
 
 /// An open local transaction. It is rolled back when dropped.
 #[derive(Debug)]
@@ -144,6 +69,8 @@ pub(crate) struct LocalTransaction {
     /// Whether such a reader has the cursor against COMMIT, as a writer has.
     is_guarded_reader: bool,
     keeps_snapshot: bool,
+    /// See [`Local::found_none_prepared`].
+    found_none_prepared: bool,
     /// Some drivers run statements through a shared reference.
     ahead: Mutex<Ahead>,
     user: Option<Context>,
@@ -171,7 +98,14 @@ impl LocalTransaction {
         options: BeginOptions,
     ) -> Result<Self, BranchError> {
         let begin_on = |connection| begin_on(inner, connection, name.clone(), deadline, options);
-        pool::begin(&*inner.pool, &inner.ages, name, deadline, begin_on).await
+        let mut may_repeat = inner.owns_sessions;
+        loop {
+            match pool::begin(&*inner.pool, &inner.ages, name, deadline, begin_on).await {
+                // An owned session is not tested if it was just used. After its failure, the next session is.
+                Err(BranchError::NotBegun { .. }) if may_repeat => may_repeat = false,
+                begun => return begun,
+            }
+        }
     }
 
     /// Ends the service's last part of the work. The marker must not belong to a subtransaction.
@@ -307,6 +241,16 @@ impl LocalTransaction {
         self.session.how.guard.lift()
     }
 
+    /// What is known of its session, if the resource owns that.
+    pub(crate) fn owned_session(&self) -> Option<&Arc<Facts>> {
+        facts_of(&**self.session.connection_ref())
+    }
+
+    /// How the message that prepares or commits it must leave the session.
+    pub(crate) fn then(&self) -> Then {
+        if self.owned_session().is_some() { Then::Unlocked } else { Then::Open }
+    }
+
     /// The session is not used again after the transaction.
     pub(crate) fn spoil_session(&mut self) {
         self.session.how.is_spoiled = true;
@@ -328,8 +272,8 @@ impl LocalTransaction {
         self.deadline.saturating_duration_since(Instant::now()).saturating_add(ABANDONED_GRACE.get())
     }
 
-    /// Returns the session to the pool. For a transaction in which nothing has happened, after the branch was prepared
-    /// or committed.
+    /// Returns the session to the pool, after a message that has prepared or committed the branch and ended as
+    /// [`then`](Self::then) says.
     ///
     /// `settings`: the session's settings after the branch ended, if they may have changed. The session is
     /// closed if they have.
@@ -341,19 +285,22 @@ impl LocalTransaction {
         if self.session.how.is_spoiled {
             return self.session.close();
         }
-        let cancelling = Arc::clone(&self.session.how.cancelling);
+
+        let (cancelling, is_idle) = (Arc::clone(&self.session.how.cancelling), self.then() != Then::Open);
         let mut connection = self.session.ended();
-        if !cancelling.is_over() || !connection.queue_roll_back() {
-            let mut ending = Doubtful::new(connection);
-            tokio::spawn(async move {
-                cancelling.over().await;
-                if let Ok(Ok(())) =
-                    tokio::time::timeout(ROLLBACK_TIME_MAX.get(), ending.session().roll_back()).await
-                {
-                    drop(ending.answered());
-                }
-            });
+        if cancelling.is_over() && (is_idle || connection.queue_roll_back()) {
+            return;
         }
+
+        let mut ending = Doubtful::new(connection);
+        tokio::spawn(async move {
+            cancelling.over().await;
+            if is_idle
+                || matches!(timeout(ROLLBACK_TIME_MAX.get(), ending.session().roll_back()).await, Ok(Ok(())))
+            {
+                drop(ending.answered());
+            }
+        });
     }
 }
 
@@ -434,6 +381,10 @@ impl Local for LocalTransaction {
         self.keeps_snapshot
     }
 
+    fn found_none_prepared(&self) -> bool {
+        self.found_none_prepared
+    }
+
     fn has_early_snapshot(&self) -> bool {
         self.session.how.guard.commit && self.ahead().cursor != Cursor::Due
     }
@@ -480,42 +431,30 @@ pub(crate) async fn begin_on(
         return Err(BranchError::DeadlinePassed);
     }
     let mut beginning = Doubtful::new(connection);
-    let before = match inner.usual.known() {
+    let of_owned = facts_of(&**beginning.session()).map(|facts| facts.before);
+    let before = match of_owned.or_else(|| inner.usual.known()) {
         Some(before) => before,
-        None => ask_settings(&inner.usual, &mut **beginning.session(), left).await?,
+        None => Box::pin(ask_settings(&inner.usual, &mut **beginning.session(), left)).await?,
     };
-    let Before { settings, limits, writes_by_default, .. } = before;
+    let Before { settings, limits, .. } = before;
+
     let level = options.isolation.or(before.isolation).unwrap_or(Isolation::ReadCommitted);
     // If a transaction is read-only when it takes its snapshot, SERIALIZABLE assumes that it will never write.
     // The cursor guards such a reader instead, unless it sends `SET TRANSACTION`, which must come before the cursor.
     let is_guarded_reader =
         options.is_shared_reader() && level == Isolation::Serializable && !options.is_checked_later;
     options.is_checked_later |= is_guarded_reader;
-    let guard = Guard::new(options, inner.is_strict() || inner.settings().guarded, writes_by_default);
+    let guard = Guard::new(options, inner.is_guarded(), before, of_owned.is_some());
     let keeps_snapshot = options.is_checked_later || level != Isolation::ReadCommitted;
     let can_wait = options.read_only && !is_guarded_reader || beginning.session().sends_at_once();
     let is_cursor_due = guard.commit && keeps_snapshot && can_wait;
     let with_cursor = guard.commit && !is_cursor_due;
     let tracking = inner.usual.tracking();
-    let commands = |before| statement(options, guard, with_cursor, &name, left, before, tracking);
-    let session = beginning.session();
-    let sending = async {
-        let sql = commands(before);
-        let begun = session.begin(sql.as_str()).await.map_err(sqlx::Error::from);
-        let is_denied = begun.as_ref().is_err_and(|error| code(error).as_deref() == Some("42501"));
-        if !(is_denied && before.may_pause_tracking) {
-            return begun.map(|()| sql);
-        }
-        // This connection has another role than the usual one, or the right was revoked.
-        inner.usual.doubt();
-        session.execute("ROLLBACK").await?;
-        let sql = commands(Before { may_pause_tracking: false, ..before });
-        session.begin(sql.as_str()).await?;
-        Ok(sql)
-    };
-    let begun = tokio::time::timeout(left.saturating_add(ABANDONED_GRACE.get()), sending).await;
-    let message = match begun {
-        Ok(Ok(sql)) => {
+
+    let opening = Opening { name: &name, options, guard, with_cursor, left, tracking };
+    let sending = open(&inner.usual, &mut **beginning.session(), opening, before);
+    let message = match timeout(left.saturating_add(ABANDONED_GRACE.get()), sending).await {
+        Ok(Ok(Opened { sql, found_none_prepared })) => {
             let how = PlainRollback {
                 pool: inner.pool.clone(),
                 looking: inner.looking().clone(),
@@ -538,6 +477,7 @@ pub(crate) async fn begin_on(
                 declared: Vec::new(),
                 is_placeholder: false,
                 keeps_snapshot,
+                found_none_prepared,
                 in_part: options.is_shared_reader() && !options.is_checked_later,
                 is_unchecked_reader: options.is_checked_later,
                 is_guarded_reader,
@@ -557,6 +497,42 @@ pub(crate) async fn begin_on(
     Err(BranchError::NotBegun { message })
 }
 
+/// The result of an [`Opening`].
+struct Opened {
+    /// The message that has begun the transaction.
+    sql: Sql,
+    found_none_prepared: bool,
+}
+
+async fn open(
+    usual: &Usual,
+    session: &mut dyn Pooled,
+    opening: Opening<'_>,
+    before: Before,
+) -> Result<Opened, sqlx::Error> {
+    let sql = opening.message(before);
+    if opening.is_prepared() {
+        let answer = session.run(Message::new(&sql, false)).await?;
+        return Ok(Opened {
+            sql,
+            found_none_prepared: opening.options.looks_for_prepared && answer.rows.is_empty(),
+        });
+    }
+
+    let begun = session.begin(sql.as_str()).await.map_err(sqlx::Error::from);
+    let is_denied = begun.as_ref().is_err_and(|error| code(error).as_deref() == Some("42501"));
+    if !(is_denied && before.may_pause_tracking) {
+        return begun.map(|()| Opened { sql, found_none_prepared: false });
+    }
+
+    // This connection has another role than the usual one, or the right was revoked.
+    usual.doubt();
+    session.execute("ROLLBACK").await?;
+    let sql = opening.message(Before { may_pause_tracking: false, ..before });
+    session.begin(sql.as_str()).await?;
+    Ok(Opened { sql, found_none_prepared: false })
+}
+
 /// Runs before the transaction, because the service's own `SET TRANSACTION` must come before any query in it.
 async fn ask_settings(
     usual: &Usual,
@@ -564,7 +540,7 @@ async fn ask_settings(
     left: Duration,
 ) -> Result<Before, BranchError> {
     let ask = async { Before::read(&one_row(session, &usual.question(), &[]).await?) };
-    let message = match tokio::time::timeout(left, ask).await {
+    let message = match timeout(left, ask).await {
         Ok(Ok(before)) => {
             usual.seen(before);
             return Ok(before);
@@ -573,77 +549,4 @@ async fn ask_settings(
         Err(_) => return Err(BranchError::DeadlinePassed),
     };
     Err(BranchError::NotBegun { message })
-}
-
-/// Rolls back by `ROLLBACK`, on a connection of this pool.
-#[derive(Clone)]
-struct PlainRollback {
-    pool: ServicePool,
-    /// The connections on which a statement is cancelled, and the branch that it belongs to.
-    looking: Connections,
-    name: PreparedName,
-    cancelling: Arc<Cancelling>,
-    guard: Guard,
-    reporter: Option<Reporter>,
-    /// The session is not used again.
-    is_spoiled: bool,
-}
-
-impl PlainRollback {
-    async fn suspects_commit(&self) -> bool {
-        let Some(reporter) = &self.reporter else { return false };
-        tokio::time::sleep(CANCEL_PATIENCE.get()).await;
-        let is_suspected = is_busy_outside(&self.looking, &self.name).await;
-        if is_suspected {
-            reporter.found(State::Suspected, &self.name);
-        }
-        is_suspected
-    }
-}
-
-impl RollBack for PlainRollback {
-    type Connection = Box<dyn Pooled>;
-
-    /// The work may have failed because the server is an old primary, which takes no writes any more. Then this connection
-    /// and all idle ones are closed, and new ones go where the address leads now.
-    async fn roll_back(self, mut ending: Doubtful<Box<dyn Pooled>>) -> bool {
-        self.cancelling.over().await;
-        let session = &mut **ending.session();
-        let was_interrupted = session.is_interrupted();
-        let mut rolled_back = Box::pin(async {
-            let rolled_back = session.roll_back().await;
-            if rolled_back.is_err() {
-                // It may be the error of an interrupted statement. The session is closed, but is asked first.
-                session.execute("ROLLBACK").await?;
-            }
-            let after_rollback = self.guard.after_rollback.to_string();
-            let row = one_row(session, AFTER_ROLLBACK, &[Some(&after_rollback), self.guard.mark()]).await?;
-            if let (Some(reporter), Some(true)) = (&self.reporter, row.optional(0)?) {
-                reporter.found(State::Committed, &self.name);
-            }
-            rolled_back?;
-            row.get(1)
-        });
-        let mut is_spoiled = self.is_spoiled;
-        let answer = if let Ok(answer) = tokio::time::timeout(ROLLBACK_PATIENCE.get(), &mut rolled_back).await
-        {
-            drop(rolled_back);
-            answer
-        } else {
-            is_spoiled |= Box::pin(cancel_abandoned(&self.looking, &self.name)).await;
-            tokio::select! {
-                answer = limited(ROLLBACK_TIME_MAX.get(), rolled_back) => answer,
-                true = Box::pin(self.suspects_commit()), if was_interrupted => return false,
-            }
-        };
-        let takes_writes = answer.ok();
-        if takes_writes == Some(true) && !is_spoiled {
-            drop(ending.answered());
-        }
-        if takes_writes == Some(false) {
-            tracing::warn!("the pool's connections lead to a read-only server: closing the idle ones");
-            self.pool.drop_idle();
-        }
-        takes_writes.is_some()
-    }
 }

@@ -3,10 +3,10 @@
 //! A session that has inserted one has the rights to the log, and has prepared the statement. If either is no longer true, the
 //! insert fails before the COMMIT, and the transaction aborts. All sessions are then asked again.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use foldhash::HashMap;
 use pactum_guards::{knows_insert, may_write_log};
 use pactum_timers::sdk::SETTINGS_TRUSTED;
 

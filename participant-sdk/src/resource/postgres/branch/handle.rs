@@ -1,6 +1,5 @@
 //! The branch of a PostgreSQL database that a service works on.
 
-use std::any::Any;
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
@@ -16,7 +15,7 @@ use crate::resource::branch::Branch;
 use crate::resource::errors::BranchError;
 use crate::resource::options::BeginOptions;
 use crate::resource::postgres::PostgresResource;
-use crate::resource::postgres::driver::{Driver, Pooled};
+use crate::resource::postgres::driver::Driver;
 use crate::resource::postgres::state::Inner;
 use crate::resource::transaction_view::TransactionView;
 use crate::session::resource::BranchContext;
@@ -141,30 +140,17 @@ fn leave(branch: Branch<Inner>) -> BoxFuture<'static, ()> {
     Box::pin(branch.leave())
 }
 
-/// What a service gets of a connection of this driver.
-pub(crate) type Connection<D> = <<D as Driver>::Pooled as Deref>::Target;
-
-const OF_DRIVER: &str = "a resource takes the connections of branches from its own driver";
-
-pub(crate) fn connection<D: Driver>(pooled: &mut dyn Pooled) -> &mut Connection<D> {
-    (pooled as &mut dyn Any).downcast_mut::<D::Pooled>().expect(OF_DRIVER)
-}
-
-pub(crate) fn shared_connection<D: Driver>(pooled: &dyn Pooled) -> &Connection<D> {
-    (pooled as &dyn Any).downcast_ref::<D::Pooled>().expect(OF_DRIVER)
-}
-
 impl<D: Driver> Deref for PostgresBranch<D> {
     type Target = <D::Pooled as Deref>::Target;
 
     fn deref(&self) -> &Self::Target {
-        shared_connection::<D>(&**self.0)
+        D::shared_connection(&**self.0)
     }
 }
 
 impl<D: Driver> DerefMut for PostgresBranch<D> {
     fn deref_mut(&mut self) -> &mut Self::Target {
-        connection::<D>(&mut **self.0)
+        D::connection(&mut **self.0)
     }
 }
 

@@ -200,11 +200,8 @@ impl LastBranch for OnPool {
     fn commit(self: Box<Self>, insert: Insert) -> BoxFuture<'static, Result<(), sqlx::Error>> {
         let Self { mut local, mut probe, usual, deciders, _permit: _ } = *self;
         Box::pin(async move {
-            let answer = bounded(unwarned(
-                local.session(),
-                ask_settings_left(commit(&insert, probe.knows_insert), &probe),
-            ))
-            .await;
+            let sql = commit(&insert, probe.knows_insert).text(local.then().after_chain());
+            let answer = bounded(unwarned(local.session(), ask_settings_left(sql, &probe))).await;
             if let Some(decider) = probe.decider.take() {
                 deciders.note(decider, answer.is_ok());
             }

@@ -100,8 +100,7 @@ impl Register for Inner {
         let sql = local.unguarded().text("SET LOCAL statement_timeout = 0; ");
         let sql = probe::as_owner(sql, self, probe.other_role).text("SELECT 1/");
         let sql = commit_sql(guard(sql, name).text("::int, "), name);
-        // BEGIN at the end, so that the connection can be returned with an ordinary rollback.
-        let sql = probe::ask_settings_left(sql.text("; BEGIN"), &probe);
+        let sql = probe::ask_settings_left(sql.text(local.then().sql()), &probe);
         let committed = self.ending().hear_out(probe.pid, listen(local.session(), sql)).await;
         match committed.and_then(|answer| Ok((probe::read_settings(&probe, &answer)?, answer))) {
             Ok((settings, answer)) => {

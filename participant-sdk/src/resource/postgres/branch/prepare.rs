@@ -7,7 +7,7 @@
 //! ```text
 //! SAVEPOINT pactum;                 -- fails in a failed transaction (25P02) and outside of one (25P01)
 //! PREPARE TRANSACTION 'pactum:…';
-//! BEGIN;                            -- so that an ordinary rollback follows
+//! BEGIN;                            -- on a borrowed session, so that an ordinary rollback follows
 //! SELECT <position>                 -- a WAL position at or after the PREPARE
 //! ```
 //! `probe.rs` has checked that the transaction is the branch's own, and nothing else has used the session since. The
@@ -22,6 +22,7 @@ use super::begin::LocalTransaction;
 use super::last::Room;
 use super::probe::{Probe, as_owner, ask_settings_left, read_settings};
 use super::settings::SESSION_SETTINGS;
+use super::then::Then;
 use super::{finish, last, marker};
 use crate::resource::database::Local as _;
 use crate::resource::ending::undo_lost_prepare;
@@ -69,23 +70,6 @@ pub(crate) async fn prepare(
     })
 }
 
-/// The state in which the end of a branch leaves its session.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Then {
-    /// In an empty transaction, so that a driver's ordinary rollback follows.
-    Open,
-    Idle,
-}
-
-impl Then {
-    fn sql(self) -> &'static str {
-        match self {
-            Self::Open => "; BEGIN",
-            Self::Idle => "",
-        }
-    }
-}
-
 /// A branch without changes may still have a NOTIFY, which no statement can tell. So it commits only after the transaction,
 /// where this process learns of that. Elsewhere it has got an xid, unless it is READ ONLY (`probe.rs`).
 async fn end_read_only(
@@ -96,7 +80,8 @@ async fn end_read_only(
     if let Some(application) = local.application() {
         let usual = Arc::clone(&inner.usual);
         application.keep_reader(Box::pin(async move {
-            let sql = ask_settings_left(local.unguarded().text("COMMIT AND CHAIN"), &probe);
+            let sql = local.unguarded().text("COMMIT AND CHAIN").text(local.then().after_chain());
+            let sql = ask_settings_left(sql, &probe);
             match bounded(run(local.session(), sql)).await.and_then(|answer| read_settings(&probe, &answer)) {
                 Ok(settings) => local.let_go(&usual, settings),
                 Err(error) => {
@@ -107,7 +92,7 @@ async fn end_read_only(
         }));
         return Ok(Prepared::ReadOnly);
     }
-    let (around, name) = ((local.unguarded(), Then::Open), local.name.clone());
+    let (around, name) = ((local.unguarded(), local.then()), local.name.clone());
     match commit_read_only(inner, local.session(), &name, around, &probe).await {
         Ok(settings) => {
             local.let_go(&inner.usual, settings);
@@ -142,22 +127,31 @@ async fn prepare_open(
     xid: u64,
     probe: Probe,
 ) -> Result<Prepared, AbortReason> {
-    let around = (local.unguarded(), Then::Open);
+    let around = (local.unguarded(), local.then());
     match send(inner, local.session(), branch, around, xid, &probe).await {
         Ok((evidence, settings)) => {
             // The session holds nothing of the branch any more, so there is no need to wait for its rollback.
             local.let_go(&inner.usual, settings);
             Ok(Prepared::Yes(evidence))
         }
-        Err(error) => {
-            if is_lost(&error) {
-                local.close();
-            } else {
-                local.roll_back().await;
-            }
-            Err(undo(inner, branch, &probe, &error).await)
-        }
+        Err(error) => Err(Box::pin(give_up(inner, branch, local, &probe, &error)).await),
     }
+}
+
+/// Ends the work after its PREPARE has failed, and returns the reason of the no vote.
+pub(crate) async fn give_up(
+    inner: &Inner,
+    branch: &BranchContext,
+    local: LocalTransaction,
+    probe: &Probe,
+    error: &sqlx::Error,
+) -> AbortReason {
+    if is_lost(error) {
+        local.close();
+    } else {
+        local.roll_back().await;
+    }
+    undo(inner, branch, probe, error).await
 }
 
 /// Sends the PREPARE, in a message that begins with `start`. Returns the evidence, and the session's settings if they may
@@ -245,12 +239,9 @@ pub(crate) fn prepare_message(
     } else {
         sql
     };
-    let sql = match then {
-        // The savepoint comes after the marker, which would otherwise belong to a subtransaction.
-        Then::Open => sql.text("SAVEPOINT pactum; "),
-        // The message of a lent session has closed the guard's cursor by name, which fails in the same cases.
-        Then::Idle => sql,
-    };
+    // The savepoint comes after the marker, which would otherwise belong to a subtransaction. The message of a lent session has
+    // closed the guard's cursor by name, which fails in the same cases.
+    let sql = sql.text(if inner.settings().is_lent { "" } else { "SAVEPOINT pactum; " });
     let sql = sql.text("PREPARE TRANSACTION '").splice(name).text("'").text(then.sql());
     let sql = sql.text("; ").ask("SELECT ");
     let sql = if probe.settings_changed { sql.text(SESSION_SETTINGS).text(", ") } else { sql };

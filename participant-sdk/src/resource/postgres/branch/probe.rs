@@ -3,8 +3,8 @@
 //! One statement, planned once for each session, reads all that is needed. Rare cases, such as a changed role
 //! or setting, cost extra only when they occur.
 //!
-//! On a service's connection it is not sent together with the PREPARE. Its answer decides whether there is one, and drivers do not
-//! tell which statements a session has prepared, so the server would have to plan it each time.
+//! On a borrowed connection it is not sent together with the PREPARE, as it is in `owned/vote.rs`. Drivers do not tell which
+//! statements a session has prepared, so the server would have to plan it each time.
 
 use std::time::Duration;
 
@@ -49,6 +49,8 @@ pub(crate) struct Probe {
     pub(crate) decider: Option<Decider>,
     /// Whether a last branch may have constraints that are not checked yet.
     pub(crate) may_have_deferred: bool,
+    /// Whether this check could have been [sent with the PREPARE](crate::resource::postgres::owned::vote).
+    pub(crate) is_usual: bool,
 }
 
 /// What is known of a local transaction from its begin.
@@ -59,6 +61,8 @@ pub(crate) struct Work<'a> {
     pub(crate) is_read_only: bool,
     /// The hash of the session's settings.
     pub(crate) settings: i64,
+    /// The session's server process, if that need not be read.
+    pub(crate) backend: Option<&'a Backend>,
     /// How long a statement can take.
     pub(crate) time_max: Duration,
     /// Whether its session could wait for the decision.
@@ -77,18 +81,37 @@ pub(crate) struct Unfit {
     is_elsewhere: bool,
 }
 
-/// The beginning of a query that gets the branch `$1` ready for its end. Its first column is the hash of the settings.
-///
-/// The guard fails in another transaction. Only PREPARE or COMMIT follows. Its wait for a standby must have no time limit: a
+/// A condition: whether the running transaction is that of the branch `$1`.
+macro_rules! is_own_transaction {
+    () => {
+        "(current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)"
+    };
+}
+pub(crate) use is_own_transaction;
+
+/// A list of calls that make the PREPARE or COMMIT which follows durable. Its wait for a standby must have no time limit: a
 /// cancelled one returns success with a warning, which the service's settings may hide.
+macro_rules! durable_end {
+    () => {
+        concat!(
+            "set_config('statement_timeout', '0', true), set_config('client_min_messages', 'warning', true), ",
+            $crate::resource::postgres::sessions::sql::synchronous!()
+        )
+    };
+}
+pub(crate) use durable_end;
+
+/// The beginning of a query that gets the branch `$1` ready for its end. Its first column is the hash of the settings. It fails in
+/// another transaction.
 macro_rules! before_the_end {
     () => {
         concat!(
             "SELECT ",
             $crate::resource::postgres::branch::settings::session_settings!(),
-            ", concat(1/(current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::int, \
-             set_config('statement_timeout', '0', true), set_config('client_min_messages', 'warning', true), ",
-            $crate::resource::postgres::sessions::sql::synchronous!(),
+            ", concat(1/",
+            $crate::resource::postgres::branch::probe::is_own_transaction!(),
+            "::int, ",
+            $crate::resource::postgres::branch::probe::durable_end!(),
             ")"
         )
     };
@@ -192,7 +215,11 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
             one_row(session, PROBE, &[Some(&name)]).await?
         };
         let (mut xid, still_read_only) = (row.optional(3)?, row.is(4, "on"));
-        let Backend { pid, server, place } = Backend::of(session, row.optional(6)?).await?;
+        let (has_written, is_repeatable_read) = (xid.is_some(), row.is(5, "repeatable read"));
+        let Backend { pid, server, place } = match work.backend {
+            Some(backend) => backend.clone(),
+            None => Backend::of(session, row.optional(6)?).await?,
+        };
         let may_have_written = !(work.is_read_only && still_read_only);
         // A standby assigns none. It is asked only so that a write through a foreign server fails.
         if xid.is_none() && (server.is_some() || may_have_written) {
@@ -200,7 +227,7 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
                 .map(|flag| Some(if flag { "t" } else { "f" }));
             xid = one_row(session, XID_IF_NEEDED, &[always, if_foreign]).await?.optional(0)?;
         }
-        let is_stale = row.is(5, "repeatable read")
+        let is_stale = is_repeatable_read
             && !work.is_read_only
             && inner.is_strict()
             && (work.was_begun_early || one_row(session, HAS_TABLE_LOCK, &[]).await?.get(0)?);
@@ -220,6 +247,7 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
             knows_insert: may_be_last && row.is(8, "true"),
             decider,
             may_have_deferred: may_be_last && row.get(10)?,
+            is_usual: has_written && !is_repeatable_read && !other_role,
             xid,
             is_read_only: still_read_only,
             pid,
@@ -248,11 +276,12 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
 /// The same for a connection of the service's pool.
 pub(crate) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result<Probe, AbortReason> {
     local.end_part().await?;
-    let name = &local.name.clone();
+    let (name, facts) = (&local.name.clone(), local.owned_session().cloned());
     let work = Work {
         name,
         is_read_only: local.is_read_only(),
         settings: local.settings,
+        backend: facts.as_ref().and_then(|facts| facts.backend.as_ref()),
         time_max: local.statement_time_max(),
         may_be_last: true,
         may_stay_open: local.application().is_some(),

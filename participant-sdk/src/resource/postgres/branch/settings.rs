@@ -85,7 +85,7 @@ pub(crate) fn rounded(millis: u32) -> u32 {
 }
 
 /// The columns of [`Before`], except for the last.
-const ASK: &str = concat!(
+pub(crate) const ASK: &str = concat!(
     "SELECT ",
     session_settings!(),
     ", ",

@@ -9,10 +9,11 @@
 //!   oldest transaction comes first everywhere. If no branch gets a turn for a while, the oldest gets one beyond the limit.
 //!   It can then end, which frees a turn at the other resource.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use foldhash::HashMap;
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_timers::sdk::SLOTS_STANDSTILL;

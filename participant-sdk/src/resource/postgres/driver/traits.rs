@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::future::Future;
-use std::ops::DerefMut;
+use std::ops::{Deref, DerefMut};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,21 @@ pub trait Driver: Send + Sync + 'static {
 
     /// Closes the idle connections without waiting for them. They are dead, or lead to a former primary.
     fn close_idle(&self);
+
+    /// What the service gets of a session. No part of the SDK's interface.
+    #[doc(hidden)]
+    fn connection(pooled: &mut dyn Pooled) -> &mut <Self::Pooled as Deref>::Target {
+        (pooled as &mut dyn Any).downcast_mut::<Self::Pooled>().expect(OF_DRIVER)
+    }
+
+    /// The same through a shared reference.
+    #[doc(hidden)]
+    fn shared_connection(pooled: &dyn Pooled) -> &<Self::Pooled as Deref>::Target {
+        (pooled as &dyn Any).downcast_ref::<Self::Pooled>().expect(OF_DRIVER)
+    }
 }
+
+pub(super) const OF_DRIVER: &str = "a resource takes the connections of branches from its own driver";
 
 /// A connection of a service's pool. Dropping it returns it there.
 pub trait Pooled: Session + Any + Sync {
@@ -147,7 +161,11 @@ impl<D: Driver> Source for Boxing<D> {
 
 impl ServicePool {
     pub(in crate::resource::postgres) fn new(driver: impl Driver) -> Self {
-        Self(Arc::new(Boxing(driver)))
+        Self::of(Boxing(driver))
+    }
+
+    pub(in crate::resource::postgres) fn of(source: impl Source<Taken = Box<dyn Pooled>> + 'static) -> Self {
+        Self(Arc::new(source))
     }
 }
 
@@ -157,7 +175,7 @@ impl Clone for ServicePool {
     }
 }
 
-impl std::ops::Deref for ServicePool {
+impl Deref for ServicePool {
     type Target = dyn Source<Taken = Box<dyn Pooled>>;
 
     fn deref(&self) -> &Self::Target {

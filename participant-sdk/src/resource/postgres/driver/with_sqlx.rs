@@ -1,5 +1,6 @@
 //! The adapter for sqlx.
 
+use std::any::Any;
 use std::time::Duration;
 
 use futures::{FutureExt as _, TryStreamExt as _};
@@ -12,8 +13,9 @@ use sqlx_core::transaction::TransactionManager as _;
 
 use super::error::SqlError;
 use super::message::{Answer, Message, Row};
-use super::traits::{Driver, Pooled, Session, SqlFuture};
+use super::traits::{Driver, OF_DRIVER, Pooled, Session, SqlFuture};
 use crate::resource::pool::{Closable, PoolStatus, Source, again_if_moved};
+use crate::resource::postgres::owned::OwnedSession;
 use crate::resource::postgres::sessions::notices;
 use crate::resource::waiting::ahead;
 
@@ -31,6 +33,23 @@ impl Driver for PgPool {
     fn close_idle(&self) {
         self.drop_idle();
     }
+
+    fn connection(pooled: &mut dyn Pooled) -> &mut PgConnection {
+        let pooled = pooled as &mut dyn Any;
+        if pooled.is::<OwnedSession>() {
+            pooled.downcast_mut::<OwnedSession>().expect(OF_DRIVER)
+        } else {
+            pooled.downcast_mut::<Self::Pooled>().expect(OF_DRIVER)
+        }
+    }
+
+    fn shared_connection(pooled: &dyn Pooled) -> &PgConnection {
+        let pooled = pooled as &dyn Any;
+        match pooled.downcast_ref::<OwnedSession>() {
+            Some(owned) => owned,
+            None => pooled.downcast_ref::<Self::Pooled>().expect(OF_DRIVER),
+        }
+    }
 }
 
 impl Pooled for PoolConnection<Postgres> {
@@ -46,7 +65,7 @@ impl Pooled for PoolConnection<Postgres> {
     fn roll_back(&mut self) -> SqlFuture<'_, ()> {
         Box::pin(async {
             if !is_outermost(self) {
-                return Err(SqlError::lost("a nested transaction was leaked"));
+                return Err(SqlError::lost(LEAKED));
             }
             Ok(PgTransactionManager::rollback(self).await?)
         })
@@ -57,9 +76,7 @@ impl Pooled for PoolConnection<Postgres> {
     }
 
     fn clear_the_way(&mut self, limit: Duration) -> bool {
-        // No error is lost: a refusal has failed the transaction or its savepoint, and a broken connection stays broken.
-        let skip_answers = async { while let Err(sqlx::Error::Database(_)) = self.flush().await {} };
-        ahead::clear_the_way(skip_answers, limit).is_some()
+        clear_the_way(self, limit)
     }
 
     fn queue_roll_back(&mut self) -> bool {
@@ -70,35 +87,81 @@ impl Pooled for PoolConnection<Postgres> {
         can
     }
 
-    /// Also if the answer is an error that nobody has seen.
     fn is_interrupted(&mut self) -> bool {
-        // Unsent data is the rollback of a nested transaction, which also undoes the interrupted statement.
-        !self.should_flush() && !matches!(self.flush().now_or_never(), Some(Ok(())))
+        is_interrupted(self)
     }
 }
 
+/// A session that the resource owns. For sqlx it is in a transaction all the time, so that a nested one is always a savepoint.
+impl Pooled for OwnedSession {
+    fn close(self: Box<Self>) {
+        self.discard();
+    }
+
+    fn roll_back(&mut self) -> SqlFuture<'_, ()> {
+        if is_outermost(self) {
+            self.execute("ROLLBACK")
+        } else {
+            Box::pin(async { Err(SqlError::lost(LEAKED)) })
+        }
+    }
+
+    fn sends_at_once(&self) -> bool {
+        true
+    }
+
+    fn clear_the_way(&mut self, limit: Duration) -> bool {
+        clear_the_way(self, limit)
+    }
+
+    fn is_interrupted(&mut self) -> bool {
+        is_interrupted(self)
+    }
+}
+
+const LEAKED: &str = "a nested transaction was leaked";
+
 /// sqlx counts nested begins, and its rollback ends the whole transaction only at a depth of one.
-fn is_outermost(connection: &PgConnection) -> bool {
+pub(in crate::resource::postgres) fn is_outermost(connection: &PgConnection) -> bool {
     PgTransactionManager::get_transaction_depth(connection) == 1
 }
 
-impl Session for PoolConnection<Postgres> {
-    fn execute<'a>(&'a mut self, commands: &'a str) -> SqlFuture<'a, ()> {
-        (**self).execute(commands)
-    }
-
-    fn count<'a>(&'a mut self, command: &'a str) -> SqlFuture<'a, u64> {
-        (**self).count(command)
-    }
-
-    fn query<'a>(&'a mut self, query: &'a str, values: &'a [Option<&'a str>]) -> SqlFuture<'a, Vec<Row>> {
-        (**self).query(query, values)
-    }
-
-    fn run<'a>(&'a mut self, message: Message<'a>) -> SqlFuture<'a, Answer> {
-        (**self).run(message)
-    }
+fn clear_the_way(connection: &mut PgConnection, limit: Duration) -> bool {
+    // No error is lost: a refusal has failed the transaction or its savepoint, and a broken connection stays broken.
+    let skip_answers = async { while let Err(sqlx::Error::Database(_)) = connection.flush().await {} };
+    ahead::clear_the_way(skip_answers, limit).is_some()
 }
+
+/// Also if the answer is an error that nobody has seen.
+fn is_interrupted(connection: &mut PgConnection) -> bool {
+    // Unsent data is the rollback of a nested transaction, which also undoes the interrupted statement.
+    !connection.should_flush() && !matches!(connection.flush().now_or_never(), Some(Ok(())))
+}
+
+/// Implements [`Session`] for types that deref to a connection.
+macro_rules! session_by_deref {
+    ($($holder:ty),*) => {$(
+        impl Session for $holder {
+            fn execute<'a>(&'a mut self, commands: &'a str) -> SqlFuture<'a, ()> {
+                (**self).execute(commands)
+            }
+
+            fn count<'a>(&'a mut self, command: &'a str) -> SqlFuture<'a, u64> {
+                (**self).count(command)
+            }
+
+            fn query<'a>(&'a mut self, query: &'a str, values: &'a [Option<&'a str>]) -> SqlFuture<'a, Vec<Row>> {
+                (**self).query(query, values)
+            }
+
+            fn run<'a>(&'a mut self, message: Message<'a>) -> SqlFuture<'a, Answer> {
+                (**self).run(message)
+            }
+        }
+    )*};
+}
+
+session_by_deref!(PoolConnection<Postgres>, OwnedSession);
 
 /// Only the rules call this, whose texts are safe (`resource/sql.rs`).
 impl Session for PgConnection {

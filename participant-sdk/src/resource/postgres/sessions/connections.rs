@@ -14,6 +14,7 @@ use super::sql::{Identifier, Sql, code, column, is_lost, leads_astray, run, simp
 use crate::resource::connections;
 use crate::resource::errors::describe;
 use crate::resource::postgres::declared::session_state;
+use crate::resource::postgres::owned::{self, statements::Facts};
 use crate::session::resource::HookError;
 
 pub(crate) type Connections = connections::Connections<Purpose>;
@@ -40,6 +41,8 @@ pub(crate) enum Task {
     Looking,
     /// Running the statements of branches, as the service's own role.
     Working,
+    /// The work of a service that lets the resource [own](crate::resource::postgres::owned) its sessions.
+    Owned,
 }
 
 impl From<Task> for Purpose {
@@ -77,6 +80,8 @@ pub(crate) struct Known {
     standby: bool,
     pub(crate) place: Arc<str>,
     pub(crate) statements: session_state::Known,
+    /// Set for [`Task::Owned`].
+    pub(crate) owned: Option<Arc<Facts>>,
 }
 
 impl Known {
@@ -89,6 +94,8 @@ impl Known {
 /// The server's keepalives stop firewalls from dropping the connection, and end the server's side of a dead one.
 /// sqlx cannot set them on our side.
 const SET_UP_ENDING: &str = concat!(
+    // In a transaction that the pool's `after_connect` has left open, no branch could be ended.
+    "BEGIN; COMMIT; ",
     no_time_limits!(is_local = false),
     "; SELECT set_config('client_min_messages', 'warning', false), \
     set_config('tcp_keepalives_idle', '30', false), \
@@ -141,16 +148,20 @@ impl connections::Purpose for Purpose {
 
     async fn set_up(&self, connection: &mut PgConnection) -> Result<Known, sqlx::Error> {
         pactum_guards::statistics::spare(connection).await?;
-        let mut statements = session_state::Known::default();
+        let (mut statements, mut owned) = (session_state::Known::default(), None);
         let sql = match &self.task {
             Task::Ending { owner: None } => Some(Sql::default().text(SET_UP_ENDING)),
-            Task::Ending { owner: Some(owner) } => {
-                Some(Sql::default().text(SET_UP_ENDING).text("; SET ROLE ").splice(owner))
+            Task::Ending { owner: Some(role) } => {
+                Some(Sql::default().text(SET_UP_ENDING).text("; SET ROLE ").splice(role))
             }
             Task::Looking => Some(Sql::default().text(SET_UP_LOOKING)),
             Task::Working => {
                 let answers = run(connection, Sql::default().text(session_state::SET_UP)).await?;
                 statements = session_state::Known::read(&answers)?;
+                None
+            }
+            Task::Owned => {
+                owned = Some(Arc::new(owned::statements::set_up(connection).await?));
                 None
             }
         };
@@ -164,7 +175,7 @@ impl connections::Purpose for Purpose {
             self.is_superuser.store(is_superuser, Ordering::Relaxed);
             *self.place() = Arc::clone(&place);
         }
-        Ok(Known { pid, standby, place, statements })
+        Ok(Known { pid, standby, place, statements, owned })
     }
 
     fn refuse(&self, known: &Known) -> Option<HookError> {
@@ -216,7 +227,13 @@ impl connections::Purpose for Purpose {
     }
 
     fn is_used_up(known: &Known) -> bool {
+        // A session that has found its server read-only lacks the guard against writes after a rollback.
         known.statements.is_full()
+            || known.owned.as_ref().is_some_and(|facts| !facts.before.writes_by_default)
+    }
+
+    fn may_log_statements(&self) -> bool {
+        matches!(self.task, Task::Owned)
     }
 
     fn idle_max(&self) -> Option<Duration> {

@@ -10,15 +10,13 @@
 //! Copies of a service with embedded coordinators share nothing but their databases. So a process whose pool is full tells
 //! the others in the text of a query, which the server shows until the session's next one.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pactum_core::deadlock::LockWait;
 use pactum_core::id::{Gid, PreparedName};
-use pactum_timers::sdk::CANCEL_QUEUE_MAX;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
-use super::connections::Connections;
 use super::sql::{Sql, conflicts, simple};
 use crate::resource::ages::Look;
 use crate::resource::full_pool::{FullPool, report};
@@ -82,10 +80,6 @@ const WAITS: &str = concat!(
 const CANCEL: &str = "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity \
       WHERE datname = current_database() AND wait_event_type = 'Lock' \
         AND (application_name = $1 OR starts_with(query, '/*' || $1 || '*/'))";
-
-/// Cancels whatever statement of the service keeps a branch from its rollback.
-const CANCEL_ABANDONED: &str = "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity \
-      WHERE datname = current_database() AND application_name = $1 AND state = 'active' AND query <> 'ROLLBACK'";
 
 /// Ends a server process whose last message is that of this branch. The number alone proves nothing: after a restart or a
 /// failover, or behind a pooler, it can be another client's.
@@ -173,17 +167,6 @@ async fn cancel(inner: &Inner, name: SessionName) {
     if let Err(error) = control.conclude(cancelled, "cancelling a lock wait").map_err(HookError::from) {
         tracing::debug!(branch = %name, %error, "an aborted branch may still wait for a lock");
     }
-}
-
-/// Cancels a statement that the service has stopped waiting for. It would keep the branch's locks until its time limit.
-/// Returns false only if no signal was sent. A signal may arrive late, and hit a later statement of the session.
-pub(crate) async fn cancel_abandoned(looking: &Connections, name: &PreparedName) -> bool {
-    let Ok(mut control) = looking.acquire_by(Instant::now() + CANCEL_QUEUE_MAX.get()).await else {
-        return false;
-    };
-    let cancel = sqlx::query(CANCEL_ABANDONED).bind(SessionName::new(name).to_string());
-    let cancelled = prompt(cancel.execute(control.session())).await;
-    !control.conclude(cancelled, "cancelling a statement").is_ok_and(|done| done.rows_affected() == 0)
 }
 
 /// Ends the server process that was sent the branch's statements on a connection that is lost, and waits for its end.

@@ -35,16 +35,17 @@ pub async fn follow_primary(options: PgPoolOptions, url: &str) -> Result<PgPool,
 }
 
 /// A pool for a resource's own connections. The error does not quote the URL, which may contain a password.
-pub(crate) fn own_pool(url: &str) -> Result<(PgPool, Follower), String> {
-    own_pool_by(url, Follower::start)
+pub(crate) fn own_pool(options: PgPoolOptions, url: &str) -> Result<(PgPool, Follower), String> {
+    own_pool_by(options, url, Follower::start)
 }
 
 /// The same for a database of a gateway, which may have hundreds on one server.
 pub(crate) fn tenant_pool(url: &str) -> Result<(PgPool, Follower), String> {
-    own_pool_by(url, Follower::start_shared)
+    own_pool_by(PgPoolOptions::new(), url, Follower::start_shared)
 }
 
 fn own_pool_by(
+    options: PgPoolOptions,
     url: &str,
     start: impl FnOnce(PgPoolOptions, &str) -> Result<(PgPool, Follower), AddressError>,
 ) -> Result<(PgPool, Follower), String> {
@@ -52,5 +53,5 @@ fn own_pool_by(
     if !["postgres://", "postgresql://"].iter().any(|scheme| url.starts_with(scheme)) {
         return Err(String::from("its address must be a URL such as postgres://user:password@host/database"));
     }
-    start(PgPoolOptions::new(), url).map_err(|error| format!("its URL is invalid: {error}"))
+    start(options, url).map_err(|error| format!("its URL is invalid: {error}"))
 }

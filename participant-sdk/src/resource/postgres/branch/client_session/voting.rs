@@ -11,9 +11,10 @@ use tokio::sync::oneshot;
 use super::admission::{Admitted, time_max};
 use crate::resource::limits::bounded;
 use crate::resource::options::Isolation;
-use crate::resource::postgres::branch::prepare::{self, Then};
+use crate::resource::postgres::branch::prepare;
 use crate::resource::postgres::branch::probe::{self, Probe, Work, before_the_end};
 use crate::resource::postgres::branch::settings::session_settings;
+use crate::resource::postgres::branch::then::Then;
 use crate::resource::postgres::branch::{last, same_database};
 use crate::resource::postgres::driver::{Message, Session};
 use crate::resource::postgres::sessions::backend::Backend;
@@ -59,6 +60,7 @@ pub(super) async fn vote(
         name: &branch.name,
         is_read_only: false,
         settings: admitted.settings,
+        backend: None,
         time_max: time_max(branch),
         may_be_last,
         may_stay_open: false,

@@ -1,0 +1,103 @@
+//! Rolls back the local transaction of a branch, and decides whether its session can be used again.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use pactum_core::id::PreparedName;
+use pactum_timers::sdk::{CANCEL_PATIENCE, CANCEL_QUEUE_MAX, ROLLBACK_PATIENCE, ROLLBACK_TIME_MAX};
+
+use super::guard::Guard;
+use super::manual_end::is_busy_outside;
+use crate::lone_commit::{Reporter, State};
+use crate::resource::limits::{limited, prompt};
+use crate::resource::pool::{Doubtful, RollBack};
+use crate::resource::postgres::driver::{Pooled, ServicePool};
+use crate::resource::postgres::sessions::connections::Connections;
+use crate::resource::waits::{Cancelling, SessionName};
+
+/// Cancels whatever statement of the service keeps a branch from its rollback.
+const CANCEL_ABANDONED: &str = "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity \
+      WHERE datname = current_database() AND application_name = $1 AND state = 'active' AND query <> 'ROLLBACK'";
+
+/// Rolls back by `ROLLBACK`, on a connection of this pool.
+#[derive(Clone)]
+pub(super) struct PlainRollback {
+    pub(super) pool: ServicePool,
+    /// The connections on which a statement is cancelled, and the branch that it belongs to.
+    pub(super) looking: Connections,
+    pub(super) name: PreparedName,
+    pub(super) cancelling: Arc<Cancelling>,
+    pub(super) guard: Guard,
+    pub(super) reporter: Option<Reporter>,
+    /// The session is not used again.
+    pub(super) is_spoiled: bool,
+}
+
+impl PlainRollback {
+    async fn suspects_commit(&self) -> bool {
+        let Some(reporter) = &self.reporter else { return false };
+        tokio::time::sleep(CANCEL_PATIENCE.get()).await;
+        let is_suspected = is_busy_outside(&self.looking, &self.name).await;
+        if is_suspected {
+            reporter.found(State::Suspected, &self.name);
+        }
+        is_suspected
+    }
+}
+
+impl RollBack for PlainRollback {
+    type Connection = Box<dyn Pooled>;
+
+    /// The work may have failed because the server is an old primary, which takes no writes any more. Then this connection
+    /// and all idle ones are closed, and new ones go where the address leads now.
+    async fn roll_back(self, mut ending: Doubtful<Box<dyn Pooled>>) -> bool {
+        self.cancelling.over().await;
+        let session = &mut **ending.session();
+        let was_interrupted = session.is_interrupted();
+        let mut rolled_back = Box::pin(async {
+            let rolled_back = session.roll_back().await;
+            if rolled_back.is_err() {
+                // It may be the error of an interrupted statement. The session is closed, but is asked first.
+                session.execute("ROLLBACK").await?;
+            }
+            let after = self.guard.check_after_rollback(session).await?;
+            if let Some(reporter) = self.reporter.as_ref().filter(|_| after.has_committed) {
+                reporter.found(State::Committed, &self.name);
+            }
+            rolled_back?;
+            Ok(after)
+        });
+        let mut is_spoiled = self.is_spoiled;
+        let answer = if let Ok(answer) = tokio::time::timeout(ROLLBACK_PATIENCE.get(), &mut rolled_back).await
+        {
+            drop(rolled_back);
+            answer
+        } else {
+            is_spoiled |= Box::pin(cancel_abandoned(&self.looking, &self.name)).await;
+            tokio::select! {
+                answer = limited(ROLLBACK_TIME_MAX.get(), rolled_back) => answer,
+                true = Box::pin(self.suspects_commit()), if was_interrupted => return false,
+            }
+        };
+        let Ok(after) = answer else { return false };
+
+        if !after.takes_writes {
+            tracing::warn!("the pool's connections lead to a read-only server: closing the idle ones");
+            self.pool.drop_idle();
+        } else if after.is_unchanged && !is_spoiled {
+            drop(ending.answered());
+        }
+        true
+    }
+}
+
+/// Cancels a statement that the service has stopped waiting for. It would keep the branch's locks until its time limit.
+/// Returns false only if no signal was sent. A signal may arrive late, and hit a later statement of the session.
+async fn cancel_abandoned(looking: &Connections, name: &PreparedName) -> bool {
+    let Ok(mut control) = looking.acquire_by(Instant::now() + CANCEL_QUEUE_MAX.get()).await else {
+        return false;
+    };
+    let cancel = sqlx::query(CANCEL_ABANDONED).bind(SessionName::new(name).to_string());
+    let cancelled = prompt(cancel.execute(control.session())).await;
+    !control.conclude(cancelled, "cancelling a statement").is_ok_and(|done| done.rows_affected() == 0)
+}

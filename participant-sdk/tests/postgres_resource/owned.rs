@@ -1,0 +1,264 @@
+//! Sessions that the resource opens itself. The suite of the ways, the SQL mutants and `cost.rs` run on them too.
+
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use pactum::resource::{BeginOptions, Operation, Prepared, RegisterAnswer, Resource as _};
+use pactum::{AbortReason, BoxError, Context, Pactum, PostgresResource, SessionOptions, testing};
+use sqlx::{Connection as _, PgConnection};
+
+use crate::postgres_resource::bank::{Bank, PATIENCE, owned, write, yes};
+
+async fn send(session: &mut PgConnection, sql: &'static str) -> Result<(), sqlx::Error> {
+    sqlx::raw_sql(sql).execute(session).await.map(drop)
+}
+
+/// Runs the statements as an operation, whose check travels with its PREPARE. Commits it if it votes yes.
+async fn run(bank: &Bank, resource: &PostgresResource, sql: &'static str) -> Result<Prepared, AbortReason> {
+    // As at the start of a participant. Until then the role that ends branches is unknown, and each check is separate.
+    resource.check().await.unwrap();
+    let resource = resource
+        .clone()
+        .operation("work", move |session, _| Box::pin(async move { Ok(send(session, sql).await?) }));
+    let branch = bank.branch();
+    let vote =
+        resource.prepare(&branch, Some(&Operation { name: "work".into(), payload: [].into() })).await?;
+    if let Prepared::Yes(evidence) = &vote {
+        resource.commit(&branch, evidence, Some(evidence)).await.unwrap();
+    }
+    Ok(vote)
+}
+
+/// The answer to a query in a new branch.
+async fn ask(bank: &Bank, resource: &PostgresResource, query: &'static str) -> String {
+    let mut work = testing::begin(resource, &bank.branch(), BeginOptions::new()).await.unwrap();
+    let answer = sqlx::query_scalar(query).fetch_one(&mut *work).await.unwrap();
+    work.leave().await;
+    answer
+}
+
+const PROCESS: &str = "SELECT pg_backend_pid()::text";
+
+#[tokio::test]
+async fn a_commit_by_hand_and_writes_after_a_rollback_are_refused_at_every_level() {
+    let bank = Bank::open().await;
+    let (resource, plain) = (owned(&bank.url, 1), BeginOptions::new());
+    let process = ask(&bank, &resource, PROCESS).await;
+    for options in [plain, plain.repeatable_read(), plain.serializable(), plain] {
+        for end in ["COMMIT", "PREPARE TRANSACTION 'mine'", "ROLLBACK; INSERT INTO ledger VALUES (2)"] {
+            let mut work = testing::begin(&resource, &bank.branch(), options).await.unwrap();
+            write(&mut work, 1).await;
+            send(&mut work, end).await.unwrap_err();
+            send(&mut work, "INSERT INTO ledger VALUES (3)").await.unwrap_err();
+            work.enlist().await.unwrap_err();
+        }
+    }
+    assert_eq!(ask(&bank, &resource, "SELECT count(*)::text FROM ledger").await, "0");
+    assert_eq!((ask(&bank, &resource, PROCESS).await, bank.prepared_count().await), (process, 0));
+}
+
+#[tokio::test]
+async fn one_session_serves_branches_that_end_in_every_way() {
+    let bank = Bank::open_with_marker().await;
+    let resource = owned(&bank.url, 1);
+    let process = ask(&bank, &resource, PROCESS).await;
+    yes(run(&bank, &resource, "INSERT INTO ledger VALUES (1); SET LOCAL search_path = other").await);
+    for sql in ["SELECT 1/0", "ROLLBACK", "NOTIFY changes; INSERT INTO ledger VALUES (9)"] {
+        run(&bank, &resource, sql).await.unwrap_err();
+    }
+    assert_eq!(run(&bank, &resource, "SET TRANSACTION READ ONLY").await, Ok(Prepared::ReadOnly));
+    yes(run(&bank, &resource, "CLOSE ALL; INSERT INTO ledger VALUES (2)").await);
+
+    let alone = bank.branch();
+    let mut work = testing::begin(&resource, &alone, BeginOptions::new().serializable()).await.unwrap();
+    write(&mut work, 3).await;
+    work.enlist().await.unwrap();
+    assert_eq!(resource.commit_one_phase(&alone, None).await, RegisterAnswer::Committed);
+
+    assert_eq!(
+        ask(&bank, &resource, "SELECT string_agg(key::text, ' ' ORDER BY key) FROM ledger").await,
+        "1 2 3"
+    );
+    assert_eq!((ask(&bank, &resource, PROCESS).await, bank.prepared_count().await), (process, 0));
+}
+
+#[tokio::test]
+async fn an_unusual_branch_keeps_its_work_and_is_prepared_in_a_second_step() {
+    let bank = Bank::open().await;
+    yes(run(&bank, &owned(&bank.url, 1), "INSERT INTO ledger VALUES (1); SET LOCAL ROLE pg_monitor").await);
+    yes(run(&bank, &owned(&bank.url, 1), "SELECT pg_advisory_xact_lock(1)").await);
+    assert!(bank.sees(1).await);
+}
+
+#[tokio::test]
+async fn a_deferred_trigger_cannot_pass_for_an_unusual_branch() {
+    let bank = Bank::open().await;
+    bank.run(
+        "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS \
+         $$ BEGIN RAISE 'no such customer' USING ERRCODE = '42704'; END $$; \
+         CREATE CONSTRAINT TRIGGER refuse AFTER INSERT ON ledger DEFERRABLE INITIALLY DEFERRED \
+         FOR EACH ROW EXECUTE FUNCTION refuse()",
+    )
+    .await;
+    let reason = run(&bank, &owned(&bank.url, 1), "SAVEPOINT pactum; INSERT INTO ledger VALUES (1)")
+        .await
+        .unwrap_err();
+    assert!(reason.message.contains("no such customer"), "{reason}");
+    assert_eq!((bank.sees(1).await, bank.prepared_count().await), (false, 0));
+}
+
+#[tokio::test]
+async fn no_branch_inherits_what_an_earlier_one_has_done_to_its_session() {
+    let bank = Bank::open().await;
+    for sql in [
+        "INSERT INTO ledger VALUES (1); SET search_path = other",
+        "INSERT INTO ledger VALUES (2); SET default_transaction_read_only = off",
+        "INSERT INTO ledger VALUES (3); DEALLOCATE pactum_check; DEALLOCATE pactum_begin",
+        "ROLLBACK; SET search_path = other",
+        "ROLLBACK; RESET ALL",
+    ] {
+        let resource = owned(&bank.url, 1);
+        let process = ask(&bank, &resource, PROCESS).await;
+        assert_eq!(run(&bank, &resource, sql).await.is_ok(), sql.starts_with("INSERT"), "{sql}");
+        assert_ne!(ask(&bank, &resource, PROCESS).await, process, "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn a_nested_transaction_is_a_savepoint_and_a_leaked_one_costs_the_session() {
+    let bank = Bank::open().await;
+    let (resource, branch) = (owned(&bank.url, 1), bank.branch());
+    let process = ask(&bank, &resource, PROCESS).await;
+    let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
+    for (key, keeps) in [(1, true), (2, false)] {
+        let mut nested = work.begin().await.unwrap();
+        write(&mut nested, key).await;
+        if keeps { nested.commit().await } else { nested.rollback().await }.unwrap();
+    }
+    std::mem::forget(work.begin().await.unwrap());
+    work.enlist().await.unwrap();
+    assert!(!bank.sees(1).await);
+
+    let evidence = yes(resource.prepare(&branch, None).await);
+    resource.commit(&branch, &evidence, None).await.unwrap();
+    assert_eq!((bank.sees(1).await, bank.sees(2).await), (true, false));
+    assert_ne!(ask(&bank, &resource, PROCESS).await, process);
+}
+
+#[tokio::test]
+async fn a_branch_gets_another_session_if_its_first_has_just_died() {
+    let bank = Bank::open().await;
+    let resource = owned(&bank.url, 2);
+    let process = ask(&bank, &resource, PROCESS).await;
+    bank.run(&format!("SELECT pg_terminate_backend({process}, 60000)")).await;
+    yes(run(&bank, &resource, "INSERT INTO ledger VALUES (1)").await);
+}
+
+#[tokio::test]
+async fn the_options_set_up_each_session_and_limit_their_number() {
+    let bank = Bank::open().await;
+    let options = SessionOptions::new().max_connections(1).acquire_timeout(Duration::from_millis(50));
+    let options = options.after_connect(|session| Box::pin(send(session, "SET lock_timeout = '70ms'")));
+    let resource = PostgresResource::from_url("bank", &bank.url, options).unwrap();
+    let limits =
+        "SELECT concat(current_setting('lock_timeout'), ' ', current_setting('statement_timeout') <> '0')";
+    assert_eq!(ask(&bank, &resource, limits).await, "70ms t");
+
+    let _holder = testing::begin(&resource, &bank.branch(), BeginOptions::new()).await.unwrap();
+    let refused = testing::begin(&resource, &bank.branch(), BeginOptions::new()).await.unwrap_err();
+    assert!(refused.to_string().contains("in use"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_wrong_address_is_refused_without_its_password() {
+    for url in [
+        "",
+        "localhost/orders",
+        "mysql://me:secret@localhost/orders",
+        "postgres://me:secret@localhost:port/a",
+    ] {
+        let refused = PostgresResource::from_url("bank", url, SessionOptions::new()).unwrap_err().to_string();
+        assert!(refused.contains("URL") && !refused.contains("secret"), "{refused}");
+    }
+}
+
+/// The README's program on owned sessions, with the log in `second`.
+struct Service {
+    banks: [Bank; 2],
+    pactum: Pactum,
+    first: PostgresResource,
+    second: PostgresResource,
+}
+
+impl Service {
+    async fn start() -> Self {
+        let banks = [Bank::open().await, Bank::open().await];
+        let pactum = Pactum::embedded_strict(banks[1].url.as_str()).await.unwrap();
+        let first = pactum.connect_postgres("first", &banks[0].url).await.unwrap();
+        let second = pactum.connect_postgres("second", &banks[1].url).await.unwrap();
+        Self { banks, pactum, first, second }
+    }
+}
+
+#[tokio::test]
+async fn a_branch_without_changes_is_not_prepared() {
+    let Service { banks, pactum, first, second } = Service::start().await;
+    for key in 1..=3 {
+        let work = async |tx: Context| -> Result<(), BoxError> {
+            // A PREPARE would refuse the NOTIFY.
+            send(&mut *first.begin(&tx).await?, "SELECT FROM ledger; NOTIFY changes").await?;
+            write(&mut *second.begin(&tx).await?, key).await;
+            Ok(())
+        };
+        pactum.atomic(work).await.unwrap();
+        assert!(banks[1].sees(key).await);
+    }
+}
+
+#[tokio::test]
+async fn no_advisory_lock_outlasts_its_branch() {
+    const LOCKS: &str = "SELECT count(*) FROM pg_locks JOIN pg_database ON oid = database \
+        WHERE locktype = 'advisory' AND objid = 83 AND datname = current_database()";
+    let Service { banks, pactum, first, second } = Service::start().await;
+    // The first run's check is sent with its PREPARE. After a branch without changes, the checks are separate.
+    for (key, writes, commits) in [(1, true, true), (2, true, false), (3, false, true), (4, true, true)] {
+        let work = async |tx: Context| -> Result<(), BoxError> {
+            for resource in [&first, &second] {
+                let mut work = resource.begin(&tx).await?;
+                send(&mut work, "SELECT pg_advisory_lock_shared(83)").await?;
+                if writes {
+                    write(&mut work, key).await;
+                }
+            }
+            if commits { Ok(()) } else { Err("refused".into()) }
+        };
+        assert_eq!(pactum.atomic(work).await.is_ok(), commits);
+        for bank in &banks {
+            let mut session = PgConnection::connect(&bank.url).await.unwrap();
+            let released = async {
+                while sqlx::query_scalar::<_, i64>(LOCKS).fetch_one(&mut session).await.unwrap() > 0 {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
+            };
+            tokio::time::timeout(PATIENCE, released)
+                .await
+                .unwrap_or_else(|_| panic!("run {key} has left a lock"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_that_is_dropped_during_its_first_begin_is_aborted() {
+    let Service { banks: _banks, pactum, first, .. } = Service::start().await;
+    let tx = pactum.begin().timeout(Duration::from_secs(300)).await.unwrap();
+    let (id, context) = (tx.id(), tx.context().clone());
+    assert!(first.begin(&context).now_or_never().is_none());
+    drop(tx);
+
+    let aborted = async {
+        while !matches!(pactum.outcome(id, []).await, Ok(pactum::Standing::Decided(_))) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, aborted).await.unwrap();
+}
