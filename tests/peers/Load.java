@@ -13,12 +13,15 @@ import java.util.concurrent.Future;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.atomic.LongAdder;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
 
 /**
  * Makes the transfers of {@code pactum bench transfer} with a transaction manager.
  *
- * <p>Reads lines from standard input: the JDBC URLs of the two banks, and then for each measurement
+ * <p>Reads lines from standard input: the JDBC URLs of the two banks; for each bank its statements, separated by
+ * semicolons, or an empty line for the one update of a transfer; and then for each measurement
  * {@code IN_FLIGHT WARM_UP_MS MEASURE_MS}. Reports have the form of {@code pactum bench-child}. The process ends with
  * its standard input.
  */
@@ -38,12 +41,27 @@ final class Load {
     /** A pool whose connections take part in the current transaction. */
     record Pool(DataSource source, Runnable close) {}
 
+    /** A statement in the form of JDBC. Its parameters are the amount where {@code isAmount} is true, else the account. */
+    private record Step(String sql, List<Boolean> isAmount) {
+        private static final Pattern PARAMETER = Pattern.compile("\\$([12])");
+
+        static List<Step> script(String line) {
+            return Stream.of((line.isEmpty() ? UPDATE : line).split(";")).map(Step::of).toList();
+        }
+
+        static Step of(String sql) {
+            var isAmount = PARAMETER.matcher(sql).results().map(found -> found.group(1).equals("1"));
+            return new Step(PARAMETER.matcher(sql).replaceAll("?"), isAmount.toList());
+        }
+    }
+
     private static final int ACCOUNTS = 100_000;
     private static final int CONNECTIONS_MAX = 64;
-    private static final String UPDATE = "UPDATE accounts SET balance = balance + ? WHERE id = ?";
+    private static final String UPDATE = "UPDATE accounts SET balance = balance + $1 WHERE id = $2";
 
     private final Manager manager;
     private final Pool[] pools;
+    private final List<List<Step>> scripts;
     private final int inFlight;
     /** The measured time, in the nanoseconds of {@link System#nanoTime}. */
     private final long begin;
@@ -52,9 +70,11 @@ final class Load {
     private final LongAdder errors = new LongAdder();
     private final AtomicReference<String> firstError = new AtomicReference<>();
 
-    private Load(Manager manager, Pool[] pools, int inFlight, long warmUpMs, long measureMs) {
+    private Load(
+            Manager manager, Pool[] pools, List<List<Step>> scripts, int inFlight, long warmUpMs, long measureMs) {
         this.manager = manager;
         this.pools = pools;
+        this.scripts = scripts;
         this.inFlight = inFlight;
         begin = System.nanoTime() + warmUpMs * 1_000_000;
         end = begin + measureMs * 1_000_000;
@@ -69,6 +89,7 @@ final class Load {
             Manager manager = start.call();
             var commands = new BufferedReader(new InputStreamReader(System.in));
             String[] banks = {commands.readLine(), commands.readLine()};
+            var scripts = List.of(Step.script(commands.readLine()), Step.script(commands.readLine()));
             reports.println("{\"ready\": {}}");
             for (String line = commands.readLine(); line != null; line = commands.readLine()) {
                 String[] words = line.split(" ");
@@ -77,7 +98,8 @@ final class Load {
                 for (int bank = 0; bank < banks.length; bank++) {
                     pools[bank] = manager.open("bank-" + bank, banks[bank], Math.min(inFlight, CONNECTIONS_MAX));
                 }
-                var load = new Load(manager, pools, inFlight, Long.parseLong(words[1]), Long.parseLong(words[2]));
+                var load = new Load(
+                        manager, pools, scripts, inFlight, Long.parseLong(words[1]), Long.parseLong(words[2]));
                 String measured = load.run(reports);
                 for (var pool : pools) {
                     pool.close().run();
@@ -164,12 +186,17 @@ final class Load {
     }
 
     private void change(int bank, long account, long amount) throws Exception {
-        try (Connection connection = pools[bank].source().getConnection();
-                PreparedStatement update = connection.prepareStatement(UPDATE)) {
-            update.setLong(1, amount);
-            update.setLong(2, account);
-            if (update.executeUpdate() != 1) {
-                throw new SQLException("the account does not exist");
+        try (Connection connection = pools[bank].source().getConnection()) {
+            for (Step step : scripts.get(bank)) {
+                try (PreparedStatement statement = connection.prepareStatement(step.sql())) {
+                    for (int i = 0; i < step.isAmount().size(); i++) {
+                        statement.setLong(i + 1, step.isAmount().get(i) ? amount : account);
+                    }
+                    boolean isQuery = statement.execute();
+                    if (isQuery ? !statement.getResultSet().next() : statement.getUpdateCount() != 1) {
+                        throw new SQLException("no row was found: " + step.sql());
+                    }
+                }
             }
         }
     }

@@ -117,9 +117,9 @@ def scram_secret(password):
 
 
 class Server:
-    """A server on a free port, with its files in a new directory."""
+    """A server on a free port, with its files in a new directory. The `wrapper` starts its process."""
 
-    def __init__(self, directory, **settings):
+    def __init__(self, directory, wrapper=(), **settings):
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("PG")}
         self.environment.update(LC_ALL="C", PGPASSWORD=PASSWORD)
         options = {**account(), "env": self.environment, "cwd": "/"}
@@ -148,7 +148,7 @@ class Server:
         with open(log, "w") as output:
             options.update(stdin=subprocess.DEVNULL, stdout=output, stderr=output)
             # SIGQUIT stops it at once. The data is not needed any more.
-            process = processes.start([f"{programs}/postgres", "-D", data], signal.SIGQUIT, **options)
+            process = processes.start([*wrapper, f"{programs}/postgres", "-D", data], signal.SIGQUIT, **options)
 
         def ready():
             if process.poll() is not None:
@@ -180,9 +180,9 @@ def url(port):
     return f"postgres://postgres:{PASSWORD}@127.0.0.1:{port}/postgres"
 
 
-def bank(directory, in_flight):
+def bank(directory, in_flight, wrapper=()):
     """Starts a server with accounts, as in coordinator/bench/src/participant/bank.rs."""
-    server = Server(directory, max_connections=300, max_prepared_transactions=2 * in_flight + 64)
+    server = Server(directory, wrapper, max_connections=300, max_prepared_transactions=2 * in_flight + 64)
     columns = "id bigint PRIMARY KEY, balance bigint NOT NULL CHECK (balance >= 0)"
     server.sql(
         f"CREATE TABLE accounts ({columns}) WITH (fillfactor = 50)",
@@ -206,9 +206,9 @@ def audit(banks):
         raise Failure(f"the banks' total changed by {change}: transfers were not atomic")
 
 
-def log(directory):
+def log(directory, wrapper=()):
     """Starts a server for the decisions of Pactum and of hand-written two-phase commit."""
-    server = Server(directory)
+    server = Server(directory, wrapper)
     server.sql(DECISIONS)
     return server
 

@@ -11,6 +11,7 @@ import tempfile
 import threading
 import urllib.parse
 import zipfile
+from collections.abc import Sequence
 from pathlib import Path
 
 import postgres
@@ -19,9 +20,12 @@ from processes import LIMIT, Failure
 
 HERE = Path(__file__).resolve().parent
 # The rows whose decisions are in the second bank's database.
-IN_BANK = ("pactum-readme", "pactum-readme-at-commit", "pactum-gateway", "hand-written-readme")
+IN_BANK = ("pactum-readme", "pactum-readme-borrowed", "pactum-readme-at-commit", "pactum-gateway", "hand-written-readme")
 PACTUM = ("pactum", "pactum-one-process", "hand-written-safe", *IN_BANK, "two-commits")
 JAVA = ("narayana", "atomikos", "bitronix")
+# The rows that send a bank's change as one statement with the commit, and so cannot run an order.
+ONLY_TRANSFERS = ("pactum", "pactum-one-process", "pactum-readme-at-commit")
+RELEASE_BUILD = HERE.parents[1] / "target/release/pactum"
 
 # As in coordinator/bench/src/participant/bank.rs: more connections do not make PostgreSQL faster.
 CONNECTIONS_MAX = 64
@@ -148,10 +152,11 @@ class System:
 class Java(System):
     """A JVM with a transaction manager."""
 
-    def __init__(self, name, command, banks, directory):
+    def __init__(self, name, command, banks, directory, statements=None):
         jdbc = "jdbc:postgresql://{0.hostname}:{0.port}{0.path}?user={0.username}&password={0.password}"
         urls = [jdbc.format(urllib.parse.urlsplit(bank)) for bank in banks]
-        self.load = Child(name, command, "\n".join(urls), directory)
+        scripts = [";".join(script) for script in statements or ([], [])]
+        self.load = Child(name, command, "\n".join(urls + scripts), directory)
         self.children = [self.load]
 
     def order(self, in_flight, warm_up, measure):
@@ -161,8 +166,8 @@ class Java(System):
 class Gateway:
     """A gateway beside the service, with a coordinator inside."""
 
-    def __init__(self, program: str, banks: list[str], log: str) -> None:
-        command = [program, "gateway", "-o", "json", f"--log={log}"]
+    def __init__(self, program: str, banks: list[str], log: str, wrapper: Sequence[str] = ()) -> None:
+        command = [*wrapper, program, "gateway", "-o", "json", f"--log={log}"]
         command += [f"--{name}=127.0.0.1:0" for name in ("listen", "monitor-listen", "admin-listen")]
         command += [f"--database=bank-{number}={url}" for number, url in enumerate(banks)]
         environment = {"PATH": os.environ["PATH"], "PACTUM_LOG_LEVEL": "error"}
@@ -178,13 +183,13 @@ class Gateway:
 
 
 class Pactum(System):
-    """The processes of `pactum bench transfer`."""
+    """The processes of `pactum bench transfer`. The `wrapper` starts the gateway, or else the load."""
 
-    def __init__(self, name, program, banks, log, in_flight, directory):
-        self.children = []
+    def __init__(self, name, program, banks, log, in_flight, directory, statements=None, wrapper=()):
+        self.children, self.statements = [], statements
 
-        def start(name, orders):
-            self.children.append(bench_child(program, name, orders, directory))
+        def start(name, orders, wrapper=()):
+            self.children.append(bench_child(program, name, orders, directory, wrapper))
             return self.children[-1]
 
         # As `pool_size` in coordinator/bench/src/participant/bank.rs.
@@ -200,25 +205,43 @@ class Pactum(System):
             self.work = {"transfer": {"coordinator": url, "banks": resources}}
         elif name in ("pactum-gateway", "two-commits"):
             if through_gateway := name == "pactum-gateway":
-                self.children.append(Gateway(program, banks, log))
-                banks = self.children[-1].banks
+                self.children.append(Gateway(program, banks, log, wrapper))
+                banks, wrapper = self.children[-1].banks, ()
             self.work = {"nested": {"banks": banks, "connections": connections, "through_gateway": through_gateway}}
         elif name.startswith("pactum-"):
-            way = "sqlx_in_turn" if name == "pactum-readme" else "statements"
-            self.work = {"one_process": {"banks": banks, "log": log, "connections": connections, "way": way}}
+            way = "statements" if name in ONLY_TRANSFERS else "sqlx_in_turn"
+            orders = {"banks": banks, "log": log, "connections": connections, "way": way}
+            self.work = {"one_process": {**orders, "owns_sessions": name == "pactum-readme"}}
         else:
             orders = {"banks": banks, "decisions": log, "connections": connections, "in_turn": name in IN_BANK}
             self.work = {"hand_written": orders}
-        self.load = start("load", "load")
+        self.load = start("load", "load", wrapper)
 
-    def order(self, in_flight, warm_up, measure):
-        times = {"warm_up": duration(warm_up), "measure": duration(measure)}
-        return json.dumps({"work": self.work, "in_flight": in_flight, "done_min": 1, **times})
+    def order(self, in_flight, warm_up, measure, done_min=1):
+        run = {"work": self.work, "in_flight": in_flight, "done_min": done_min, "statements": self.statements}
+        return json.dumps({**run, "warm_up": duration(warm_up), "measure": duration(measure)})
+
+    def make(self, in_flight: int, transfers: int) -> dict:
+        """Makes at least this many transfers, however long that takes. Returns the load's results."""
+        self.load.tell(self.order(in_flight, 0, 0, transfers))
+        self.load.hear("began", LIMIT)
+        self.load.hear("ending", 10 * LIMIT)
+        return self.load.hear("ended")
 
 
-def bench_child(program: str, name: str, orders: object, directory: Path) -> Child:
+def bench_child(program: str, name: str, orders: object, directory: Path, wrapper: Sequence[str] = ()) -> Child:
     """Starts a process of `pactum bench`."""
-    return Child(name, [os.path.abspath(shutil.which(program)), "bench-child"], json.dumps(orders), directory)
+    return Child(name, [*wrapper, os.path.abspath(shutil.which(program)), "bench-child"], json.dumps(orders), directory)
+
+
+def slow_disk(milliseconds: float, directory: Path) -> list[str]:
+    """Compiles slow_disk.c. Returns the beginning of a command whose forced writes take at least this long."""
+    if shutil.which("cc") is None:
+        raise Failure("missing: a C compiler\nOn Debian and Ubuntu:  sudo apt-get install gcc")
+    library, micros = directory / "slow_disk.so", round(milliseconds * 1000)
+    processes.run(["cc", "-shared", "-fPIC", f"-DSLOW_DISK_MICROS={micros}", "-o", library, HERE / "slow_disk.c"])
+    library.chmod(0o755)
+    return ["env", f"LD_PRELOAD={library}"]
 
 
 def delay(program: str, urls: list[str], seconds: float, directory: Path) -> tuple[list[str], dict[str, float]]:

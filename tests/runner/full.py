@@ -21,6 +21,7 @@ LARGE = "PACTUM_SCALE=full"
 SEEDED = f"{LARGE} PACTUM_SEED=$SEED"
 FROM_SEED = f"{LARGE} PACTUM_SEED_BASE=$SEED"
 ALOUD = "-- --nocapture --test-threads 1"
+RELEASE = "cargo build --locked --release && PACTUM=$(realpath ${CARGO_TARGET_DIR:-target}/release/pactum)"
 GAUNTLET = f"{LARGE} cargo run --locked --release -p pactum-tests --bin gauntlet --"
 
 
@@ -95,8 +96,7 @@ LAYERS = {
     "copied_helpers": Layer("the helpers that users have copied from earlier versions", "tests/checks/copied_helpers"),
     "client_speed": Layer(
         "each package beside the same calls by hand",
-        "cargo build --locked --release && PACTUM=$(realpath ${CARGO_TARGET_DIR:-target}/release/pactum) "
-        "WARM_UP=10 ROUNDS=21 tests/frameworks/run --speed",
+        f"{RELEASE} WARM_UP=10 ROUNDS=21 tests/frameworks/run --speed",
     ),
     "gateway_django": Layer("a Django shop through restarts and kills of two gateways", "tests/checks/gateway_django"),
     "django_packages": Layer("Wagtail, allauth, tenants, queues and Django's tests", "tests/checks/django_packages"),
@@ -105,6 +105,14 @@ LAYERS = {
     "tenants": Layer("a gateway with 5, 50 and 500 databases of one server", "tests/checks/tenants"),
     "gateway_pgx": Layer("a driver's own tests through the gateway", "tests/checks/gateway_pgx"),
     "gateway_speed": Layer("the gateway beside PgBouncer and hand-written code", "tests/checks/gateway_speed"),
+    "instructions": Layer(
+        "the instructions of one transfer, in the service and in the gateway", f"{RELEASE} tests/peers/instructions"
+    ),
+    "order_speed": Layer(
+        "an order of twenty statements over a network, beside Narayana",
+        f"{RELEASE} tests/peers/run --order --database-delay 1 --disk-delay 2 --rounds 3 "
+        "--only pactum-readme,pactum-readme-borrowed,pactum-gateway,hand-written-readme,narayana,two-commits",
+    ),
     "benches": Layer("short runs of the longer benches", f"{TEST} cli bench_ -- --ignored --test-threads 1"),
     "mysql": Layer("the tests of MariaDB on Oracle's MySQL", "tests/checks/mysql"),
     "server_versions": Layer("the oldest and newest PostgreSQL, MySQL and MariaDB", "tests/checks/server_versions"),

@@ -17,12 +17,14 @@ use pactum_terminal::{Context as _, Failure};
 
 use self::worker::{Length, drive};
 use crate::harness::wire::{Report, Run, UNCLEAR, Work};
+use crate::participant::bank::Script;
 
 /// Carries out commands until stdin ends.
 pub(super) async fn run(parent: &mut Parent) -> Result<(), Failure> {
     report(&Report::READY);
     while let Some(run) = parent.order::<Run>().await.context(UNCLEAR)? {
-        let Run { work, in_flight, warm_up, measure, done_min } = run;
+        let Run { work, in_flight, warm_up, measure, done_min, statements } = run;
+        let scripts = Script::pair(statements);
         let time = Length { warm_up, measure, done_min };
         let measured = match work {
             Work::Submit(work) => drive(submit::workers(&work, in_flight).await?, time).await,
@@ -34,17 +36,17 @@ pub(super) async fn run(parent: &mut Parent) -> Result<(), Failure> {
             Work::Transfer(work) => drive(submit::transfers(&work, in_flight).await?, time).await,
             Work::HandWritten(work) => {
                 let pools = hand_written::Pools::open(&work).await?;
-                let measured = drive(pools.workers(in_flight), time).await;
+                let measured = drive(pools.workers(in_flight, &scripts), time).await;
                 pools.close().await;
                 measured
             }
             Work::OneProcess(work) => {
                 let service = one_process::Service::open(&work).await?;
-                let measured = drive(service.workers(in_flight), time).await;
+                let measured = drive(service.workers(in_flight, &scripts), time).await;
                 service.close().await;
                 measured
             }
-            Work::Nested(work) => drive(nested::workers(&work, in_flight).await?, time).await,
+            Work::Nested(work) => drive(nested::workers(&work, in_flight, &scripts).await?, time).await,
             Work::OneDatabase(work) => {
                 drive(hand_written::in_one_database(&work, in_flight).await?, time).await
             }

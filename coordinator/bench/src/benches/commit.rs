@@ -215,7 +215,14 @@ impl Bench {
             branches: row.branches,
             details: row.details,
         });
-        let run = Run { work, in_flight: connections, warm_up: warm_up(time), measure: time, done_min: 1 };
+        let run = Run {
+            work,
+            in_flight: connections,
+            warm_up: warm_up(time),
+            measure: time,
+            done_min: 1,
+            statements: None,
+        };
         let watched =
             Watched::default().process("load", self.load.pid()).family("log_postgres", self.place.pids());
         measure(&mut self.load, &run, &watched, &Wires::direct()).await

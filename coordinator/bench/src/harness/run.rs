@@ -221,6 +221,7 @@ pub(crate) async fn measure_life(
         warm_up: warm_up(size.measure),
         measure: size.measure,
         done_min: size.done_min,
+        statements: None,
     };
     let watched = Watched::default().process("load", load.pid()).system(&system, place);
     let mut sample = measure(load, &run, &watched, wires).await?;

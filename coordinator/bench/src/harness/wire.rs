@@ -107,6 +107,9 @@ pub(crate) struct Run {
     pub(crate) measure: Duration,
     /// The measurement goes on after its time until this much is done. With 0, the warm-up is not prolonged either.
     pub(crate) done_min: u64,
+    /// What a transfer on sqlx connections runs in each bank, instead of its one update. `tests/peers/run` orders this.
+    #[serde(default)]
+    pub(crate) statements: Option<[Vec<String>; 2]>,
 }
 
 /// Orders for a process that opens transactions.
@@ -268,6 +271,9 @@ pub(crate) struct OneProcessWork {
     pub(crate) connections: u32,
     /// How the service does it.
     pub(crate) way: Way,
+    /// Whether Pactum opens the sessions, instead of borrowing those of a pool.
+    #[serde(default)]
+    pub(crate) owns_sessions: bool,
     /// Whether both banks commit at once.
     #[serde(default)]
     pub(crate) is_unordered: bool,

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::worker::Worker;
 use crate::harness::wire::{HandWrittenWork, OneDatabaseWork};
-use crate::participant::bank::{Change, Transfers, UPDATE, pool};
+use crate::participant::bank::{Change, Script, Transfers, UPDATE, pool};
 
 /// The table in which the safe variant writes its decisions: one row for each committed transaction.
 pub(crate) const DECISIONS: &str = "CREATE TABLE hand_written_decisions (gid uuid PRIMARY KEY)";
@@ -102,12 +102,13 @@ impl Pools {
     }
 
     /// The concurrent tasks of the service.
-    pub(crate) fn workers(&self, in_flight: usize) -> Vec<HandWritten> {
+    pub(crate) fn workers(&self, in_flight: usize, scripts: &[Script; 2]) -> Vec<HandWritten> {
         let worker = |place| HandWritten {
             banks: self.banks.clone(),
             decisions: self.decisions.clone(),
             in_turn: self.in_turn,
             transfers: Transfers::new(place, in_flight).hot(self.accounts),
+            scripts: scripts.clone(),
         };
         (0..in_flight).map(worker).collect()
     }
@@ -129,14 +130,15 @@ pub(crate) struct HandWritten {
     decisions: Decisions,
     in_turn: bool,
     transfers: Transfers,
+    scripts: [Script; 2],
 }
 
 impl Worker for HandWritten {
     async fn once(&mut self) -> Result<u64, String> {
         let transaction = Uuid::now_v7();
         let [from, to] = self.transfers.draw();
-        let first = Branch::change(&self.banks[0], transaction, from);
-        let second = Branch::change(&self.banks[1], transaction, to);
+        let first = Branch::change(&self.banks[0], transaction, &self.scripts[0], from);
+        let second = Branch::change(&self.banks[1], transaction, &self.scripts[1], to);
         let (one, other) = if self.in_turn {
             // All transfers lock in the same order, so there is no deadlock.
             let one = first.await.map_err(|error| error.to_string())?;
@@ -178,10 +180,10 @@ impl Drop for Branch {
 }
 
 impl Branch {
-    async fn change(bank: &PgPool, name: Uuid, change: Change) -> Result<Self, sqlx::Error> {
+    async fn change(bank: &PgPool, name: Uuid, script: &Script, change: Change) -> Result<Self, sqlx::Error> {
         let mut branch = Self { connection: bank.acquire().await?, name, is_prepared: false };
         sqlx::raw_sql("BEGIN").execute(&mut *branch.connection).await?;
-        change.apply(&mut branch.connection).await?;
+        script.run(change, &mut branch.connection).await?;
         Ok(branch)
     }
 

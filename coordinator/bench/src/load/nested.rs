@@ -5,22 +5,28 @@ use sqlx::{PgConnection, PgPool};
 
 use super::worker::Worker;
 use crate::harness::wire::NestedWork;
-use crate::participant::bank::{Transfers, pool};
+use crate::participant::bank::{Script, Transfers, pool};
 
 /// One task of the service.
 pub(crate) struct Nested {
     banks: [PgPool; 2],
     through_gateway: bool,
     transfers: Transfers,
+    scripts: [Script; 2],
 }
 
-pub(crate) async fn workers(work: &NestedWork, in_flight: usize) -> Result<Vec<Nested>, Failure> {
+pub(crate) async fn workers(
+    work: &NestedWork,
+    in_flight: usize,
+    scripts: &[Script; 2],
+) -> Result<Vec<Nested>, Failure> {
     let banks =
         [pool(&work.banks[0], work.connections).await?, pool(&work.banks[1], work.connections).await?];
     let worker = |place| Nested {
         banks: banks.clone(),
         through_gateway: work.through_gateway,
         transfers: Transfers::new(place, in_flight),
+        scripts: scripts.clone(),
     };
     Ok((0..in_flight).map(worker).collect())
 }
@@ -46,10 +52,10 @@ impl Nested {
         let [from, to] = self.transfers.draw();
         let mut outer = self.banks[0].begin().await?;
         let context = self.call(&mut outer, "SELECT pactum.begin()", None).await?;
-        from.apply(&mut outer).await?;
+        self.scripts[0].run(from, &mut outer).await?;
         let mut inner = self.banks[1].begin().await?;
         let branch = self.call(&mut inner, "SELECT pactum.join($1)", context).await?;
-        to.apply(&mut inner).await?;
+        self.scripts[1].run(to, &mut inner).await?;
         inner.commit().await?;
         self.call(&mut outer, "SELECT pactum.include($1)", branch).await?;
         outer.commit().await

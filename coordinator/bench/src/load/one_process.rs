@@ -2,14 +2,14 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use pactum::resource::{PostgresResource, Statement};
+use pactum::resource::{PostgresResource, SessionOptions, Statement};
 use pactum::{BoxError, Certainty, CommitOrder, Context, Pactum};
 use pactum_terminal::{Context as _, Failure};
 
 use super::worker::Worker;
 use crate::harness::wire::{OneProcessWork, Way};
 use crate::participant::NOT_STARTED;
-use crate::participant::bank::{Change, Transfers, UPDATE, pool};
+use crate::participant::bank::{Change, Script, Transfers, UPDATE, pool};
 use crate::report::conflicts::Conflicts;
 
 /// The service.
@@ -33,19 +33,25 @@ impl Service {
         for (name, url) in ["bank-1", "bank-2"].into_iter().zip(&work.banks) {
             // Statements have connections of their own.
             let connections = if work.way == Way::Statements { 1 } else { work.connections };
-            banks.push(pactum.postgres(name, pool(url, connections).await?).await.context(NOT_STARTED)?);
+            let bank = if work.owns_sessions {
+                with_owned_sessions(&pactum, name, url, connections).await?
+            } else {
+                pactum.postgres(name, pool(url, connections).await?).await.context(NOT_STARTED)?
+            };
+            banks.push(bank);
         }
         let Ok(banks) = banks.try_into() else { return Err(Failure::failed("there must be two banks")) };
         Ok(Self { pactum, banks, way: work.way, accounts: work.accounts })
     }
 
     /// The concurrent tasks of the service.
-    pub(crate) fn workers(&self, in_flight: usize) -> Vec<Transferring> {
+    pub(crate) fn workers(&self, in_flight: usize, scripts: &[Script; 2]) -> Vec<Transferring> {
         let worker = |place| Transferring {
             pactum: self.pactum.clone(),
             banks: self.banks.clone(),
             way: self.way,
             transfers: Transfers::new(place, in_flight).hot(self.accounts),
+            scripts: scripts.clone(),
             conflicts: self.accounts.map(|_| Conflicts::default()),
         };
         (0..in_flight).map(worker).collect()
@@ -63,19 +69,48 @@ pub(crate) struct Transferring {
     banks: [PostgresResource; 2],
     way: Way,
     transfers: Transfers,
+    scripts: [Script; 2],
     /// Only on hot rows. Elsewhere a transfer that fails is an error.
     conflicts: Option<Conflicts>,
 }
 
+/// Adds a bank, and opens all of its sessions now, as [`pool`] does.
+async fn with_owned_sessions(
+    pactum: &Pactum,
+    name: &str,
+    url: &str,
+    sessions: u32,
+) -> Result<PostgresResource, Failure> {
+    let options = SessionOptions::new().max_connections(sessions);
+    let bank = pactum.connect_postgres_with(name, url, options).await.context(NOT_STARTED)?;
+
+    let mut open = Vec::new();
+    for _ in 0..sessions {
+        let tx = pactum.begin().await.context(NOT_STARTED)?;
+        open.push((bank.begin(tx.context()).await.context(NOT_STARTED)?, tx));
+    }
+    for (branch, tx) in open {
+        branch.leave().await;
+        tx.commit().or_fail().await.context(NOT_STARTED)?;
+    }
+    Ok(bank)
+}
+
 /// Makes a change on an sqlx connection.
-async fn change(bank: &PostgresResource, tx: &Context, change: Change) -> Result<(), BoxError> {
+async fn change(
+    bank: &PostgresResource,
+    tx: &Context,
+    script: &Script,
+    change: Change,
+) -> Result<(), BoxError> {
     let mut branch = bank.begin(tx).await?;
-    Ok(change.apply(&mut branch).await?)
+    Ok(script.run(change, &mut branch).await?)
 }
 
 impl Worker for Transferring {
     async fn once(&mut self) -> Result<u64, String> {
         let [(one, from), (other, to)] = self.transfers.draw_in_order();
+        let (debit, credit) = (&self.scripts[one], &self.scripts[other]);
         let (one, other, way) = (&self.banks[one], &self.banks[other], self.way);
         let runs = AtomicU64::new(0);
         let moving = async |tx: Context| {
@@ -86,13 +121,13 @@ impl Worker for Transferring {
                     other.at_commit(&tx, to.statement()).await?;
                 }
                 Way::Sqlx => {
-                    tokio::try_join!(change(one, &tx, from), change(other, &tx, to))?;
+                    tokio::try_join!(change(one, &tx, debit, from), change(other, &tx, credit, to))?;
                 }
                 Way::SqlxInTurn => {
                     let mut first = one.begin(&tx).await?;
-                    from.apply(&mut first).await?;
+                    debit.run(from, &mut first).await?;
                     let mut second = other.begin(&tx).await?;
-                    to.apply(&mut second).await?;
+                    credit.run(to, &mut second).await?;
                 }
             }
             Ok(())

@@ -21,11 +21,11 @@ const HOT_ROUNDS: u32 = 5;
 
 /// The rows that have a required value, and those that they are compared with.
 fn cases() -> Vec<Case> {
-    use Kind::{OneProcess, OneProcessSqlx, Pactum, Readme, ReadmeByHand, Safe, Unsafe};
+    use Kind::{OneProcess, OneProcessSqlx, Pactum, Readme, ReadmeBorrowed, ReadmeByHand, Safe, Unsafe};
     let all: [(u32, &[Kind]); 3] = [
-        (ALONE, &[OneProcess, Safe, Readme, ReadmeByHand]),
-        (SOME, &[OneProcess, Safe, OneProcessSqlx, Readme, ReadmeByHand]),
-        (MANY, &[Unsafe, Pactum, OneProcess, Safe, OneProcessSqlx, Readme, ReadmeByHand]),
+        (ALONE, &[OneProcess, Safe, Readme, ReadmeBorrowed, ReadmeByHand]),
+        (SOME, &[OneProcess, Safe, OneProcessSqlx, Readme, ReadmeBorrowed, ReadmeByHand]),
+        (MANY, &[Unsafe, Pactum, OneProcess, Safe, OneProcessSqlx, Readme, ReadmeBorrowed, ReadmeByHand]),
     ];
     let of = |(in_flight, kinds): (u32, &'static [Kind])| {
         kinds.iter().map(move |&kind| Case { kind, in_flight, counted: in_flight == ALONE })
@@ -44,6 +44,11 @@ pub(super) async fn measure(options: &Floors, output: &Output) -> Result<Judged,
             format!("transfer: rate of the README's program, {in_flight} in flight, against hand-written");
         let ratio = compared.ratio(in_flight, [Kind::Readme, Kind::ReadmeByHand], rate);
         floors.push(Floor::new(name, ratio, Bound::AtLeast(least)).goal(Bound::AtLeast(goal)));
+        let name = format!(
+            "transfer: the same with borrowed connections, {in_flight} in flight, against hand-written"
+        );
+        let ratio = compared.ratio(in_flight, [Kind::ReadmeBorrowed, Kind::ReadmeByHand], rate);
+        floors.push(Floor::new(name, ratio, Bound::AtLeast(least)));
     }
     let to_safe = |in_flight, kind| compared.ratio(in_flight, [kind, Kind::Safe], rate);
     let against = "in flight, against hand-written, safe";

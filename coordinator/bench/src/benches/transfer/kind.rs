@@ -22,8 +22,10 @@ pub(crate) enum Kind {
     Unsafe,
     /// One local transaction in one database.
     OneDatabase,
-    /// The README's program: the log in the second bank, and work on sqlx connections at one bank after the other.
+    /// The README's program: the log in the second bank, and work on owned sessions at one bank after the other.
     Readme,
+    /// The same with connections that are borrowed from a pool.
+    ReadmeBorrowed,
     /// Hand-written, with the decision in the second bank, and work at one bank after the other.
     ReadmeByHand,
     /// The README's program with statements that run at the commit.
@@ -34,7 +36,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// All kinds, in the order of a round. Kinds that are compared run close to each other.
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::Pactum,
         Self::OneProcess,
         Self::OneProcessSqlx,
@@ -45,6 +47,7 @@ impl Kind {
         Self::OneDatabase,
         Self::Readme,
         Self::ReadmeByHand,
+        Self::ReadmeBorrowed,
         Self::ReadmeAtCommit,
         Self::InBankByHand,
     ];
@@ -64,6 +67,7 @@ impl Kind {
             Self::Unsafe => "hand-written-unsafe",
             Self::OneDatabase => "one-database",
             Self::Readme => "readme",
+            Self::ReadmeBorrowed => "readme-borrowed",
             Self::ReadmeByHand => "hand-written-readme",
             Self::ReadmeAtCommit => "readme-at-commit",
             Self::InBankByHand => "hand-written-in-bank",
@@ -75,7 +79,7 @@ impl Kind {
         match self {
             Self::Pactum | Self::OneProcess | Self::OneProcessSqlx | Self::Unordered => Some(Self::Safe),
             Self::ReadmeAtCommit if !hot => Some(Self::InBankByHand),
-            Self::Readme | Self::ReadmeAtCommit => Some(Self::ReadmeByHand),
+            Self::Readme | Self::ReadmeBorrowed | Self::ReadmeAtCommit => Some(Self::ReadmeByHand),
             Self::Safe
             | Self::SafeGrouped
             | Self::Unsafe
@@ -87,7 +91,14 @@ impl Kind {
 
     /// Whether the decisions are in the second bank's database.
     pub(crate) fn decides_in_bank(self) -> bool {
-        matches!(self, Self::Readme | Self::ReadmeByHand | Self::ReadmeAtCommit | Self::InBankByHand)
+        matches!(
+            self,
+            Self::Readme
+                | Self::ReadmeBorrowed
+                | Self::ReadmeByHand
+                | Self::ReadmeAtCommit
+                | Self::InBankByHand
+        )
     }
 
     /// Databases in each transfer.

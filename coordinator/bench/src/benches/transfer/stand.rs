@@ -78,6 +78,7 @@ impl<'a> Stand<'a> {
             measure: time,
             // On hot rows it is a result if little is done.
             done_min: if self.plan.accounts.is_some() { 0 } else { wires.done_min() },
+            statements: None,
         };
         let watched = self.watched(case.kind, system.as_ref());
         let mut sample = measure(&mut self.load, &run, &watched, &wires).await?;
@@ -119,6 +120,7 @@ impl<'a> Stand<'a> {
                 log: log.clone(),
                 connections,
                 way,
+                owns_sessions: kind == Kind::Readme,
                 is_unordered: kind == Kind::Unordered,
                 accounts,
             })
@@ -131,7 +133,7 @@ impl<'a> Stand<'a> {
             }
             Kind::OneProcess | Kind::ReadmeAtCommit => in_one_process(Way::Statements),
             Kind::OneProcessSqlx | Kind::Unordered => in_one_process(Way::Sqlx),
-            Kind::Readme => in_one_process(Way::SqlxInTurn),
+            Kind::Readme | Kind::ReadmeBorrowed => in_one_process(Way::SqlxInTurn),
             Kind::Safe | Kind::SafeGrouped | Kind::Unsafe | Kind::ReadmeByHand | Kind::InBankByHand => {
                 Work::HandWritten(HandWrittenWork {
                     banks,
