@@ -6,11 +6,11 @@ mod left_prepared;
 mod lock_waits;
 mod reported;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{Duration, Instant};
 
-use foldhash::HashMap;
+use foldhash::fast::FixedState;
 use pactum_core::id::{Branch, InstanceId, ResourceName};
 
 use crate::error::ServiceError;
@@ -39,13 +39,14 @@ pub(crate) struct Registry {
 /// The attached sessions at one moment.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
-    by_instance: HashMap<InstanceId, Arc<Session>>,
+    // A fixed seed, since the order of its entries must repeat in a simulation.
+    by_instance: HashMap<InstanceId, Arc<Session>, FixedState>,
     /// Instances that have left recently, each with its current absence.
     absent: HashMap<InstanceId, Absence>,
     absences: u64,
     by_resource: BTreeMap<ResourceName, Vec<Arc<Session>>>,
     /// The database of each instance, even after it has left.
-    identities: HashMap<InstanceId, BTreeMap<ResourceName, String>>,
+    identities: HashMap<InstanceId, BTreeMap<ResourceName, String>, FixedState>,
     /// The same instances in the order of their first attachment.
     identified: VecDeque<InstanceId>,
     /// When the last instance of a resource left, for operators.

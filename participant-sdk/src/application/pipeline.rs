@@ -15,12 +15,13 @@ mod batch;
 mod hold;
 mod outdated;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use backon::BackoffBuilder as _;
-use foldhash::HashMap;
+use foldhash::fast::FixedState;
 use futures::TryStreamExt as _;
 use pactum_core::id::{Cluster, Gid, Incarnation};
 use pactum_guards::panics::{before_restart, caught};
@@ -43,6 +44,9 @@ use crate::members::{self, Member};
 use crate::transport::endpoint::Target;
 use crate::transport::here::{Connection, Responses};
 use crate::transport::patience::Patience;
+
+/// The calls that wait for their answers. The seed is fixed, since the order of the entries must repeat in a simulation.
+type InFlight = HashMap<u64, oneshot::Sender<Answer>, FixedState>;
 
 /// The most calls that wait for the task. If the queue is full, callers wait until their own deadlines.
 const QUEUE_MAX: usize = 4096;
@@ -311,7 +315,7 @@ struct Open {
     headers: tonic::metadata::MetadataMap,
     outbox: mpsc::Sender<v1::PipelineRequest>,
     responses: Responses<v1::PipelineResponse>,
-    in_flight: HashMap<u64, oneshot::Sender<Answer>>,
+    in_flight: InFlight,
     next_call_id: u64,
 }
 
@@ -522,11 +526,7 @@ impl Task {
         end
     }
 
-    fn take_in(
-        &mut self,
-        response: v1::PipelineResponse,
-        in_flight: &mut HashMap<u64, oneshot::Sender<Answer>>,
-    ) -> Result<(), End> {
+    fn take_in(&mut self, response: v1::PipelineResponse, in_flight: &mut InFlight) -> Result<(), End> {
         for answer in response.answers {
             let Some(waiter) = in_flight.remove(&answer.call_id) else {
                 continue;
@@ -564,7 +564,7 @@ async fn dial(address: &str, target: &Target) -> Result<(Open, Welcome), String>
     outdated::warn_if_without_order(address, &welcome, &connection);
     let welcome = read_welcome(&welcome)?;
     let open =
-        Open { connection, headers, outbox, responses, in_flight: HashMap::default(), next_call_id: 1 };
+        Open { connection, headers, outbox, responses, in_flight: InFlight::default(), next_call_id: 1 };
     Ok((open, welcome))
 }
 

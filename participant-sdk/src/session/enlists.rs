@@ -4,9 +4,9 @@
 //! sent again on the next one, and the coordinator recognises the repetition (`docs/failures.md`, E11). It
 //! ends with an answer or at the transaction's deadline.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use foldhash::HashMap;
+use foldhash::fast::FixedState;
 use pactum_core::id::{Branch, Incarnation};
 use pactum_core::participant::{BranchKey, SessionId};
 use tokio::sync::oneshot;
@@ -37,7 +37,8 @@ struct Pending {
 pub(crate) struct Enlists {
     pending: BTreeMap<BranchKey, Pending>,
     due: BTreeSet<(Instant, BranchKey)>,
-    calls: HashMap<u64, (SessionId, BranchKey)>,
+    // A fixed seed, since the order of its entries must repeat in a simulation.
+    calls: HashMap<u64, (SessionId, BranchKey), FixedState>,
     last_call: u64,
 }
 

@@ -250,7 +250,7 @@ async fn no_advisory_lock_outlasts_its_branch() {
 #[tokio::test]
 async fn a_transaction_that_is_dropped_during_its_first_begin_is_aborted() {
     let Service { banks: _banks, pactum, first, .. } = Service::start().await;
-    let tx = pactum.begin().timeout(Duration::from_secs(300)).await.unwrap();
+    let tx = pactum.begin().timeout(Duration::from_mins(5)).await.unwrap();
     let (id, context) = (tx.id(), tx.context().clone());
     assert!(first.begin(&context).now_or_never().is_none());
     drop(tx);

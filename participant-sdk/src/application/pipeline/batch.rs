@@ -1,11 +1,10 @@
 //! Cuts waiting calls into messages within the protocol's limits.
 
-use foldhash::HashMap;
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
 use tokio::sync::oneshot;
 
-use super::{Answer, Queued, Ticket};
+use super::{Answer, InFlight, Queued, Ticket};
 
 /// The most calls in one message, set by the protocol.
 pub(super) const BATCH_CALLS_MAX: usize = 1024;
@@ -16,7 +15,7 @@ const BATCH_BYTES_MAX: usize = (1 << 20) - BATCH_CALLS_MAX * 16;
 /// Takes as many calls from the front as fit into one message, and notes who waits for each answer.
 pub(super) fn cut(
     batch: &mut Vec<Queued>,
-    in_flight: &mut HashMap<u64, oneshot::Sender<Answer>>,
+    in_flight: &mut InFlight,
     next_call_id: &mut u64,
 ) -> Vec<v1::PipelineCall> {
     let mut bytes = 0;
