@@ -4,7 +4,7 @@ use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
 use tokio::sync::oneshot;
 
-use super::{Answer, InFlight, Queued, Ticket};
+use super::{InFlight, Queued, Ticket};
 
 /// The most calls in one message, set by the protocol.
 pub(super) const BATCH_CALLS_MAX: usize = 1024;
