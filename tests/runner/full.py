@@ -110,7 +110,7 @@ LAYERS = {
     ),
     "order_speed": Layer(
         "an order of twenty statements over a network, beside Narayana",
-        f"{RELEASE} tests/peers/run --order --database-delay 1 --disk-delay 2 --rounds 3 "
+        f"{RELEASE} tests/peers/run --order --database-delay 1 --disk-delay 2 --rounds 3 --in-flight 1,16 "
         "--only pactum-readme,pactum-readme-borrowed,pactum-gateway,hand-written-readme,narayana,two-commits",
     ),
     "benches": Layer("short runs of the longer benches", f"{TEST} cli bench_ -- --ignored --test-threads 1"),
