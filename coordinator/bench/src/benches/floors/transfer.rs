@@ -48,7 +48,7 @@ pub(super) async fn measure(options: &Floors, output: &Output) -> Result<Judged,
             "transfer: the same with borrowed connections, {in_flight} in flight, against hand-written"
         );
         let ratio = compared.ratio(in_flight, [Kind::ReadmeBorrowed, Kind::ReadmeByHand], rate);
-        floors.push(Floor::new(name, ratio, Bound::AtLeast(least)));
+        floors.push(Floor::new(name, ratio, Bound::AtLeast(least)).goal(Bound::AtLeast(goal)));
     }
     let to_safe = |in_flight, kind| compared.ratio(in_flight, [kind, Kind::Safe], rate);
     let against = "in flight, against hand-written, safe";
