@@ -162,7 +162,7 @@ impl Transaction {
 
     fn inquiry_answer(&self, branch: BranchId, evidence: &Evidence) -> InquiryAnswer {
         let state = self.branches.get(branch);
-        if state.is_some_and(|state| self.is_blocked(state)) {
+        if state.is_some_and(|state| self.must_wait(state)) {
             return InquiryAnswer::Wait { owner: self.id.incarnation };
         }
         let known = match &self.state {

@@ -69,12 +69,16 @@ impl Transaction {
         }
         let (id, attempt) = (self.id, self.attempts);
         let committing = matches!(self.state, State::Committing);
-        let awaited = self.awaited();
-        let queued: Vec<_> =
-            self.branches.work().filter(|it| self.is_queued(it)).map(|it| it.branch.id).collect();
+        let current = self.current_depth();
+        let queued: Vec<_> = self
+            .branches
+            .work()
+            .filter(|it| self.is_overtaken_behind_sibling(it))
+            .map(|it| it.branch.id)
+            .collect();
         #[cfg(pactum_mutants)]
         let queued = if step.config.plays(Mutant::OvertakesOwnResource) { Vec::new() } else { queued };
-        let must_wait = |state: &BranchState| state.is_outside(awaited) || queued.contains(&state.branch.id);
+        let must_wait = |state: &BranchState| state.is_outside(current) || queued.contains(&state.branch.id);
         let unfinished = self
             .branches
             .iter_mut()
@@ -123,7 +127,7 @@ impl Transaction {
             | State::Proposing { .. }
             | State::Closing { .. } => return Err(self.illegal("end of a branch")),
         };
-        let (outcome, awaited) = (against(decision, outcome), self.awaited());
+        let (outcome, current) = (against(decision, outcome), self.current_depth());
         // Abort may be acknowledged by a branch that was never part of this transaction, or by one of another
         // resource, if two branches were given the same id.
         let Some(state) = self.branches.get_mut(branch.id) else {
@@ -162,10 +166,10 @@ impl Transaction {
         if is_aborted {
             self.branches.drop_call(branch.id);
         }
-        if self.awaited() != awaited {
+        if self.current_depth() != current {
             self.pass_turn(step);
         } else if was_overtaken {
-            self.send_decisions_to(BranchState::is_passed_over, step);
+            self.send_decisions_to(BranchState::is_overtaken_and_untold, step);
         }
         self.check_finished(step);
         Ok(())
