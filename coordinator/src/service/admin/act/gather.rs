@@ -55,8 +55,8 @@ pub(super) enum Verdict {
     Aborted,
     /// Undecided. Closing it decides abort.
     Undecided,
-    /// The decision cannot be known; the text says why.
-    Quarantined(&'static str),
+    /// The decision cannot be known.
+    Quarantined(Uncertainty),
 }
 
 impl Verdict {
@@ -70,8 +70,25 @@ impl Verdict {
 }
 
 /// Why the decision cannot be known.
-pub(super) const DOUBTED: &str = "the log went back in time, and a commit of its coordinator may be lost";
-pub(super) const FORGOTTEN: &str = "the log has forgotten it";
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Uncertainty {
+    /// The log was restored or has failed over, and may have lost the commit record.
+    LogWentBack,
+    /// The transaction is below the log's floor.
+    Forgotten,
+    /// A minority of the log's servers still holds a commit record.
+    CommitSurvives,
+}
+
+impl std::fmt::Display for Uncertainty {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::LogWentBack => "the log went back in time, and a commit of its coordinator may be lost",
+            Self::Forgotten => "the log has forgotten it",
+            Self::CommitSurvives => SURVIVES,
+        })
+    }
+}
 
 /// The state of its coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -192,7 +209,7 @@ impl Subject {
                 Owner::Here | Owner::Elsewhere(_) => verdict::Owner::Alive,
                 Owner::Ended => verdict::Owner::Ended,
             }),
-            (Verdict::Quarantined(why), _) if why == FORGOTTEN => Known::Forgotten,
+            (Verdict::Quarantined(Uncertainty::Forgotten), _) => Known::Forgotten,
             (Verdict::Quarantined(_), _) => Known::InDoubt,
         }
     }
@@ -386,7 +403,7 @@ impl Admin {
             let histories =
                 self.log.histories(&[id.incarnation]).await.map_err(|error| log_failed(&error))?;
             if histories.get(&id.incarnation) == Some(&History::Released) {
-                verdict = Verdict::Quarantined(FORGOTTEN);
+                verdict = Verdict::Quarantined(Uncertainty::Forgotten);
             }
         }
         let owner = self.owner(id.incarnation);
@@ -431,13 +448,17 @@ impl Admin {
             Some(Phase::Active | Phase::Preparing | Phase::Deciding) | None => {}
         }
         if forgotten {
-            return Ok(Verdict::Quarantined(FORGOTTEN));
+            return Ok(Verdict::Quarantined(Uncertainty::Forgotten));
         }
         if self.log.surviving_commits(&[id]).await.map_err(|error| log_failed(&error))?.contains(&id) {
-            return Ok(Verdict::Quarantined(SURVIVES));
+            return Ok(Verdict::Quarantined(Uncertainty::CommitSurvives));
         }
         let doubted = self.log.doubted_of(&[id.incarnation]).await.map_err(|error| log_failed(&error))?;
-        Ok(if doubted.contains(&id.incarnation) { Verdict::Quarantined(DOUBTED) } else { Verdict::Undecided })
+        Ok(if doubted.contains(&id.incarnation) {
+            Verdict::Quarantined(Uncertainty::LogWentBack)
+        } else {
+            Verdict::Undecided
+        })
     }
 
     fn owner(&self, incarnation: Incarnation) -> Owner {

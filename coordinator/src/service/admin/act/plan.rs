@@ -11,12 +11,11 @@ use pactum_proto::error as public;
 use pactum_proto::v1;
 
 use super::super::Admin;
-use super::gather::{Owner, Presence, Seen, Subject, Verdict};
+use super::gather::{Owner, Presence, Seen, Subject, Uncertainty, Verdict};
 use super::given::Act;
 use super::state::{State, TransactionState, heuristic_name};
 use super::{Proposal, Refusal, drain, forget, overrule, release, resolve, retry};
 use crate::decision_log::Release;
-use crate::decision_log::SURVIVES;
 use crate::error::ServiceError;
 
 /// A plan, with what is needed to perform it.
@@ -201,7 +200,7 @@ fn facts(subject: &Subject) -> Vec<String> {
             "its coordinator has aborted it; this needs no record in the log".to_owned()
         }
         (Verdict::Undecided, _) => "the log has no record: it is undecided".to_owned(),
-        (Verdict::Quarantined(SURVIVES), _) => SURVIVES.to_owned(),
+        (Verdict::Quarantined(why @ Uncertainty::CommitSurvives), _) => why.to_string(),
         (Verdict::Quarantined(why), _) => {
             format!("the log has no record, but this does not mean abort: {why}")
         }

@@ -11,10 +11,9 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::error::ErrorCode;
 
 use super::super::Admin;
-use super::gather::{Owner, Subject, Verdict};
+use super::gather::{Owner, Subject, Uncertainty, Verdict};
 use super::plan::{Work, in_database, named};
 use super::{End, Proposal, Refusal};
-use crate::decision_log::SURVIVES;
 use crate::error::ServiceError;
 use crate::wire;
 
@@ -67,9 +66,9 @@ pub(super) fn proposed(subject: &Subject, title: String) -> Proposal {
     }
 }
 
-/// Why a missing record proves nothing here.
-pub(super) fn quarantined(why: &str) -> String {
-    if why == SURVIVES {
+/// Tells an operator why a missing record does not prove an abort, and what to do.
+pub(super) fn quarantined(why: Uncertainty) -> String {
+    if why == Uncertainty::CommitSurvives {
         return format!("{why}: compare the databases, then `pactum quarantine release` commits it");
     }
     format!(
@@ -106,7 +105,7 @@ impl Admin {
             Ok(TransactionOutcome::Aborted { .. }) => End::Done("it is aborted".to_owned()),
             Ok(TransactionOutcome::Committed { .. }) => refused(ErrorCode::AlreadyCommitted, COMMITTED),
             Ok(TransactionOutcome::Forgotten) => {
-                refused(ErrorCode::InQuarantine, &quarantined(super::gather::FORGOTTEN))
+                refused(ErrorCode::InQuarantine, &quarantined(Uncertainty::Forgotten))
             }
             Ok(TransactionOutcome::NoRecord) => refused(
                 ErrorCode::TransactionNotFound,
@@ -118,7 +117,7 @@ impl Admin {
             ),
             Ok(TransactionOutcome::Unknown) => match self.log.doubted_of(&[id.incarnation]).await {
                 Ok(doubted) if doubted.contains(&id.incarnation) => {
-                    refused(ErrorCode::InQuarantine, &quarantined(super::gather::DOUBTED))
+                    refused(ErrorCode::InQuarantine, &quarantined(Uncertainty::LogWentBack))
                 }
                 Ok(_) | Err(_) => {
                     unknown("its register has not answered: it is not known whether it is aborted")

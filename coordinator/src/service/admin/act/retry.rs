@@ -9,7 +9,7 @@ use pactum_core::outcome::DecisionRecord;
 use pactum_proto::error::ErrorCode;
 
 use super::super::Admin;
-use super::gather::{DOUBTED, Owner, Presence, Seen, Subject, Verdict};
+use super::gather::{Owner, Presence, Seen, Subject, Uncertainty, Verdict};
 use super::plan::{Work, in_database, named};
 use super::resolve::quarantined;
 use super::{End, Proposal};
@@ -24,7 +24,7 @@ pub(super) fn propose(subject: &Subject) -> Proposal {
             return Proposal::refused(title, ErrorCode::NothingToDo, message);
         }
         if open.held.is_some() {
-            return Proposal::refused(title, ErrorCode::InQuarantine, quarantined(DOUBTED));
+            return Proposal::refused(title, ErrorCode::InQuarantine, quarantined(Uncertainty::LogWentBack));
         }
         let steps = match open.phase {
             Phase::Preparing => vec!["ask each branch that has not voted again".to_owned()],

@@ -31,7 +31,7 @@ pub(super) struct TransactionState {
     /// commit, abort, or null.
     pub(super) decision: Option<&'static str>,
     /// Why the decision cannot be known; empty if it can.
-    pub(super) quarantine: &'static str,
+    pub(super) quarantine: String,
     /// Ordered by number.
     pub(super) branches: Vec<BranchState>,
 }
@@ -102,11 +102,11 @@ impl State {
 impl From<&Subject> for TransactionState {
     fn from(subject: &Subject) -> Self {
         let (state, quarantine) = match subject.verdict {
-            Verdict::Committed { finished: true } => ("committed", ""),
-            Verdict::Committed { finished: false } => ("committing", ""),
-            Verdict::Aborted => ("aborted", ""),
-            Verdict::Undecided => ("undecided", ""),
-            Verdict::Quarantined(why) => ("quarantined", why),
+            Verdict::Committed { finished: true } => ("committed", String::new()),
+            Verdict::Committed { finished: false } => ("committing", String::new()),
+            Verdict::Aborted => ("aborted", String::new()),
+            Verdict::Undecided => ("undecided", String::new()),
+            Verdict::Quarantined(why) => ("quarantined", why.to_string()),
         };
         let decision = subject.verdict.decision().map(|decision| match decision {
             Decision::Commit => "commit",
@@ -155,7 +155,7 @@ mod tests {
             incarnation: "0199c3d0-0000-7000-8000-000000000001".to_owned(),
             state: "committing",
             decision: Some("commit"),
-            quarantine: "",
+            quarantine: String::new(),
             branches: vec![branch],
         })
     }
