@@ -22,7 +22,6 @@ pub(crate) mod lessons;
 mod running;
 pub(crate) mod sightings;
 mod split;
-pub(crate) mod stall;
 mod statements;
 mod tasks;
 mod uses;
@@ -308,6 +307,11 @@ impl Context {
     /// Whether both are clones of one context. A service has another one for each call.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.inner, &other.inner)
+    }
+
+    /// A number that all clones of this context share, and that no other context has while one of them exists.
+    pub(crate) fn identity(&self) -> usize {
+        Arc::as_ptr(&self.inner).addr()
     }
 
     /// What commit and abort need to know about the branches.

@@ -105,14 +105,15 @@
 //! * Before migrations, wait for [`Pactum::recovered`].
 
 // `ARCHITECTURE.md` describes the layers of these modules.
+mod access;
 mod any_error;
 pub mod application;
-mod blocked;
 pub mod catch_up;
 pub mod context;
 #[cfg(feature = "embedded-lean")]
 pub mod embedded;
 pub mod error;
+mod give_way;
 pub mod id;
 mod lone_commit;
 mod members;

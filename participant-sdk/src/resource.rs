@@ -16,7 +16,6 @@
 
 mod ages;
 pub(crate) mod backlog;
-mod begun;
 mod branch;
 mod connections;
 mod database;
@@ -39,6 +38,7 @@ mod register;
 mod sql;
 pub mod store;
 mod transaction_view;
+mod turn;
 pub(crate) mod waiting;
 mod waits;
 

@@ -15,7 +15,7 @@ SOURCE = Path("participant-sdk/src")
 #: The modules that `lib.rs` declares, from the bottom to the top.
 LAYERS = {
     "errors and ids": ["id", "lone_commit", "outcome", "error"],
-    "context": ["context", "blocked", "snapshot"],
+    "context": ["context", "access", "give_way", "snapshot"],
     "connections": ["transport", "members"],
     "participant": ["observe", "session", "participant"],
     "resources": ["resource"],

@@ -81,6 +81,10 @@ timers! {
     /// yet.
     TASKS_PATIENCE = Duration::from_secs(1);
 
+    /// A `begin` stops waiting for its turn this long before the transaction's deadline. Its error, which names the cause, then
+    /// comes before the general error of the deadline.
+    TURN_MARGIN = Duration::from_millis(100);
+
     /// How long to wait for the finding whether a branch has committed alone. A little longer than a rollback may take.
     LONE_COMMIT_FINDING = Duration::from_secs(6);
 

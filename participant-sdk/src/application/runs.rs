@@ -5,7 +5,7 @@
 //! If the outcome is unknown or heuristic it never runs again, because the work might be done twice (law 5).
 //!
 //! A run that is aborted to end a deadlock has lost only to an older transaction. So it is repeated, with the age of the
-//! first run, until that run's timeout has passed. The runs that wait behind it give way too (`blocked.rs`), and all of them
+//! first run, until that run's timeout has passed. The runs that wait behind it give way too (`give_way.rs`), and all of them
 //! take turns (`losers.rs`).
 //!
 //! A run is also repeated if it has shown that the SDK must begin its work in another way (`context/lessons.rs`).
@@ -31,11 +31,11 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use super::Shared;
 use super::losers::Turn;
 use super::transaction::{Begin, Transaction};
-use crate::blocked::{Abort, Run};
 use crate::context::Context;
 use crate::context::lessons::{Lesson, Lessons};
 use crate::error::answers::is_server_error;
 use crate::error::{BeginError, Certainty, Refusal, TransactionError, is_worth_repeating};
+use crate::give_way::{Abort, Run};
 use crate::outcome::Outcome;
 use crate::participant::EnlistError;
 use crate::resource::{SqlError, is_conflict};

@@ -1,14 +1,12 @@
 //! Ends a closure that holds a connection to a database which is down. A silent server would keep its statement waiting, and
 //! with it a worker and the transaction's locks in other databases. Drivers offer no other way to end that wait.
 
-use std::pin::pin;
 use std::sync::OnceLock;
 
 use pactum_core::vote::{AbortCause, AbortReason};
 use tokio::sync::Notify;
 
 use super::Context;
-use super::stall::unlikely;
 
 #[derive(Default)]
 pub(super) struct Interruption {
@@ -38,11 +36,11 @@ impl Context {
     pub(crate) async fn interrupted(&self) -> AbortReason {
         let Interruption { reason, has_come } = &self.inner.interruption;
         loop {
-            let notified = pin!(has_come.notified());
+            let notified = has_come.notified();
             if let Some(reason) = reason.get() {
                 return reason.clone();
             }
-            unlikely(notified).await;
+            notified.await;
         }
     }
 }

@@ -162,6 +162,11 @@ impl Drop for Polled<'_> {
 }
 
 impl Context {
+    /// Whether the code that runs now is inside no closure and no future of `with`, of any transaction.
+    pub(crate) fn is_outside_closures() -> bool {
+        ENCLOSING.with_borrow(Vec::is_empty)
+    }
+
     pub(crate) fn is_answered(&self) -> bool {
         self.lock().running.is_answered
     }

@@ -10,7 +10,6 @@ use tokio::task::JoinHandle;
 use tokio::task::futures::TaskLocalFuture;
 
 use super::running::Scope;
-use super::stall::Watched;
 use super::{CURRENT, Context};
 
 /// Runs a future inside a transaction: `client.reserve(request).with(&tx).await?`.
@@ -24,11 +23,7 @@ pub trait WithTransaction: Future + Sized {
     /// Runs this future inside the transaction (or a service's [`Context`]).
     fn with(self, transaction: &impl AsRef<Context>) -> InTransaction<Self> {
         let context = transaction.as_ref().clone();
-        InTransaction {
-            watched: Watched::new(),
-            counted: Some(Scope::new(&context)),
-            scoped: CURRENT.scope(context, self),
-        }
+        InTransaction { counted: Some(Scope::new(&context)), scoped: CURRENT.scope(context, self) }
     }
 }
 
@@ -82,7 +77,6 @@ pin_project! {
         #[pin]
         scoped: TaskLocalFuture<Context, F>,
         counted: Option<Scope>,
-        watched: Watched,
     }
 }
 
@@ -92,7 +86,7 @@ impl<F: Future> Future for InTransaction<F> {
     fn poll(self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<F::Output> {
         let this = self.project();
         let watch = this.counted.as_mut().map(Scope::watch);
-        let output = task::ready!(this.watched.poll(this.scoped, cx));
+        let output = task::ready!(this.scoped.poll(cx));
         drop(watch);
         if let Some(scope) = this.counted.take() {
             scope.finish();

@@ -1,32 +1,35 @@
-//! The branch that a service works on, from begin to enlist, for every kind of database.
+//! A branch of a database while the service works on it, from `begin` until it is enlisted or dropped.
 //!
-//! A transaction has one local transaction in each database, so that its statements see each other's changes: a second
-//! `begin` continues the first, if that was enlisted or dropped. Each such *part* begins with a savepoint, so that it can
-//! be left alone, or be read-only. In strict mode each part first waits for its turn (`session/turns.rs`).
+//! A transaction has one local transaction in each database, so that its statements see each other's changes. A second `begin`
+//! therefore continues the local transaction of the first, once that is idle. The work of each `begin` is called a *part*. A later
+//! part starts with a savepoint, so that it can be rolled back alone, or be read-only.
+//!
+//! `access.rs` says when a branch is idle, and who gets it next. This file does the steps in the database.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Once};
 
 use futures::TryFutureExt as _;
-use pactum_core::id::{BranchId, PreparedName, ResourceName};
+use pactum_core::id::{BranchId, PreparedName, ResourceName, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_guards::sqlstate::Step;
 use pactum_timers::sdk::CANCEL_PATIENCE;
 
-use super::begun::{BegunBranches, InProgress};
 use super::database::{Database, Finished, Local as _, refuse};
 use super::errors::BranchError;
 use super::options::BeginOptions;
+use super::turn::{Purpose, Turn};
 use super::waiting::in_transaction::catch_up;
+use crate::access::Role;
+use crate::access::registry::{InUse, Registry};
 use crate::context::lessons::Lesson;
 use crate::context::sightings::Loan;
 use crate::context::{Context, WithTransaction as _};
 use crate::lone_commit::State;
 use crate::participant::{EnlistError, Enlister};
-use crate::session::availability::InUse;
+use crate::session::availability;
 use crate::session::resource::BranchContext;
-use crate::session::turns::{Access, Purpose};
 
 /// A branch that its service works on. It derefs to the connection.
 pub(super) struct Branch<D: Database> {
@@ -35,18 +38,19 @@ pub(super) struct Branch<D: Database> {
     database: Arc<D>,
     /// `None` if a contract test began the branch without a coordinator.
     global: Option<(Context, Enlister)>,
-    /// Lets an outage of the database interrupt the work.
-    in_use: Option<InUse>,
-    /// Tells the transaction when it turns to this database.
+    /// Lets an outage of the database interrupt the transaction's closure.
+    interruptible: Option<availability::InUse>,
+    /// Tells the waiting rule each time the service borrows the connection.
     loan: Option<Loan>,
-    /// `None` without strict mode. It is dropped last, when the next part can find the work.
-    access: Option<Access>,
+    /// `None` without strict mode. This field is dropped last, so that the next `begin` finds the branch idle.
+    turn: Option<Turn<D>>,
 }
 
-/// The work of one branch.
+/// A local transaction that the service is using.
 struct Work<D: Database> {
     local: D::Local,
-    place: InProgress<Finished<D>>,
+    /// The branch's place in the registry.
+    place: InUse<Finished<D>>,
     /// The options of this part, if it continues earlier work.
     part: Option<BeginOptions>,
     /// Whether all earlier parts are [optional](Finished::is_optional).
@@ -54,17 +58,17 @@ struct Work<D: Database> {
 }
 
 impl<D: Database> Branch<D> {
-    /// Begins a branch of the context's global transaction.
+    /// Begins or continues a branch of the context's global transaction, for work of the program.
     pub(super) async fn begin(
         database: &Arc<D>,
         context: &Context,
         options: BeginOptions,
     ) -> Result<Self, BranchError> {
         context.note_task();
-        let purpose = if options.separate { Purpose::SeparateWork } else { Purpose::Work };
-        Self::begin_for(purpose, database, &context.untracked(), options).await
+        Self::begin_for(Purpose::Work, database, &context.untracked(), options).await
     }
 
+    /// Begins or continues a branch for any purpose. Fails as soon as the database counts as down.
     pub(super) async fn begin_for(
         purpose: Purpose,
         database: &Arc<D>,
@@ -75,7 +79,9 @@ impl<D: Database> Branch<D> {
         let beginning = std::pin::pin!(Self::begin_or_resume(purpose, database, context, options));
         let begun = availability.unless_down(beginning).await;
         let mut branch = begun.map_err(|message| BranchError::NoConnection { message })??;
-        branch.in_use = Some(availability.used_by(context));
+
+        branch.turn.as_ref().inspect(|turn| turn.has_begun());
+        branch.interruptible = Some(availability.used_by(context));
         branch.loan = Some(Loan::new(context, database.name(), Arc::<D>::clone(database)));
         Ok(branch)
     }
@@ -91,115 +97,53 @@ impl<D: Database> Branch<D> {
             return Err(BranchError::NotEnlisted(EnlistError::Draining));
         }
         let cluster = enlister.cluster_by(context.deadline()).await.ok_or(BranchError::DeadlinePassed)?;
-        let draw = || PreparedName {
-            cluster: cluster.clone(),
-            id: context.id(),
-            branch: BranchId::new(rand::random()),
-        };
-        // At READ COMMITTED, a reader sees the same beside another reader.
-        let may_go_beside = || {
-            let (begun, name) = (database.begun(), draw());
-            options.read_only
-                && begun.has_open_reader(&name)
-                && !begun.has_open_snapshot(&name)
-                && !begun.overlaps(&name)
-        };
-        let access = enlister
-            .access(context, database.name(), purpose, may_go_beside)
-            .await
-            .map_err(BranchError::Ended)?;
-        options.may_write_later = access.is_some() && !options.separate;
-        // A new local transaction would lack the earlier rows, and the work might fail for that instead of the true cause.
-        if let Some(reason) = access.as_ref().and_then(|_| database.begun().failure(context.id())) {
-            return Err(BranchError::Ended(reason));
+        let (begun, id) = (database.begun(), context.id());
+
+        // Without strict mode there are no turns. A `begin` that finds the branch in use then opens a second local transaction.
+        let mut turn = None;
+        if enlister.is_strict() {
+            turn =
+                Some(Turn::wait(&**database, context, purpose, options).await.map_err(BranchError::Ended)?);
+
+            // After a failure, a new local transaction would lack the earlier rows. The work might then fail because of those
+            // rows, and hide the true cause.
+            if let Some(reason) = begun.failure(id) {
+                return Err(BranchError::Ended(reason));
+            }
         }
-        let (begun, sibling) = (Arc::clone(database.begun()), draw());
+        options.may_write_later = turn.is_some() && !options.separate;
+
         let failures = Arc::clone(&enlister.availability(database.name()).failures);
+        let registry = Arc::clone(begun);
         context.add_post_mortem(
             database.name(),
             failures,
-            Box::new(move || Box::pin(post_mortem(begun, sibling))),
+            Box::new(move || Box::pin(post_mortem(registry, id))),
         );
-        let global = Some((context.clone(), enlister.clone()));
-        let name = draw();
+
         let fits = |earlier: &mut Finished<D>| options.may_continue(earlier.local.options()).then_some(());
-        if database.begun().find_finished(&name, fits).is_some()
+        if begun.find_idle(id, fits).is_some()
             && !context.is_closed()
             && let Some(mut work) =
-                Box::pin(Work::resume(purpose, database, context, &enlister, &name, options)).await?
+                Box::pin(Work::resume(purpose, database, context, &enlister, options)).await?
         {
             work.local.report(State::InUse);
             *work.local.user() = Some(context.clone());
-            return Ok(Self {
-                work: Some(work),
-                database: Arc::clone(database),
-                global,
-                in_use: None,
-                loan: None,
-                access,
-            });
+            return Ok(Self::with_work(work, Arc::clone(database), Some((context.clone(), enlister)), turn));
         }
-        if let Some(preferred) = database.begun().preferred(context.id()).filter(|_| !options.separate) {
-            options = options.or(preferred);
-        }
-        // The statements must see this work, so they will run on its connection instead.
-        if options.is_shared_writer()
-            && let Some((place, unused)) =
-                database.begun().resume(&name, |earlier| earlier.local.is_placeholder())
-        {
-            place.leave();
-            Box::pin(unused.local.roll_back()).await;
-        }
-        // Until the service works, the transaction may commit without this branch.
-        let place = database.begun().begin(name.clone(), options.is_shared_writer());
-        if options.read_only && options.may_write_later {
-            place.only_reads();
-            context.note_reader();
-            options.is_checked_later = context.lessons().has(Lesson::ReaderSetsTransaction);
-        }
-        if !options.separate
-            && (database.begun().overlaps(&name)
-                || !options.read_only && parts_with_reader(database.begun(), &name))
-            && let Some(problem) = context.found_overlap(database.name())
-        {
-            place.forget();
-            return Err(BranchError::Ended(AbortReason::new(AbortKind::LocalFailure, &problem)));
-        }
-        // It need not wait for a coordinator to learn that its own application has given up.
-        let (begun, abandoned) = (Arc::clone(database.begun()), name.clone());
-        context.at_end(move || begun.abandon(&abandoned));
-        let (begun, refused) = (Arc::clone(database.begun()), name.clone());
-        let added = enlister.add_in_task(context, database.name(), name.branch, move |has_failed| {
-            // The coordinator will not ask for its vote.
-            if has_failed {
-                begun.take(&refused);
-            }
-        });
-        let local = begin_caught_up(database, context, name, options);
-        // Wait for both: the coordinator may know the branch even if the database failed.
-        let ((), local) =
-            tokio::try_join!(added, async { Ok(local.await) }).map_err(BranchError::NotEnlisted)?;
-        let local = local?;
-        if options.read_only && options.may_write_later {
-            if local.keeps_snapshot() {
-                place.keeps_snapshot();
-            }
-            if database.begun().has_open_snapshot(local.name())
-                && let Some(problem) = context.found_overlap(database.name())
-            {
-                return Err(BranchError::Ended(AbortReason::new(AbortKind::LocalFailure, &problem)));
-            }
-        }
-        Ok(Self::new(local, place, Arc::clone(database), global, access))
+
+        let name = PreparedName { cluster, id, branch: BranchId::new(rand::random()) };
+        let (local, place) = begin_new(database, context, &enlister, name, options).await?;
+        Ok(Self::new(local, place, Arc::clone(database), Some((context.clone(), enlister)), turn))
     }
 
-    /// Begins a branch that no coordinator knows.
+    /// Begins a branch that no coordinator knows, for a contract test.
     pub(super) async fn open(
         database: &Arc<D>,
         branch: &BranchContext,
         options: BeginOptions,
     ) -> Result<Self, BranchError> {
-        let place = database.begun().begin(branch.name.clone(), options.is_shared_writer());
+        let place = database.begun().begin(branch.name.id, branch.name.branch, first_role(options));
         match database.begin(branch.name.clone(), branch.deadline, options).await {
             Ok(local) => Ok(Self::new(local, place, Arc::clone(database), None, None)),
             Err(error) => {
@@ -209,22 +153,36 @@ impl<D: Database> Branch<D> {
         }
     }
 
+    /// Makes the branch of a local transaction that has just begun.
     fn new(
         mut local: D::Local,
-        place: InProgress<Finished<D>>,
+        place: InUse<Finished<D>>,
         database: Arc<D>,
         global: Option<(Context, Enlister)>,
-        access: Option<Access>,
+        turn: Option<Turn<D>>,
     ) -> Self {
         *local.user() = global.as_ref().map(|(context, _)| context.clone());
-        if let Some(access) = access.as_ref().filter(|_| local.options().is_shared_writer()) {
-            access.held.note_begin(local.name().branch, local.has_early_snapshot());
+
+        if let Some(turn) = turn.as_ref().filter(|_| local.options().is_shared_writer()) {
+            turn.held.note_begin(local.name().branch, local.has_early_snapshot());
         }
+
+        // If the service can commit the local transaction by hand, both the vote and the application must be able to find that out.
         if let Some(reporter) = local.reporter() {
             place.watch(reporter.watch());
             global.as_ref().inspect(|(context, _)| context.watch(reporter.watch()));
         }
-        Self { work: Some(Work::new(local, place, None)), database, global, in_use: None, loan: None, access }
+
+        Self::with_work(Work::new(local, place, None), database, global, turn)
+    }
+
+    fn with_work(
+        work: Work<D>,
+        database: Arc<D>,
+        global: Option<(Context, Enlister)>,
+        turn: Option<Turn<D>>,
+    ) -> Self {
+        Self { work: Some(work), database, global, interruptible: None, loan: None, turn }
     }
 
     /// Takes the work from the service.
@@ -232,10 +190,10 @@ impl<D: Database> Branch<D> {
         self.work.take().inspect(|work| work.local.report(State::Unchecked))
     }
 
-    /// The service uses the connection.
+    /// Tells strict mode that the service borrows the connection, so that it can check the order of the program's statements.
     fn note_use(&self) {
-        if let (Some(access), Some(work)) = (&self.access, &self.work) {
-            access.held.note_use(self.database.name(), work.local.name().branch);
+        if let (Some(turn), Some(work)) = (&self.turn, &self.work) {
+            turn.held.note_use(self.database.name(), work.local.name().branch);
         }
     }
 
@@ -244,7 +202,8 @@ impl<D: Database> Branch<D> {
         &mut self.work.as_mut().expect(HELD).local
     }
 
-    /// The same for statements that the SDK runs for the service, right after the begin.
+    /// The local transaction, for statements that the SDK runs on behalf of the service. Call this right after the begin, which
+    /// has already waited for the commits under way in this database.
     pub(super) fn local_for_statements(&mut self) -> &mut D::Local {
         if let Some(loan) = &self.loan {
             loan.note_use(self.database.name());
@@ -252,7 +211,8 @@ impl<D: Database> Branch<D> {
         self.local()
     }
 
-    /// The same at any time. If the transaction has turned to this database, the next statement waits for it to catch up.
+    /// The local transaction, for a statement at any later time. If the program has used another database meanwhile, the next
+    /// statement first waits for the commits under way in this one (`waiting.rs`).
     pub(super) fn turn_to(&mut self) -> &mut D::Local {
         let local = &mut self.work.as_mut().expect(HELD).local;
         if let Some(loan) = &self.loan {
@@ -265,7 +225,7 @@ impl<D: Database> Branch<D> {
     pub(super) async fn enlist(mut self) -> Result<(), BranchError> {
         let Some(work) = self.take_work() else { return Ok(()) };
         let enlister = self.global.as_ref().map(|(_, enlister)| enlister.clone());
-        // A task, so that a caller who hangs up leaves no session in the middle of a message.
+        // The check runs in a task, so that a cancelled caller leaves no session in the middle of a message.
         let handing_over = tokio::spawn(async move {
             let result = work.hand_over(Arc::clone(&self.database), enlister).await;
             drop(self);
@@ -284,7 +244,7 @@ impl<D: Database> Branch<D> {
             work.place.leave();
             return work.local.roll_back().await;
         }
-        // The first error may be that of an interrupted statement.
+        // The first attempt may only receive the error of a statement that the service has stopped waiting for.
         let undone = match work.local.undo_part().await {
             Err(_) => work.local.undo_part().await,
             Ok(()) => Ok(()),
@@ -295,12 +255,12 @@ impl<D: Database> Branch<D> {
         }
     }
 
-    /// Whether it continues earlier work.
+    /// Whether this part continues earlier work.
     pub(super) fn continues(&self) -> bool {
         self.work.as_ref().is_some_and(|work| work.part.is_some())
     }
 
-    /// Enlists the work at once. It is checked at its vote.
+    /// Hands the work back without a round trip. The work is checked at its vote.
     pub(super) fn keep(mut self) {
         if let Some(work) = self.take_work() {
             work.keep();
@@ -314,18 +274,108 @@ impl<D: Database> Branch<D> {
         }
     }
 
-    /// Enlists the work without checking it.
+    /// Hands the work back as if it had passed its check with this result.
     pub(super) fn hold_unseen(mut self, checked: D::Checked) {
         if let Some(Work { local, place, .. }) = self.take_work() {
-            // The branch is asked to vote only after this.
-            drop(place.finish(Finished { local, checked: Some(checked), is_optional: false }));
+            // The branch is asked to vote only after this call, so the work cannot come too late.
+            drop(place.hand_back(Finished { local, checked: Some(checked), is_optional: false }));
         }
     }
 }
 
 const HELD: &str = "the work is taken only by the calls that consume the branch";
 
-/// Begins a local transaction, and catches up meanwhile.
+/// The role with which a branch begins. In strict mode, a read-only branch then becomes a reader.
+fn first_role(options: BeginOptions) -> Role {
+    if options.is_shared_writer() { Role::Writer } else { Role::Separate }
+}
+
+/// Enlists a new branch, and begins its local transaction at the same time.
+async fn begin_new<D: Database>(
+    database: &Arc<D>,
+    context: &Context,
+    enlister: &Enlister,
+    name: PreparedName,
+    mut options: BeginOptions,
+) -> Result<(D::Local, InUse<Finished<D>>), BranchError> {
+    let (begun, id, branch) = (database.begun(), name.id, name.branch);
+    if let Some(preferred) = database.preferred_options(context).filter(|_| !options.separate) {
+        options = options.or(preferred);
+    }
+
+    // A placeholder only keeps a connection for the statements of `at_commit`. These must see the new work, so they will run on
+    // the new connection instead.
+    if options.is_shared_writer()
+        && let Some((place, unused)) = begun.resume(id, |earlier| earlier.local.is_placeholder())
+    {
+        place.leave();
+        Box::pin(unused.local.roll_back()).await;
+    }
+
+    let place = begun.begin(id, branch, first_role(options));
+    if options.read_only && options.may_write_later {
+        place.set_role(Role::Reader);
+        context.note_reader();
+        options.is_checked_later = context.lessons().has(Lesson::ReaderSetsTransaction);
+    }
+
+    // A second local transaction splits the work if either of the two would miss changes of the other.
+    if !options.separate
+        && (place.others().has_writer || !options.read_only && splits_from_reader(begun, &place, id))
+        && let Err(reason) = allow_split(context, database.name())
+    {
+        place.forget();
+        return Err(BranchError::Ended(reason));
+    }
+
+    // If the application of this process gives the transaction up, the work is rolled back without waiting for a coordinator.
+    let registry = Arc::clone(begun);
+    context.at_end(move || registry.abandon(id, branch));
+
+    // No hook will come for a branch that the coordinator has refused, so such a branch is removed here.
+    let registry = Arc::clone(begun);
+    let enlisting = enlister.add_in_task(context, database.name(), branch, move |has_failed| {
+        if has_failed {
+            registry.take(id, branch);
+        }
+    });
+
+    // The begin is polled first, so that an Abort already finds it waiting for the pool. A failed begin still waits for the
+    // enlistment, since the commit must name each branch that the coordinator knows.
+    let beginning = async { Ok(begin_caught_up(database, context, name, options).await) };
+    let (local, ()) = tokio::try_join!(beginning, enlisting).map_err(BranchError::NotEnlisted)?;
+    let local = local?;
+
+    // An Abort that arrived during the BEGIN found no session to mark. Without the mark, nothing would cancel the lock waits of the
+    // branch, and a deadlock in which it takes part would last until the deadline.
+    if place.has_ended() {
+        database.ages().abort(local.name());
+    }
+
+    // Only now is the isolation level known. Two readers above READ COMMITTED would have two snapshots.
+    if options.read_only && options.may_write_later {
+        if local.keeps_snapshot() {
+            place.set_role(Role::SnapshotReader);
+        }
+        if place.others().has_snapshot_in_use {
+            allow_split(context, database.name()).map_err(BranchError::Ended)?;
+        }
+    }
+
+    Ok((local, place))
+}
+
+/// Reports that a transaction's work in one database is split between two local transactions.
+///
+/// # Errors
+/// The transaction refuses split work, as it does in strict mode.
+fn allow_split(context: &Context, resource: &ResourceName) -> Result<(), AbortReason> {
+    context
+        .found_overlap(resource)
+        .map_or(Ok(()), |problem| Err(AbortReason::new(AbortKind::LocalFailure, &problem)))
+}
+
+/// Begins a local transaction. Meanwhile, if the waiting rule asks for it, waits for the commits under way in the database.
 async fn begin_caught_up<D: Database>(
     database: &Arc<D>,
     context: &Context,
@@ -336,7 +386,7 @@ async fn begin_caught_up<D: Database>(
         database.availability().failures.note(Step::Begin, &error.reason(AbortKind::LocalFailure));
     };
 
-    // A wait for the pool depends on the transaction's other branches.
+    // The pool's queue prefers transactions that have other branches, and looks these up in the current context.
     let begin =
         |options| database.begin(name.clone(), context.deadline(), options).with(context).inspect_err(note);
 
@@ -362,23 +412,30 @@ async fn begin_caught_up<D: Database>(
             return Ok(local);
         }
 
-        // This driver takes the snapshot at the begin, which was too soon.
+        // This driver takes the snapshot at the begin, and so before the wait had ended. A new local transaction gets a later one.
         local.roll_back().await;
         Box::pin(begin(options)).await
     })
     .await
 }
 
-/// Whether a write in this branch would be apart from reads of its transaction. A reader that is still in use would miss it. And
-/// above READ COMMITTED, a database finds a conflict only between the reads and writes of one local transaction.
-fn parts_with_reader<D: Database>(begun: &BegunBranches<Finished<D>>, name: &PreparedName) -> bool {
-    let protects =
+/// Whether a write in the branch `place` would be split from reads that its transaction has made in another local transaction.
+///
+/// That matters in two cases. A reader that is still in use would miss the write. And above READ COMMITTED, a database detects a
+/// conflict only between the reads and the writes of one local transaction.
+fn splits_from_reader<D: Database>(
+    begun: &Registry<Finished<D>>,
+    place: &InUse<Finished<D>>,
+    id: TransactionId,
+) -> bool {
+    let has_snapshot =
         |local: &D::Local| local.is_read_only() && local.options().may_write_later && local.keeps_snapshot();
-    begun.has_open_reader(name)
-        || begun.find_finished(name, |other| protects(&other.local).then_some(())).is_some()
+    place.others().has_reader_in_use
+        || begun.find_idle(id, |other| has_snapshot(&other.local).then_some(())).is_some()
 }
 
-/// A writer that names no level may need the reader's snapshot, to write what was read. Or it may need new rows, after a lock.
+/// Warns that a writer without an isolation level continues a reader's snapshot. The SDK cannot know whether that is meant: the
+/// writer may want to write what was read, or it may want to see newer rows after taking a lock.
 fn warn_of_inherited_snapshot(resource: &ResourceName) {
     static WARNING: Once = Once::new();
     WARNING.call_once(|| {
@@ -390,65 +447,67 @@ fn warn_of_inherited_snapshot(resource: &ResourceName) {
     });
 }
 
-/// Whether a statement had failed in a transaction that must abort.
-async fn post_mortem<D: Database>(begun: Arc<BegunBranches<Finished<D>>>, name: PreparedName) -> bool {
-    let Some((mut place, mut work)) = begun.resume(&name, |_| true) else {
-        return begun.failure(name.id).is_some();
-    };
+/// Finds out whether a statement has failed in this database. It is called only for a transaction that must abort anyway, to
+/// learn whether another run could succeed.
+async fn post_mortem<D: Database>(begun: Arc<Registry<Finished<D>>>, id: TransactionId) -> bool {
+    let Some((place, mut work)) = begun.resume(id, |_| true) else { return begun.failure(id).is_some() };
     place.may_lose_work();
-    // A failed transaction refuses every question. Silence means that a statement still runs. Either way it is rolled back.
+
+    // A failed local transaction answers every query with an error. No answer means that a statement still runs.
     matches!(tokio::time::timeout(CANCEL_PATIENCE.get(), work.local.isolation()).await, Ok(Err(_)))
 }
 
 impl<D: Database> Work<D> {
-    fn new(local: D::Local, mut place: InProgress<Finished<D>>, part: Option<BeginOptions>) -> Self {
+    fn new(local: D::Local, place: InUse<Finished<D>>, part: Option<BeginOptions>) -> Self {
         if !local.is_read_only() {
             place.may_lose_work();
         }
         Self { local, place, part, was_optional: true }
     }
 
-    /// Continues the transaction's finished work in this database, if some fits. `name` is a new one.
+    /// Continues an idle branch of the transaction in this database. Returns `None` if none of them fits the options.
     async fn resume(
         purpose: Purpose,
         database: &Arc<D>,
         context: &Context,
         enlister: &Enlister,
-        name: &PreparedName,
         options: BeginOptions,
     ) -> Result<Option<Self>, BranchError> {
-        let begun = database.begun();
-        let fits = |earlier: &Finished<D>| options.may_continue(earlier.local.options());
         enlister.add_for_call(context, database.name()).await.map_err(BranchError::NotEnlisted)?;
         if purpose != Purpose::KeyRow {
             catch_up(database, context).await?;
         }
-        // Changes first: a read-only branch may be older than they are.
-        let written = |earlier: &Finished<D>| fits(earlier) && !earlier.local.is_read_only();
-        let surely = |earlier: &Finished<D>| {
-            written(earlier) && !earlier.local.is_placeholder() && options.continues(earlier.local.options())
-        };
-        let found = begun.resume(name, surely).or_else(|| begun.resume(name, written));
-        let found =
-            found.or_else(|| begun.resume(name, |earlier| options.continues(earlier.local.options())));
-        let Some((place, earlier)) = found.or_else(|| begun.resume(name, fits)) else { return Ok(None) };
+
+        // A branch that has written is preferred, since the new part must see its changes. Among the others, a branch that is
+        // known to have the right isolation level is preferred to one whose level must be asked for.
+        let may_fit = |earlier: &Finished<D>| options.may_continue(earlier.local.options());
+        let fits = |earlier: &Finished<D>| options.continues(earlier.local.options());
+        let has_written = |earlier: &Finished<D>| may_fit(earlier) && !earlier.local.is_read_only();
+        let is_best =
+            |earlier: &Finished<D>| has_written(earlier) && !earlier.local.is_placeholder() && fits(earlier);
+
+        let (begun, id) = (database.begun(), context.id());
+        let found = begun.resume(id, is_best).or_else(|| begun.resume(id, has_written));
+        let found = found.or_else(|| begun.resume(id, fits)).or_else(|| begun.resume(id, may_fit));
+        let Some((place, earlier)) = found else { return Ok(None) };
+
         let mut work = Self::new(earlier.local, place, Some(options));
         work.was_optional = earlier.is_optional;
         if work.local.options().may_write_later {
-            // If this future is dropped, a reader loses its snapshot and its locks.
+            // Even a reader has something to lose if this future is dropped: its snapshot and its locks.
             work.place.may_lose_work();
+
+            // An older reader would not see what another branch has written since.
+            if work.local.is_read_only() && work.place.others().has_writer {
+                work.keep_as(earlier.is_optional);
+                return Ok(None);
+            }
         }
-        // An older reader must not be continued beside the work that has written.
-        if work.local.is_read_only()
-            && work.local.options().may_write_later
-            && begun.overlaps(work.local.name())
-        {
-            work.keep_as(earlier.is_optional);
-            return Ok(None);
-        }
+
         match work.begin_part(database, context, options).await {
             Ok(true) => return Ok(Some(work)),
             Ok(false) => work.keep_as(earlier.is_optional),
+            // The transaction does not need the failed reader, so the new part gets a new branch.
             Err(_) if earlier.is_optional && !context.is_spoilt() => {
                 work.place.leave();
                 work.local.roll_back().await;
@@ -458,7 +517,7 @@ impl<D: Database> Work<D> {
         Ok(None)
     }
 
-    /// Returns false if the local transaction has another isolation level, or cannot write.
+    /// Starts a further part in the local transaction. Returns false if that has another isolation level, or cannot write.
     async fn begin_part(
         &mut self,
         database: &D,
@@ -470,6 +529,8 @@ impl<D: Database> Work<D> {
         {
             return Ok(false);
         }
+
+        // A writer continues a reader.
         if self.local.is_read_only() && !options.read_only {
             if !self.local.takes_writer().await? {
                 return Ok(false);
@@ -480,34 +541,36 @@ impl<D: Database> Work<D> {
             if options.isolation.is_none() && self.local.options().may_raise_level() {
                 context.learn(Lesson::WriterInheritsLevel);
             }
-            if parts_with_reader(database.begun(), self.local.name())
-                && let Some(problem) = context.found_overlap(database.name())
-            {
-                return Err(AbortReason::new(AbortKind::LocalFailure, &problem));
+            if splits_from_reader(database.begun(), &self.place, context.id()) {
+                allow_split(context, database.name())?;
             }
-            self.place.writes();
+
+            self.place.may_lose_work();
+            self.place.set_role(Role::Writer);
         }
+
         self.local.begin_part(context.deadline(), options).await?;
         Ok(true)
     }
 
-    /// Enlists the work at once. It is checked at its vote.
+    /// Hands the work back without a round trip. The work is checked at its vote.
     fn keep(self) {
         self.keep_as(false);
     }
 
-    /// See [`Finished::is_optional`].
+    /// Hands the work back unchecked, and says whether it is [optional](Finished::is_optional).
     fn keep_as(self, is_optional: bool) {
-        // If the branch has ended, dropping rolls the work back.
-        drop(self.place.finish(Finished { local: self.local, checked: None, is_optional }));
+        // If a hook has taken the branch, the local transaction comes back, and dropping it rolls the work back.
+        drop(self.place.hand_back(Finished { local: self.local, checked: None, is_optional }));
     }
 
-    /// Rolls back. The branch votes no.
+    /// Rolls all work back, and makes the branch vote no.
     async fn fail(self, reason: AbortReason) -> BranchError {
         self.place.fail(reason.clone());
         BranchError::Ended(refuse(self.local, reason).await)
     }
 
+    /// Checks that the work can be prepared, and hands it back.
     async fn hand_over(mut self, database: Arc<D>, enlister: Option<Enlister>) -> Result<(), BranchError> {
         match database.check(&mut self.local).await {
             Ok(checked) => {
@@ -515,7 +578,7 @@ impl<D: Database> Work<D> {
                     enlister.work_done(self.local.name());
                 }
                 let finished = Finished { local: self.local, checked: Some(checked), is_optional: false };
-                let Err(late) = self.place.finish(finished) else { return Ok(()) };
+                let Err(late) = self.place.hand_back(finished) else { return Ok(()) };
                 late.local.roll_back().await;
                 Err(BranchError::ended())
             }
@@ -527,26 +590,29 @@ impl<D: Database> Work<D> {
 impl<D: Database> Drop for Branch<D> {
     fn drop(&mut self) {
         let Some(mut work) = self.take_work() else { return };
+
         match &self.global {
+            // A task was aborted in the middle of a statement, so only a part of its work was done.
             Some((context, _))
-                if self.access.is_some()
+                if self.turn.is_some()
                     && context.is_in_bare_task()
                     && !work.local.is_read_only()
                     && work.local.is_interrupted() =>
             {
                 context.spoil("a task that was given the transaction was aborted during a statement");
             }
+            // In a closure, dropping the branch is the usual way to hand the work back.
             Some((context, enlister)) if context.enlists_dropped() && !std::thread::panicking() => {
                 enlister.work_done(work.local.name());
                 work.keep();
             }
-            // Work that only reads has nothing to lose. Its snapshot and its locks stay for later work, and so does earlier work.
+            // A part that only reads has nothing to lose. The snapshot, the locks and all earlier parts are kept for later work.
             Some(_) if work.local.is_read_only() && work.local.options().may_write_later => {
                 let is_optional = work.was_optional && work.local.refuses_writes();
                 work.keep_as(is_optional);
             }
             Some(_) if work.part.is_some_and(|part| part.read_only) => work.keep(),
-            // `begun` knows what a dropped branch means.
+            // Dropping `work` is the event `Drop` of the state machine.
             Some(_) => {}
             None => work.place.forget(),
         }

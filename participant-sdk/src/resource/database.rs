@@ -1,10 +1,10 @@
-//! What databases have in common whose sessions can prepare their work.
+//! The traits behind which PostgreSQL and MySQL look the same, and the way of a branch's work to its vote.
 //!
 //! ```text
 //! begin ─▶ Local: the service works ─▶ Finished: waits for the vote ─▶ Open ─▶ prepared, or committed in one phase
 //! ```
-//! `branch.rs` hands the work over, this file finds it when the branch is asked to vote, `register.rs` commits it in
-//! one phase, and `ending.rs` ends it after it was prepared.
+//! `branch.rs` hands the work back to the registry (`access.rs`), and this file takes it from there when the branch is asked to
+//! vote. Then `register.rs` commits the work in one phase, or `ending.rs` ends it after it was prepared.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -16,10 +16,11 @@ use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::ages::Ages;
 use super::backlog::Listing;
-use super::begun::{BegunBranches, Unfinished, Work};
 use super::errors::BranchError;
 use super::operation::{self, Handler};
 use super::options::{BeginOptions, Isolation};
+use crate::access;
+use crate::access::registry::Registry;
 use crate::context::Context;
 use crate::context::sightings::Used;
 use crate::lone_commit::{self, Reporter, State};
@@ -47,7 +48,12 @@ pub(super) trait Database: Listing + Sized + 'static {
     }
 
     /// The branches that have not been asked to vote.
-    fn begun(&self) -> &Arc<BegunBranches<Finished<Self>>>;
+    fn begun(&self) -> &Arc<Registry<Finished<Self>>>;
+
+    /// The options that the transaction's idempotency key has named for this database. A `begin` that names none takes these.
+    fn preferred_options(&self, _context: &Context) -> Option<BeginOptions> {
+        None
+    }
 
     /// The branches that have a session, or wait for one.
     fn ages(&self) -> &Ages;
@@ -246,21 +252,22 @@ pub(super) async fn take<D: Database>(
         return Box::pin(operation::execute(database, branch, operation)).await.map(Taken::Unchecked);
     }
 
-    let watch = database.begun().watch(&branch.name);
-    let ready = match database.begun().take(&branch.name) {
-        Some(Work::Finished(Finished { local, checked: Some(checked), .. })) => {
+    let PreparedName { id, branch, .. } = branch.name;
+    let watch = database.begun().watch(id, branch);
+    let Some(state) = database.begun().take(id, branch) else { return Ok(Taken::Ready(Ready::Nothing)) };
+
+    let ready = match state.for_vote(database.name()) {
+        Ok(Some(Finished { local, checked: Some(checked), .. })) => {
             note_success(database, local.is_read_only());
             Ready::Open(Open { local, checked })
         }
-        Some(Work::Finished(Finished { local, is_optional: true, .. })) => {
+        Ok(Some(Finished { local, is_optional: true, .. })) => {
             Box::pin(checked(database, local)).await.map_or(Ready::Left, Ready::Open)
         }
-        Some(Work::Finished(Finished { local, .. })) => return Ok(Taken::Unchecked(local)),
-        Some(Work::Unfinished(how)) => match how.reason(database.name()) {
-            Some(reason) => return Err(Box::pin(lone_commit::find(watch)).await.unwrap_or(reason)),
-            None => Ready::Left,
-        },
-        None => Ready::Nothing,
+        Ok(Some(Finished { local, .. })) => return Ok(Taken::Unchecked(local)),
+        Ok(None) => Ready::Left,
+        // If the service has committed the branch by hand, the application must hear that, and not the lesser reason.
+        Err(reason) => return Err(Box::pin(lone_commit::find(watch)).await.unwrap_or(reason)),
     };
     Ok(Taken::Ready(ready))
 }
@@ -298,8 +305,9 @@ pub(super) async fn refuse(local: impl Local, reason: AbortReason) -> AbortReaso
 /// Ends the branch without effect if it has not been asked to vote. Returns false if it is not known here.
 pub(super) async fn give_up<D: Database>(database: &D, name: &PreparedName) -> bool {
     database.ages().abort(name);
-    match database.begun().take(name) {
-        Some(Work::Finished(Finished { mut local, .. })) => {
+
+    match database.begun().take(name.id, name.branch) {
+        Some(access::State::Idle(Finished { mut local, .. })) => {
             // A closure that could still use the connection would go on outside of the transaction.
             if let Some(user) = local.user().take().filter(|user| user.enlists_dropped() && local.is_shared())
             {
@@ -310,9 +318,9 @@ pub(super) async fn give_up<D: Database>(database: &D, name: &PreparedName) -> b
             }
             local.roll_back().await;
         }
-        // The service rolls its work back.
-        Some(Work::Unfinished(Unfinished::InProgress)) => database.stop_waiting(name).await,
-        Some(Work::Unfinished(_)) => {}
+        // The service has the connection, and rolls the work back when it drops the branch.
+        Some(state) if state.is_in_use() => database.stop_waiting(name).await,
+        Some(_) => {}
         None => return false,
     }
     true

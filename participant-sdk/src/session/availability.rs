@@ -9,7 +9,6 @@ use pactum_guards::failures::Failures;
 use tokio::sync::{Notify, watch};
 
 use crate::context::Context;
-use crate::context::stall::unlikely;
 use crate::transport::patience::Patience;
 
 /// The availability of each resource of one participant.
@@ -85,7 +84,7 @@ impl Availability {
         tokio::select! {
             biased;
             value = work => Ok(value),
-            outage = unlikely(self.outage()) => Err(outage),
+            outage = self.outage() => Err(outage),
         }
     }
 

@@ -7,14 +7,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use foldhash::HashMap;
 use pactum_core::id::{BranchId, TransactionId};
 
-use super::turns::LocalOwners;
+use super::turns::OwnResources;
 use crate::context::Context;
 
 /// The work that a branch's first hook must wait for. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallContexts {
     calls: Arc<Mutex<HashMap<(TransactionId, BranchId), Call>>>,
-    pub(crate) owners: LocalOwners,
+    pub(crate) own_resources: OwnResources,
 }
 
 /// The call in which a branch was enlisted.

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::leaving::Origin;
 use super::status::SessionStatus;
-use super::turns::LocalOwners;
+use super::turns::OwnResources;
 use super::{Input, Shared};
 use crate::context::Context;
 use crate::error::Refusal;
@@ -99,8 +99,8 @@ impl Enlister {
         self.add_in_task(context, resource, branch, forget_if_failed).await
     }
 
-    pub(super) fn owners(&self) -> &LocalOwners {
-        &self.shared.calls.owners
+    pub(super) fn own_resources(&self) -> &OwnResources {
+        &self.shared.calls.own_resources
     }
 
     /// The same as [`enlist`](Self::enlist), for a branch whose work has not begun.

@@ -29,7 +29,7 @@ impl Reported {
     /// Call this for each Abort.
     pub(super) fn aborted(&self, resource: &ResourceName, gid: Gid) {
         if self.lock().get_mut(resource).is_some_and(|reported| reported.remove(&gid)) {
-            crate::blocked::note_abort(gid);
+            crate::give_way::note_abort(gid);
             self.deadlocks.send_replace(());
         }
     }

@@ -14,7 +14,7 @@ use tracing::debug;
 use super::erased::DynResource;
 use super::hooks::caught;
 use super::{Input, Shared};
-use crate::blocked;
+use crate::give_way;
 
 /// How often to look if nothing changes. Most locks are released sooner.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -35,7 +35,7 @@ pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
 
 async fn report(resource: &dyn DynResource, shared: &Shared) {
     let (mut known, mut pace, mut deadlocks) = (Vec::new(), Pace::new(), shared.reported.deadlocks());
-    let blocked = blocked::Waits::new();
+    let for_applications = give_way::Waits::new();
     loop {
         tokio::select! {
             () = sleep(pace.interval) => {}
@@ -50,7 +50,7 @@ async fn report(resource: &dyn DynResource, shared: &Shared) {
         pace.looked(asked.elapsed(), !waits.is_empty(), is_new);
         if is_new {
             shared.reported.set(resource.name(), &waits);
-            blocked.set(&waits);
+            for_applications.set(&waits);
             known.clone_from(&waits);
         }
         // The last waits must be taken back.

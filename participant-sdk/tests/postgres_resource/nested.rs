@@ -24,6 +24,14 @@ const ADD: &str = "UPDATE ledger SET amount = amount + 1";
 const OUTER: usize = 0;
 const INNER: usize = 1;
 
+/// The error of a `begin` that has waited for a branch of its own caller.
+const HELD: &str = "has held its branch of orders";
+
+/// Makes a `begin` that must wait for its turn act as if the deadline had come.
+fn end_waits_for_turns() {
+    pactum_timers::sdk::TURN_MARGIN.set(pactum_timers::NEVER);
+}
+
 type Done = Result<(), BoxError>;
 
 struct Shop {

@@ -15,11 +15,11 @@ use super::server_wait::ServerWait;
 use super::sql::abort_reason;
 use super::state::{Finished, Inner};
 use super::{checks, examine, prepare, waits};
+use crate::access::registry::Registry;
 use crate::context::Context;
 use crate::context::sightings::Used;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
-use crate::resource::begun::BegunBranches;
 use crate::resource::database::{Database, Local as _, Ready, give_up, nothing_open, ready};
 use crate::resource::errors::BranchError;
 use crate::resource::limits::bounded;
@@ -42,7 +42,7 @@ impl Database for Inner {
         self.settings().enlister.clone()
     }
 
-    fn begun(&self) -> &Arc<BegunBranches<Finished>> {
+    fn begun(&self) -> &Arc<Registry<Finished>> {
         &self.begun
     }
 
@@ -157,7 +157,7 @@ impl Resource for Inner {
         prepared: &Evidence,
         commit: bool,
     ) -> Result<BranchPresence, HookError> {
-        if self.begun.contains(&branch.name) {
+        if self.begun.contains(branch.name.id, branch.name.branch) {
             return Ok(BranchPresence::Open);
         }
         ending::overrule(self, &branch.name, prepared, commit).await

@@ -12,11 +12,11 @@ use super::marker::Anchor;
 use super::prepare::HeldBranches;
 use super::server::{Connections, Control, Purpose, Server};
 use super::sessions;
+use crate::access::registry::Registry;
 use crate::participant::Enlister;
 use crate::participant::throwaway::Throwaway;
 use crate::resource::ages::Ages;
 use crate::resource::backlog::Backlog;
-use crate::resource::begun::BegunBranches;
 use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, Pings, connections_for};
 use crate::resource::waits::Cancelling;
 use crate::resource::{database, operation};
@@ -44,7 +44,7 @@ pub(super) struct Inner {
     pub(super) pings: Pings,
     pub(super) owners: sessions::Owners,
     /// Branches that have not been asked to vote.
-    pub(super) begun: Arc<BegunBranches<Finished>>,
+    pub(super) begun: Arc<Registry<Finished>>,
     /// Branches that this process has prepared.
     pub(super) held: HeldBranches,
     /// The branches that have a session, or wait for one.

@@ -21,12 +21,12 @@ use super::recovery::examine;
 use super::sessions::lock_waits;
 use super::state::{Finished, Handler, Inner};
 use super::tenants::visits;
+use crate::access::registry::Registry;
 use crate::context::Context;
 use crate::context::sightings::Used;
 use crate::lone_commit::State;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
-use crate::resource::begun::BegunBranches;
 use crate::resource::database::{
     Database, Local as _, Ready, Taken, checked_for_vote, give_up, nothing_open, take,
 };
@@ -49,8 +49,13 @@ impl Database for Inner {
         self.settings().enlister.clone()
     }
 
-    fn begun(&self) -> &Arc<BegunBranches<Finished>> {
+    fn begun(&self) -> &Arc<Registry<Finished>> {
         &self.begun
+    }
+
+    #[cfg(feature = "outbox")]
+    fn preferred_options(&self, context: &Context) -> Option<BeginOptions> {
+        self.preferred_options.get(context.id())
     }
 
     fn ages(&self) -> &Ages {
@@ -199,7 +204,7 @@ impl Resource for Inner {
                 Some(Ok(Prepared::ReadOnly)) | None => Ok(BranchOutcome::Aborted),
             };
         }
-        let watch = self.begun.watch(&branch.name);
+        let watch = self.begun.watch(branch.name.id, branch.name.branch);
         // Declared statements have not run.
         if give_up(self, &branch.name).await || self.declared.take(&branch.name).is_some() {
             return Ok(Box::pin(manual_end::outcome(self.looking(), &branch.name, watch)).await);
@@ -240,7 +245,7 @@ impl Resource for Inner {
         prepared: &Evidence,
         commit: bool,
     ) -> Result<BranchPresence, HookError> {
-        if self.begun.contains(&branch.name) || self.early.contains(&branch.name) {
+        if self.begun.contains(branch.name.id, branch.name.branch) || self.early.contains(&branch.name) {
             return Ok(BranchPresence::Open);
         }
         ending::overrule(self, &branch.name, prepared, commit).await

@@ -22,6 +22,7 @@ mod error;
 mod exact;
 mod key;
 pub(super) mod locks;
+pub(super) mod preferred;
 pub(crate) mod steps;
 mod turns;
 

@@ -16,18 +16,18 @@ use super::branch::settings;
 use super::declared::{Declared, Translate};
 use super::driver::{Pooled, ServicePool};
 #[cfg(feature = "outbox")]
-use super::idempotency::locks::Locks;
+use super::idempotency::{locks::Locks, preferred::PreferredOptions};
 use super::owned::separate_checks::SeparateChecks;
 use super::recovery::lookup;
 use super::recovery::lost_commits::Commits;
 use super::sessions::connections::{Connections, Control, Task};
 use super::sessions::sql::Identifier;
 use super::tenants::tenant::Tenant;
+use crate::access::registry::Registry;
 use crate::participant::Enlister;
 use crate::participant::throwaway::Throwaway;
 use crate::resource::ages::Ages;
 use crate::resource::backlog::Backlog;
-use crate::resource::begun::BegunBranches;
 use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, Pings, connections_for};
 use crate::resource::lookup::LookUps;
 use crate::resource::waits::Cancelling;
@@ -70,9 +70,11 @@ pub(super) struct Inner {
     pub(super) pings: Pings,
     #[cfg(feature = "outbox")]
     pub(super) key_locks: Locks,
+    #[cfg(feature = "outbox")]
+    pub(super) preferred_options: PreferredOptions,
     /// Branches that have not been asked to vote. The pool's size limits them, since each uses one
     /// connection.
-    pub(super) begun: Arc<BegunBranches<Finished>>,
+    pub(super) begun: Arc<Registry<Finished>>,
     /// The same for branches on lent sessions.
     pub(super) early: Early,
     /// The branches that have a session, or wait for one.
@@ -142,6 +144,8 @@ impl Inner {
             pings: Pings::default(),
             #[cfg(feature = "outbox")]
             key_locks: Locks::default(),
+            #[cfg(feature = "outbox")]
+            preferred_options: PreferredOptions::default(),
             begun: Arc::default(),
             early: Early::default(),
             ages,

@@ -137,7 +137,7 @@ impl Runner {
                 Some(call) if is_vote => Box::pin(call.context.objection()).await,
                 Some(_) | None => None,
             };
-            self.calls.owners.close(self.resource.name(), &branch.name).await;
+            self.calls.own_resources.close(self.resource.name(), &branch.name).await;
             if let Some(objection) = objection {
                 return Some(Box::pin(super::refuse(&*self.resource, &hook, &branch, &objection)).await);
             }

@@ -25,20 +25,24 @@ async fn helpers_and_calls_at_once_take_turns() {
 }
 
 #[tokio::test]
-async fn a_helper_that_waits_for_its_caller_is_refused_before_the_deadline() {
+async fn a_helper_that_waits_for_its_caller_is_refused() {
+    end_waits_for_turns();
     let shop = Shop::strict().await;
-    let begin = || shop.pactum.begin().timeout(Duration::from_hours(1));
     let work = async |tx: Context| {
         let _held = shop.resources[OUTER].begin(&tx).await?;
         shop.pactum.participate(async |tx| shop.helper(OUTER, &tx, INSERT).await).await
     };
-    shop.assert_refused(begin().atomic(work).await, "still in use").await;
-    let in_handler = begin().atomic(async |_| {
+    shop.assert_refused(shop.pactum.atomic(work).await, HELD).await;
+
+    let in_handler = shop.pactum.atomic(async |_| {
         shop.call(500, shop.pactum.participate(work)).await.unwrap_err();
         Ok(())
     });
-    shop.assert_refused(in_handler.await, "in a called service, the work in orders is split").await;
-    let tx = begin().await.unwrap();
+    shop.assert_refused(in_handler.await, "in a called service, other work of this transaction has held")
+        .await;
+
+    // Outside of a closure, the helper does not wait.
+    let tx = shop.pactum.begin().await.unwrap();
     let _held = shop.resources[OUTER].begin(tx.context()).await.unwrap();
     shop.assert_refused(shop.helper(OUTER, tx.context(), INSERT).await, "still in use").await;
 }
@@ -188,7 +192,7 @@ async fn a_wait_that_ends_at_the_deadline_names_its_cause() {
     let tx = shop.pactum.begin().await.unwrap();
     let _held = shop.resources[OUTER].begin(tx.context()).await.unwrap();
     let callback = Context::new(tx.id(), Duration::from_millis(200));
-    shop.assert_refused(shop.helper(OUTER, &callback, INSERT).await, "has held its branch of orders").await;
+    shop.assert_refused(shop.helper(OUTER, &callback, INSERT).await, HELD).await;
 }
 
 #[tokio::test]
@@ -200,6 +204,21 @@ async fn a_reader_can_be_called_back_while_another_is_held() {
     let _held = orders.begin_with(tx.context(), read_only).await.unwrap();
     let callback = Context::new(tx.id(), tx.time_left());
     orders.begin_with(&callback, read_only).await.unwrap().execute("TABLE ledger").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_reader_can_call_a_helper_that_reads_without_a_wait() {
+    end_waits_for_turns();
+    let shop = Shop::strict().await;
+    let (orders, read_only) = (&shop.resources[OUTER], BeginOptions::new().read_only());
+    let done = shop.pactum.atomic(async |tx| -> Done {
+        let outer = orders.begin_with(&tx, read_only).await?;
+        orders.begin_with(&tx, read_only).await?.execute("TABLE ledger").await?;
+        drop(outer);
+        shop.helper(OUTER, &tx, INSERT).await
+    });
+    done.await.unwrap();
+    assert_eq!(shop.amounts(OUTER).await, [0]);
 }
 
 #[tokio::test]

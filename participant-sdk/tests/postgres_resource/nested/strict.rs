@@ -18,6 +18,7 @@ async fn a_commit_by_hand_has_no_effect() {
 
 #[tokio::test]
 async fn work_that_would_miss_own_writes_aborts_even_if_the_error_is_ignored() {
+    end_waits_for_turns();
     let shop = Shop::strict().await;
     let orders = &shop.resources[OUTER];
     for options in [BeginOptions::new(), BeginOptions::new().read_only()] {
@@ -27,7 +28,7 @@ async fn work_that_would_miss_own_writes_aborts_even_if_the_error_is_ignored() {
             shop.send(OUTER, &tx, INSERT).await.unwrap_err();
             Ok(())
         });
-        shop.assert_refused(done.await, "is split").await;
+        shop.assert_refused(done.await, HELD).await;
     }
     let twice = shop.pactum.submit().operation("orders", "insert", "").operation("orders", "add", "");
     shop.assert_refused(twice.or_fail().await.map_err(Into::into), "two for one resource").await;
@@ -124,6 +125,7 @@ async fn a_snapshot_that_is_older_than_the_outer_lock_is_refused() {
 
 #[tokio::test]
 async fn at_commit_cannot_stand_inside_a_savepoint() {
+    end_waits_for_turns();
     let shop = Shop::strict().await;
     let orders = &shop.resources[OUTER];
     let in_savepoint = shop.pactum.atomic(async |tx| {
@@ -132,5 +134,5 @@ async fn at_commit_cannot_stand_inside_a_savepoint() {
         orders.at_commit(&tx, Statement::new(INSERT)).await?;
         Ok(savepoint.rollback().await?)
     });
-    shop.assert_refused(in_savepoint.await, "still in use").await;
+    shop.assert_refused(in_savepoint.await, HELD).await;
 }

@@ -106,6 +106,17 @@ impl Program {
         self.levels[database].filter(|_| matches!(self.first_use(database), Some(Step::Begin { .. })))
     }
 
+    /// Whether it uses a database inside a `Begin` of the same database, other than through that branch.
+    pub(super) fn may_wait_for_itself(&self) -> bool {
+        self.steps.iter().flat_map(Step::with_inner).any(|outer| {
+            let Step::Begin { steps, .. } = outer else { return false };
+            let mut inner = steps.iter().flat_map(Step::with_inner);
+            inner.any(|step| {
+                matches!(step, Step::Begin { .. } | Step::AtCommit(_)) && step.place() == outer.place()
+            })
+        })
+    }
+
     /// The program with each order of the calls that run at once.
     pub(super) fn serial_orders(&self) -> Vec<Self> {
         let mut orders = vec![self.clone()];

@@ -5,6 +5,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use futures::future::{BoxFuture, join_all};
@@ -13,7 +14,7 @@ use pactum::idempotency::{self, Key};
 use pactum::resource::BeginOptions;
 use pactum::{Certainty, Context, ContextLayer, Pactum, Statement, TransactionError, WithTransaction as _};
 use pactum_timers::guards::POOLER_CHECK;
-use pactum_timers::sdk::CHECK_TIMEOUT;
+use pactum_timers::sdk::{CHECK_TIMEOUT, TURN_MARGIN};
 use sqlx::AssertSqlSafe;
 use tokio::sync::Mutex;
 use tower::{Layer as _, ServiceExt as _, service_fn};
@@ -81,6 +82,9 @@ impl Services {
     }
 
     pub(super) async fn run(self: &Arc<Self>, program: &Program) -> Answer {
+        // A program that waits for itself is refused at its deadline, which the suite does not wait for.
+        TURN_MARGIN.set(if program.may_wait_for_itself() { NO_DEADLINE } else { Duration::ZERO });
+
         self.hidden.lock().await.clear();
         let code = Code { services: Arc::clone(self), program: Arc::new(program.clone()) };
         let ended = Box::pin(code.request()).await;

@@ -13,13 +13,14 @@ use super::{Key, Statements};
 use crate::context::Context;
 use crate::participant::{EnlistError, Enlister};
 use crate::resource::branch::Branch;
+use crate::resource::database::Database as _;
 use crate::resource::errors::BranchError;
 use crate::resource::options::BeginOptions;
 use crate::resource::postgres::PostgresResource;
 use crate::resource::postgres::driver::Driver;
 use crate::resource::postgres::state::{Handler, Inner};
+use crate::resource::turn::Purpose;
 use crate::resource::waiting::in_transaction::catch_up;
-use crate::session::turns::Purpose;
 
 impl<D: Driver> PostgresResource<D> {
     /// Adds statements that run when the transaction commits, all of them in one branch. This is the fastest way to
@@ -105,7 +106,7 @@ fn declare<'a>(
 async fn may_wait(inner: &Inner, context: &Context) -> Result<bool, BranchError> {
     let hooked = &inner.declared.hooked;
     // These need the local transaction of a `begin`.
-    let has_level = inner.begun.has_reader(context.id()) || inner.begun.preferred(context.id()).is_some();
+    let has_level = inner.begun.open(context.id()).has_reader || inner.preferred_options(context).is_some();
     if has_level || hooked.is_known() || !context.lets_statements_wait() {
         return Ok(false);
     }
@@ -158,7 +159,7 @@ async fn enlist(inner: &Arc<Inner>, context: &Context, enlister: &Enlister) -> R
                 .await?
         } else {
             // Only a connection of the pool has the service's schema and role. The vote moves the statements to it.
-            if !inner.begun.has_writer(context.id()) {
+            if !inner.begun.open(context.id()).has_writer {
                 let begin =
                     Branch::begin_for(Purpose::WaitingStatements, inner, context, BeginOptions::new());
                 let mut branch = Box::pin(begin).await?;
@@ -187,7 +188,7 @@ impl Inner {
         self.declared.gather(name, |take| {
             // A placeholder is the last choice. It may be older than work that was begun at the same time.
             [false, true].into_iter().find_map(|is_placeholder| {
-                self.begun.find_finished(name, |begun| {
+                self.begun.find_idle(name.id, |begun| {
                     let fits = begun.local.options.is_shared_writer()
                         && begun.local.is_placeholder == is_placeholder;
                     fits.then(|| {

@@ -44,7 +44,7 @@ use crate::resource::postgres::owned::facts_of;
 use crate::resource::postgres::rolled_back::RolledBack;
 use crate::resource::postgres::sessions::sql::{abort_reason, leads_astray};
 use crate::resource::postgres::state::Inner;
-use crate::session::turns::Purpose;
+use crate::resource::turn::Purpose;
 
 const CLAIM: &str = "SELECT pactum_participant.claim_key($1::text, $2::text, $3::text, $4::text::interval)";
 
@@ -102,7 +102,7 @@ impl<'a> Call<'a> {
     pub(crate) fn enter(self, tx: &'a Context) -> BoxFuture<'a, Found> {
         Box::pin(self.unless_down(Box::pin(async move {
             self.take_turn(tx).await?;
-            self.inner.begun.prefer(tx, self.key.options);
+            self.inner.preferred_options.set(tx, self.key.options);
             self.look_up(tx.deadline()).await
         })))
     }
@@ -234,7 +234,10 @@ impl<'a> Call<'a> {
         let resource = &self.inner.name;
         let was_used = tx.has_used(resource);
         let store = self.statement(STORE, &self.key.request).bind(result);
-        let has_begun = || self.inner.begun.has_begun(tx.id());
+        let has_begun = || {
+            let open = self.inner.begun.open(tx.id());
+            open.has_writer || open.has_reader
+        };
         // Statements of `at_commit` get the key's isolation level only from a begin.
         if has_begun() || was_used && self.key.options.isolation.is_some() {
             return self.store_on_connection(tx, store).await;
@@ -257,7 +260,7 @@ impl<'a> Call<'a> {
             // Statements for other databases go on waiting for their votes.
             let continued = (Purpose::KeyRow, BeginOptions::new());
             // This is for work that has sent SET TRANSACTION READ ONLY, which cannot be taken back.
-            let separate = (Purpose::SeparateWork, BeginOptions::new().separate());
+            let separate = (Purpose::Work, BeginOptions::new().separate());
             for (purpose, options) in [continued, separate] {
                 let mut branch = Branch::begin_for(purpose, self.inner, tx, options).await?;
                 if ask(branch.local(), store.clone(), NOT_CLAIMED).await? {

@@ -349,7 +349,7 @@ async fn gone(
     question: &BranchQuestion,
 ) -> Result<BranchFinding, sqlx::Error> {
     let found = |presence| BranchFinding::new(question.name.clone(), presence);
-    if inner.begun.contains(&question.name) || inner.early.contains(&question.name) {
+    if inner.begun.contains(question.name.id, question.name.branch) || inner.early.contains(&question.name) {
         let query = sqlx::query_scalar::<_, String>(OPEN).bind(SessionName::new(&question.name).to_string());
         let note = seen(query.fetch_optional(session).await)?.ok().flatten();
         return Ok(found(BranchPresence::Open).with_note(note.unwrap_or_default()));

@@ -1,0 +1,370 @@
+//! Who may use a branch: the state machine of one transaction at one resource, in one process.
+//!
+//! A branch is a local transaction, which only one piece of code can use at a time. Three parties want it: the code of the
+//! program, other code of the same transaction (a helper, a task, or a call from another service), and the coordinator, whose
+//! Prepare or Abort can arrive at any moment. [`Access`] decides between them.
+//!
+//! Like the protocol's core, this file is pure: it takes no lock, reads no clock and never waits. `access/registry.rs` is its shell.
+//!
+//! # The states of a branch
+//!
+//! | State | Meaning | Its vote, if Prepare arrives now |
+//! |---|---|---|
+//! | Begun | The program has the connection, and has nothing to lose yet. | no |
+//! | Working | The program has the connection, and may have made changes. | no |
+//! | Idle | The program has handed the local transaction back. A later `begin` continues it. | yes, if it can be prepared |
+//! | Left | The program has taken the branch out. The transaction may commit without it. | read-only |
+//! | Lost | The program has dropped work without handing it back. | no |
+//! | Abandoned | The application has given the transaction up, and the work was rolled back. | no |
+//! | Failed | The database has refused the work, and it was rolled back. | no |
+//!
+//! A new branch is Begun. The table below gives the next state for each [`Event`]. An empty cell means that nothing changes, and
+//! so Left, Lost, Abandoned and Failed are final. A test compares this table with the code.
+//!
+//! | Transitions | Work | HandBack | Leave | Fail | Drop | Continue | Abandon |
+//! |---|---|---|---|---|---|---|---|
+//! | Begun | Working | Idle | Left | Failed | Left | | |
+//! | Working | | Idle | Left | Failed | Lost | | |
+//! | Idle | | | | | | Begun | Abandoned |
+//!
+//! The first hook that prepares or aborts a branch [takes it out](Access::take) of the machine, whatever its state. If the
+//! program still has the connection at that moment, the machine refuses the later `HandBack`, and the program rolls back.
+//!
+//! # The states of a request
+//!
+//! If a `begin` came while the branch is in use, it would have to open a second local transaction, which could not see the changes
+//! of the first. So in strict mode, and always at a resource of the user's own, a `begin` first asks for its *turn*.
+//!
+//! | State | Meaning | Becomes |
+//! |---|---|---|
+//! | Queued | An earlier request has the turn. | Beginning, when all earlier requests have been released |
+//! | Beginning | The request has the turn, and its `begin` is talking to the database. | Holding, when that `begin` returns |
+//! | Holding | The request has the turn, and the program has the connection. | |
+//!
+//! A request is released in any state: when the program drops the branch, or when its `begin` fails or is cancelled.
+//!
+//! A program that holds a branch and begins the same resource again waits for itself. The machine cannot tell that from two helpers
+//! in a `join!`, which only have to take turns. So such a wait ends with an error at the transaction's deadline. There are two
+//! exceptions, in which a request shares the turn and gets a second local transaction:
+//!
+//! 1. **Readers.** At READ COMMITTED, two readers see the same rows in two local transactions as in one, provided that the
+//!    transaction has written nothing at this resource. So a reader may share the turn with other readers. That costs a connection,
+//!    so only a task's second reader does so at once, as in a read-only helper. Further readers first wait for a while.
+//! 2. **Code outside of any closure.** Such code manages its transaction by hand, and usually runs one step after the other. So it
+//!    never waits for its own request. If the second local transaction would miss changes, `resource/branch.rs` refuses it.
+
+pub(crate) mod registry;
+#[cfg(test)]
+mod tests;
+
+use pactum_core::id::{BranchId, ResourceName};
+use pactum_core::vote::{AbortKind, AbortReason};
+
+/// The branches and requests of one transaction at one resource.
+///
+/// `L` is an open local transaction. `C` identifies a caller, that is, a task that works with one context.
+#[derive(Debug)]
+pub(crate) struct Access<L, C> {
+    /// In the order of their begin. There is usually one.
+    branches: Vec<Branch<L>>,
+    /// In the order of their arrival. If there are any, at least one of them has the turn.
+    requests: Vec<Request<C>>,
+}
+
+#[derive(Debug)]
+struct Branch<L> {
+    id: BranchId,
+    role: Role,
+    state: State<L>,
+}
+
+/// The state of a branch. The table at the top of this file explains each one.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum State<L> {
+    Begun,
+    Working,
+    Idle(L),
+    Left,
+    Lost,
+    Abandoned,
+    Failed(AbortReason),
+}
+
+/// What can happen to a branch before its first hook.
+#[derive(Debug)]
+pub(crate) enum Event<L> {
+    /// The program is about to do work that must not be lost.
+    Work,
+    /// The program has finished a part of its work, and returns the local transaction.
+    HandBack(L),
+    /// The program has rolled its work back on purpose.
+    Leave,
+    /// The database has refused the work.
+    Fail(AbortReason),
+    /// The program has dropped the local transaction without any of the three events above.
+    Drop,
+    /// A later `begin` wants the local transaction.
+    Continue,
+    /// The application has stopped waiting for the transaction.
+    Abandon,
+}
+
+/// What a branch means for other work of its transaction at the same resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// Other work expects to see the changes of this branch.
+    Writer,
+    /// The branch has only read so far, at READ COMMITTED. It expects to see the changes of other work.
+    Reader,
+    /// The branch is a reader above READ COMMITTED. A second reader would have another snapshot, and see other rows.
+    SnapshotReader,
+    /// The branch and other work expect nothing of each other, for example because of `BeginOptions::separate`.
+    Separate,
+}
+
+/// Says which roles some open branches have. A branch is open while it is in use or idle.
+#[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+pub(crate) struct OpenBranches {
+    pub(crate) has_writer: bool,
+    /// Whether there is a reader of either kind, idle or in use.
+    pub(crate) has_reader: bool,
+    pub(crate) has_reader_in_use: bool,
+    pub(crate) has_snapshot_in_use: bool,
+}
+
+/// Identifies a request for the turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RequestId(pub(crate) u64);
+
+/// Describes the code that asks for the turn.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Asker<C> {
+    pub(crate) caller: C,
+    /// Whether the code will only read, as the first exception requires.
+    pub(crate) is_reader: bool,
+    /// Whether the code runs outside of any closure, as the second exception requires.
+    pub(crate) is_outside_closure: bool,
+}
+
+#[derive(Debug)]
+struct Request<C> {
+    id: RequestId,
+    asker: Asker<C>,
+    state: RequestState,
+}
+
+/// The state of a request. The table at the top of this file explains each one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RequestState {
+    Queued,
+    Beginning,
+    Holding,
+}
+
+impl<L> State<L> {
+    /// Returns the next state. Also returns the local transaction, if the event takes it out of the machine or it is not accepted.
+    fn after(self, event: Event<L>) -> (Self, Option<L>) {
+        match (self, event) {
+            (Self::Begun, Event::Work) => (Self::Working, None),
+            (Self::Begun | Self::Working, Event::HandBack(local)) => (Self::Idle(local), None),
+            (Self::Begun | Self::Working, Event::Leave) | (Self::Begun, Event::Drop) => (Self::Left, None),
+            (Self::Begun | Self::Working, Event::Fail(reason)) => (Self::Failed(reason), None),
+            (Self::Working, Event::Drop) => (Self::Lost, None),
+
+            (Self::Idle(local), Event::Continue) => (Self::Begun, Some(local)),
+            (Self::Idle(local), Event::Abandon) => (Self::Abandoned, Some(local)),
+
+            (state, event) => (state, event.into_local()),
+        }
+    }
+
+    /// Whether the program has the connection.
+    pub(crate) fn is_in_use(&self) -> bool {
+        matches!(self, Self::Begun | Self::Working)
+    }
+
+    /// Returns the local transaction to prepare, or `None` if the branch votes read-only.
+    ///
+    /// # Errors
+    /// The branch must vote no, for this reason.
+    pub(crate) fn for_vote(self, resource: &ResourceName) -> Result<Option<L>, AbortReason> {
+        let what = match self {
+            Self::Idle(local) => return Ok(Some(local)),
+            Self::Left => return Ok(None),
+            Self::Failed(reason) => return Err(reason),
+            Self::Begun | Self::Working => {
+                "is still in progress: commit was requested before the service called enlist()"
+            }
+            Self::Lost => {
+                "has failed, as after an error of a statement, or was dropped without enlist() or leave() outside of a closure"
+            }
+            Self::Abandoned => "was rolled back, because the application stopped waiting for the transaction",
+        };
+
+        Err(AbortReason::new(AbortKind::LocalFailure, &format!("work in {resource} {what}")))
+    }
+}
+
+impl<L> Event<L> {
+    fn into_local(self) -> Option<L> {
+        if let Self::HandBack(local) = self { Some(local) } else { None }
+    }
+}
+
+impl<L, C> Default for Access<L, C> {
+    fn default() -> Self {
+        Self { branches: Vec::new(), requests: Vec::new() }
+    }
+}
+
+/// The branches.
+impl<L, C> Access<L, C> {
+    /// Adds a branch in the state Begun.
+    pub(crate) fn begin(&mut self, id: BranchId, role: Role) {
+        debug_assert!(!self.contains(id), "branch ids are drawn at random");
+
+        // A local transaction is large, and a second branch is rare.
+        self.branches.reserve_exact(1);
+        self.branches.push(Branch { id, role, state: State::Begun });
+    }
+
+    /// Applies an event to a branch. Returns the local transaction if the caller is now responsible for it: after `Continue` and
+    /// `Abandon`, and after a `HandBack` that came too late.
+    pub(crate) fn handle(&mut self, id: BranchId, event: Event<L>) -> Option<L> {
+        let Some(branch) = self.branch_mut(id) else { return event.into_local() };
+
+        let (state, local) = std::mem::replace(&mut branch.state, State::Lost).after(event);
+        branch.state = state;
+        local
+    }
+
+    pub(crate) fn set_role(&mut self, id: BranchId, role: Role) {
+        if let Some(branch) = self.branch_mut(id) {
+            branch.role = role;
+        }
+    }
+
+    /// Removes a branch, and returns its last state. Later events for the branch change nothing.
+    pub(crate) fn take(&mut self, id: BranchId) -> Option<State<L>> {
+        let place = self.branches.iter().position(|branch| branch.id == id)?;
+        Some(self.branches.remove(place).state)
+    }
+
+    pub(crate) fn contains(&self, id: BranchId) -> bool {
+        self.branches.iter().any(|branch| branch.id == id)
+    }
+
+    /// The idle branches with their local transactions, oldest first.
+    pub(crate) fn idle(&mut self) -> impl Iterator<Item = (BranchId, &mut L)> {
+        self.branches.iter_mut().filter_map(|branch| {
+            if let State::Idle(local) = &mut branch.state { Some((branch.id, local)) } else { None }
+        })
+    }
+
+    /// The reason of the oldest branch in the state Failed.
+    pub(crate) fn failure(&self) -> Option<&AbortReason> {
+        self.branches
+            .iter()
+            .find_map(|branch| if let State::Failed(reason) = &branch.state { Some(reason) } else { None })
+    }
+
+    /// Describes the open branches, apart from the one in `except`.
+    pub(crate) fn open(&self, except: Option<BranchId>) -> OpenBranches {
+        let mut open = OpenBranches::default();
+
+        for branch in self.branches.iter().filter(|branch| Some(branch.id) != except) {
+            let is_in_use = branch.state.is_in_use();
+            let is_open = is_in_use || matches!(branch.state, State::Idle(_));
+            let is_reader = matches!(branch.role, Role::Reader | Role::SnapshotReader);
+
+            open.has_writer |= is_open && branch.role == Role::Writer;
+            open.has_reader |= is_open && is_reader;
+            open.has_reader_in_use |= is_in_use && is_reader;
+            open.has_snapshot_in_use |= is_in_use && branch.role == Role::SnapshotReader;
+        }
+
+        open
+    }
+
+    /// Whether there is no branch and no request, so that the shell can drop the machine.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.branches.is_empty() && self.requests.is_empty()
+    }
+
+    fn branch_mut(&mut self, id: BranchId) -> Option<&mut Branch<L>> {
+        self.branches.iter_mut().find(|branch| branch.id == id)
+    }
+}
+
+/// The requests.
+impl<L, C: PartialEq> Access<L, C> {
+    /// Adds a request. Returns whether it has the turn at once.
+    pub(crate) fn ask(&mut self, id: RequestId, asker: Asker<C>) -> bool {
+        let is_own = |request: &Request<C>| request.asker.caller == asker.caller;
+        let is_second_reader =
+            matches!(&self.requests[..], [first] if is_own(first)) && self.may_share_as_reader(&asker);
+        let would_wait_for_itself = asker.is_outside_closure
+            && self.holders().any(|holder| is_own(holder) && holder.asker.is_outside_closure);
+
+        let has_turn = self.requests.is_empty() || is_second_reader || would_wait_for_itself;
+        let state = if has_turn { RequestState::Beginning } else { RequestState::Queued };
+        self.requests.push(Request { id, asker, state });
+        has_turn
+    }
+
+    /// A queued request has waited for a while. If it is a reader that may share the turn, it gets the turn now.
+    pub(crate) fn has_waited(&mut self, id: RequestId) {
+        if self.requests.iter().any(|request| request.id == id && self.may_share_as_reader(&request.asker)) {
+            self.advance(id, RequestState::Queued, RequestState::Beginning);
+        }
+    }
+
+    /// The `begin` of a request has returned, and so the program has the connection.
+    pub(crate) fn has_begun(&mut self, id: RequestId) {
+        self.advance(id, RequestState::Beginning, RequestState::Holding);
+    }
+
+    /// Removes a request. Returns the request that gets the turn because of that, which the shell must wake.
+    pub(crate) fn release(&mut self, id: RequestId) -> Option<RequestId> {
+        self.requests.retain(|request| request.id != id);
+        if self.holders().next().is_some() {
+            return None;
+        }
+
+        let next = self.requests.first_mut()?;
+        next.state = RequestState::Beginning;
+        Some(next.id)
+    }
+
+    pub(crate) fn has_turn(&self, id: RequestId) -> bool {
+        self.holders().any(|holder| holder.id == id)
+    }
+
+    /// Whether a request of this caller has the turn.
+    pub(crate) fn is_held_by(&self, caller: &C) -> bool {
+        self.holders().any(|holder| holder.asker.caller == *caller)
+    }
+
+    /// The condition of the first exception. A holder that is still beginning does not know its isolation level yet.
+    fn may_share_as_reader(&self, asker: &Asker<C>) -> bool {
+        let open = self.open(None);
+        let is_reading =
+            |holder: &Request<C>| holder.asker.is_reader && holder.state == RequestState::Holding;
+
+        asker.is_reader && self.holders().all(is_reading) && !open.has_writer && !open.has_snapshot_in_use
+    }
+
+    /// The requests that have the turn.
+    fn holders(&self) -> impl Iterator<Item = &Request<C>> {
+        self.requests.iter().filter(|request| request.state != RequestState::Queued)
+    }
+
+    fn advance(&mut self, id: RequestId, from: RequestState, to: RequestState) {
+        if let Some(request) =
+            self.requests.iter_mut().find(|request| request.id == id && request.state == from)
+        {
+            request.state = to;
+        }
+    }
+}

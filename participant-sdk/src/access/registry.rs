@@ -1,0 +1,356 @@
+//! The shell of the state machine in `access.rs`. It keeps one machine for each transaction at a resource.
+//!
+//! The program's side is made of two guards: [`InUse`] for a branch, and [`Request`] for a turn. Each reports its own drop to the
+//! machine, so a cancelled future or a panic leaves no state behind.
+//!
+//! Dropping a local transaction can run code of a driver. So the methods here never drop one while they hold the lock.
+
+use std::collections::hash_map::Entry;
+use std::fmt;
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::task::{Poll, Waker};
+
+use foldhash::HashMap;
+use pactum_core::id::{BranchId, TransactionId};
+use pactum_core::vote::AbortReason;
+use pactum_timers::sdk::{TASKS_PATIENCE, TURN_MARGIN};
+use tokio::task;
+use tokio::time::timeout;
+
+use super::{Access, Asker, Event, OpenBranches, RequestId, Role, State};
+use crate::context::Context;
+use crate::lone_commit::Watch;
+
+/// The branches that this process has begun at one resource, until their first hook. `L` is an open local transaction.
+pub(crate) struct Registry<L>(Mutex<Records<L>>);
+
+struct Records<L> {
+    by_transaction: HashMap<TransactionId, Record<L>>,
+    last_request: u64,
+}
+
+/// The machine of one transaction, and the handles that a pure machine cannot hold.
+struct Record<L> {
+    access: Access<L, Caller>,
+    /// The wakers of the queued requests.
+    wakers: Vec<(RequestId, Waker)>,
+    /// The watches of the branches that a `COMMIT` by the program could commit alone.
+    watches: Vec<(BranchId, Watch)>,
+}
+
+/// A task that works with one context. A called service has another context for each call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Caller {
+    task: Option<task::Id>,
+    context: usize,
+}
+
+impl Caller {
+    /// The code that runs now, with this context.
+    pub(crate) fn current(context: &Context) -> Self {
+        Self { task: task::try_id(), context: context.identity() }
+    }
+}
+
+impl Asker<Caller> {
+    /// An asker to which neither exception of the machine applies, so that it never shares the turn.
+    pub(crate) fn exclusive(caller: Caller) -> Self {
+        Self { caller, is_reader: false, is_outside_closure: false }
+    }
+}
+
+impl<L> Registry<L> {
+    /// Adds a branch that has no work yet. Call this before the coordinator knows of the branch, since a hook may then come at once.
+    pub(crate) fn begin(self: &Arc<Self>, id: TransactionId, branch: BranchId, role: Role) -> InUse<L> {
+        self.lock().by_transaction.entry(id).or_default().access.begin(branch, role);
+        InUse { registry: Arc::clone(self), id, branch, is_returned: false }
+    }
+
+    /// Gives the program the oldest idle branch of a transaction whose local transaction `fits`.
+    pub(crate) fn resume(
+        self: &Arc<Self>,
+        id: TransactionId,
+        fits: impl Fn(&L) -> bool,
+    ) -> Option<(InUse<L>, L)> {
+        let (branch, local) = self.with(id, |record| {
+            let (branch, _) = record.access.idle().find(|(_, local)| fits(local))?;
+            Some((branch, record.access.handle(branch, Event::Continue)?))
+        })?;
+
+        Some((InUse { registry: Arc::clone(self), id, branch, is_returned: false }, local))
+    }
+
+    /// Calls `look` with the local transaction of each idle branch, oldest first, until it returns a value.
+    pub(crate) fn find_idle<T>(
+        &self,
+        id: TransactionId,
+        mut look: impl FnMut(&mut L) -> Option<T>,
+    ) -> Option<T> {
+        self.with(id, |record| record.access.idle().find_map(|(_, local)| look(local)))
+    }
+
+    /// Describes the open branches of a transaction.
+    pub(crate) fn open(&self, id: TransactionId) -> OpenBranches {
+        self.with(id, |record| record.access.open(None))
+    }
+
+    /// Returns the reason if the database has refused work of this transaction.
+    pub(crate) fn failure(&self, id: TransactionId) -> Option<AbortReason> {
+        self.with(id, |record| record.access.failure().cloned())
+    }
+
+    /// Rolls back the work of a branch, if that is idle. The branch then votes no.
+    pub(crate) fn abandon(&self, id: TransactionId, branch: BranchId) {
+        drop(self.with(id, |record| record.access.handle(branch, Event::Abandon)));
+    }
+
+    /// Returns the watch of a branch that could commit alone.
+    pub(crate) fn watch(&self, id: TransactionId, branch: BranchId) -> Option<Watch> {
+        self.with(id, |record| {
+            record.watches.iter().find(|(watched, _)| *watched == branch).map(|(_, watch)| watch.clone())
+        })
+    }
+
+    /// Removes a branch for its first hook. If the program still uses the branch, it can no longer hand its work back.
+    pub(crate) fn take(&self, id: TransactionId, branch: BranchId) -> Option<State<L>> {
+        self.with(id, |record| {
+            record.watches.retain(|(watched, _)| *watched != branch);
+            record.access.take(branch)
+        })
+    }
+
+    /// Whether the branch was begun here, and has had no hook yet.
+    pub(crate) fn contains(&self, id: TransactionId, branch: BranchId) -> bool {
+        self.with(id, |record| record.access.contains(branch))
+    }
+
+    /// Asks for the turn of a transaction at this resource. The request keeps its place in the queue until it is dropped.
+    pub(crate) fn ask(self: &Arc<Self>, id: TransactionId, asker: Asker<Caller>) -> Request<L> {
+        let mut records = self.lock();
+        records.last_request += 1;
+        let request = RequestId(records.last_request);
+        let has_turn = records.by_transaction.entry(id).or_default().access.ask(request, asker);
+
+        Request { registry: Arc::clone(self), id, number: request, was_queued: !has_turn }
+    }
+
+    /// Runs `act` on the record of a transaction, and removes the record if that leaves it empty. Without a record, the result is
+    /// what an empty machine would answer.
+    fn with<T>(&self, id: TransactionId, act: impl FnOnce(&mut Record<L>) -> T) -> T {
+        match self.lock().by_transaction.entry(id) {
+            Entry::Vacant(_) => act(&mut Record::default()),
+            Entry::Occupied(mut entry) => {
+                let result = act(entry.get_mut());
+                if entry.get().access.is_empty() {
+                    entry.remove();
+                }
+                result
+            }
+        }
+    }
+
+    /// A poisoned lock is used as it is, because each step of the machine leaves it in a valid state.
+    fn lock(&self) -> MutexGuard<'_, Records<L>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A branch that the program is using. Dropping this guard is the event [`Event::Drop`].
+#[must_use = "dropped, the branch may vote no"]
+pub(crate) struct InUse<L> {
+    registry: Arc<Registry<L>>,
+    id: TransactionId,
+    branch: BranchId,
+    /// Set when the program has given the branch up. Other code may be using the branch by the time of the drop.
+    is_returned: bool,
+}
+
+impl<L> InUse<L> {
+    pub(crate) fn branch(&self) -> BranchId {
+        self.branch
+    }
+
+    /// Call this before the program does work that must not be lost. If the guard is dropped afterwards, the branch votes no.
+    pub(crate) fn may_lose_work(&self) {
+        self.handle(Event::Work);
+    }
+
+    pub(crate) fn set_role(&self, role: Role) {
+        self.registry.with(self.id, |record| record.access.set_role(self.branch, role));
+    }
+
+    /// Describes the other open branches of the same transaction.
+    pub(crate) fn others(&self) -> OpenBranches {
+        self.registry.with(self.id, |record| record.access.open(Some(self.branch)))
+    }
+
+    /// Whether a hook has taken the branch meanwhile.
+    pub(crate) fn has_ended(&self) -> bool {
+        !self.registry.contains(self.id, self.branch)
+    }
+
+    /// Keeps the watch of a branch that could commit alone.
+    pub(crate) fn watch(&self, watch: Watch) {
+        self.registry.with(self.id, |record| record.watches.push((self.branch, watch)));
+    }
+
+    /// Makes the finished work a part of the transaction.
+    ///
+    /// # Errors
+    /// A hook has taken the branch meanwhile. The caller gets its local transaction back, and must roll it back.
+    pub(crate) fn hand_back(mut self, local: L) -> Result<(), L> {
+        self.give_up(Event::HandBack(local)).map_or(Ok(()), Err)
+    }
+
+    /// Takes the branch out, so that the transaction may commit without it.
+    pub(crate) fn leave(mut self) {
+        self.give_up(Event::Leave);
+    }
+
+    /// Makes the branch vote no, for this reason.
+    pub(crate) fn fail(mut self, reason: AbortReason) {
+        self.give_up(Event::Fail(reason));
+    }
+
+    /// Removes a branch that no coordinator knows, and for which no hook will come.
+    pub(crate) fn forget(mut self) {
+        self.is_returned = true;
+        self.registry.take(self.id, self.branch);
+    }
+
+    fn give_up(&mut self, event: Event<L>) -> Option<L> {
+        self.is_returned = true;
+        self.handle(event)
+    }
+
+    fn handle(&self, event: Event<L>) -> Option<L> {
+        self.registry.with(self.id, |record| record.access.handle(self.branch, event))
+    }
+}
+
+impl<L> Drop for InUse<L> {
+    fn drop(&mut self) {
+        if !self.is_returned {
+            self.handle(Event::Drop);
+        }
+    }
+}
+
+/// A place in the queue of a transaction at a resource, and then the turn. Dropping it releases either.
+pub(crate) struct Request<L> {
+    registry: Arc<Registry<L>>,
+    id: TransactionId,
+    number: RequestId,
+    was_queued: bool,
+}
+
+/// The transaction's deadline has come before the turn.
+#[derive(Debug)]
+pub(crate) struct TooLate;
+
+impl<L> Request<L> {
+    /// Waits for the turn, at most until the deadline of the context.
+    pub(crate) async fn wait(&self, context: &Context) -> Result<(), TooLate> {
+        // Most requests are not queued. The box keeps the timer out of their futures.
+        if self.was_queued { Box::pin(self.wait_in_queue(context)).await } else { Ok(()) }
+    }
+
+    async fn wait_in_queue(&self, context: &Context) -> Result<(), TooLate> {
+        loop {
+            let left = context.time_left().saturating_sub(TURN_MARGIN.get());
+            if timeout(left.min(TASKS_PATIENCE.get()), self.turn()).await.is_ok() {
+                return Ok(());
+            }
+            if left.is_zero() {
+                return Err(TooLate);
+            }
+
+            let is_behind_own_task = self.registry.with(self.id, |record| {
+                record.access.has_waited(self.number);
+                !record.access.has_turn(self.number) && record.access.is_held_by(&Caller::current(context))
+            });
+            if is_behind_own_task {
+                warn_of_wait_for_own_task(self.id);
+            }
+        }
+    }
+
+    /// Waits for the turn, without a limit.
+    pub(crate) async fn turn(&self) {
+        poll_fn(|cx| {
+            self.registry.with(self.id, |record| {
+                record.wakers.retain(|(request, _)| *request != self.number);
+                if record.access.has_turn(self.number) {
+                    return Poll::Ready(());
+                }
+
+                record.wakers.push((self.number, cx.waker().clone()));
+                Poll::Pending
+            })
+        })
+        .await;
+    }
+
+    /// Call this when the `begin` returns the connection to the program.
+    pub(crate) fn has_begun(&self) {
+        self.registry.with(self.id, |record| record.access.has_begun(self.number));
+    }
+}
+
+impl<L> Drop for Request<L> {
+    fn drop(&mut self) {
+        let next = self.registry.with(self.id, |record| {
+            record.wakers.retain(|(request, _)| *request != self.number);
+            let next = record.access.release(self.number)?;
+            record.wakers.extract_if(.., |(request, _)| *request == next).next()
+        });
+
+        if let Some((_, waker)) = next {
+            waker.wake();
+        }
+    }
+}
+
+/// Tells a programmer why the program hangs, long before the error at the deadline does. A slow helper in a `join!` looks the
+/// same and is no mistake, so the process warns only once.
+fn warn_of_wait_for_own_task(id: TransactionId) {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        tracing::warn!(
+            transaction = %id,
+            "a begin is waiting for a branch that its own task holds, and fails at the deadline unless that branch is dropped: \
+             drop a branch before you call a helper that begins the same resource, or pass the branch to the helper"
+        );
+    });
+}
+
+impl<L> Default for Registry<L> {
+    fn default() -> Self {
+        Self(Mutex::new(Records { by_transaction: HashMap::default(), last_request: 0 }))
+    }
+}
+
+impl<L> Default for Record<L> {
+    fn default() -> Self {
+        Self { access: Access::default(), wakers: Vec::new(), watches: Vec::new() }
+    }
+}
+
+impl<L> fmt::Debug for Registry<L> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Registry").field("transactions", &self.lock().by_transaction.len()).finish()
+    }
+}
+
+impl<L> fmt::Debug for InUse<L> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("InUse").field("branch", &self.branch).finish_non_exhaustive()
+    }
+}
+
+impl<L> fmt::Debug for Request<L> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Request").field("number", &self.number).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,38 @@
+//! The options that an idempotency key names for its database, with `Key::begin_with`.
+//!
+//! The key's row is written after the work, in the work's local transaction. So the options must apply when the work begins.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use pactum_core::id::TransactionId;
+
+use crate::context::Context;
+use crate::resource::options::BeginOptions;
+
+/// The options of each running transaction whose key names some. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PreferredOptions(Arc<Mutex<BTreeMap<TransactionId, BeginOptions>>>);
+
+impl PreferredOptions {
+    /// Keeps the options until the application is done with the transaction.
+    pub(crate) fn set(&self, context: &Context, options: BeginOptions) {
+        if options == BeginOptions::new() {
+            return;
+        }
+
+        let (all, id) = (self.clone(), context.id());
+        self.lock().insert(id, options);
+        context.at_end(move || {
+            all.lock().remove(&id);
+        });
+    }
+
+    pub(crate) fn get(&self, id: TransactionId) -> Option<BeginOptions> {
+        self.lock().get(&id).copied()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TransactionId, BeginOptions>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
