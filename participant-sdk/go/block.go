@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// block is a call of Atomic or Join, or a Tx inside one. An inner block has a savepoint in each database
-// that it has used.
+// block is one level of a transaction: a call of Atomic or Join, or a Tx that was begun inside such a call. A nested
+// block has a savepoint in each database that it has used.
 type block struct {
 	transaction *transaction
 	parent      *block
@@ -19,13 +19,15 @@ type block struct {
 	hasEnlisted bool
 	unfinished  int // Its statements, calls and inner blocks that have not ended.
 
-	// Steps are statements, calls and hooks, also those of inner blocks. If the transaction has taken more
-	// steps than these two counts, other code has worked during this block.
+	// A step is a statement, a call to a service, or an added hook. steps counts those of this block and its nested
+	// blocks, and stepsBefore those of the transaction when this block began. If the transaction has more steps than
+	// their sum, other code has worked in it during this block.
 	steps, stepsBefore int
 }
 
 func (b *block) run(ctx context.Context, work func(context.Context) error) error {
-	// After a panic or runtime.Goexit, only this call ends the block.
+	// This deferred call rolls the block back after a panic or runtime.Goexit. Otherwise the block has already ended,
+	// and the call does nothing.
 	defer b.end(errRollback)
 	return b.end(work(context.WithValue(ctx, contextKey{}, b)))
 }
@@ -47,7 +49,7 @@ func (b *block) nest(isolation sql.IsolationLevel) (*block, error) {
 	return &block{transaction: t, parent: b, savepoint: name, stepsBefore: t.outermost.steps}, nil
 }
 
-// refusal returns the reason why the block takes no more work, or nil.
+// refusal returns the error for new work if this block or an enclosing one has ended or failed, and otherwise nil.
 func (b *block) refusal() error {
 	for ; b != nil; b = b.parent {
 		if b.hasEnded {
@@ -60,7 +62,7 @@ func (b *block) refusal() error {
 	return nil
 }
 
-// fail keeps the block from committing, and returns its first failure.
+// fail marks the block so that it cannot commit. It returns the first failure that was recorded.
 func (b *block) fail(cause error) error {
 	if b.failure == nil {
 		aborted, ok := cause.(*AbortedError)
@@ -82,7 +84,8 @@ func (b *block) isWithin(outer *block) bool {
 	return b != nil && (b == outer || b.parent.isWithin(outer))
 }
 
-// end keeps the block's work if err is nil and nothing has failed. Otherwise it rolls back, and says why.
+// end commits the block, or releases its savepoints, if err is nil and nothing has failed. Otherwise it rolls the block
+// back and returns the reason.
 func (b *block) end(err error) error {
 	t := b.transaction
 	t.mu.Lock()
@@ -121,7 +124,7 @@ func (b *block) end(err error) error {
 	return cmp.Or(err, b.parent.refusal())
 }
 
-// cancel is the Rollback of a Tx. If it cannot undo the work, the enclosing block reports that.
+// cancel implements Rollback for a Tx. If the work cannot be undone, the enclosing block fails and reports the error.
 func (b *block) cancel() error {
 	if err := b.end(errRollback); err != errRollback {
 		return err
@@ -150,8 +153,8 @@ func (b *block) rollBack(ctx context.Context) {
 		t.fail(errCallUndone)
 		return
 	}
-	// The other work may belong to this block, or to a goroutine that relies on it. So neither keeping it
-	// nor undoing it is safe.
+	// Other code has worked in the transaction since this block's savepoint. That work may belong to this block, or to
+	// a goroutine that expects it to commit. Neither keeping nor undoing it is safe, so the enclosing block fails.
 	if t.outermost.steps != b.stepsBefore+b.steps {
 		b.parent.fail(errOverlap)
 		return
@@ -168,7 +171,8 @@ func (b *block) rollBack(ctx context.Context) {
 	}
 }
 
-// releaseSavepoints keeps a savepoint while a later one is in use, since RELEASE would remove both.
+// releaseSavepoints releases the savepoints of blocks that have ended. It keeps a savepoint while a later one is still
+// in use, because RELEASE would remove both.
 func (t *transaction) releaseSavepoints(ctx context.Context) {
 	for _, br := range t.branches {
 		kept := len(br.savepoints)

@@ -15,8 +15,8 @@ import (
 // Version is the release of Pactum that this module belongs to.
 const Version = "0.3.0"
 
-// Client knows an application's pools. Its zero value is ready for use. Once it has made all its handles,
-// it is safe for concurrent use.
+// Client holds an application's pools. Its zero value is ready for use. Create all handles first. After that, the
+// client is safe for concurrent use.
 type Client struct {
 	// Traceparent, if set, returns the W3C traceparent of the context's current span.
 	Traceparent func(context.Context) string
@@ -28,7 +28,7 @@ type Client struct {
 // Atomic runs work in one transaction, which commits if work returns nil. After a conflict, work runs again.
 // Any error other than an [OutcomeUnknownError] means that nothing has committed.
 //
-// Inside another block, Atomic is a savepoint in all databases, and the outer block's options apply.
+// Inside another block, Atomic sets a savepoint in all databases instead, and the outer block's options apply.
 func (c *Client) Atomic(ctx context.Context, work func(context.Context) error, options ...Option) error {
 	settings := c.settings(ctx, options)
 	if outer := blockOf(ctx); outer != nil {
@@ -70,8 +70,9 @@ type hook struct {
 	run   func(context.Context) error
 }
 
-// AfterCommit runs a function once the context's transaction has committed. The function gets a [Local]
-// context, and its error or panic is logged with slog. In a called service, AfterCommit fails the transaction.
+// AfterCommit runs a function once the context's transaction has committed. The function gets a [Local] context, and
+// its error or panic is logged with slog. In a called service, which never learns the outcome, AfterCommit fails the
+// transaction.
 func AfterCommit(ctx context.Context, run func(context.Context) error) error {
 	b := blockOf(ctx)
 	if b == nil {
@@ -99,7 +100,7 @@ func runHook(ctx context.Context, run func(context.Context) error) {
 		}
 	}()
 
-	// The rows have committed, so the hook is due even if the request was cancelled.
+	// The transaction has committed, so the hook must run even if the request was cancelled.
 	if err := run(Local(context.WithoutCancel(ctx))); err != nil {
 		slog.ErrorContext(ctx, "pactum: a hook failed after the commit", "error", err)
 	}

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// cleanupTimeout limits the steps that must go on after the application's context has ended.
+// cleanupTimeout is the time limit for steps that must run even after the application's context was cancelled, such as
+// a rollback.
 const cleanupTimeout = 10 * time.Second
 
 // The transaction states of PostgreSQL's protocol. A closed connection counts as idle.
@@ -16,7 +17,7 @@ const (
 	statusFailed  = 'E'
 )
 
-// pool is one of the application's pools. Two values for the same pool are equal.
+// pool wraps one of the application's pools. Two values that wrap the same pool compare equal with ==.
 type pool interface {
 	acquire(context.Context) (connection, error)
 	size() int
@@ -28,7 +29,8 @@ type connection interface {
 	text(ctx context.Context, query string, args ...any) (string, error)
 	status() byte
 	release()
-	// discard closes the connection, which a cancelled statement may still be using.
+	// discard closes the connection instead of returning it to the pool, because a cancelled statement may still be
+	// using it.
 	discard()
 }
 

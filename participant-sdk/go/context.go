@@ -5,15 +5,17 @@ import (
 	"sync/atomic"
 )
 
-// contextKey has a *block or a *local as its value, so that the inner one hides the outer one.
+// contextKey is the key for both *block and *local values. They share one key so that the one added last hides the
+// other.
 type contextKey struct{}
 
 type local struct{ openBlocks atomic.Int32 }
 
-// Local returns a context with which handles pass statements to their pools, outside of any block.
+// Local returns a context for work outside of any block. With it, a handle passes statements straight to its pool.
 //
-// While a block that began with this context runs, the context itself is refused, because its use probably
-// means that the block took the wrong variable. So call Local for each request, job or goroutine.
+// While a block that was started from this context is running, statements that use this context are refused. Such a
+// statement probably comes from inside the block, which has used the outer ctx variable by mistake. So call Local
+// separately for each request, job or goroutine.
 func Local(ctx context.Context) context.Context {
 	return context.WithValue(ctx, contextKey{}, new(local))
 }
@@ -26,7 +28,8 @@ func blockOf(ctx context.Context) *block {
 	return b
 }
 
-// binding says whether statements go through a Tx, and where that Tx began.
+// binding records whether statements go through a Tx. For a Tx that began inside a block, block is its nested block.
+// For a Tx that began outside of any block, isLocalTx is true.
 type binding struct {
 	block     *block
 	isLocalTx bool

@@ -7,11 +7,12 @@ import (
 )
 
 var (
-	// ErrNoBlock refuses work that would commit alone because a context was forgotten.
+	// ErrNoBlock is returned for work whose context comes from neither a block nor Local. Such work would commit by
+	// itself, probably by mistake.
 	ErrNoBlock = errors.New("pactum: pass the block's context, or pactum.Local(ctx) to work outside of a block")
-	// ErrBlockEnded refuses work that comes after the end of its block.
+	// ErrBlockEnded is returned for work that starts after its block has ended.
 	ErrBlockEnded = errors.New("pactum: the block has ended")
-	// ErrInvalidContext refuses a request to a called service.
+	// ErrInvalidContext is returned in a called service if the request has no valid pactum-context header.
 	ErrInvalidContext = errors.New("pactum: the header pactum-context is missing or invalid")
 
 	errOuterContext = fmt.Errorf("%w: a running block began with this Local context", ErrNoBlock)
@@ -21,7 +22,7 @@ var (
 	errNestedMode   = errors.New("pactum: a transaction in a block cannot change the isolation level or mode")
 )
 
-// The causes of an AbortedError.
+// These errors appear as the Cause of an AbortedError.
 var (
 	errHookInService = errors.New("a called service cannot have hooks: write to the outbox instead")
 	errForeignTx     = errors.New("the block used a Tx that began outside of it: begin the Tx in the block")
@@ -35,13 +36,13 @@ var (
 		"put all that work into one nested Atomic, and use its context")
 )
 
-// errRollback ends a block that has no error of its own to report.
+// errRollback is used internally to roll back a block that has no error to report.
 var errRollback = errors.New("pactum: rolled back")
 
 // AbortedError means that the block cannot commit, even if it ignores this error.
 type AbortedError struct {
 	Cause error
-	// Conflict is true if another run may succeed.
+	// Conflict is true after a deadlock or a similar conflict, so that a retry may succeed.
 	Conflict bool
 }
 
@@ -50,7 +51,8 @@ func (e *AbortedError) Unwrap() error { return e.Cause }
 
 // OutcomeUnknownError means that the transaction may have committed. Pass Receipt to [Client.Outcome].
 //
-// It does not unwrap to Cause, so that code which retries after connection errors cannot repeat the work.
+// The error does not unwrap to Cause. Otherwise code that retries after connection errors would repeat work that may
+// have committed.
 type OutcomeUnknownError struct {
 	Receipt string
 	Cause   error

@@ -9,8 +9,8 @@ import (
 	"net/http"
 )
 
-// Transport passes the transaction of a request's context to the called service. Like a handle, it needs the
-// context of a block or a [Local] one.
+// Transport is an http.RoundTripper that lets the called service join the transaction in the request's context. Like a
+// database handle, it needs the context of a block or one from [Local].
 type Transport struct {
 	// Base sends the requests. The default is http.DefaultTransport.
 	Base http.RoundTripper
@@ -49,8 +49,8 @@ func (t Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	return nil, err
 }
 
-// Middleware runs a handler in its caller's transaction, and answers 400 to a request without one. It holds
-// the response back until the work is prepared. A status of 400 or more rolls the work back.
+// Middleware runs a handler in its caller's transaction, and answers 400 to a request that names no transaction. It
+// holds the response back until the work is prepared. If the handler's status is 400 or more, the work is rolled back.
 func (c *Client) Middleware(options ...Option) func(http.Handler) http.Handler {
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -76,7 +76,8 @@ func (c *Client) Middleware(options ...Option) func(http.Handler) http.Handler {
 	}
 }
 
-// heldResponse has no Flush, Hijack or Unwrap, so that a handler cannot respond early.
+// heldResponse buffers a handler's response. It has no Flush, Hijack or Unwrap, so that the handler cannot respond
+// before its work is prepared.
 type heldResponse struct {
 	header http.Header
 	status int
@@ -97,7 +98,8 @@ func (h *heldResponse) Write(data []byte) (int, error) {
 }
 
 func (h *heldResponse) sendTo(w http.ResponseWriter) {
-	// A proxying handler may have copied this header from a further service.
+	// Drop the handler's own pactum-enlisted header, which a proxying handler may have copied from another service's
+	// response. It would overwrite ours.
 	h.header.Del(enlistedHeader)
 	maps.Copy(w.Header(), h.header)
 	w.WriteHeader(cmp.Or(h.status, http.StatusOK))

@@ -13,11 +13,11 @@ import (
 type Key struct {
 	// Scope keeps the keys of different customers apart.
 	Scope, Key string
-	// Request describes the work. The same key with another request is a [KeyReusedError].
+	// Request describes what was asked for. Using the same key with a different Request gives a [KeyReusedError].
 	Request string
 	// Keep is the time until the key expires. Zero means the database's default.
 	Keep time.Duration
-	// Database is the handle, a *sql.DB or *Pool, that stores the keys. The default is the client's first.
+	// Database is the handle, a *sql.DB or *Pool, that stores the keys. The default is the client's first handle.
 	Database any
 }
 

@@ -16,10 +16,11 @@ type settings struct {
 	name, traceparent string
 }
 
-// WithTimeout limits each run of the block. The default is the gateway's, usually 30 seconds.
+// WithTimeout sets the time limit for each attempt of the block. The default is set by the gateway, and is usually 30
+// seconds.
 func WithTimeout(timeout time.Duration) Option { return func(s *settings) { s.timeout = timeout } }
 
-// WithName sets the name that operators see, such as "checkout".
+// WithName sets the name under which operators see the transaction, such as "checkout".
 func WithName(name string) Option { return func(s *settings) { s.name = name } }
 
 // WithRetries sets how often the block may run again after a conflict. The default is 10.

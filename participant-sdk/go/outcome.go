@@ -5,10 +5,11 @@ import (
 	"time"
 )
 
-// Outcome is what the gateway knows about a transaction. docs/gateway.md lists further, rare values.
+// Outcome is what the gateway knows about how a transaction has ended. docs/gateway.md lists some rare values besides
+// the constants below.
 type Outcome string
 
-// After Pending or Unknown, ask again.
+// The usual outcomes. Pending and Unknown are not final, so ask again later.
 const (
 	Committed Outcome = "committed"
 	Aborted   Outcome = "aborted"
@@ -18,7 +19,8 @@ const (
 
 func (o Outcome) isFinal() bool { return o != Pending && o != Unknown }
 
-// Outcome asks with the receipt of an [OutcomeUnknownError], at most once through each pool.
+// Outcome asks whether a transaction has committed, given the receipt of an [OutcomeUnknownError]. It tries each pool
+// at most once, and stops at the first final answer.
 func (c *Client) Outcome(ctx context.Context, receipt string) (Outcome, error) {
 	outcome, failure := Unknown, errNoPool
 	for _, p := range c.pools {
@@ -49,11 +51,11 @@ func ask(ctx context.Context, p pool, receipt string) (Outcome, error) {
 	return Outcome(answer), err
 }
 
-// resolve finds the result of a COMMIT whose answer was lost.
+// resolve finds out whether the transaction has committed, after the answer to its COMMIT was lost.
 func (t *transaction) resolve(ctx context.Context) error {
 	gatewayHasWaited := hasState(t.lostAnswer, "08007")
 	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
-		// An error comes with Unknown, and is a reason to ask again.
+		// The error can be ignored: it comes with the outcome Unknown, after which the loop asks again.
 		switch outcome, _ := t.client.Outcome(ctx, t.finished); {
 		case outcome == Committed:
 			return nil

@@ -18,7 +18,8 @@ func (c *Client) Pool(pool *pgxpool.Pool) *Pool {
 	return handle
 }
 
-// BeginTx is Begin with options. In a block, it refuses those that a savepoint cannot provide.
+// BeginTx is like Begin, with options. In a block, the Tx is only a savepoint, so BeginTx refuses options that a
+// savepoint cannot provide, such as a stricter isolation level.
 func (p *Pool) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
 	return p.begin(ctx, options, func(ctx context.Context) (pgx.Tx, error) { return p.pool.BeginTx(ctx, options) })
 }
@@ -54,7 +55,8 @@ func (c pgxConnection) text(ctx context.Context, query string, args ...any) (str
 func (c pgxConnection) status() byte { return pgxStatus(c.conn) }
 func (c pgxConnection) release()     { c.pooled.Release() }
 
-// discard closes the socket, since nothing else in a pgx.Conn is safe for concurrent use.
+// discard closes the socket directly. Another goroutine may still use the pgx.Conn, whose own methods are not safe for
+// concurrent use.
 func (c pgxConnection) discard() { c.pooled.Hijack().PgConn().Conn().Close() }
 
 func pgxStatus(conn *pgx.Conn) byte {

@@ -59,7 +59,7 @@ func (r *pgxRouter) Query(ctx context.Context, query string, args ...any) (pgx.R
 	return pgxRows{rows, s}, nil
 }
 
-// QueryRow runs a query, which ends with the row's Scan.
+// QueryRow runs a query. The statement counts as running until Scan is called on the row.
 func (r *pgxRouter) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
 	ctx, target, s, err := r.start(ctx)
 	if err != nil {
@@ -68,7 +68,7 @@ func (r *pgxRouter) QueryRow(ctx context.Context, query string, args ...any) pgx
 	return pgxRow{target.QueryRow(ctx, query, args...), s}
 }
 
-// SendBatch sends a batch, which ends when its results are closed.
+// SendBatch sends a batch. The batch counts as running until its results are closed.
 func (r *pgxRouter) SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchResults {
 	ctx, target, s, err := r.start(ctx)
 	if err != nil {
@@ -89,7 +89,7 @@ func (r *pgxRouter) CopyFrom(
 	return count, s.end(err)
 }
 
-// Begin begins a transaction in this database. In a block, that is a savepoint.
+// Begin begins a transaction in this database. In a block, it sets a savepoint instead.
 func (r *pgxRouter) Begin(ctx context.Context) (pgx.Tx, error) {
 	return r.begin(ctx, pgx.TxOptions{}, r.outside.Begin)
 }
@@ -140,7 +140,7 @@ func (tx *pgxTx) Rollback(ctx context.Context) error {
 	return asTxError(tx.block.cancel())
 }
 
-// asTxError returns the error that callers expect from a deferred Rollback after a Commit.
+// asTxError converts ErrBlockEnded to pgx.ErrTxClosed, which callers expect from a deferred Rollback after a Commit.
 func asTxError(err error) error {
 	if err == ErrBlockEnded {
 		return pgx.ErrTxClosed

@@ -6,7 +6,8 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 )
 
-// pgxRows, pgxRow and pgxBatch end their statement when pgx has finished with the connection.
+// pgxRows, pgxRow and pgxBatch wrap the results of pgx. Each marks its statement as ended once pgx no longer needs the
+// connection.
 type pgxRows struct {
 	pgx.Rows
 	statement *statement
@@ -39,15 +40,15 @@ type pgxBatch struct {
 }
 
 func (b *pgxBatch) Close() error {
-	// A second Close of a failed batch could touch a connection that is back in the pool.
+	// Close a failed batch only once. A second Close could touch a connection that is already back in the pool.
 	if b.err == nil {
 		b.err = b.statement.end(b.BatchResults.Close())
 	}
 	return b.err
 }
 
-// refusedRows and refusedBatch carry an error to where users of pgx look for it. pgx adds methods to its
-// interfaces in minor releases, and the embedded ones keep this package compiling then.
+// refusedRows and refusedBatch are empty results that return an error from their methods, where users of pgx look for
+// it. They embed pgx's interfaces so that this package still compiles when a minor release of pgx adds a method.
 type refusedRows struct {
 	pgx.Rows
 	err error

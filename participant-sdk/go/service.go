@@ -15,15 +15,15 @@ const (
 	traceHeader    = "traceparent"
 )
 
-// Reply is a service's response, in any transport.
+// Reply is the response of a called service, in a form that is independent of the transport.
 type Reply struct {
 	Header http.Header
 	// Refused means that the service has reported an error, as with an HTTP status of 400 or more.
 	Refused bool
 }
 
-// Call lets a service take part in the context's block, for transports other than [Transport]. It adds
-// Pactum's headers to request and then runs send, which returns an error only if there was no response.
+// Call lets a service take part in the context's block, for transports other than [Transport]. It adds Pactum's headers
+// to request, and then runs send. The function send must return an error only if no response has arrived.
 func Call(ctx context.Context, request http.Header, send func() (Reply, error)) error {
 	b := blockOf(ctx)
 	if b == nil {
@@ -85,8 +85,9 @@ func (b *block) endCall(reply Reply, err error) error {
 	return nil
 }
 
-// Join runs work once in a caller's transaction, for transports other than [Client.Middleware]. It adds
-// Pactum's headers to response, which the caller needs also after an error. Respond only after Join returns.
+// Join runs work once in a caller's transaction, for transports other than [Client.Middleware]. It adds Pactum's
+// headers to response. Send these headers to the caller even if Join returns an error, and respond only after Join has
+// returned.
 func (c *Client) Join(
 	ctx context.Context, request, response http.Header, work func(context.Context) error, options ...Option,
 ) (err error) {
@@ -99,7 +100,7 @@ func (c *Client) Join(
 		return err
 	}
 
-	// The caller must learn of a conflict even if the handler has turned it into a panic.
+	// Set the abort headers in a deferred function, so that the caller learns of a conflict even if the handler panics.
 	defer func() {
 		aborted := t.abortSent
 		if aborted == "" && t.hadConflict(err) {

@@ -17,7 +17,7 @@ func (c *Client) SQL(pool *sql.DB) *sql.DB {
 	return handle
 }
 
-// sqlPool is also the driver.Connector of its handle.
+// sqlPool wraps the application's *sql.DB. It also serves as the driver.Connector of that pool's handle.
 type sqlPool struct{ *sql.DB }
 
 func (p sqlPool) Connect(context.Context) (driver.Conn, error) { return &sqlRouter{pool: p}, nil }

@@ -7,8 +7,9 @@ import (
 	"errors"
 )
 
-// sqlRouter is what database/sql takes for a connection of a handle. Because it routes at this level, an
-// sql.Stmt or sql.Tx cannot bypass the block, and libraries get the *sql.DB that they ask for.
+// sqlRouter is the driver.Conn of a handle. It sends each statement to its block's branch, or to the pool if there is
+// no block. Routing at the driver's level lets the handle be a real *sql.DB, as libraries expect, and keeps an sql.Stmt
+// or sql.Tx from bypassing the block.
 type sqlRouter struct {
 	binding
 	pool     sqlPool
@@ -21,7 +22,8 @@ type sqlTarget interface {
 	QueryContext(context.Context, string, ...any) (*sql.Rows, error)
 }
 
-// IsValid makes database/sql close the router after each use, which returns a borrowed connection.
+// IsValid always returns false, so that database/sql closes the router after each use. Closing gives a borrowed
+// connection back to the pool.
 func (r *sqlRouter) IsValid() bool { return false }
 
 // CheckNamedValue leaves the conversion of arguments to the real driver.
@@ -41,7 +43,8 @@ func (r *sqlRouter) Close() error {
 	return r.borrowed.Close()
 }
 
-// borrow keeps one connection for work outside of blocks, so that an sql.Conn stays one session.
+// borrow runs use on a connection of the pool, for work outside of blocks. The router keeps that connection until it is
+// closed, so that all statements of an sql.Conn run in the same session.
 func (r *sqlRouter) borrow(ctx context.Context, use func() error) (err error) {
 	if r.borrowed != nil {
 		return use()
@@ -149,7 +152,8 @@ func (r *sqlRouter) Rollback() error {
 
 func (r *sqlRouter) unbind() { r.binding = binding{} }
 
-// sqlStmt keeps only the text, since each use may go to another connection. pgx prepares and caches it there.
+// sqlStmt is a prepared statement that stores only its SQL text, because each use may go to a different connection. pgx
+// prepares and caches the statement on that connection.
 type sqlStmt struct {
 	router *sqlRouter
 	query  string

@@ -8,7 +8,8 @@ import (
 	"reflect"
 )
 
-// sqlRows passes the pool's rows to the handle, and ends their statement when they are closed.
+// sqlRows adapts the rows from the application's pool to the handle's driver interface. Closing the rows marks their
+// statement as ended.
 type sqlRows struct {
 	rows      *sql.Rows
 	types     []*sql.ColumnType

@@ -15,7 +15,7 @@ type branch struct {
 	savepoints []*block
 }
 
-// statement has a branch's connection to itself until its results are read.
+// statement is a running statement. It has exclusive use of its branch's connection until its results are read.
 type statement struct {
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -24,7 +24,7 @@ type statement struct {
 	ended  chan struct{}
 }
 
-// start makes a database ready for one of the application's statements.
+// start opens the pool's branch if necessary, and reserves its connection for one of the application's statements.
 func (b *block) start(ctx context.Context, p pool) (*statement, error) {
 	t := b.transaction
 	t.mu.Lock()
@@ -74,8 +74,9 @@ func (s *statement) prepare() error {
 		return errBranchEnded
 	}
 
-	// Open rows elsewhere may have brought new locks. If the driver hides its status, only the gateway can
-	// tell that the branch was rolled back by hand.
+	// pactum.turn() waits until this database shows all commits that the transaction may have seen elsewhere. Also call
+	// it while another database has open rows, since reading them can take new locks. And call it if the driver does
+	// not report its status, since only the gateway can then tell whether the application has rolled the branch back.
 	othersRun := slices.ContainsFunc(t.branches, func(other *branch) bool { return other.running != nil })
 	if br.needsTurn || othersRun || status == statusUnknown {
 		if _, err := br.conn.text(s.ctx, "SELECT pactum.turn()"); err != nil {
@@ -86,7 +87,8 @@ func (s *statement) prepare() error {
 	return s.block.setSavepoints(s.ctx, br)
 }
 
-// end frees the connection, and returns its argument. It may be called twice, and on nil outside of a block.
+// end releases the branch's connection for the next statement, and returns err unchanged. It is safe to call end twice,
+// and on the nil statement that is used outside of a block.
 func (s *statement) end(err error) error {
 	if s == nil {
 		return err

@@ -14,20 +14,21 @@ import (
 	"time"
 )
 
-// firstWait limits a block without a timeout until the gateway has told its default.
+// firstWait is the time limit for waits in a block that has no timeout of its own. It applies only until the gateway
+// has reported its default timeout.
 const firstWait = 30 * time.Second
 
-// contextForm matches a transaction's id, and its milliseconds left.
+// contextForm matches a Pactum context, and captures the transaction's id and the milliseconds until its deadline.
 var contextForm = regexp.MustCompile(`^([0-9a-f]{32}-[0-9a-f]{32})-([0-9]{1,7})$`)
 
-// transaction is one run of an outermost block.
+// transaction is one attempt to run an outermost block.
 type transaction struct {
 	settings
 	client   *Client
 	isJoined bool
 
-	// mu guards the fields below, and all blocks and branches. It is held during the client's own
-	// statements, but not during those of the application.
+	// mu guards the fields below, and all blocks and branches. It is held while this package runs its own statements,
+	// but not while the application's statements run.
 	mu         sync.Mutex
 	ctx        context.Context
 	id         string
@@ -57,7 +58,7 @@ func (t *transaction) run(ctx context.Context, work func(context.Context) error)
 	return t.outermost.run(ctx, work)
 }
 
-// bounded ends a wait at the transaction's timeout.
+// bounded returns a context that is cancelled at the transaction's deadline.
 func (t *transaction) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(ctx, cmp.Or(t.deadline, time.Now().Add(firstWait)))
 }
@@ -70,7 +71,8 @@ func (t *transaction) lockAndFail(cause error) error {
 	return t.fail(cause)
 }
 
-// hadConflict also finds a conflict that the block has replaced with an error of its own.
+// hadConflict reports whether the transaction has failed because of a conflict, even if the block has returned a
+// different error.
 func (t *transaction) hadConflict(err error) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -175,7 +177,8 @@ func (t *transaction) commit(ctx context.Context) (err error) {
 	return nil
 }
 
-// commitRoot ignores a cancellation, which could not stop the commit and would only lose its answer.
+// commitRoot sends the COMMIT that commits the whole transaction. It ignores the cancellation of ctx, which could not
+// stop the commit and would only lose its answer.
 func (t *transaction) commitRoot(ctx context.Context, conn connection) error {
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), t.deadline.Add(cleanupTimeout))
 	defer cancel()

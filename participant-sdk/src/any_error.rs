@@ -12,20 +12,22 @@ use crate::snapshot::SnapshotError;
 
 /// Any error that a request can get from Pactum. Give your error enum one variant of this type, and name it in
 /// [`errors_into!`](crate::errors_into).
-// No variant is transparent, because `atomic` must find the inner error among the sources to decide on another run.
+// No variant is `#[error(transparent)]`. That would hide the inner error from the chain of sources, where `atomic`
+// looks for it to decide whether to retry the transaction.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PactumError {
     /// The transaction as a whole has failed, or its outcome is unknown.
     #[error("{0}")]
     Transaction(#[from] TransactionError),
-    /// A database or a store could not take part.
+    /// A database or a store could not join the transaction.
     #[error("{0}")]
     Branch(#[from] BranchError),
-    /// A resource of your own could not take part.
+    /// A custom resource could not join the transaction.
     #[error("{0}")]
     Enlist(#[from] EnlistError),
-    /// A wait for the commits of others has failed.
+    /// The program could not [catch up](crate::catch_up): its wait for other transactions to finish committing has
+    /// failed.
     #[error("{0}")]
     CatchUp(#[from] CatchUpError),
     /// A lease could not be taken or kept.
@@ -97,7 +99,8 @@ macro_rules! errors_into {
     };
 }
 
-// A `cfg` inside a macro would test the features of the calling crate. So each feature has two macros.
+// A `cfg` inside a macro would test the features of the calling crate, not ours. So each helper macro below is defined
+// twice: with its conversion if our feature is on, and empty if the feature is off.
 
 #[cfg(feature = "outbox")]
 #[doc(hidden)]

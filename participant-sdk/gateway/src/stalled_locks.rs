@@ -1,7 +1,8 @@
-//! Ends the statements that wait for a lock of a stalled transaction, which keeps that lock until a database or the log is back.
+//! Cancels statements that wait for a lock of a *stalled* transaction, which cannot end until a database or the log is
+//! back.
 //!
-//! Coordinators do this for branches. But most statements of a gateway's clients belong to no branch, and would take all of
-//! their workers just the same.
+//! Coordinators end such waits for branches. But most statements of a gateway's clients belong to no branch, and their
+//! waits would still tie up all of the clients' workers.
 
 use std::sync::Arc;
 
@@ -13,13 +14,14 @@ use tokio::time::{sleep, timeout};
 use crate::refusals;
 use crate::shared::{Served, Shared};
 
-/// While statements run into such locks, the databases are looked at this many times as often.
+/// After a statement had to be cancelled, the databases are checked this many times more often.
 const HASTE: u32 = 10;
 
-/// For how many looks that lasts after each statement that was ended.
+/// For how many checks the higher rate lasts after the latest cancelled statement.
 const HASTY_LOOKS: u32 = 100;
 
-/// Runs as long as the gateway. The databases are asked nothing while no part is down.
+/// Checks the databases periodically, for as long as the gateway runs. The databases are queried only while the
+/// coordinators know of an outage.
 pub(crate) async fn watch(shared: Arc<Shared>) {
     let mut hasty_looks: u32 = 0;
     loop {
@@ -40,24 +42,27 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
     }
 }
 
-/// Returns whether a statement of our clients was waiting.
+/// Cancels the statements in one database that wait for a stalled transaction. Returns whether any belonged to a client
+/// of this gateway.
 async fn end_waits(shared: &Shared, served: &Served) -> bool {
     let resource = served.database.resource();
     let waits = resource.waiting_for_prepared().await;
     if waits.is_empty() {
         return false;
     }
+
     let holders = waits.iter().map(|(_, holder)| *holder).collect();
     let stalled = shared.pactum.stalled(holders).await.unwrap_or_default();
     if stalled.is_empty() {
         return false;
     }
 
-    // The answer may have taken a while, and a session may run another statement by now.
+    // List the waits again, because the coordinator's answer may have taken a while, and a session may be running
+    // another statement by now.
     let mut has_found = false;
     for (process, holder) in resource.waiting_for_prepared().await {
         let Some(outage) = stalled.get(&holder) else { continue };
-        // A session's key begins with the id of its server process.
+        // Find the client's session. Its cancel key begins with the pid of its server process.
         let keys = shared.keys();
         let session =
             keys.iter().find(|(key, it)| key.starts_with(&process.to_be_bytes()) && it.is_at(served.name()));

@@ -7,15 +7,15 @@ import { activeTraceparent } from "./trace";
 import { Transaction, type TransactionOptions } from "./transaction";
 
 export interface AtomicOptions extends TransactionOptions {
-  /** How often the block runs again after a conflict. The default is 10. */
+  /** How often the block is retried after a conflict. The default is 10. */
   retries?: number | undefined;
-  /** A repeated request gets the first result, as parsed from its JSON, and skips the block. */
+  /** With a key, a repeated request does not run the block. It gets the first request's result, parsed from JSON. */
   idempotency?: IdempotencyKey | undefined;
 }
 
 /**
- * Runs the work in one transaction across all databases, and again after a conflict.
- * Inside another block it is a savepoint, and the options of the outermost block apply.
+ * Runs the work, called a block, in one transaction across all databases, and retries it after a conflict. Inside
+ * another block, it sets a savepoint instead, and the options of the outermost block apply.
  */
 export async function atomic<T>(work: Work<T>, options: AtomicOptions = {}): Promise<T> {
   const { retries = 10, idempotency, traceparent = activeTraceparent() } = options;
@@ -33,7 +33,7 @@ export async function atomic<T>(work: Work<T>, options: AtomicOptions = {}): Pro
       result = await block.run(idempotency ? () => runOnce(block, idempotency, work) : work);
       await transaction.commit();
     } catch (error) {
-      // The transaction remembers a conflict that the application has caught or wrapped.
+      // Check the recorded failure first, because the application may have caught or wrapped a conflict.
       const mayRepeat = run < retries && isConflict(transaction.failure ?? error);
       await transaction.close();
       if (!mayRepeat) throw error;

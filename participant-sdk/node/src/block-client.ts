@@ -8,7 +8,10 @@ import { currentBlock, scopes } from "./scope";
 type Callback = (error: unknown, result?: QueryResult) => void;
 type Statement = string | (QueryConfig & { callback?: Callback; submit?: unknown });
 
-/** What the application gets instead of a connection. A real one could be kept and used after the block's end. */
+/**
+ * The stand-in for a connection that the application gets inside a block. A real connection is never handed out,
+ * because the application could keep it and use it after the block has ended.
+ */
 export class BlockClient extends EventEmitter {
   readonly escapeIdentifier = escapeIdentifier;
   readonly escapeLiteral = escapeLiteral;
@@ -21,7 +24,10 @@ export class BlockClient extends EventEmitter {
     this.source = source;
   }
 
-  /** A client follows its user into nested blocks. Anywhere else, it stays with the block that took it. */
+  /**
+   * The block that this client's statements belong to. That is the current block if it is nested in the block that took
+   * the client. Otherwise it is the block that took the client.
+   */
   get block(): Block {
     const current = currentBlock();
     return current?.path.includes(this.#owner) ? current : this.#owner;
@@ -39,11 +45,12 @@ export class BlockClient extends EventEmitter {
       : this.block.query(this.source, config, values);
     if (!callback) return result;
 
-    // The promise gives the callback its caller's scope. The driver would give it that of the socket.
+    // Call the callback from a promise, so that it runs in its caller's async scope. The driver would run it in the
+    // scope of the socket.
     result.then((answer) => callback(null, answer), callback);
     return undefined;
   }
 
-  /** The transaction keeps the connection until its end. */
+  /** Does nothing, because the transaction keeps the connection until it ends. */
   release(): void {}
 }

@@ -1,4 +1,5 @@
-// The lifetime of a block, and the savepoints of a nested one.
+// A block is one call of atomic() or join(). This file tracks whether it is still open, and manages the savepoints of
+// nested blocks.
 
 import type { QueryConfig, QueryResult } from "pg";
 import type { Connection, Database } from "./database";
@@ -14,11 +15,11 @@ export class Block {
   readonly hooks: Work<unknown>[] = [];
 
   #state: "open" | "succeeded" | "failed" = "open";
-  /** The statements, calls and nested blocks that have not ended, including those of nested blocks. */
+  /** How many statements, calls and nested blocks are still running in this block and in those nested in it. */
   #running = 0;
-  /** The branches that have this block's savepoint. Each gets it with the block's first statement there. */
+  /** The branches on which this block's savepoint is set. It is set just before the block's first statement there. */
   readonly #saved = new Set<Connection>();
-  /** Why a rollback to the savepoint would undo too little or too much. */
+  /** Set if a rollback to this block's savepoint would undo too little or too much. The text gives the reason. */
   #irreversible: string | undefined;
   #child: Block | undefined;
   #children: Promise<unknown> = Promise.resolve();
@@ -36,11 +37,12 @@ export class Block {
     return this.path.some((block) => block.#state === "failed");
   }
 
-  /** Throws unless the block can take more work. */
+  /** Throws if the block has ended, or the transaction has failed. */
   check(): void {
     if (this.path.some((block) => block.#state !== "open")) {
       const error = new UsageError("the block has ended: await this work in the block, or start it with outside()");
-      // The earlier statements of a forgotten task must not commit without this one.
+      // This statement comes from a task that was not awaited. Abort the transaction, so that the task's earlier
+      // statements do not commit without it.
       throw this.#isRolledBack ? error : this.transaction.doom(error);
     }
     this.transaction.check();
@@ -61,7 +63,9 @@ export class Block {
     }
   }
 
-  /** Runs work that must end before the block does. */
+  /**
+   * Runs a statement, call or nested block, and counts it as running, so that the block cannot succeed before it ends.
+   */
   async track<T>(work: () => Promise<T>): Promise<T> {
     this.check();
     for (const block of this.path) block.#running++;
@@ -105,7 +109,7 @@ export class Block {
     for (const block of this.path) block.#irreversible = "it has called a service";
   }
 
-  /** Runs a nested block. Savepoints form a stack, so it first waits for those that were started earlier. */
+  /** Runs a nested block. It first waits for nested blocks that started earlier, because savepoints cannot overlap. */
   async nest<T>(work: (inner: Block) => T | PromiseLike<T>, isolation?: Isolation): Promise<T> {
     const level = this.transaction.options.isolation ?? "read committed";
     if (isolation && ISOLATION_LEVELS.indexOf(isolation) > ISOLATION_LEVELS.indexOf(level)) {
@@ -130,7 +134,7 @@ export class Block {
       this.hooks.push(...child.hooks);
       return result;
     } finally {
-      // The rollback of an outer block removes the child's savepoints too.
+      // Skip this if an outer block has failed, because its rollback removes the child's savepoints too.
       if (!this.#isRolledBack) await this.transaction.enqueue(() => child.#endSavepoints());
       this.#child = undefined;
     }

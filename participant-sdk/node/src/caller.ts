@@ -12,7 +12,10 @@ export interface ServiceResponse {
   headers: { get(name: string): string | null | undefined };
 }
 
-/** Like `fetch`, but in a block the service's work becomes part of the transaction, and no redirect is followed. */
+/**
+ * Like `fetch`, but inside a block the called service's work becomes part of the transaction, and redirects are not
+ * followed.
+ */
 export async function fetchInTransaction(input: string | URL | Request, init?: RequestInit): Promise<Response> {
   if (!currentBlock()) return fetch(input, init);
 
@@ -20,7 +23,8 @@ export async function fetchInTransaction(input: string | URL | Request, init?: R
     const headers = new Headers(init?.headers ?? (input instanceof Request ? input.headers : undefined));
     for (const [name, value] of Object.entries(ours)) headers.set(name, value);
 
-    // OpenTelemetry's instrumentation of fetch appends its header later, and two values are invalid.
+    // Leave the header out if OpenTelemetry is active. Its instrumentation of fetch appends one later, and a header
+    // with two values is invalid.
     if (traceparent && !headers.has("traceparent") && !activeTraceparent()) headers.set("traceparent", traceparent);
 
     // Following a redirect would lose the branches of the first response, and give the context to another address.
@@ -28,7 +32,10 @@ export async function fetchInTransaction(input: string | URL | Request, init?: R
   });
 }
 
-/** Calls a service over any transport. `send` passes the headers on, and returns the response even for a refusal. */
+/**
+ * Calls a service over any transport. `send` must add the given headers to its request, and must return the response
+ * even if that is an error response.
+ */
 export async function callService<R extends ServiceResponse>(
   send: (headers: Record<string, string>) => Promise<R>,
 ): Promise<R> {

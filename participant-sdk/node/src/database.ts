@@ -14,7 +14,7 @@ interface Lease {
 /** Takes a connection from a pool of node-postgres or of Knex. */
 export type Database = () => Promise<Lease>;
 
-/** The open pools, oldest first. The key is a wrapped pool or a client of Knex. */
+/** The open pools, in the order of their creation. The key is a wrapped pool or a Knex client. */
 export const databases = new Map<unknown, Database>();
 
 /** Finds the database of a wrapped pool, or of an instance of Knex or Drizzle. */
@@ -30,7 +30,7 @@ export function firstDatabase(): Database {
 }
 
 export class Connection {
-  /** Whether the connection is closed, or the driver has stopped waiting for an answer. */
+  /** Whether the connection is unusable, because it was closed or the driver has stopped waiting for an answer. */
   isBroken = false;
   #isBusy = false;
   #lease: Lease | undefined;
@@ -40,7 +40,7 @@ export class Connection {
     listenForErrors(lease.client);
   }
 
-  /** "I" outside of a transaction, "T" inside, and "E" after an error inside. */
+  /** The transaction status: "I" outside of a transaction, "T" inside one, and "E" inside one that has failed. */
   get status() {
     return this.#lease?.client.getTransactionStatus();
   }
@@ -53,7 +53,8 @@ export class Connection {
     try {
       return await client.query(statement, values);
     } catch (error) {
-      // The driver reports an error before it has read the new status. An empty statement waits for that.
+      // The driver reports an error before it has read the new transaction status. Sending an empty statement waits for
+      // that status, and shows whether the connection still works.
       const isAlive = sqlState(error) && (await client.query("").catch(sqlState));
       this.isBroken ||= !isAlive;
       throw error;
@@ -68,7 +69,10 @@ export class Connection {
     return result.rows[0].answer;
   }
 
-  /** Rolls back what is open. A busy connection is closed instead, since its statement may wait for a lock. */
+  /**
+   * Rolls back any open transaction, and returns the connection to its pool. If a statement is still running, the
+   * connection is closed instead, because that statement may be waiting for a lock.
+   */
   async release(): Promise<void> {
     const lease = this.#lease;
     if (!lease) return;
@@ -84,15 +88,22 @@ export class Connection {
   }
 }
 
-/** An `error` event without a listener ends the process. The next statement reports the closed connection anyway. */
+/**
+ * Ignores a client's `error` events, which would end the process if they had no listener. No error is lost, because the
+ * next statement reports the closed connection.
+ */
 export function listenForErrors(client: ClientBase): void {
   client.off("error", ignore).on("error", ignore);
 }
 
-/** Takes connections until one survives its first use. The caller releases that one. */
+/**
+ * Takes a connection from the pool and runs `firstUse` on it. If the connection turns out to be broken, tries another,
+ * until the deadline. The caller must release the returned connection.
+ */
 export async function connect<T>(database: Database, deadline: number, firstUse: (taken: Connection) => Promise<T>) {
   for (let skipped = 0; ; skipped++) {
-    // A new socket keeps the scope of its creation, and would pass it on to the callbacks of later users.
+    // Connect outside of the block. A new socket remembers the async scope in which it was created, and would pass that
+    // scope to the callbacks of its later users.
     const request = outside(database);
     const lease = await waitUntil(deadline, "a connection from the pool", request).catch((error) => {
       outside(async () => (await request).release(false)).catch(ignore);
@@ -108,7 +119,7 @@ export async function connect<T>(database: Database, deadline: number, firstUse:
       if (!connection.isBroken || performance.now() >= deadline) throw error;
     }
 
-    // The growing pause spares a server that closes each new connection too.
+    // Pause a little longer each time, so that a server which closes every new connection is not flooded.
     await sleep(skipped);
   }
 }

@@ -1,6 +1,6 @@
 import { TransactionAborted } from "./errors";
 
-/** Waits until the deadline at most, which is a time of `performance.now()`. */
+/** Waits for the promise, and rejects when the deadline passes. The deadline is a value of `performance.now()`. */
 export function waitUntil<T>(deadline: number, subject: string, promise: Promise<T>): Promise<T> {
   return new Promise((resolve, reject) => {
     const expire = () => reject(new TransactionAborted(`timeout while waiting for ${subject}`));

@@ -3,14 +3,16 @@ import { overlay } from "./overlay";
 import { currentBlock, runIn } from "./scope";
 import type { Isolation } from "./transaction";
 
-/** Drizzle's own types differ between `import` and `require`, so only the shape is named here. */
+/**
+ * The part of Drizzle that is used here. Drizzle's own types are avoided, as they differ for `import` and `require`.
+ */
 interface Drizzle {
   transaction<T>(work: (tx: Drizzle) => Promise<T>, config?: { isolationLevel?: Isolation }): Promise<T>;
 }
 
 /** Makes `db.transaction()` a nested block when it is called in a block. `db` must use a pool of `wrapPool`. */
 export function wrapDrizzle<D extends Drizzle>(db: D): D {
-  // This refuses any other pool, whose statements would commit alone.
+  // This throws if `db` uses an unwrapped pool, whose statements would commit outside the transaction.
   databaseOf(db);
   return withNestedBlocks(db);
 }

@@ -1,7 +1,7 @@
-/** The transaction or the nested block was rolled back. Errors of a database keep their own type instead. */
+/** The transaction or the nested block was rolled back. Errors from a database are not wrapped in this class. */
 export class TransactionAborted extends Error {
   override readonly name = "TransactionAborted";
-  /** Whether another run may succeed. */
+  /** Whether the cause was a conflict such as a deadlock, so that a retry may succeed. */
   readonly isConflict: boolean;
 
   constructor(reason: string, options: { cause?: unknown; isConflict?: boolean } = {}) {
@@ -26,12 +26,15 @@ export class KeyReused extends Error {
   override readonly name = "KeyReused";
 }
 
-/** The program has a mistake, so another run would fail too. */
+/** The program has used this package incorrectly, so a retry would fail too. */
 export class UsageError extends Error {
   override readonly name = "UsageError";
 }
 
-/** Errors of a socket also have a `code`, such as EPIPE, but only those of a server have a `severity`. */
+/**
+ * Returns the SQLSTATE of an error from the server, and otherwise undefined. Socket errors also have a `code`, such as
+ * EPIPE, so server errors are recognised by their `severity`.
+ */
 export function sqlState(error: unknown): string | undefined {
   const { severity, code } = Object(error);
   return severity ? code : undefined;

@@ -3,12 +3,15 @@ import { ignore } from "./errors";
 
 const SENDING_METHODS = ["writeHead", "flushHeaders", "write", "end"] as const;
 
-/** Keeps one response in memory. Node has no event before sending, so this wraps that response's methods. */
+/**
+ * Holds an HTTP response in memory until the work is prepared. Node has no event before a response is sent, so this
+ * class replaces the response's sending methods.
+ */
 export class HeldResponse {
   /** Resolves with the status when the handler ends the response. */
   readonly ended: Promise<number>;
   readonly #response: ServerResponse;
-  /** Bypasses later middleware, such as compression, which ignores a second `end`. */
+  /** The response's original `end`. It bypasses later middleware, such as compression, which ignores a second `end`. */
   readonly #end: () => void;
   readonly #calls: (() => void)[] = [];
   #status: number | undefined;
@@ -18,14 +21,15 @@ export class HeldResponse {
     this.#response = response;
     this.#end = response.end.bind(response);
 
-    // Error handlers read `headersSent` to decide whether they can still send a response of their own.
+    // Report the headers as sent once the handler has begun its response. Error handlers read `headersSent` to decide
+    // whether they can still send a response of their own.
     Object.defineProperty(response, "headersSent", { configurable: true, get: () => this.#status !== undefined });
 
     this.ended = new Promise((resolve, reject) => {
       for (const method of SENDING_METHODS) this.#hold(method, resolve);
       response.once("close", () => reject(new Error("the connection was closed before the response")));
     });
-    // If the block fails to begin, this promise has no other handler.
+    // Avoid an unhandled rejection: if the block fails to begin, nothing else awaits this promise.
     this.ended.catch(ignore);
   }
 
@@ -36,7 +40,8 @@ export class HeldResponse {
     Reflect.set(response, method, (...parameters: unknown[]) => {
       if (this.#state === "passing") return Reflect.apply(original, response, parameters);
 
-      // A handler may wait for one write before it makes the next, and may then reuse its buffer.
+      // Call the write's callback now, because a handler may wait for it before writing more. Copy the data, because
+      // the handler may then reuse its buffer.
       if (method === "write" && typeof parameters.at(-1) === "function") {
         process.nextTick(parameters.pop() as () => void);
         if (parameters[0] instanceof Uint8Array) parameters[0] = Buffer.from(parameters[0]);

@@ -6,10 +6,10 @@ import type { Work } from "./scope";
 export interface IdempotencyKey {
   /** The wrapped pool, or the instance of Knex or Drizzle, whose database stores the keys. */
   database: object;
-  /** Whose key it is, such as a customer's id. */
+  /** The owner of the key, such as a customer's id. Keys of different scopes are independent. */
   scope: string;
   key: string;
-  /** What the request asks for. The same key with another request throws `KeyReused`. */
+  /** A description of what the request asks for. Using the same key with a different request throws `KeyReused`. */
   request: string;
   /** For how many milliseconds the key is kept. */
   keepMs?: number | undefined;

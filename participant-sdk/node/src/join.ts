@@ -1,4 +1,4 @@
-// The called side of a call between services, for any transport.
+// Lets a called service join its caller's transaction, over any transport.
 
 import { Block } from "./block";
 import { firstDatabase } from "./database";
@@ -8,12 +8,12 @@ import { Transaction, type TransactionOptions } from "./transaction";
 
 export type JoinOptions = Pick<TransactionOptions, "isolation" | "traceparent">;
 
-/** The response must carry the headers in both cases. */
+/** The result of `join`. The response must carry `headers`, whether or not the work has succeeded. */
 export type Joined<T> = { headers: Record<string, string> } & ({ ok: true; value: T } | { ok: false; error: unknown });
 
 const REASON_LENGTH_MAX = 300;
 
-/** Checks only the form. The gateway checks the rest. */
+/** Whether the text has the form of a Pactum context. The gateway validates its fields. */
 export function isContext(text: unknown): text is string {
   return typeof text === "string" && /^[0-9a-f]+-[0-9a-f]+-\d{1,9}$/.test(text);
 }
@@ -27,7 +27,8 @@ export async function join<T>(context: unknown, work: Work<T>, options: JoinOpti
   const transaction = new Transaction(options, context);
   try {
     const value = await new Block(transaction).run(work);
-    // Without a branch, the caller could not tell this service from one that has ignored the context.
+    // Open a branch even if there was no work. Otherwise the caller could not tell this service from one that has
+    // ignored the context.
     if (transaction.isEmpty) await transaction.enter(firstDatabase());
 
     const enlisted = await transaction.commit();
@@ -44,7 +45,8 @@ export async function join<T>(context: unknown, work: Work<T>, options: JoinOpti
 
 function abortHeaders(cause: unknown): Record<string, string> {
   const kind = isConflict(cause) ? "conflict" : "failed";
-  // Knex adds the statement and its values to a database's message, and the caller must not see those.
+  // Send only the SQLSTATE of a database error. Knex adds the statement and its values to the message, and the caller
+  // must not see those.
   const state = sqlState(cause);
   const reason = state ? `SQLSTATE ${state}` : String(cause).replace(/[^ -~]/g, "?");
   return { "pactum-aborted": `${kind}; ${reason.slice(0, REASON_LENGTH_MAX)}`, "pactum-enlisted": "too-many" };

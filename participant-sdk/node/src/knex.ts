@@ -1,4 +1,4 @@
-// A dialect of Knex. Like each dialect, it consists of a subclass of Client and one of Transaction.
+// A Knex dialect for Pactum. Like every dialect, it consists of a subclass of Client and a subclass of Transaction.
 
 import type { Knex } from "knex";
 import { BlockClient } from "./block-client";
@@ -9,7 +9,7 @@ import type { Isolation } from "./transaction";
 
 type Container = (trx: Knex.Transaction) => unknown;
 
-/** Knex ships no types for the base class of its transactions. */
+/** Declares the base class of Knex's transactions, for which Knex ships no types. */
 declare class KnexTransaction {
   constructor(client: Knex.Client, container: Container, config: unknown, outer: unknown);
   client: Knex.Client;
@@ -21,11 +21,11 @@ declare class KnexTransaction {
 const PostgresClient: typeof Knex.Client = require("knex/lib/dialects/postgres");
 const BaseTransaction: typeof KnexTransaction = require("knex/lib/execution/transaction");
 
-/** The values of `status` with which a dialect ends a transaction. */
+/** The values of the `status` argument with which Knex tells a dialect to commit or to roll back. */
 const COMMIT = 1;
 const ROLLBACK = 2;
 
-/** A transaction of Knex that is a nested block. */
+/** A Knex transaction inside a block. It runs as a nested block, which has a savepoint in each database. */
 class NestedTransaction extends BaseTransaction {
   #ended: Promise<unknown> | undefined;
   #status: number | undefined;
@@ -34,7 +34,8 @@ class NestedTransaction extends BaseTransaction {
     const outer = config.connection ?? (await this.client.acquireConnection());
     if (!(outer instanceof BlockClient)) throw new UsageError("a block cannot use a connection from outside");
 
-    // After `trx.rollback()` without an error, Knex resolves its promise. The block must roll back nevertheless.
+    // After `trx.rollback()` without an error, Knex resolves its promise instead of rejecting it. Throw this symbol
+    // then, so that the nested block still rolls back.
     const quietRollback = Symbol();
     const nested = outer.block.nest(async (block) => {
       const result = await run(new BlockClient(block, outer.source));
@@ -48,7 +49,7 @@ class NestedTransaction extends BaseTransaction {
     return this.#ended;
   }
 
-  /** Only the statements that begin and end the transaction come here. */
+  /** Knex calls this only to begin and end the transaction. The nested block does that, so the SQL is not sent. */
   override async query(connection: unknown, sql: string, status?: number, value?: unknown) {
     this.#status ??= status;
     await runIn({ isMuted: true }, () => super.query(connection, sql, status, value));
@@ -60,7 +61,7 @@ class NestedTransaction extends BaseTransaction {
 
 /** Give Knex this class as its `client`, instead of "pg". Its queries then belong to the surrounding block. */
 export class PactumClient extends PostgresClient {
-  // Knex copies its clients without their constructor, so this cannot be a #field.
+  // Knex copies its clients without calling their constructor, and such a copy would lack a private #field.
   private readonly source: Database = async () => {
     const client = await super.acquireConnection();
     const release = async (mustClose: boolean) => {
@@ -77,7 +78,7 @@ export class PactumClient extends PostgresClient {
 
   override initializePool(config?: object) {
     super.initializePool(config);
-    // Knex also calls this from its constructor, before the field exists.
+    // The base class's constructor also calls this method, before the field `source` is initialised.
     if (this.source) databases.set(this, this.source);
   }
 
@@ -96,7 +97,8 @@ export class PactumClient extends PostgresClient {
   }
 
   override async query(connection: unknown, query: unknown) {
-    // Knex ends its transactions with plain strings. If those were refused, the pool would get an open transaction.
+    // Inside a block, refuse a connection that was taken outside of it. Plain strings are let through, because Knex
+    // ends its transactions with them, and refusing them would return an open transaction to the pool.
     if (!(connection instanceof BlockClient) && typeof query !== "string") refuseInBlock();
     return super.query(connection, query);
   }
@@ -120,7 +122,10 @@ export class PactumClient extends PostgresClient {
   }
 }
 
-/** Applications use `executionPromise` as a hook, but in a block it would resolve before the commit. */
+/**
+ * Makes `trx.executionPromise` throw. Applications use that promise as an after-commit hook, but inside a block it
+ * would resolve before the real commit.
+ */
 function refuseExecutionPromise(trx: Knex.Transaction): Knex.Transaction {
   const get = () => {
     throw new UsageError("in a block, use afterCommit() instead of executionPromise");

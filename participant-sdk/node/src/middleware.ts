@@ -3,7 +3,7 @@ import { HeldResponse } from "./held-response";
 import { isContext, type JoinOptions, join } from "./join";
 import { currentBlock, runIn, scopes } from "./scope";
 
-/** Rolls the block back when the handler has chosen a status of 400 or more. */
+/** Thrown to roll the block back when the handler has responded with a status of 400 or more. */
 const REFUSAL = Symbol();
 
 /**
@@ -20,12 +20,14 @@ export function joinCaller(options: Pick<JoinOptions, "isolation"> = {}) {
 
     const held = new HeldResponse(response);
     const handle = async () => {
-      // The listeners of a request would run in the scope of its socket, and their statements would commit alone.
+      // Run the request's event listeners inside the block. They would otherwise run in the async scope of the socket,
+      // and their statements would commit outside the transaction.
       const block = currentBlock();
       const { emit } = request;
       request.emit = (...event: unknown[]) => scopes.run({ block }, () => Reflect.apply(emit, request, event));
 
-      // The handler's promise counts only if it fails, since the handler may wait for its response to be sent.
+      // The block ends when the response ends, or when the handler fails. Do not wait for the handler to return,
+      // because it may itself be waiting for its response to be sent.
       const handled = runIn({ block }, next).then(
         () => held.ended,
         (error) => Promise.reject(block?.transaction.doom(error)),

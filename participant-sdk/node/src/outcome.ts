@@ -29,7 +29,7 @@ async function askEach(receipt: string, pools: Database[]): Promise<Outcome> {
       latest = answer as Outcome;
       if (isFinal(latest)) break;
     } catch (error) {
-      // A timeout of the question must not look like an abort of the transaction.
+      // Replace TransactionAborted, so that a timeout of this query does not look like an abort of the transaction.
       cause = error instanceof TransactionAborted ? new Error(error.message) : error;
     }
   }
@@ -38,12 +38,14 @@ async function askEach(receipt: string, pools: Database[]): Promise<Outcome> {
   return latest;
 }
 
-/** Handles an error of the root's COMMIT, and returns only if the transaction has committed. */
+/**
+ * Handles an error of the COMMIT that decides the transaction. Returns only if the transaction has committed anyway.
+ */
 export async function recoverOutcome(cause: unknown, receipt: string, pools: Database[]): Promise<void> {
   const state = sqlState(cause);
   if (state && !["08", "57", "HY"].includes(state.slice(0, 2))) throw cause;
 
-  // Before 08007, the gateway has waited already.
+  // SQLSTATE 08007 means that the gateway has already waited for the outcome, so ask only once.
   const deadline = performance.now() + (state === "08007" ? 0 : PATIENCE_MS);
   for (;;) {
     const answer = await askEach(receipt, pools).catch(() => undefined);

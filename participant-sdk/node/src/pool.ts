@@ -5,7 +5,7 @@ import { ignore } from "./errors";
 import { overlay } from "./overlay";
 import { currentBlock, refuseInBlock } from "./scope";
 
-/** Two wrappers of one pool would open two branches in one database. */
+/** The wrapper of each pool. A pool is wrapped only once, as two wrappers would open two branches in one database. */
 const wrappers = new WeakMap<Pool, Pool>();
 
 /** Returns a pool whose statements belong to the surrounding block. Outside of a block, they run as before. */
@@ -43,7 +43,8 @@ export function wrapPool(pool: Pool): Pool {
     },
   });
 
-  // A gateway closes idle connections at each deploy. The pool drops them, and reports that as an event.
+  // A gateway closes idle connections whenever it is redeployed. The pool then drops them and emits an `error` event,
+  // which would end the process if it had no listener.
   pool.on("error", ignore);
   wrappers.set(pool, wrapper).set(wrapper, wrapper);
   databases.set(wrapper, database);

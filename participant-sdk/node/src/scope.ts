@@ -1,4 +1,4 @@
-// What the running code is part of. The scope follows promises and timers.
+// The async scope, which tells the running code which block it belongs to. The scope follows promises and timers.
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { Block } from "./block";
@@ -8,9 +8,12 @@ export type Work<T> = () => T | PromiseLike<T>;
 
 interface Scope {
   block?: Block;
-  /** Set while a framework begins or ends a transaction that a nested block replaces. Its statements are not sent. */
+  /**
+   * Set while Knex or Drizzle begins or ends a transaction that we run as a nested block. The framework's own BEGIN,
+   * COMMIT or ROLLBACK is then not sent.
+   */
   isMuted?: boolean;
-  /** Set in a framework's own transaction outside of a block. */
+  /** Set inside a transaction that Knex or Drizzle has begun outside of any block. Returns whether it is still open. */
   isInLocalTransaction?: () => boolean;
 }
 
@@ -20,7 +23,7 @@ export function currentBlock(): Block | undefined {
   return scopes.getStore()?.block;
 }
 
-/** A query of Knex or Drizzle starts only when it is awaited, so the `await` must be inside the scope. */
+/** Runs the work in a scope, and also awaits it there, because a Knex or Drizzle query starts only when awaited. */
 export function runIn<T>(scope: Scope, work: Work<T>): Promise<T> {
   return scopes.run(scope, async () => await work());
 }
@@ -30,7 +33,7 @@ export function outside<T>(work: Work<T>): Promise<T> {
   return runIn({}, work);
 }
 
-/** Guards a connection that is no branch. */
+/** Throws if called inside a block. Connections that do not belong to the transaction call this before a query. */
 export function refuseInBlock(): void {
   if (currentBlock()) {
     throw new UsageError("this connection or transaction would commit alone: open it inside the block");

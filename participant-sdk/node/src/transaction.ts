@@ -1,4 +1,4 @@
-// One run of a transaction: its branches, the order of its statements, and its commit.
+// One attempt at a transaction: its branches, the order of its statements, and its commit.
 
 import { type Connection, connect, type Database } from "./database";
 import { ignore, isConflict, sqlState, TransactionAborted, UsageError } from "./errors";
@@ -8,13 +8,13 @@ import { scopes } from "./scope";
 export const ISOLATION_LEVELS = ["read uncommitted", "read committed", "repeatable read", "serializable"] as const;
 export type Isolation = (typeof ISOLATION_LEVELS)[number];
 
-/** Bounds the wait for the first connection, before the gateway has told its own default. */
+/** The time limit for getting the first connection. After that, the gateway's default timeout is known and applies. */
 const DEFAULT_TIMEOUT_MS = 30_000;
 
 export interface TransactionOptions {
-  /** Each run aborts after so many milliseconds. The default is the gateway's, usually 30 000. */
+  /** The time limit for each attempt, in milliseconds. The default is set by the gateway, and is usually 30 000. */
   timeoutMs?: number | undefined;
-  /** What operators see, such as "checkout". */
+  /** The name under which operators see the transaction, such as "checkout". */
   name?: string | undefined;
   /** The isolation level in each database. */
   isolation?: Isolation | undefined;
@@ -24,7 +24,7 @@ export interface TransactionOptions {
 
 export class Transaction {
   readonly options: TransactionOptions;
-  /** Whether the root is in a calling service. */
+  /** Whether a calling service has begun the transaction, and will commit it. */
   readonly isJoined: boolean;
   /** The branches of called services. */
   readonly enlisted: string[] = [];
@@ -33,11 +33,14 @@ export class Transaction {
   /** Why the transaction cannot commit, even if the application has caught the error. */
   failure: unknown;
   wasAbortedByService = false;
-  /** The only branch that needs no `turn`, because no work elsewhere has ended since its last wait began. */
+  /**
+   * The branch that has caught up, if any: no work in another database or service has ended since its last wait began.
+   * Every other branch must call `pactum.turn()` before its next statement.
+   */
   upToDate: Connection | undefined;
 
   readonly #branches = new Map<Database, Connection>();
-  /** The error that has put a branch into the failed state. */
+  /** For each branch whose local transaction has failed, the error that caused the failure. */
   readonly #errors = new Map<Connection, unknown>();
   #queue: Promise<unknown> = Promise.resolve();
   #isClosed = false;
@@ -76,14 +79,16 @@ export class Transaction {
     }
   }
 
-  /** Runs steps one after the other, so that no statement gets between another one and its wait or its savepoint. */
+  /**
+   * Runs steps one at a time, so that no other statement runs between a statement and the wait or savepoint before it.
+   */
   enqueue<T>(step: () => Promise<T>): Promise<T> {
     const result = this.#queue.then(step);
     this.#queue = result.catch(ignore);
     return result;
   }
 
-  /** Runs statements in the database's branch, after it has caught up. Call it in a step of the queue. */
+  /** Runs statements in the database's branch, after that branch has caught up. Call this only through `enqueue`. */
   async use<T>(database: Database, statements: (branch: Connection) => Promise<T>): Promise<T> {
     const branch = this.#branches.get(database) ?? (await this.enter(database));
     const hadFailed = branch.status === "E";
@@ -106,7 +111,8 @@ export class Transaction {
       await branch.call("turn");
     } catch (error) {
       this.upToDate = undefined;
-      // 25P02 only repeats an earlier error, from which a nested block can still recover.
+      // SQLSTATE 25P02 only says that an earlier statement has failed. A nested block can still recover from that, so
+      // the transaction is not aborted.
       throw sqlState(error) === "25P02" ? error : this.doom(error);
     }
   }
@@ -152,7 +158,7 @@ export class Transaction {
     let answer = this.enlisted.join(",");
     for (const branch of branches.toReversed()) {
       answer = await branch.call("finish", answer);
-      // A forgotten task may have tried a statement in the meantime.
+      // Check again, because a task that was not awaited may have tried a statement in the meantime.
       this.check();
 
       try {
@@ -173,7 +179,7 @@ export class Transaction {
   }
 }
 
-/** The last field of a context is the number of milliseconds left. */
+/** Returns the deadline of a context, whose last field is the number of milliseconds left. */
 function deadlineOf(context: string): number {
   return performance.now() + Number(context.split("-").at(-1));
 }

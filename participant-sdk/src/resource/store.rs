@@ -3,8 +3,9 @@
 //! Implement [`Store`], add it with [`Pactum::store`](crate::Pactum::store), and call [`StoreResource::add`] in a transaction.
 //! Test the hooks with [`check_store`](crate::testing::check_store). `docs/stores.md` is the guide.
 //!
-//! You promise that only these hooks finish a branch. So a branch that is gone counts as finished, and Pactum does not notice if
-//! somebody has deleted it by hand. A store that can prove how a branch has ended may implement [`Resource`](super::Resource).
+//! You promise that only these hooks finish a branch. Pactum therefore counts a branch that the store no longer lists
+//! as finished, and does not notice if somebody has deleted it by hand. If your store can prove how a branch has ended,
+//! you may implement [`Resource`](super::Resource) instead.
 
 mod hooks;
 pub(crate) mod ids;
@@ -23,10 +24,10 @@ use crate::context::Context;
 use crate::error::BoxError;
 use crate::participant::Enlister;
 
-/// A place that can save changes now, and apply or discard them later.
+/// Storage that can save changes now, and apply or discard them later.
 ///
-/// An `id` names one transaction's branch. It has at most 128 characters of `a-z 0-9 - _ .`, so it can be a file name or a key.
-/// The hooks must not block their thread. Those of different ids run at once.
+/// An `id` names one transaction's branch. It has at most 128 characters of `a-z 0-9 - _ .`, so it can be a file name
+/// or a key. The hooks must not block their thread. Hooks for different ids run concurrently.
 pub trait Store: Send + Sync + 'static {
     /// What an application [adds](StoreResource::add) to a transaction.
     type Change: Send + 'static;
@@ -34,10 +35,11 @@ pub trait Store: Send + Sync + 'static {
     /// Your own error, such as `std::io::Error` or `anyhow::Error`.
     type Error: Into<BoxError> + Send;
 
-    /// Saves the changes under `id`, durably and without applying them. They are in the order in which they were added. Refuse
-    /// here whatever `commit` could not apply.
+    /// Saves the changes under `id`, durably and without applying them. The changes are in the order in which they were
+    /// added. Return an error here for any change that `commit` could not apply.
     ///
-    /// Save an empty list too. The SDK prepares one such entry for good, the *label*, by which it tells this store from others.
+    /// Save the id even if the list is empty. The SDK prepares one empty entry and never finishes it. Its id is the
+    /// store's *label*, by which the SDK tells this store from others.
     ///
     /// # Errors
     /// The transaction aborts, and `abort` is called for whatever was saved.
@@ -80,7 +82,7 @@ struct Inner<S: Store> {
     store: S,
     listings: LookUps<(), Arc<Contents>>,
     backlog: Backlog,
-    /// The label with which this process registers and votes.
+    /// The store's label: the random id that identifies it. This process sends it in its registration and its votes.
     label: tokio::sync::OnceCell<String>,
     state: Mutex<State<S::Change>>,
 }
@@ -89,14 +91,15 @@ struct State<Change> {
     enlister: Option<Enlister>,
     /// The changes of the branches that have not voted.
     added: HashMap<(TransactionId, BranchId), Vec<Change>>,
-    /// The last listing.
+    /// What the hook `recover` returned last.
     listed: Arc<Contents>,
     /// See [`StoreResource::replaces`].
     replaced: BTreeSet<String>,
 }
 
 impl<S: Store> StoreResource<S> {
-    /// Makes a resource for [`Pactum::attach`](crate::Pactum::attach). [`Pactum::store`](crate::Pactum::store) does both.
+    /// Creates a resource that you can pass to [`Pactum::attach`](crate::Pactum::attach).
+    /// [`Pactum::store`](crate::Pactum::store) creates and attaches it in one call.
     ///
     /// # Errors
     /// The name must have 1 to 64 characters of `a-z 0-9 - _ .` and start with a letter or digit.
@@ -118,8 +121,8 @@ impl<S: Store> StoreResource<S> {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Says that the store with this label is lost for good. Its committed branches then end with a heuristic outcome, instead
-    /// of waiting for its return.
+    /// Declares that the earlier store with this label is permanently lost. Branches that were to commit there then end
+    /// with a heuristic outcome, instead of waiting for that store to come back.
     #[must_use]
     pub fn replaces(self, label: impl Into<String>) -> Self {
         self.inner.state().replaced.insert(label.into());
@@ -135,13 +138,13 @@ impl<S: Store> StoreResource<S> {
         let availability = enlister.availability(&self.inner.name);
         availability.check().await.map_err(|message| BranchError::NoConnection { message })?;
 
-        // No hook runs for the branch until the turn is dropped.
+        // While `turn` is alive, no hook runs for the branch, so the vote cannot miss this change.
         let turn = enlister.begin(context, &self.inner.name).await.map_err(BranchError::NotEnlisted)?;
         self.inner.state().added.entry((context.id(), turn.branch())).or_default().push(change);
         Ok(())
     }
 
-    /// Your store, for reading it.
+    /// Returns your store, so that you can read from it.
     pub fn store(&self) -> &S {
         &self.inner.store
     }

@@ -6,14 +6,16 @@ use std::ops::{Deref, DerefMut};
 use sqlx::{Connection as _, Database, Transaction};
 use sqlx_core::transaction::TransactionManager as _;
 
-/// A branch as a transaction of sqlx, made by [`PostgresBranch::as_transaction`](super::PostgresBranch::as_transaction). Its work
-/// is the branch's. It needs no commit, and dropping it rolls nothing back.
+/// A branch that can be used as a `sqlx::Transaction`.
+/// [`PostgresBranch::as_transaction`](super::PostgresBranch::as_transaction) creates it. Statements that run through
+/// the view belong to the branch. The view needs no commit, and dropping it rolls nothing back.
 #[derive(Debug)]
 pub struct TransactionView<'a, D: Database>(ManuallyDrop<Transaction<'a, D>>);
 
 impl<'a, D: Database> TransactionView<'a, D> {
-    /// sqlx makes a transaction only together with a savepoint, so that is released at once. The value then only borrows the
-    /// connection, and nothing leaks if it is never dropped.
+    /// Creates the view. Inside an open transaction, sqlx sets a savepoint for each `Transaction` value, so we release
+    /// that savepoint at once. The value then only borrows the connection, and nothing leaks although its destructor
+    /// never runs.
     pub(super) async fn new(connection: &'a mut D::Connection) -> Result<Self, sqlx::Error> {
         let mut transaction = connection.begin().await?;
         D::TransactionManager::commit(&mut *transaction).await?;

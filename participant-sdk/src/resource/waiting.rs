@@ -1,4 +1,6 @@
-//! The [waiting rule](pactum_core::catch_up), for every kind of database and every caller.
+//! Implements the [waiting rule](pactum_core::catch_up) for every kind of database. Before a program turns to another
+//! database, it waits there for the prepared branches of transactions that it may already have seen elsewhere. This is
+//! called *catching up*.
 //!
 //! | Question | Where |
 //! |---|---|
@@ -25,48 +27,53 @@ use super::backlog::{Branches, Decided, Entries, Entry, Listing};
 use crate::context::sightings::Used;
 use crate::session::resource::HookError;
 
-/// A database may lack rows of a transaction that the program has seen elsewhere. Write nothing that depends on them.
+/// Catching up has failed. The database may still lack rows of a transaction that the program has seen in another
+/// database, so do not write anything that depends on those rows.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CatchUpError {
-    /// A branch waits for a part that is down, or has not ended within 10 s.
+    /// A prepared branch cannot end because a database or the log is down, or it has not ended within 10 s.
     #[error("{resource} is behind: the branch {branch} is still prepared, and {problem}. See `pactum tx show {}`", branch.id.gid)]
     Behind {
         /// The database.
         resource: ResourceName,
-        /// The name under which it is prepared.
+        /// The name under which the branch is prepared.
         branch: Box<PreparedName>,
-        /// What is known of its transaction, for people.
+        /// A message that says why the branch's transaction has not finished.
         problem: String,
     },
-    /// The database is down, or did not list its branches within that time.
+    /// The database is down, or did not list its prepared branches within 10 s.
     #[error("{resource} may be behind, and does not list its prepared branches: {problem}")]
     Database {
-        /// Its name.
+        /// The database's name.
         resource: ResourceName,
-        /// The cause, for people.
+        /// A message that describes the cause.
         problem: String,
     },
 }
 
 type Awaited = BTreeMap<PreparedName, Entry>;
 
-/// One wait of one program.
+/// One attempt of a program to catch up in one database.
 pub(crate) struct Wait<'a> {
     pub(crate) coordinators: &'a dyn Coordinators,
     pub(crate) database: &'a dyn Listing,
-    /// `None` if the program waits for all decided branches.
+    /// The other databases and services that the program has used. With `None`, the program waits for all decided
+    /// branches.
     pub(crate) used: Option<Used>,
 }
 
 impl Wait<'_> {
-    /// Returns how long it has waited for branches, which is usually zero.
+    /// Waits until the awaited branches have ended. Returns how long that took, which is zero in the usual case that
+    /// there were none.
     pub(crate) async fn run(self) -> Result<Duration, CatchUpError> {
         let began = Instant::now();
         let mut awaited = Awaited::clone(&*self.look(began).await?);
         let (mut waited, mut next_review) = (Duration::ZERO, began);
+
         loop {
-            // Most commits end sooner than a review would.
+            // Only review branches that have been prepared for a while. Most commits finish faster than a review, which
+            // has to ask the coordinators.
             if Instant::now() >= next_review && awaited.values().any(lingers) {
                 Box::pin(self.review(&mut awaited, began)).await?;
                 next_review = Instant::now() + CATCH_UP_LINGERS.get();
@@ -75,6 +82,7 @@ impl Wait<'_> {
                 return Ok(waited);
             }
 
+            // Keep only those branches of the first listing that are still prepared. Later ones do not concern us.
             pause(began).await;
             let entries = self.look(began).await?;
             awaited = awaited
@@ -85,15 +93,18 @@ impl Wait<'_> {
         }
     }
 
-    /// Stops waiting for the commits that the program cannot have seen. Fails if another one will not end in time.
+    /// Removes from `awaited` the branches whose transactions the program cannot have seen. Fails if the oldest
+    /// remaining branch has exceeded the time limit, or is held up by an outage.
     async fn review(&self, awaited: &mut Awaited, began: Instant) -> Result<(), CatchUpError> {
         if let Some(used) = &self.used {
             self.forget_unseen(awaited, self.databases_of(used).await).await;
         }
+
         let oldest = awaited.iter().filter(|(_, entry)| lingers(entry)).min_by_key(|(_, entry)| entry.since);
         let Some((name, entry)) = oldest else { return Ok(()) };
 
-        // The limit counts from the first program's wait. Otherwise each request would occupy a worker for that long.
+        // The limit counts from when this process first saw the branch, if that was before this wait began. Otherwise
+        // each new request would occupy a worker for the whole limit.
         let problem = if entry.since.min(began).elapsed() >= self.limit() {
             Some(entry.decided.describe())
         } else {
@@ -107,7 +118,8 @@ impl Wait<'_> {
         })
     }
 
-    /// `None` if they are not known, so that the program may have used any.
+    /// Returns the other databases that the program has used, directly or through services. `None` if the coordinator
+    /// does not tell, in which case the program may have used any database.
     async fn databases_of(&self, used: &Used) -> Option<BTreeSet<ResourceName>> {
         let mut databases = used.databases.clone();
         if let Some(id) = used.services {
@@ -118,7 +130,8 @@ impl Wait<'_> {
     }
 
     async fn forget_unseen(&self, awaited: &mut Awaited, used: Option<BTreeSet<ResourceName>>) {
-        // The caller of this service turns out to have used no other database.
+        // The program has used no other database, not even through a service, so it cannot have seen any of these
+        // transactions.
         if used.as_ref().is_some_and(BTreeSet::is_empty) {
             return awaited.clear();
         }
@@ -141,7 +154,8 @@ impl Wait<'_> {
             let sights: Option<Vec<Sight>> =
                 branches_of(entry, used.as_ref()).map(|all| all.iter().map(sight).collect());
             let standing = match entry.decided {
-                // To take a transaction for committed can only make the program wait.
+                // Treat an unclear decision as a commit. That is safe, because it can only make the program wait
+                // longer.
                 Decided::Commit(_) | Decided::Unclear => Standing::Committed,
                 Decided::Perhaps(_) => Standing::Unclear,
             };
@@ -166,12 +180,13 @@ impl Wait<'_> {
         Err(CatchUpError::Database { resource: self.database.resource().clone(), problem })
     }
 
-    /// How long to wait while no part is known to be down.
+    /// How long to wait before failing, unless a known outage ends the wait earlier.
     fn limit(&self) -> Duration {
         CATCH_UP.get().max(self.coordinators.patience())
     }
 
-    /// Without the branches of other clusters, of which our log knows nothing.
+    /// Lists the database's prepared branches. Branches of other clusters are left out, because our log knows nothing
+    /// about them.
     async fn prepared(&self) -> Result<Vec<PreparedName>, HookError> {
         let mut prepared = self.database.prepared().await?;
         if let Some(cluster) = self.coordinators.cluster() {
@@ -181,8 +196,9 @@ impl Wait<'_> {
     }
 }
 
-/// The branches of a commit. If its record is lost or unreadable, it may have one in each used database. A coordinator takes the
-/// id 0 for whichever branch is prepared there.
+/// Returns the branches of a committed transaction, or `None` if they are unknown. If the log's record is lost or
+/// unreadable, we assume a branch in each database that the program has used. These stand-ins have the id 0, which a
+/// coordinator reads as "whichever branch of the transaction is prepared there".
 fn branches_of(entry: &Entry, used: Option<&BTreeSet<ResourceName>>) -> Option<Vec<Branch>> {
     if !matches!(entry.decided, Decided::Commit(None) | Decided::Unclear) || !lingers(entry) {
         return entry.decided.branches().map(<[Branch]>::to_vec);
@@ -196,7 +212,8 @@ fn branches_of(entry: &Entry, used: Option<&BTreeSet<ResourceName>>) -> Option<V
     Some(used?.iter().map(any).collect())
 }
 
-/// Whether a branch is worth a review. Until its branches are known, a commit may turn out to be of no concern to the program.
+/// Whether a branch has been prepared for long enough to be reviewed. A commit whose other branches are not known yet
+/// gets more time, because they may show that the program need not wait for it.
 fn lingers(entry: &Entry) -> bool {
     match entry.decided {
         Decided::Commit(None) => entry.since.elapsed() >= CATCH_UP_ANSWER.get().min(CATCH_UP.get()),
@@ -205,7 +222,7 @@ fn lingers(entry: &Entry) -> bool {
     }
 }
 
-/// The longer a wait has lasted, the less often it looks.
+/// Sleeps between two polls for a quarter of the time waited so far, but for 1 to 100 ms.
 pub(super) async fn pause(began: Instant) {
     sleep((began.elapsed() / 4).clamp(Duration::from_millis(1), Duration::from_millis(100))).await;
 }

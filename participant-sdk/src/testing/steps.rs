@@ -14,7 +14,8 @@ impl Wake for Woken {
     }
 }
 
-/// Polls the future so many times. Returns when it could go on, so that the operation that it has awaited is complete.
+/// Polls the future at most `steps` times. After each poll it waits for the future's wake-up. So if the result is
+/// `Pending`, the operation that the future last awaited is complete, but the future has not reacted to it yet.
 pub(super) async fn run_steps<F: Future>(mut future: Pin<&mut F>, steps: usize) -> Poll<F::Output> {
     let woken = Arc::new(Woken(Notify::new()));
     let waker = Waker::from(Arc::clone(&woken));

@@ -1,7 +1,7 @@
 //! Tests the hooks of a [`Store`] without a coordinator.
 //!
-//! The test does not know what a change means. So it first commits some changes undisturbed, and notes what is read after each.
-//! Every disturbed run then has a key of its own, and must lead to the same readings.
+//! The test does not know what a change means. So it first commits some changes without faults, and records what `read`
+//! returns after each commit. Each scenario with faults then uses fresh keys, and must produce the same values.
 
 use std::fmt::{self, Debug};
 use std::pin::pin;
@@ -19,13 +19,15 @@ use crate::error::BoxError;
 use crate::resource::Store;
 use crate::resource::store::ids::id_of;
 
-/// A commit is stopped after each of its steps, up to this many.
+/// The test interrupts a commit at each of its first this many await points.
 const STEPS_MAX: usize = 24;
 
-/// How often two threads race, for hooks that never await.
+/// How many times two threads commit the same id at once. This finds races in hooks that never await, and so cannot be
+/// interrupted.
 const RACES: usize = 50;
 
-/// If a second commit takes longer, it probably waits for a lock of the stopped one, which then goes on.
+/// If a second commit takes longer than this, it probably waits for a lock that the paused commit holds. The test then
+/// resumes the paused commit.
 const LOCK_WAIT: Duration = Duration::from_millis(300);
 
 const HOOK_TIME_MAX: Duration = Duration::from_secs(30);
@@ -36,7 +38,7 @@ const MUST_REPEAT: &str =
     "`commit` and `abort` must remove the id, and must succeed without effect if it is gone";
 const MUST_BE_ATOMIC: &str = "`commit` must apply a change and remove it in one atomic step, such as a rename, a script or a local transaction";
 
-/// A rule that a [`Store`] breaks. Its text says what has happened, and what to mend.
+/// A rule that a [`Store`] breaks. The message says what happened and how to fix the store.
 #[derive(thiserror::Error)]
 #[error("{found}. To mend it: {cure}")]
 pub struct StoreFault {
@@ -44,7 +46,7 @@ pub struct StoreFault {
     cure: &'static str,
 }
 
-/// A test that returns or unwraps the error prints this.
+/// Prints the same message as `Display`, because a test that returns or unwraps the error shows its `Debug` form.
 impl Debug for StoreFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -55,11 +57,14 @@ type Checked<T = ()> = Result<T, StoreFault>;
 
 /// Tests a [`Store`] with restarts, repeated hooks, commits that overlap, and commits that are cut off.
 ///
-/// * `open` opens the same storage anew each time, as another process would. Use a throw-away one, since the test commits changes.
-/// * `change` makes a change of a key from a number. It may set, add or append. Keys are short texts of `a-z` and `0-9`.
-/// * `read` returns what is committed for a key, also if that is nothing. The value must not contain the key.
+/// * `open` opens the same storage again on each call, as another process would. Use throw-away storage, because the
+///   test commits changes.
+/// * `change` builds a change for a key from a number. The change may set, add or append the number. Keys are short
+///   texts of `a-z` and `0-9`.
+/// * `read` returns the committed value of a key, and must also succeed for a key that was never written. The value
+///   must not contain the key, because the test compares the values of different keys.
 ///
-/// It cannot find a missing `fsync`, since no machine loses its power. `docs/stores.md` has an example.
+/// The test cannot find a missing `fsync`, because it does not simulate a power loss. `docs/stores.md` has an example.
 ///
 /// # Errors
 /// The first rule that the store breaks.
@@ -85,13 +90,14 @@ struct Test<Open, Change, Read, V> {
     open: Open,
     change: Change,
     read: Read,
-    /// What a key shows after no commit, after that of the number 1, and after those of 1 and 2.
+    /// The expected values of a key: before any commit, after committing the number 1, and after committing 1 and then
+    /// 2.
     readings: Vec<V>,
     /// All ids that were prepared.
     ids: Mutex<Vec<String>>,
 }
 
-/// A prepared branch that changes two keys, so that half of a commit shows.
+/// A prepared branch. It changes two keys, so that the test notices a commit that was only half applied.
 struct Branch {
     id: String,
     keys: [String; 2],
@@ -195,7 +201,8 @@ where
         self.expect(&store, &keys, 2, "after a repeated `abort`", MUST_REPEAT).await
     }
 
-    /// One process hangs inside its commit. Another commits the same id and a later transaction, and the first then goes on.
+    /// Simulates a process that hangs in the middle of its commit. Meanwhile a second process commits the same id and a
+    /// later transaction. Then the first process resumes, and must not apply its changes again.
     async fn overlaps(&self) -> Checked {
         let [slow, other] = self.open_twice().await?;
         for steps in stops() {
@@ -205,7 +212,7 @@ where
                 continue;
             }
 
-            // Either commit may fail because of the other. The SDK then repeats it.
+            // Either commit may fail because of the other. That is allowed, because the SDK repeats a failed commit.
             let mut overtaking = pin!(async {
                 other.commit(&branch.id).await.ok()?;
                 self.transact(&other, &branch.keys, &[2]).await.ok()
@@ -279,7 +286,8 @@ where
         call("`open`", "it must open the same storage each time", (self.open)()).await
     }
 
-    /// Some stores admit only one process at a time. Such a store is opened once.
+    /// Opens the store twice, as two processes would. If the store admits only one process at a time, both results are
+    /// the same instance.
     async fn open_twice(&self) -> Checked<[Arc<S>; 2]> {
         let first = Arc::new(self.open().await?);
         let second = self.open().await.map_or_else(|_| Arc::clone(&first), Arc::new);
@@ -311,7 +319,7 @@ where
         Ok(branch)
     }
 
-    /// The keys must look as they do after so many undisturbed commits.
+    /// Checks that each key has the value that was recorded after `commits` commits without faults.
     async fn expect(
         &self,
         store: &S,
@@ -363,8 +371,8 @@ async fn call<T>(
     Err(StoreFault { found, cure })
 }
 
-/// After how many steps to stop a commit. An operation may be done before it is awaited, and then offers no stop. So the first
-/// steps are tried several times.
+/// The numbers of polls after which the test interrupts a commit. An operation that completes before it is awaited
+/// offers no point to interrupt, and this depends on timing. So the first three numbers are tried several times.
 fn stops() -> impl Iterator<Item = usize> {
     (1..=STEPS_MAX).chain((1..=3).cycle().take(STEPS_MAX))
 }

@@ -14,7 +14,8 @@ use crate::error::Unreachable;
 /// Connected coordinators in the order in which they are asked, each with its name for messages.
 pub(crate) type Candidates = Vec<(String, Connection)>;
 
-/// Asks the next candidate when one fails or is slow, and returns the first answer. Each has the time `limit`.
+/// Makes the call at one coordinator after another, and returns the first answer. The next coordinator is asked as soon
+/// as one fails or is slow, while earlier calls keep running. Each call times out after `limit`.
 pub(crate) async fn ask_any<T, F>(
     candidates: Candidates,
     limit: Duration,

@@ -1,7 +1,8 @@
 //! Calls to a coordinator that runs in this process.
 //!
-//! The two streams exchange [values](pactum_proto::values), which both sides handle with the same code as messages from the network.
-//! The other calls are rare. They are encoded as usual, and only HTTP/2 is left out.
+//! The participant's stream and the application's stream pass Rust [values](pactum_proto::values) without encoding
+//! them. Both sides handle these with the same code as messages from the network. All other calls are rare, so they are
+//! encoded as usual and skip only HTTP/2.
 
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -28,10 +29,11 @@ use tower_service::Service;
 
 use crate::error::BoxError;
 
-/// Stands for the address of the coordinator in this process.
+/// The placeholder that is used as the address of the coordinator in this process.
 pub(crate) const HERE: &str = "this process";
 
-/// The largest response of a pipeline that is read: 1024 answers that list 64 unfinished branches each.
+/// The size limit for one response on an application's stream. It fits 1024 answers that each list 64 unfinished
+/// branches.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) type Answer = Result<http::Response<Body>, BoxError>;
@@ -44,7 +46,7 @@ pub(crate) type Opened<T> = Result<Response<Responses<T>>, Status>;
 
 /// The services of the coordinator in this process.
 pub(crate) trait Services: Send + Sync + UnwindSafe + RefUnwindSafe {
-    /// Gets the same requests as a server.
+    /// Handles an encoded gRPC request, as the coordinator's network server would.
     fn call(&self, request: http::Request<Body>) -> BoxFuture<'static, Answer>;
 
     fn attach(&self, requests: mpsc::Receiver<Vec<ParticipantMessage>>) -> Opened<Batch<CoordinatorMessage>>;
@@ -52,13 +54,14 @@ pub(crate) trait Services: Send + Sync + UnwindSafe + RefUnwindSafe {
     fn pipeline(&self, requests: mpsc::Receiver<v1::PipelineRequest>) -> Opened<v1::PipelineResponse>;
 }
 
-/// The coordinator in this process.
+/// A handle for calling the coordinator in this process.
 #[derive(Clone)]
 pub(crate) struct Calls {
     services: Arc<dyn Services>,
-    /// Set when it is asked to stop. Its clients then expect to lose it.
+    /// Set when the coordinator is asked to stop. Its clients then know that losing the connection is expected.
     pub(crate) stopping: Arc<AtomicBool>,
-    /// Whether it was started for a test. Its participants then accept databases that are not durable.
+    /// Whether the coordinator was started for a test. Its participants then accept databases whose commits are not
+    /// durable.
     pub(crate) for_tests: bool,
     pub(crate) last_branches: LastBranches,
 }
@@ -84,7 +87,7 @@ impl fmt::Debug for Calls {
 pub(crate) enum Connection {
     Remote {
         channel: Channel,
-        /// Sent with each call.
+        /// The `authorization` header that is sent with each call.
         authorization: Option<HeaderValue>,
     },
     Here(Calls),

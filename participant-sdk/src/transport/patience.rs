@@ -1,4 +1,5 @@
-//! How long an interruption is bridged before requests fail. Coordinators tell it, so that one setting serves all processes.
+//! The *patience*: how long requests wait during an outage before they fail. Coordinators send the value to their
+//! clients, so that one setting applies to all processes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -7,12 +8,12 @@ use pactum_proto::headers::{PATIENCE_HEADER, TIME_LEFT_MAX};
 use pactum_timers::coordinator::PATIENCE_MIN;
 use tonic::metadata::MetadataMap;
 
-/// The milliseconds that a coordinator has told last.
+/// The patience in milliseconds that a coordinator sent most recently, or 0 if none has sent one.
 #[derive(Debug, Default)]
 pub(crate) struct Patience(AtomicU64);
 
 impl Patience {
-    /// Reads the response of a new stream.
+    /// Takes the patience from the response headers of a newly opened stream.
     pub(crate) fn learn(&self, response: &MetadataMap) {
         let told = response.get(PATIENCE_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
         if let Some(millis) = told {
@@ -20,7 +21,8 @@ impl Patience {
         }
     }
 
-    /// False if all coordinators so far were too old to know of outages.
+    /// Whether any coordinator has sent a patience. Coordinators of older versions, which do not track outages, send
+    /// none.
     pub(crate) fn is_told(&self) -> bool {
         self.0.load(Ordering::Relaxed) > 0
     }
@@ -29,7 +31,8 @@ impl Patience {
         Duration::from_millis(self.0.load(Ordering::Relaxed)).min(TIME_LEFT_MAX).max(PATIENCE_MIN.get())
     }
 
-    /// Waits for that long, in steps. If this process is paused, it loses one step, and does not blame the other parts.
+    /// Sleeps until the patience is over. The time is counted in short steps, so that a pause of this process counts as
+    /// only one step and is not mistaken for an outage of a database or coordinator.
     pub(crate) async fn run_out(&self) {
         const STEP: Duration = Duration::from_millis(100);
         let mut waited = Duration::ZERO;

@@ -1,4 +1,9 @@
-"""What the backend adds to one of Django's. Outside of a shared transaction, it connects elsewhere, and waits."""
+"""The mixin that adds Pactum to one of Django's database backends.
+
+Inside a *shared transaction*, which spans several databases (see `shared.py`), the mixin hands Django's atomic blocks
+over to that transaction. Outside of one, it only connects to the gateway instead of the server, and applies the waiting
+rule before statements.
+"""
 
 from __future__ import annotations
 
@@ -24,19 +29,21 @@ if TYPE_CHECKING:
     from .reading import Reading
     from .shared import SharedTransaction
 
-#: Begins the names of a shared transaction's levels. Django takes them for savepoints, but no server knows them.
+#: The prefix of the names of a shared transaction's levels, one for each atomic block. Django treats these names as
+#: savepoints, but they are not sent to any server.
 PREFIX = "pactum_"
-#: In the place of a savepoint: the beginning of the local transaction.
+#: A pseudo savepoint that stands for the beginning of the local transaction.
 BEGINNING = f"{PREFIX}beginning"
 
-#: As Django keeps it: the savepoints that drop it, the function, and whether its errors are only logged.
+#: An `on_commit` hook as Django stores it: the savepoints whose rollback drops the hook, the function, and whether its
+#: errors are only logged.
 Hook = tuple[set[Any], Callable[[], object], bool]
 
-#: Orders the savepoints and hooks of all connections.
+#: A counter whose values (*ticks*) put the savepoints and hooks of all connections into one order.
 _ticks = itertools.count()
 
 
-# It has the same scope as Django's connections.
+# The state of the current thread. It has the same scope as Django's connections.
 thread = Local(thread_critical=True)
 
 
@@ -49,7 +56,7 @@ def in_snapshot() -> bool:
 
 
 class Work(Enum):
-    """What the program has run in its transaction on one database."""
+    """What the program has run so far in its transaction on one database: nothing, only reads, or more."""
 
     NONE = auto()
     READS = auto()
@@ -62,7 +69,10 @@ def tick_of(hook: Hook) -> int:
 
 @cache
 def _joining(usual: Any) -> type:
-    """A class of cursors whose other ways to run a statement join too. Django has no `execute_wrapper` for them."""
+    """Returns a subclass of the cursor class `usual` in which all ways to run a statement join the transaction.
+
+    Django's `execute_wrapper` covers only `execute` and `executemany`, so the other methods are wrapped here.
+    """
 
     def method(name: str) -> property:
         def get(cursor: Any) -> Any:
@@ -78,18 +88,20 @@ def _joining(usual: Any) -> type:
 
 
 class PactumMixin(BaseDatabaseWrapper):
-    """Put this before a backend for PostgreSQL, such as that of PostGIS, in a class `DatabaseWrapper`.
+    """Adds Pactum to a PostgreSQL backend, such as that of PostGIS. List it before that backend's `DatabaseWrapper`.
 
-    In a shared transaction, Django takes each connection to be inside an atomic block. So every block of the program
-    asks for a savepoint, and these are the shared transaction's. It commits when the outermost one is released.
+    During a shared transaction, each connection appears to Django to be inside an atomic block already. So Django asks
+    for a savepoint for each of the program's blocks, and the mixin passes these requests to the shared transaction.
+    That transaction commits when its outermost savepoint is released.
     """
 
     shared: SharedTransaction | None = None
     reading: Reading | None = None
     work = Work.NONE
-    #: What the transaction of a `TestCase` had before the program's: its locks, and its obstacles to a PREPARE.
+    #: The locks, and the obstacles to a PREPARE, that a `TestCase`'s transaction had before the program's transaction
+    #: began inside it.
     locks_before = obstacles_before = 0
-    #: Whether its connection takes part in the waiting rule.
+    #: Whether this connection applies the waiting rule before its statements.
     _waits = False
     _runs_own_statements = False
     atomic_blocks: list[transaction.Atomic]
@@ -102,9 +114,11 @@ class PactumMixin(BaseDatabaseWrapper):
         self.creation_class = type("DatabaseCreation", (testing.Creation, self.creation_class), {})
         super().__init__(settings_dict, alias)
         self.execute_wrappers.append(self._execute)
-        #: The beginning and the savepoints of its own transaction, with their ticks.
+        #: The beginning and the savepoints of this connection's own transaction, with the tick at which each was
+        #: opened.
         self._opened: dict[str, int] = {}
-        #: From its outermost block's release to the last step of that block.
+        #: The shared transaction that has just ended. It is set when the outermost block is released, and cleared when
+        #: Django calls `set_autocommit` as the last step of that block.
         self._ended: SharedTransaction | None = None
 
     @property
@@ -143,7 +157,7 @@ class PactumMixin(BaseDatabaseWrapper):
                 error.args = (f"{error}\nThe ENGINE of {self.alias!r} connects to `pactum gateway`: see its GATEWAY.",)
             raise
 
-    # For the shared transaction.
+    # The methods below are called by the shared transaction.
 
     def check_can_share(self) -> None:
         self.validate_no_broken_transaction()
@@ -158,7 +172,11 @@ class PactumMixin(BaseDatabaseWrapper):
             )
 
     def share(self, shared: SharedTransaction) -> dict[str, int]:
-        """Puts a block around the program's, without connecting. Returns what the program has open."""
+        """Makes this connection a member of a shared transaction, without connecting to the database.
+
+        This inserts an atomic block around the program's blocks. Returns the savepoints that the program already has
+        open, with their ticks.
+        """
         opened, of_test = dict(self._opened), self.test_blocks
         if len(self.atomic_blocks) == of_test:
             self.work = Work.NONE
@@ -182,7 +200,10 @@ class PactumMixin(BaseDatabaseWrapper):
 
     @contextmanager
     def unshared(self) -> Iterator[None]:
-        """Django connects, begins and rolls back only outside of atomic blocks."""
+        """Temporarily hides all atomic blocks from Django.
+
+        Django connects, begins and rolls back only while it believes that no atomic block is open.
+        """
         kept = self.shared, self.atomic_blocks, self.savepoint_ids, self.run_on_commit
         self.shared, self.atomic_blocks, self.savepoint_ids, self.run_on_commit = None, [], [], []
         self.in_atomic_block = False
@@ -194,12 +215,12 @@ class PactumMixin(BaseDatabaseWrapper):
 
     @contextmanager
     def own_savepoints(self, are_counted: bool = False) -> Iterator[None]:
-        """Here the methods for savepoints act on this database alone, and do not count as the program's work.
+        """Makes the savepoint methods act on this database alone, without counting as the program's work.
 
-        Pactum calls them instead of sending their SQL. A rollback undoes a SET, and a backend that remembers one, such
-        as the schema of a tenant, learns of that only through its methods.
+        Pactum calls these methods instead of sending their SQL itself. A rollback undoes a SET, and a backend that
+        caches a setting, such as the schema of a tenant, learns of the rollback only through these methods.
         """
-        # A failed health check would close the connection in the middle of its transaction.
+        # Skip Django's health check, whose failure would close the connection in the middle of its transaction.
         state: dict[str, object] = {
             "shared": None,
             "in_atomic_block": True,
@@ -207,20 +228,21 @@ class PactumMixin(BaseDatabaseWrapper):
             "_opened": {},
             "_runs_own_statements": True,
         }
-        # assertNumQueries counts only what a plain atomic block would send.
+        # Hide the statements from assertNumQueries, unless a plain atomic block would have sent them too.
         if not are_counted:
             state["make_debug_cursor"] = self.make_cursor
         with replaced(self, state), as_database_errors(), self.wrap_database_errors:
             yield
 
     def begin_in_test(self) -> None:
-        """The program's transaction begins inside that of a `TestCase`."""
+        """Notes the state of a `TestCase`'s transaction when the program's transaction begins inside it."""
         if self.vendor == "postgresql":
             self.locks_before, self.obstacles_before = gateway.locks(self), testing.obstacles(self)
 
     def before_statement(self, sql: str) -> None:
         if self.reading:
             self.reading.check(sql)
+
         is_first = self.work == Work.NONE and not self.test_blocks
         sets_level = is_first and statements.sets_level(sql)
         if self.shared and is_first:
@@ -229,16 +251,20 @@ class PactumMixin(BaseDatabaseWrapper):
                 self.shared.release_savepoints(self)
         if sets_level:
             return
-        # Now, since a join takes the snapshot.
+        # Catch up before joining the shared transaction, because the join takes the snapshot.
         self._wait()
         if self.shared:
             self.shared.open(self)
             self.shared.branches.before_statement(self, sql)
+
         if not self.autocommit and self.work != Work.MORE and not statements.is_savepoint_of_django(sql):
             self.work = Work.READS if statements.leaves_nothing(sql) else Work.MORE
 
     def after_statement(self) -> None:
-        """An error can show a row too, but that of a lost connection cannot."""
+        """Notes for the waiting rule that the program has used this database.
+
+        A failed statement counts too, because its error can reveal a row. An error from a lost connection cannot.
+        """
         if self._waits and self.connection and not self.connection.closed:
             program.has_used(name_at_gateway(self))
 
@@ -246,7 +272,7 @@ class PactumMixin(BaseDatabaseWrapper):
         if self._waits and self.connection:
             program.turn_to(self, begins=self.work == Work.NONE)
 
-    # What Django calls.
+    # The methods below are called by Django.
 
     def connect(self) -> None:
         if self.reading:
@@ -259,7 +285,7 @@ class PactumMixin(BaseDatabaseWrapper):
             gateway.run(self, testing.TRACE)
 
     def temporary_connection(self) -> Any:
-        # Django would close a connection that it opens for this.
+        # Connect first. If Django had to open the connection here, it would close it again afterwards.
         if self.shared:
             self.ensure_connection()
         return super().temporary_connection()
@@ -275,7 +301,7 @@ class PactumMixin(BaseDatabaseWrapper):
             self.reading.cursors.add(cursor)
         fetch = cursor.fetchmany
 
-        # Each chunk of a `select_for_update` takes new locks.
+        # Apply the waiting rule to each fetch, because each chunk of a `select_for_update` takes new locks.
         def fetch_in_turn(*args: Any, **kwargs: Any) -> Any:
             self._wait()
             self.after_statement()
@@ -289,7 +315,7 @@ class PactumMixin(BaseDatabaseWrapper):
             raise transaction.TransactionManagementError(
                 f"Database {self.alias!r} was added inside the transaction, and cannot join it."
             )
-        # After a failure, the statement itself is refused.
+        # Do not reopen a database whose shared transaction has failed. The statement that follows is refused instead.
         if self.shared and not (self.shared.branches.failure and self in self.shared.branches.begun):
             self.shared.open(self)
         super().ensure_connection()
@@ -305,10 +331,13 @@ class PactumMixin(BaseDatabaseWrapper):
     def _execute(self, execute: Callable[..., Any], sql: Any, values: Any, many: bool, context: Any) -> Any:
         if self._runs_own_statements:
             return execute(sql, values, many, context)
+
         text = statements.text(sql, self.connection)
-        # A generator may use another database, while the driver has locked this connection.
+        # Consume a generator now. It may query another database, which must not happen while the driver has locked this
+        # connection.
         if many and isinstance(values, Iterable):
             values = list(values)
+
         try:
             self.before_statement(text)
             needs_block = self.autocommit and self.is_behind and gateway.status(self) == gateway.Status.IDLE
@@ -326,6 +355,7 @@ class PactumMixin(BaseDatabaseWrapper):
             raise
         finally:
             self.after_statement()
+
         if self.shared:
             self.shared.branches.has_run(self, getattr(context["cursor"], "statusmessage", None) or "")
         return result
@@ -338,8 +368,10 @@ class PactumMixin(BaseDatabaseWrapper):
         if ended and ended.unreported:
             raise ended.unreported
         if ended:
-            # That is done. Django would connect for it, and could fail after the commit.
+            # The shared transaction has already restored autocommit. Django would connect in order to do that again,
+            # and could report an error although the transaction has committed.
             return
+
         super().set_autocommit(autocommit, force_begin_transaction_with_broken_autocommit)
         self.work, self.locks_before, self.obstacles_before = Work.NONE, 0, 0
         self._opened = {} if autocommit else {BEGINNING: next(_ticks)}
@@ -378,7 +410,7 @@ class PactumMixin(BaseDatabaseWrapper):
         self._opened.pop(sid, None)
 
     def clean_savepoints(self) -> None:
-        # The levels tell their savepoints apart by name.
+        # Do not reset Django's savepoint counter in a shared transaction, whose levels need unique savepoint names.
         if not self.shared:
             super().clean_savepoints()
 

@@ -1,23 +1,31 @@
-"""Warns if a transaction has two local transactions in one database, as after two calls of a Django service."""
+"""Warns if a transaction has two local transactions in one database.
+
+That happens, for example, if the transaction calls the same Django service twice.
+"""
 
 import logging
 import threading
 
 logger = logging.getLogger("pactum_django")
 
-#: How the id of a branch begins at a gateway, and in a remote system without local transactions: see docs/protocol.md.
+#: The prefixes of the ids of branches at a gateway, and of branches in a remote system, which has no local
+#: transactions. See docs/protocol.md.
 _AT_GATEWAY, _REMOTE = "6a7e3a", "7e407eca11"
 _REMEMBERED_MAX = 1000
 
 _lock = threading.Lock()
-#: For recent transactions and each of their databases, the id and the participant of the first branch.
+#: Maps each recent transaction and database to the id and the participant of its first branch there.
 _first: dict[tuple[str, str], tuple[str, str]] = {}
-#: The databases of which this process has warned.
+#: The databases about which this process has already warned.
 _warned: set[str] = set()
 
 
 def warn_of_split_work(context: str, enlisted: str) -> None:
-    """Compares the branches with each other, and with those of the transaction's earlier requests in this process."""
+    """Logs a warning if two branches are separate local transactions in the same database.
+
+    The branches in `enlisted` are compared with each other, and with those that earlier requests of the same
+    transaction had in this process.
+    """
     transaction = context.rpartition("-")[0]
     for branch, database, participant in read_branches(enlisted):
         with _lock:
@@ -25,7 +33,7 @@ def warn_of_split_work(context: str, enlisted: str) -> None:
             if len(_first) > _REMEMBERED_MAX:
                 del _first[next(iter(_first))]
 
-            # An SDK continues its earlier work, and a gateway does not.
+            # Two branches of one SDK process share a local transaction. Two branches at a gateway do not.
             is_split = branch != first and (branch.startswith(_AT_GATEWAY) or participant != its_participant)
             if not is_split or database in _warned or len(_warned) >= _REMEMBERED_MAX:
                 continue
@@ -39,6 +47,9 @@ def warn_of_split_work(context: str, enlisted: str) -> None:
 
 
 def read_branches(enlisted: str) -> list[tuple[str, str, str]]:
-    """The id, database and participant of each branch in `pactum-enlisted`. The gateway refuses malformed entries."""
+    """Returns the id, database and participant of each branch in the header `pactum-enlisted`.
+
+    Remote systems are left out. Malformed entries are skipped, because the gateway refuses them later.
+    """
     entries = (entry.strip().split(":") for entry in enlisted.split(","))
     return [(each[0], each[1], each[2]) for each in entries if len(each) == 4 and not each[0].startswith(_REMOTE)]

@@ -1,6 +1,6 @@
 """Makes a global transaction a part of the current trace, if the project uses OpenTelemetry.
 
-This package never imports OpenTelemetry: a project that has not imported it has no trace.
+This package never imports OpenTelemetry itself. If the project has not imported it, there is no trace to join.
 """
 
 import sys
@@ -12,13 +12,13 @@ from typing import Any
 def _api_if_sampled() -> Any:
     """The module `opentelemetry.trace` if the current span is sampled, and otherwise None."""
     api: Any = sys.modules.get("opentelemetry.trace")
-    # Another thread may be in the middle of its import.
+    # Check the attribute, because another thread may still be importing the module.
     is_sampled = hasattr(api, "get_current_span") and api.get_current_span().get_span_context().trace_flags.sampled
     return api if is_sampled else None
 
 
 def comment() -> str:
-    """Tells the gateway the current span if it follows `pactum.begin`. Older gateways ignore it."""
+    """Returns an SQL comment for `pactum.begin` that tells the gateway the current span. Old gateways ignore it."""
     if not (api := _api_if_sampled()):
         return ""
     span = api.get_current_span().get_span_context()
@@ -26,9 +26,10 @@ def comment() -> str:
 
 
 class EndSpan:
-    """The span of a transaction's end. It records nothing without a `context` at the gateway, or without a trace.
+    """The span that covers the commit or abort of a transaction.
 
-    An exception of a span processor is ignored: it must not change what the project learns of its transaction.
+    It records nothing if there is no trace, or no `context` because the transaction never began at the gateway.
+    Exceptions of span processors are ignored, so that they cannot hide or change the transaction's result.
     """
 
     def __init__(self, name: str, context: str | None) -> None:

@@ -1,4 +1,5 @@
-//! Opens a client's connection to the server. While the server restarts, the login waits until the patience is over.
+//! Opens the connection to the database server for a client's login. If the server is restarting, the login keeps
+//! retrying until the patience (the time for which requests wait out an outage) is over.
 
 use std::io;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use crate::shared::Served;
 
 const TRY_AGAIN: Duration = Duration::from_millis(100);
 
-/// A server that has answered a client's first message. The client has seen nothing of it yet.
+/// A connection to a server, and the server's answer to the client's startup message. The answer has not been forwarded
+/// to the client yet.
 pub(super) struct Greeting {
     pub(super) socket: Box<dyn Socket>,
     pub(super) answer: (Backend, Vec<u8>),
@@ -31,7 +33,7 @@ pub(super) async fn greet(
     resource.give_way().await;
 
     loop {
-        // After a failover this is another host.
+        // Look the host up on each attempt, because a failover changes it.
         let host = chosen.database.server();
         let greeted = async {
             let mut socket = host.connect().await?;

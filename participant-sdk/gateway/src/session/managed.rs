@@ -1,7 +1,8 @@
 //! The three calls for client libraries: `enter`, `turn` and `finish`. `docs/clients.md` says how a library uses them.
 //!
-//! They do the work of `begin`, `join`, `catch_up` and `include`, and add the checks that each library would otherwise need. A
-//! branch that `enter` has opened is called *managed*. `protocol/block.rs` watches its statements.
+//! These calls do the work of the lower-level calls `begin`, `join`, `catch_up` and `include`, and add the checks that
+//! each library would otherwise have to implement. A branch that `enter` has opened is called *managed*, and
+//! `protocol/block.rs` checks its statements.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,20 +35,23 @@ impl Session {
         Ok(self.open_branch()?.context_text())
     }
 
-    /// The client comes back from another database, or from a call to a service.
+    /// Catches up in this database. The client calls this when it comes back from another database, or from a call to a
+    /// service.
     pub(super) async fn turn(&mut self) -> Result<String, Report> {
         self.link.proxy.turned();
         self.catch_up_with_transaction().await
     }
 
-    /// Waits for the commits that the transaction may have seen in any of its databases. A failed wait is an error.
+    /// Waits until this database shows all commits that the transaction may have seen in any of its databases. A failed
+    /// wait is an error.
     async fn catch_up_with_transaction(&mut self) -> Result<String, Report> {
         let its_databases = format!("{}?", self.open_branch()?.context_text());
         let answer = self.catch_up(Some(&its_databases)).await?;
         self.link.proxy.behind().map_or(Ok(answer), |problem| Err(refusals::behind(problem)))
     }
 
-    /// Allows the branch's COMMIT. A joined branch returns the given branches and itself, and a root returns the receipt.
+    /// Ends the branch's work and permits its COMMIT. `others` lists the transaction's other branches. A joined branch
+    /// returns that list with itself added, and a root returns the receipt.
     pub(super) async fn finish(&mut self, others: Option<&str>) -> Result<String, Report> {
         self.receive_pending_answers().await?;
         let mut enlisted = match others {
@@ -70,10 +74,12 @@ impl Session {
     }
 }
 
-/// A database in which the branches have two local transactions. The lock of `enter` keeps only managed branches apart.
+/// Finds a database in which the transaction has two separate local transactions, which would not see each other's
+/// changes. The lock that `enter` takes prevents this only among managed branches.
 ///
-/// One process of an SDK continues its earlier work under a new branch id. At a gateway, whose branches are the withdrawable
-/// ones, each id is a local transaction of its own. A remote system, such as a payment provider, has no local transactions.
+/// Two branch ids do not always mean two local transactions. One process of an SDK continues its earlier local
+/// transaction under a new id. At a gateway, whose branch ids are marked as withdrawable, each id is a separate local
+/// transaction. A remote system, such as a payment provider, has no local transactions.
 fn split_database(branches: &[Branch]) -> Option<&ResourceName> {
     let mut first_branches = BTreeMap::new();
     branches.iter().filter(|branch| !branch.id.is_remote()).find_map(|branch| {
@@ -121,7 +127,8 @@ impl Options {
                 }
                 "savepoints" if value.is_empty() => return Err(invalid("a prefix in the option savepoints")),
                 "savepoints" => options.savepoint_prefix = value.into_owned(),
-                // If a misspelt `context` were ignored, a service would commit alone.
+                // Refuse unknown options. If a misspelt `context` were ignored, the service would commit outside its
+                // caller's transaction.
                 _ => return Err(invalid("options that this gateway knows")),
             }
         }

@@ -1,6 +1,7 @@
-"""Whether a database is known to be down, for the requests that need it. `_pings` finds that out.
+"""Tracks whether a database is known to be down, so that requests can fail fast.
 
-An outage chooses only between waiting and an error. So a wrong one costs requests, and never rows.
+`_pings` detects the outages. An outage only decides whether a request waits or fails, so a false alarm makes requests
+fail, but never affects data.
 """
 
 from __future__ import annotations
@@ -24,22 +25,24 @@ _LOOK_AGAIN = 0.01
 
 
 def name_outage(error: BaseException, outage: str) -> None:
-    """Puts the outage before the message. The error keeps its class, which programs may catch."""
+    """Prefixes the error's message with the outage. The error keeps its class, since programs may catch it."""
     if outage not in str(error):
         error.args = (f"{outage} ({error})",)
 
 
 class Availability:
-    """The state of one database, and the connections that requests hold there."""
+    """Whether one database is down, and which connections to it requests are using."""
 
     def __init__(self) -> None:
-        #: Set once the patience is over. It names the database and its problem.
+        #: A message that names the database and its problem. It is empty until pings have failed for longer than the
+        #: patience, which is the time for which requests wait out an outage.
         self.outage = ""
-        #: Whether pings hang, as opposed to being refused.
+        #: Whether pings get no answer at all, as opposed to being refused.
         self.is_silent = False
         self.failed_pings = 0
         self.failures = Series()
-        #: Whether the pool has given no connection since an outage. Its pauses between attempts grow with the outage.
+        #: True from an outage until the service's pool hands out a connection again. That can take long, because the
+        #: pool's pauses between attempts to reconnect grow during the outage.
         self.is_pool_away = False
         self.waiting_for_pool = threading.Lock()
         self.ping_wanted = threading.Event()
@@ -47,8 +50,11 @@ class Availability:
         self._uses: weakref.WeakSet[Use] = weakref.WeakSet()
 
     async def check(self, *, in_loop: bool) -> None:
-        """Raises if the database is down. One that refuses is tried again first, since it may be back."""
-        # The next ping to fail may have begun before this call.
+        """Raises if the database is down.
+
+        If the database refuses connections, this first waits for a fresh ping, since the database may be back.
+        """
+        # Wait for two more failed pings, because the first of them may have begun before this call.
         enough = self.failed_pings + 2
         while outage := self.outage:
             if self.is_silent or self.failed_pings >= enough:
@@ -60,7 +66,7 @@ class Availability:
                 time.sleep(_LOOK_AGAIN)
 
     def use(self, connection: psycopg.BaseConnection[Any]) -> Use:
-        """Until the use ends, an outage breaks this connection."""
+        """Registers a connection as in use. Until the use ends, an outage interrupts this connection."""
         use = Use(connection)
         with self._lock:
             self._uses.add(use)
@@ -72,16 +78,17 @@ class Availability:
 
 
 class Use:
-    """A request's hold on a connection."""
+    """A request's use of a connection. Other threads can interrupt the request through this object."""
 
     def __init__(self, connection: psycopg.BaseConnection[Any]) -> None:
         self.since = time.monotonic()
-        #: The outage that has interrupted it.
+        #: The outage because of which this use was interrupted, or an empty string.
         self.outage = ""
-        #: The server's process, and what cancels its statement. Only a use that can wait for a lock has them.
+        #: The pid of the server process, and a function that cancels its statement. This is set only if the connection
+        #: can wait for a lock.
         self.waiter: tuple[int, Callable[[str], object]] | None = None
         self._lock = threading.Lock()
-        # A copy, because libpq may close its socket, and another one may get the number.
+        # Duplicate the socket, because libpq may close its descriptor and another socket may get the same number.
         self._socket = socket.fromfd(connection.fileno(), socket.AF_INET, socket.SOCK_STREAM)
         self._close = weakref.finalize(self, self._socket.close)
 
@@ -90,13 +97,13 @@ class Use:
         return self._close.alive
 
     def cut(self, outage: str) -> None:
-        """Ends the running statement and all later ones, without the server's help."""
+        """Shuts the socket down, so that the running statement and all later ones fail even if the server hangs."""
         with self._lock, contextlib.suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
             self.outage = outage
 
     def cancel(self, outage: str) -> None:
-        """Has the server end the running statement."""
+        """Asks the server to cancel the running statement."""
         with self._lock:
             if (waiter := self.waiter) is None:
                 return
@@ -104,12 +111,12 @@ class Use:
         waiter[1](outage)
 
     def explain(self, error: BaseException) -> None:
-        """Adds the outage to an error that it has caused."""
+        """Adds the outage to the message of an error that the interruption has caused."""
         with self._lock:
             name_outage(error, self.outage)
 
     def end(self) -> bool:
-        """Returns whether the connection was left alone, so that it can be used again."""
+        """Ends the use. Returns whether the connection was not interrupted, and so can be used again."""
         with self._lock:
             self._close()
             self.waiter = None

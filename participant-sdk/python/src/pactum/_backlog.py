@@ -1,7 +1,8 @@
-"""The prepared branches of one database that are decided, or may be. Programs that catch up wait for these branches.
+"""Lists the prepared branches of one database whose transactions have committed, or may have.
 
-One thread lists them on the database's own connections. So a listing leaves the program's local transaction and pool
-alone, and the program can stop waiting for a silent server.
+A program that catches up waits for these branches. One thread lists them, on the SDK's own connections to the database.
+So a listing does not touch the program's local transaction or its pool, and the program can stop waiting if the server
+hangs.
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ from .v1.types_pb2 import TransactionId
 if TYPE_CHECKING:
     from ._participant import Participant, Resource
 
-#: A decided branch usually ends within this time. Only afterwards are the costly questions about it asked.
+#: The seconds within which a decided branch usually ends. Only for an older branch do we ask the coordinators the
+#: expensive questions, such as which other branches its transaction has.
 LINGERS = 0.05
 
 
@@ -29,7 +31,7 @@ class Entry(NamedTuple):
 
     id: TransactionId
     decided: Decided
-    #: When this process first found the branch in its present state: committed, or unclear.
+    #: When this process first saw the branch in its present state, which is either "committed" or "unclear".
     since: float
 
     @property
@@ -46,28 +48,32 @@ class Entry(NamedTuple):
 
     @property
     def lacks_record(self) -> bool:
-        """Whether the log answers, but will probably never name the branches."""
+        """Whether the log is reachable, but will probably never tell which branches the transaction has."""
         return self.decided.may_be_lost or (self.lacks_branches and self.age >= ANSWER_WAIT)
 
 
-#: The key is the name under which a branch is prepared.
+#: Maps the prepared name of each branch to its entry.
 Entries = Mapping[str, Entry]
 
 
 class Backlog:
-    """Lets the programs of one process share their listings, and what they have learnt of each commit."""
+    """Shares the listings of one database, and what is known about each commit, among the callers in a process."""
 
     def __init__(self, participant: Participant, database: Resource) -> None:
         self._participant, self._database = participant, database
         self.thread = Threads(1, "pactum-backlog")
         self._lock = threading.Lock()
-        #: The look that has not begun yet. A look that has begun may be too old for a new caller.
+        #: The next listing, which has not started yet. New callers share this one, because a listing that has already
+        #: started may miss branches that they must wait for.
         self._next: Future[Entries] | None = None
         self._next_finds_new = False
         self._entries: Entries = {}
 
     def look(self, *, finds_new: bool) -> Future[Entries]:
-        """Gives the entries at some moment after this call. Without `finds_new`, it may only renew earlier entries."""
+        """Returns a future of the entries as they are at some moment after this call.
+
+        Without `finds_new`, the listing may only refresh entries that are already known.
+        """
         with self._lock:
             self._next = self._next or self.thread.submit(self._look)
             self._next_finds_new |= finds_new
@@ -91,14 +97,14 @@ class Backlog:
         return self._entries
 
     def _list(self) -> list[str]:
-        """Leaves out the branches of other clusters, of which our log knows nothing."""
+        """Lists the prepared branches, except those of other clusters, about which our log knows nothing."""
         names = self._database.prepared_names()
         prefix = self._participant._prefix() if self._participant.cluster else ""
         return [name for name in names if name.startswith(prefix) and _NAME.fullmatch(name)]
 
 
 def _renew(id: TransactionId, last: Entry | None, answer: Decided | None) -> Entry | None:
-    """A commit stays a commit, whatever is answered later."""
+    """Updates an entry with a new answer. Once a branch is known to have committed, no answer changes that."""
     if last is not None and not last.decided.doubt:
         return last._replace(decided=answer) if answer is not None and answer.branches else last
     if answer is None:

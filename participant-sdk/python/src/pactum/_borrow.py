@@ -1,4 +1,4 @@
-"""Gets a connection for a request. The wait for the pool or the login ends if the database goes down."""
+"""Gets a connection for a request, and stops waiting for the pool or the login if the database goes down."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 _LOOK_AGAIN = 0.1
 
-#: An event loop has only weak references to its tasks.
+#: Keeps the tasks that return late connections alive, because an event loop holds only weak references to tasks.
 _returning: set[asyncio.Future[Any]] = set()
 
 
@@ -29,7 +29,10 @@ def is_of_psycopg(pool: object) -> bool:
 
 
 async def borrow(database: Postgres, pool: Any, *, in_loop: bool, **options: float) -> Any:
-    """A connection of the pool, or a new one without a pool. `options` go to `getconn`. For threads it blocks."""
+    """Returns a connection from `pool`, or a new connection if `pool` is None.
+
+    `options` are passed to `getconn`. Without `in_loop`, the coroutine blocks its thread instead of suspending.
+    """
     availability = database._availability
     await availability.check(in_loop=in_loop)
 
@@ -40,7 +43,7 @@ async def borrow(database: Postgres, pool: Any, *, in_loop: bool, **options: flo
             return await get(availability, partial(kind.connect, database.own.conninfo()), kind.close)
 
     if not is_of_psycopg(pool):
-        # Another kind of pool may depend on its caller's thread or task.
+        # Call an unknown kind of pool directly, because it may depend on the caller's thread or task.
         with _noting_refusal(availability):
             return await pool.getconn() if in_loop else pool.getconn()
 
@@ -48,7 +51,7 @@ async def borrow(database: Postgres, pool: Any, *, in_loop: bool, **options: flo
         with _after_outage(database) as limit:
             return await get(availability, partial(pool.getconn, **options | limit), pool.putconn)
 
-    # An idle connection comes without a wait, unless the pool tests it first.
+    # Fast path: an idle connection is available at once, unless the pool checks it first.
     if getattr(pool, "_check", None) is None and pool.get_stats().get("pool_available"):
         from psycopg_pool import PoolTimeout
 
@@ -62,9 +65,10 @@ async def borrow(database: Postgres, pool: Any, *, in_loop: bool, **options: flo
 
 @contextlib.contextmanager
 def _noting_refusal(availability: Availability, failed_in_pool: Callable[[], int] = lambda: 0) -> Iterator[None]:
-    """Counts a login that fails while the server answers pings.
+    """Records a login that fails although the server answers pings, so that operators learn of it.
 
-    A failed login has no SQLSTATE, and psycopg's pool shows only how many of its logins have failed.
+    The failure is detected indirectly: a failed login has no SQLSTATE, and psycopg's pool reports only how many of its
+    logins have failed.
     """
     pings, logins = availability.failed_pings, failed_in_pool()
     try:
@@ -77,7 +81,11 @@ def _noting_refusal(availability: Availability, failed_in_pool: Callable[[], int
 
 @contextlib.contextmanager
 def _after_outage(database: Postgres) -> Iterator[dict[str, float]]:
-    """Yields options for `getconn`. A pool may reconnect long after an outage, so only one request waits for that."""
+    """Yields the options for `getconn` after an outage.
+
+    The pool may reconnect long after the outage has ended. Only one request waits for that, and the others get a short
+    timeout.
+    """
     from psycopg_pool import PoolTimeout
 
     availability = database._availability

@@ -1,9 +1,10 @@
 """The waiting rule: a program that has seen any part of a transaction sees all of it in its later statements.
 
-Before the program turns to another database, it lists the prepared branches there, and waits for each branch of whose
-transaction it may have seen a row or a freed lock. One listing is enough: a transaction shows nothing before its
-decision, and by then all of its branches are prepared. A decided branch needs no further lock, so this wait is in no
-deadlock. The timers choose only between waiting, asking and an error. docs/order.md explains the rule.
+Before the program turns to another database, it lists the prepared branches there. It waits for a branch if it may have
+seen a row, or a released lock, of the same transaction. One listing is enough, because a transaction shows nothing
+before its decision, and by then all of its branches are prepared. The wait cannot deadlock, because a decided branch
+needs no further lock. The timers here only decide when to ask a coordinator and when to give up, so they never affect
+correctness. docs/order.md explains the rule.
 """
 
 from __future__ import annotations
@@ -33,17 +34,21 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-#: How long to wait while no part is known to be down, unless the patience is longer.
+#: How many seconds to wait before failing, unless the patience is longer or a known outage ends the wait earlier.
 LIMIT = 10.0
 _PAUSE_MIN, _PAUSE_MAX = 0.001, 0.1
 
 
 class DatabaseUnlisted(DatabaseBehind, psycopg.OperationalError):
-    """The database itself does not answer. Programs catch that as an error of psycopg."""
+    """The database does not answer. This is also an `OperationalError`, which programs already catch."""
 
 
 class CatchUp:
-    """One wait, for a statement or the vote of `work`, or outside a transaction. For threads it blocks."""
+    """One attempt to catch up in one database.
+
+    It comes before a statement or the vote of `work`. Outside a transaction, `work` is None. Without `in_loop`, the
+    coroutines block their thread instead of suspending.
+    """
 
     def __init__(self, database: Resource, used: Used, work: Work[Any] | None, *, in_loop: bool) -> None:
         if (participant := database._participant) is None:
@@ -53,7 +58,8 @@ class CatchUp:
         self._began = time.monotonic()
 
     async def wait(self) -> None:
-        # A gateway may have prepared a branch of the program's own transaction, which cannot end during this wait.
+        # Ignore the program's own transaction. A gateway may have prepared one of its branches, which cannot end while
+        # we wait.
         own = self._work.id if self._work else None
         awaited = {name: entry for name, entry in (await self._look(finds_new=True)).items() if entry.id != own}
 
@@ -98,7 +104,7 @@ class CatchUp:
             self._work.ensure_open()
 
     async def _pause(self) -> None:
-        """The longer a wait has lasted, the less often it looks."""
+        """Sleeps between two polls, for a quarter of the time waited so far."""
         seconds = min(_PAUSE_MAX, max(_PAUSE_MIN, self._waited() / 4))
         if self._in_loop:
             await asyncio.sleep(seconds)
@@ -111,27 +117,31 @@ class CatchUp:
     def _limit(self) -> float:
         return max(LIMIT, self._participant.patience())
 
-    # ---- for branches that linger: these methods block -----------------------------------------
+    # ---- for branches that stay prepared longer than usual; these methods block ----------------
 
     def _judge(self, lingering: Entries) -> set[str]:
-        """Returns the branches for which the program need not wait. Raises if waiting for another one is futile."""
+        """Returns the branches that the program need not wait for.
+
+        Raises if one of the other branches is held up by an outage, or has exceeded the time limit.
+        """
         unseen = self._unseen(lingering)
         needed = {name: entry for name, entry in lingering.items() if name not in unseen}
 
-        # Until its branches are known, a commit may turn out to be of no concern to this program.
+        # Do not fail yet over a commit whose branches are unknown. They may show that this program need not wait.
         gids = [entry.id.gid for entry in needed.values() if not entry.lacks_branches or entry.age >= ANSWER_WAIT]
         outages = (self._participant.stalled(gids) or {}) if gids else {}
 
         for name, entry in needed.items():
             if outage := outages.get(entry.id.gid):
                 raise self._behind(name, entry, outage)
-            # The limit counts from the first program's wait. Otherwise each request would occupy a worker for so long.
+            # The limit counts from when this process first saw the branch. Otherwise each new request would occupy a
+            # worker for the whole limit.
             if max(entry.age, self._waited()) >= self._limit():
                 raise self._behind(name, entry, entry.decided.doubt or "its transaction has committed")
         return unseen
 
     def _unseen(self, entries: Entries) -> set[str]:
-        """Returns the branches of whose transactions the program can have seen nothing."""
+        """Returns the branches whose transactions the program cannot have seen any part of."""
         used = self._name_used()
         if not (used.databases or used.has_unnamed):
             return set(entries)
@@ -142,7 +152,8 @@ class CatchUp:
                 in_used = [branch for branch in branches if used.has_unnamed or branch.resource in used.databases]
                 commits[name] = DecidedTransaction(id=entry.id, branches=in_used)
             elif entry.lacks_record and not used.has_unnamed:
-                # A branch without an id stands for whichever is prepared in that database.
+                # The record is lost, so assume a branch in each used database. A coordinator reads a branch without an
+                # id as "whichever branch of the transaction is prepared there".
                 commits[name] = DecidedTransaction(id=entry.id, branches=[{"resource": it} for it in used.databases])
 
         hidden = self._participant.decisions.hidden([commit for commit in commits.values() if commit.branches])
@@ -153,7 +164,7 @@ class CatchUp:
         }
 
     def _name_used(self) -> Used:
-        """Replaces the other services by the databases of the transaction, if its coordinator names them."""
+        """Returns what the program has used. If it has called services, asks the coordinator for their databases."""
         if self._used.has_unnamed and self._work is not None:
             if (enlisted := self._participant.decisions.enlisted(self._work.id)) is not None:
                 self._used = Used((self._used.databases | enlisted) - {self._database.name}, has_unnamed=False)
@@ -176,22 +187,23 @@ def _resource(database: Postgres | Store[Any], *, blocks: bool) -> Resource:
 
 
 def _used(after: Iterable[Postgres | Store[Any] | str]) -> Used:
-    # A lone name must not be read as a list of letters, which would match no database.
+    # A single name must not be iterated, because its letters would match no database.
     given = [after] if isinstance(after, str) else after
     names = frozenset(used if isinstance(used, str) else used.name for used in given)
     return Used(names, has_unnamed=not names)
 
 
 def catch_up(database: Postgres | Store[Any], *, after: Iterable[Postgres | Store[Any] | str] = ()) -> None:
-    """Waits until ``database`` shows each transaction of which this program may have seen a part.
+    """Waits until ``database`` shows every transaction that this program may have seen a part of.
 
-    A transaction does this by itself. Call this function for work on other connections, before it turns to
-    ``database``, which must be among the databases of :func:`connect`.
+    Inside a transaction, the SDK does this automatically. Call this function for work on other connections, before that
+    work turns to ``database``, which must be among the databases of :func:`connect`.
 
-    ``after`` lists all databases, or their names, that the program has used since it last caught up there. Without it,
-    the program may have used any database, so that more outages concern it.
+    ``after`` lists all databases, or their names, that the program has used since it last caught up in ``database``.
+    Without it, the program is assumed to have used any database, so an outage of any of them can fail the wait.
 
-    Raises :class:`DatabaseBehind`. The program may then read old rows, and must write nothing that depends on them.
+    Raises :class:`DatabaseBehind` if the wait fails. The program may then read old rows, and must write nothing that
+    depends on them.
     """
     complete(CatchUp(_resource(database, blocks=True), _used(after), None, in_loop=False).wait())
 

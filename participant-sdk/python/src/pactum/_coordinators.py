@@ -13,41 +13,51 @@ from .errors import Refused
 from .v1 import transactions_pb2 as t
 from .v1.types_pb2 import TransactionId
 
-#: How long a coordinator may be silent before the next one is asked. It doubles each time that all were asked.
+#: How many seconds to wait for a coordinator before the next one is asked. The wait doubles after each round through
+#: all coordinators, up to the second value.
 _FIRST_WAIT, _LONGEST_WAIT = 0.5, 5.0
-#: How often a process without databases asks which coordinators there are.
+#: How many seconds a process without databases lets pass before it asks again for the list of coordinators.
 _LEARN_INTERVAL = 10.0
-#: The patience, unless a coordinator has told it. Failures that are further apart belong to different outages.
+#: For how many seconds requests wait out an outage (the patience), until a coordinator sends its own value. Two
+#: failures that are further apart than this count as separate outages.
 _UNTOLD_PATIENCE = 15.0
 _PAUSE_MAX = 0.2
 
 
 class Coordinators:
-    """`attached` returns those that this process's participant knows, if it has one."""
+    """Chooses the coordinator for each new transaction.
+
+    `attached` returns the coordinators that this process's participant knows. It is None if there is no participant.
+    """
 
     def __init__(self, given: Sequence[Target], attached: Callable[[], list[Target]] | None) -> None:
         self._given, self._attached = given, attached
         self._named: list[Target] = []
         self._learn_at = 0.0
-        #: The one that answered last.
+        #: The coordinator that answered last.
         self._last = given[0]
-        #: Since when no coordinator has begun a transaction, when one has failed last, and why.
+        #: When the current run of failed begins started, or None. The next line has the time and the message of the
+        #: latest failure.
         self._away_since: float | None = None
         self._failed_at, self._problem = 0.0, ""
-        #: Whether that attempt has hung. In such an outage, only the request with this lock tries again.
+        #: Whether the latest attempt hung, as opposed to being refused. During such an outage, only the request that
+        #: holds `_trying` tries again, and the others fail at once.
         self._is_silent, self._trying = False, threading.Lock()
 
     def all(self) -> list[Target]:
-        """In the order in which to ask them: the one that answered last, the given ones, and those that they named."""
+        """Lists the coordinators in the order to ask: the last that answered, the configured, the discovered."""
         named = self._attached() if self._attached else self._named
         return list(dict.fromkeys([self._last, *self._given, *named]))
 
     def prefer(self, target: Target) -> None:
-        """It has answered, and is asked first from now on."""
+        """Notes that this coordinator has answered, so that it is asked first from now on."""
         self._last = target
 
     def begin(self, request: t.BeginRequest, seconds: float) -> tuple[Target, TransactionId]:
-        """Begins at the first coordinator that answers. A begin without an answer does no harm."""
+        """Begins a transaction at the first coordinator that answers.
+
+        Trying the next coordinator is safe, because an unanswered begin leaves at most an empty transaction.
+        """
         request.request_id = secrets.token_hex(16)
         if time.monotonic() - self._failed_at > _UNTOLD_PATIENCE:
             self._away_since = None
@@ -69,7 +79,7 @@ class Coordinators:
         return max(target.patience for target in self.all()) or _UNTOLD_PATIENCE
 
     def _are_down(self) -> bool:
-        """The patience counts from the first failure, and not from each request."""
+        """Whether begins have been failing for longer than the patience, counted from the first failure."""
         since = self._away_since
         return since is not None and time.monotonic() - since >= self._patience()
 
@@ -103,9 +113,13 @@ class Coordinators:
         return None
 
     def _learn(self, target: Target) -> None:
-        """A pipeline without calls gets a Welcome, and ends."""
+        """Refreshes the list of coordinators, if that is due.
+
+        This opens a pipeline without calls. The coordinator answers with a Welcome, which has the list.
+        """
         if self._attached or time.monotonic() < self._learn_at:
             return
+
         self._learn_at = time.monotonic() + _LEARN_INTERVAL
         with contextlib.suppress(CallFailed, Refused):
             welcome = target.call("Pipeline", t.PipelineRequest(), t.PipelineResponse, _FIRST_WAIT * 2).welcome

@@ -1,4 +1,7 @@
-"""The questions to coordinators of a program that catches up. A missing answer never ends a wait successfully."""
+"""The questions that a program asks the coordinators while it catches up.
+
+If no coordinator answers, the program keeps waiting or fails. It never concludes that it has caught up.
+"""
 
 from __future__ import annotations
 
@@ -15,20 +18,20 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-#: How long to wait for one coordinator.
+#: How many seconds to wait for one coordinator's answer.
 ANSWER_WAIT = 2.0
 #: How many transactions a coordinator accepts in one request.
 _IDS_MAX = 256
 
 
 class Decided(NamedTuple):
-    """What is known of a transaction that has a commit, or may have one."""
+    """What is known about a transaction that was decided to commit, or may have been."""
 
-    #: Why the decision is unclear. The text is empty for a commit.
+    #: Why the decision is unclear. The text is empty if the transaction is known to have committed.
     doubt: str = ""
-    #: The branches of a commit, once they are known.
+    #: The branches of the committed transaction, or nothing while they are unknown.
     branches: Sequence[Branch] = ()
-    #: Whether the log has answered that it cannot tell, as after a restore.
+    #: Whether the log has answered that it cannot tell the decision, as happens after a restore.
     may_be_lost: bool = False
 
 
@@ -37,7 +40,7 @@ def _batches(items: Sequence[T]) -> Iterator[Sequence[T]]:
 
 
 class Decisions:
-    """The methods block."""
+    """Asks the coordinators about decisions. All methods block the calling thread."""
 
     def __init__(self, participant: Participant) -> None:
         self._participant = participant
@@ -45,7 +48,7 @@ class Decisions:
         self._last: Target | None = None
 
     def decided(self, ids: Sequence[TransactionId], *, with_branches: bool) -> dict[bytes, Decided]:
-        """Returns an answer for each gid, except for the transactions that certainly have no commit."""
+        """Returns what is known for each gid. Transactions that certainly have not committed are left out."""
         found: dict[bytes, Decided] = {}
         for batch in _batches(ids):
             request = d.GetDecidedRequest(ids=batch, with_branches=with_branches)
@@ -70,7 +73,7 @@ class Decisions:
         return found
 
     def enlisted(self, id: TransactionId) -> frozenset[str] | None:
-        """Returns the resources of an open transaction in all services, or `None` if its owner does not tell."""
+        """Returns the resources that an open transaction uses in all services, or None if there is no answer."""
         request = d.GetEnlistedRequest(id=id)
         for owner in self._participant.attached_targets(id.incarnation)[:1]:
             with contextlib.suppress(CallFailed):

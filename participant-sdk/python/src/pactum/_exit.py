@@ -1,4 +1,7 @@
-"""Lets the branches of this process end before the process does, in each way in which a worker usually stops."""
+"""Delays the exit of this process until its branches have ended.
+
+This covers the usual ways in which a worker stops: a normal exit, SIGTERM, and the end of a `multiprocessing` worker.
+"""
 
 from __future__ import annotations
 
@@ -15,25 +18,28 @@ from weakref import WeakSet
 
 
 class Finishing(Protocol):
-    """A participant."""
+    """A participant, whose `finish` waits until its branches have ended."""
 
     def finish(self) -> None: ...
 
 
 _participants: WeakSet[Finishing] = WeakSet()
-#: When each running request began.
+#: The start time of each running request.
 _requests: dict[object, float] = {}
 _is_exiting = threading.Event()
 
 
 def has_ended() -> bool:
-    """Whether the program has ended, and the process only waits."""
+    """Whether the main program has ended, so that the process is only waiting for its branches."""
     return _is_exiting.is_set() or not threading.main_thread().is_alive()
 
 
 @contextlib.contextmanager
 def request() -> Iterator[None]:
-    """Surrounds a caller's request, or a transaction's begin. A stop waits for it, although it has no branch yet."""
+    """Marks a caller's request, or the begin of a transaction, as running.
+
+    A stopping process waits for it, even if it has no branch yet.
+    """
     key = object()
     _requests[key] = time.monotonic()
     try:
@@ -43,7 +49,7 @@ def request() -> Iterator[None]:
 
 
 def has_request_from_before(moment: float) -> bool:
-    """Whether a request still runs that began before this moment."""
+    """Whether a request that began before `moment` is still running."""
     return any(since <= moment for since in _requests.copy().values())
 
 
@@ -51,7 +57,7 @@ def finish_at_exit(participant: Finishing) -> None:
     """Makes the end of the process wait for this participant."""
     _participants.add(participant)
 
-    # A program with a handler of its own exits normally afterwards.
+    # Handle SIGTERM only if the program does not. A program with its own handler exits normally, which runs atexit.
     if threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
         with contextlib.suppress(ValueError):  # Only the main interpreter has signals.
             signal.signal(signal.SIGTERM, _terminated)
@@ -74,7 +80,10 @@ def _exiting() -> None:
 
 
 def _terminated(*_: object) -> None:
-    """Postpones the default effect of SIGTERM. A second signal has it at once."""
+    """Handles SIGTERM: waits for the branches, and then lets the signal kill the process.
+
+    A second SIGTERM kills it at once.
+    """
 
     def finish_and_die() -> None:
         try:
@@ -82,21 +91,21 @@ def _terminated(*_: object) -> None:
         finally:
             os.kill(os.getpid(), signal.SIGTERM)
 
-    # A later handler may call this one, and then decides itself when to exit.
+    # If the program has installed its own handler since and calls this one from it, the program decides when to exit.
     if _remove_handler():
-        # The main thread must go on, since it may be working on a branch.
+        # Wait in another thread, because the main thread may be working on a branch and must be able to finish it.
         threading.Thread(target=finish_and_die, name="pactum-exit").start()
 
 
 def _remove_handler() -> bool:
-    """Returns whether SIGTERM was handled here."""
+    """Restores the default action of SIGTERM if our handler is installed. Returns whether it was."""
     if is_ours := signal.getsignal(signal.SIGTERM) is _terminated:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
     return is_ours
 
 
 def forked() -> None:
-    """Call this in a child, which has none of its parent's work."""
+    """Resets this module in a forked child, which must not wait for its parent's branches."""
     _participants.clear()
     _requests.clear()
     _remove_handler()

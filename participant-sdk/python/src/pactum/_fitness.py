@@ -1,7 +1,8 @@
-"""Whether an attached database can still take part. A restart or a new setting may have broken it since its check.
+"""Checks whether an attached database can still take part in transactions.
 
-Only the question of an operator starts a check. That uses a new connection, since an open one notices neither a revoked
-login nor a new default of its role. It runs in another thread, so that a slow login does not delay the answer.
+A restart or a new setting may have broken the database since it was attached. A check runs only when an operator asks
+for the status. It uses a new connection, because an open one keeps working after its login was revoked, and does not
+pick up changed defaults of its role. It runs in another thread, so that a slow login does not delay the answer.
 """
 
 from __future__ import annotations
@@ -23,11 +24,12 @@ from .errors import Refused
 if TYPE_CHECKING:
     from typing_extensions import LiteralString
 
-#: How long a passed check holds, and how long a doubtful one does. These times are those of the Rust SDK.
+#: For how many seconds a check's result is reused: `TRUSTED` normally, and `DOUBTED` if the check found a problem or
+#: the server has changed. The Rust SDK has the same values.
 TRUSTED, DOUBTED = 15.0, 1.0
-#: How long a question waits for the check. A slower one counts for the next question.
+#: How many seconds a status request waits for the check. The result of a slower check answers the next request.
 _WAIT = 0.5
-#: A database cannot take part if transactions have held all of its slots for prepared transactions for so long.
+#: A database is unusable if all of its slots for prepared transactions have been occupied for this many seconds.
 SLOTS_HELD_MAX = 10.0
 
 _SLOTS: LiteralString = """
@@ -42,11 +44,14 @@ class Fitness:
         self._problem = ""
         self._checking: Future[None] | None = None
         self._checked_at = time.monotonic()
-        #: Where the connections led at the last check. A restart of the server changes that.
+        #: Identifies the server that the connections reached at the last check. It changes when the server restarts.
         self._place = database.own.place
 
     def problem(self) -> str:
-        """Why the database cannot take part, according to the newest check or its failed branches. Empty if it can."""
+        """Returns why the database cannot take part, or an empty string if it can.
+
+        The reason comes from the latest check, or from branches that keep failing.
+        """
         with self._lock:
             if (self._checking is None or self._checking.done()) and self._is_due():
                 self._checking = self._threads.submit(self._check)
@@ -64,7 +69,7 @@ class Fitness:
         try:
             self._apply_rules()
             if self._problem:
-                # The cured problem explains the failures, so they must not outlast it.
+                # The problem is fixed. It caused the recorded failures, so these must not be reported any longer.
                 self._database._availability.failures.clear()
             self._problem = ""
         except psycopg.OperationalError as error:
@@ -75,7 +80,10 @@ class Fitness:
             self._checked_at, self._place = time.monotonic(), self._database.own.place
 
     def _apply_rules(self) -> None:
-        """Those of the attach, and those that must not keep a database from ending its prepared branches."""
+        """Repeats the checks of the attach, and also checks the marker tables and the slots for prepared transactions.
+
+        The additional checks must not fail an attach, because the database could then not finish its prepared branches.
+        """
         with contextlib.closing(self._database.own.try_login()) as connection:
             self._database.apply_rules(connection)
             self._database._markers.ensure_still_usable(connection)

@@ -1,7 +1,7 @@
-"""The function that a thread or task runs for a transaction.
+"""Finds the *job* of a thread or task: the function call that it runs for a transaction.
 
-A worker of a pool outlives its jobs, so the end of the worker cannot tell whether a job is done. The job's frame on the
-worker's stack can.
+A worker of a pool outlives its jobs, so we cannot tell from the worker's end whether a job is done. Instead, we check
+whether the job's frame is still on the worker's stack.
 """
 
 from __future__ import annotations
@@ -20,9 +20,10 @@ class Job(NamedTuple):
     runner: asyncio.Task[Any] | threading.Thread
 
     def is_running(self) -> bool:
-        """Any thread may ask."""
+        """Whether the job's function has not returned yet. This may be called from any thread."""
         if isinstance(self.runner, asyncio.Task):
-            # An executing coroutine is on its thread's stack, and awaits nothing. It may suspend between two looks.
+            # A suspended coroutine is in the task's chain of awaits, and an executing one is on its thread's stack. The
+            # chain is searched twice, because the coroutine may suspend while we search the stacks.
             coroutine = self.runner.get_coro()
             return (
                 self.frame in _awaited(coroutine)
@@ -36,12 +37,16 @@ class Job(NamedTuple):
 
 
 def current_job(runner: asyncio.Task[Any] | threading.Thread, context: object, *, inherits: bool) -> Job | None:
-    """The outermost running function that was given the context. A loop that takes it from a queue is no job."""
+    """Returns the outermost running function that was given the context.
+
+    A worker's loop that takes contexts from a queue was not given one, and so does not count as a job.
+    """
     found = None
     top = next(_awaited(runner.get_coro()), None) if isinstance(runner, asyncio.Task) else None
     for frame in _callers(sys._getframe()):
         module = str(frame.f_globals.get("__name__"))
-        # `asyncio.to_thread` passes the context on without an argument. The executor's innermost frame spans that job.
+        # `asyncio.to_thread` passes the context on implicitly, not as an argument. The job is then the executor's
+        # innermost frame, which lasts as long as the function that it calls.
         if inherits and module == "concurrent.futures.thread":
             return Job(frame, runner)
         if not module.startswith("pactum.") and _was_given(frame, context):

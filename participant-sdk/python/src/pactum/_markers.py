@@ -1,10 +1,12 @@
 """Commits a transaction with a single branch in one phase. A marker row in its database is the decision.
 
-The branch inserts *committed* just before its COMMIT. Whoever needs the outcome inserts *aborted* under the same key,
-which waits for a running commit and makes a later one fail. A plain query would miss a commit that is under way.
+The branch inserts the marker *committed* just before its COMMIT. To learn the outcome, another session tries to insert
+*aborted* under the same key. That insert waits for a running commit, and makes a later commit fail. A plain query would
+miss a commit that is under way.
 
-Both inserts lock the floor, so that raising it waits for them. That lock is also a write, so the COMMIT of a
-transaction that has only read a marker still waits for the standby. docs/protocol.md has the rules.
+The *floor* is the gid up to which markers may have been deleted. Both inserts lock the floor's row, so that raising the
+floor waits for them. Taking that lock counts as a write, so even a transaction that only finds an existing marker waits
+for the synchronous standby at its COMMIT. docs/protocol.md has the rules.
 """
 
 from __future__ import annotations
@@ -46,15 +48,18 @@ INSERT INTO pactum_participant.marker_floor (floor)
 VALUES ('00000000-0000-0000-0000-000000000000')
 ON CONFLICT DO NOTHING;"""
 
-#: All installations take this lock, also those of the Rust SDK. Concurrent ones could fail on a key of the catalogue.
+#: The advisory lock that every installation of the tables takes, also in the Rust SDK. Without it, concurrent
+#: installations could fail on a unique index of the system catalogue.
 _INSTALL_LOCK = 0x7061_6374_756D_0001
 #: The SQLSTATE with which publications.sql refuses tables that would stop logical replication.
 _PUBLISHED = "55PUB"
-#: How long to wait for a running commit. Raising the floor waits less, since new commits may queue behind it.
+#: The lock timeouts for waiting for a running commit, and for raising the floor. The second is shorter, because new
+#: commits may queue behind it.
 _LOCK_WAIT, _RAISE_WAIT = "2s", "1s"
 _DELETE_BATCH = 1000
 
-# The number of tables, and the roles that lack a right. It asks the catalogue, since naming a table could fail.
+# Returns how many of the two tables exist, and the roles that lack a privilege on them. The query reads the catalogue,
+# because naming a missing or forbidden table would be an error.
 _RIGHTS: LiteralString = """
 SELECT count(DISTINCT c.oid), string_agg(DISTINCT quote_ident(r.rolname), ', ') FILTER (WHERE NOT (
            has_schema_privilege(r.oid, n.oid, 'USAGE') AND has_table_privilege(r.oid, c.oid, 'SELECT')
@@ -65,7 +70,7 @@ SELECT count(DISTINCT c.oid), string_agg(DISTINCT quote_ident(r.rolname), ', ') 
 
 _IS_READ_ONLY = "SHOW transaction_read_only"
 
-# A write to a foreign table assigns no xid.
+# Whether the transaction has written. Locks are checked too, because a write to a foreign table assigns no xid.
 _HAS_WRITTEN = """
 SELECT pg_current_xact_id_if_assigned() IS NOT NULL OR EXISTS (
        SELECT FROM pg_catalog.pg_foreign_table JOIN pg_catalog.pg_locks ON relation = ftrelid
@@ -75,10 +80,12 @@ _ABOVE_FLOOR = "EXISTS (SELECT FROM pactum_participant.marker_floor WHERE floor 
 _INSERT = "INSERT INTO pactum_participant.marker (gid, incarnation, branch, committed) SELECT {key}"
 _READ = "SELECT (SELECT committed FROM pactum_participant.marker WHERE (gid, incarnation, branch) = ({key}))"
 
-#: It fails at or below the floor, and if there is a marker. The error ends the message before its COMMIT.
+#: Inserts the marker *committed*. This fails if the gid is at or below the floor, or if a marker exists already. The
+#: error makes the server skip the COMMIT that follows in the same message.
 _MARK = f"SELECT 1 / {_ABOVE_FLOOR}::int; {_INSERT}, true"
 
-#: The second statement has a newer snapshot, and so sees a commit for which the first one has waited.
+#: Inserts a marker unless one exists, and then reads it. The read is a second statement so that it gets a newer
+#: snapshot, which includes a commit that the insert had to wait for.
 _SETTLE = (
     f"{_INSERT}, {{committed}} WHERE {_ABOVE_FLOOR} ON CONFLICT DO NOTHING; "
     f"{_READ}, (SELECT floor >= {{gid}} FROM pactum_participant.marker_floor)"
@@ -97,23 +104,26 @@ def install_sql() -> str:
 
 
 def _about(name: str, statements: str, **more: object) -> str:
-    """Puts the key of a branch's marker into statements."""
+    """Fills the placeholders in `statements` with the marker's key for the branch `name`."""
     incarnation, gid, branch = map(literal, name.split(":")[2:])
     return statements.format(gid=f"{gid}::uuid", key=f"{gid}::uuid, {incarnation}::uuid, {branch}", **more)
 
 
 class Markers:
-    """The marker tables of one database. The methods block."""
+    """The marker tables of one database. All methods block the calling thread."""
 
     def __init__(self, database: str, own: OwnConnections, role: str, *, is_wanted: bool) -> None:
         self._database, self._own, self._role = database, own, role
         self._is_wanted = is_wanted
-        #: Whether branches may commit in one phase; `None` until the first look. It then stays as it is while the
-        #: process is connected, because a coordinator refuses a branch that differs from its registration.
+        #: Whether branches may commit in one phase. It is `None` until `look` has run, and then does not change while
+        #: the process is connected, because a coordinator refuses a branch that contradicts the registration.
         self.are_usable: bool | None = None
 
     def look(self, connection: psycopg.Connection[Any], *, for_any_login: bool) -> None:
-        """Sets `are_usable`. With `for_any_login`, each login whose branches we would accept needs the rights."""
+        """Checks the tables and the privileges, and sets `are_usable`.
+
+        With `for_any_login`, every role that can log in and whose branches we would accept needs the privileges.
+        """
         if self.are_usable is not None or not self._is_wanted:
             return
 
@@ -132,7 +142,7 @@ class Markers:
         self.are_usable = may_use and bool(ask(connection, "SELECT 1 FROM pactum_participant.marker_floor"))
 
     def ensure_still_usable(self, connection: psycopg.Connection[Any]) -> None:
-        """Raises if branches commit in one phase, and the tables or the rights to them have gone since the look."""
+        """Raises if branches commit in one phase, but the tables or our privileges on them have been removed."""
         if self.are_usable and ask(connection, _RIGHTS, [False]) != [(2, None)]:
             raise HookError(
                 "the marker tables are gone or may no longer be used, so transactions with one branch fail: restore "
@@ -140,7 +150,10 @@ class Markers:
             )
 
     def commit(self, name: str, session: Session, checks: str, wait: float) -> None:
-        """Runs `checks`, and commits the work with its marker, durably. An exception says nothing about the outcome."""
+        """Runs the SQL `checks`, and durably commits the work together with its marker.
+
+        If this raises, the work may or may not have committed.
+        """
         is_read_only = row_of(session.run(checks + _IS_READ_ONLY, wait)[-1]) == ["on"]
         if is_read_only and row_of(session.run(_HAS_WRITTEN, wait)[0]) == ["t"]:
             raise HookError(
@@ -148,7 +161,7 @@ class Markers:
                 "inside `with connection.transaction()`"
             )
 
-        # The checks come again, since the service could have used the connection between the two messages.
+        # Repeat the checks, because the service could have used the connection between the two messages.
         as_login = f"SET LOCAL SESSION AUTHORIZATION DEFAULT; SET LOCAL ROLE {self._role}; "
         mark = "" if is_read_only else f"{as_login}{_about(name, _MARK)}; "
         with Warnings(session.connection) as warnings:
@@ -160,7 +173,7 @@ class Markers:
             raise HookError("its outcome was requested before its commit")
 
     def settle(self, name: str, reason: AbortReason) -> RegisterAnswer:
-        """Returns the durable outcome. A branch that has not committed is aborted, for this reason."""
+        """Returns the branch's durable outcome. If the branch has not committed, this aborts it with `reason`."""
         try:
             committed, is_too_old = self._propose(name, committed=False)
         except (psycopg.Error, HookError, PactumError) as error:
@@ -173,11 +186,14 @@ class Markers:
         return RegisterAnswer(forgotten=True) if is_too_old == "t" else RegisterAnswer(unknown=True)
 
     def _propose(self, name: str, *, committed: bool) -> list[str]:
-        """Writes a marker unless there is one. Returns the one that stands, and whether the gid is too old for one."""
+        """Writes a marker unless one exists.
+
+        Returns the stored marker, and whether the gid is at or below the floor.
+        """
         return row_of(self._durably(_about(name, _SETTLE, committed=committed))[-1])
 
     def read(self, name: str) -> bool | None:
-        """Reads a marker for an operator. That there is none proves nothing."""
+        """Reads a marker for an operator. A missing marker proves nothing, since the commit may be under way."""
         with self._own.use() as connection:
             (committed,) = row_of(exchange(connection, _about(name, _READ), ANSWER_WAIT)[0])
         return committed == "t" if committed else None
@@ -190,13 +206,17 @@ class Markers:
             raise Refused(f"the marker tables of {self._database} could not be created: {error}") from error
 
     def forget_older_than(self, seconds: float) -> int:
-        """Raises the floor, and only then deletes. A missing marker above the floor would look like an abort."""
+        """Deletes old markers, and returns how many.
+
+        The floor is raised first, because a missing marker above the floor would be taken for an abort.
+        """
         if not seconds >= 0:
             raise Refused("the age of the markers to delete must not be negative")
         floor = f"'{int(max(0, time.time() - seconds) * 1000):012x}70008000000000000000'"
 
         try:
-            # It writes even if the floor stays, so that its COMMIT waits until the standby has that floor.
+            # Update the row even if the floor does not change, so that the COMMIT waits until the standby has this
+            # floor.
             self._durably(f"UPDATE pactum_participant.marker_floor SET floor = greatest(floor, {floor})", _RAISE_WAIT)
             deleted = 0
             while batch := self._durably(_DELETE)[-1].command_tuples:
@@ -206,14 +226,15 @@ class Markers:
         return deleted
 
     def _durably(self, statements: str, lock_wait: str = _LOCK_WAIT) -> Results:
-        """Runs a transaction on one of our own connections, which all have `synchronous_commit`."""
+        """Runs a transaction on one of the SDK's own connections, which all have `synchronous_commit` on."""
         begin = f"BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL lock_timeout = '{lock_wait}'; "
         with self._own.use() as connection, Warnings(connection) as warnings:
             try:
-                # It is one message, so that a process that hangs cannot keep the locks.
+                # Send the whole transaction as one message, so that this process cannot keep the locks if it hangs.
                 results = exchange(connection, f"{begin}{statements}; COMMIT", ANSWER_WAIT)
             except psycopg.errors.LockNotAvailable:
-                # An exception would close all our connections, and a full server gives no new one.
+                # Raise only after leaving the `with`. An exception inside it would close all our connections, and a
+                # server at its connection limit would not give us new ones.
                 exchange(connection, "ROLLBACK", ANSWER_WAIT)
                 results = []
 
@@ -224,6 +245,6 @@ class Markers:
 
 
 def _refuse_warned(warnings: list[str]) -> None:
-    """A COMMIT whose wait for the standby is cancelled succeeds with a warning."""
+    """Raises if a COMMIT gave a warning. If its wait for the standby is cancelled, COMMIT warns but succeeds."""
     if warnings:
         raise HookError(f"the commit may not have reached the synchronous standby: {warnings[0]}")

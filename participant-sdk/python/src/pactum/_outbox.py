@@ -1,4 +1,4 @@
-"""The messages that wait in a database's outbox, for operators. The Rust SDK has the same rules."""
+"""Reports to operators which messages are waiting in a database's outbox. The Rust SDK has the same rules."""
 
 from __future__ import annotations
 
@@ -19,19 +19,22 @@ if TYPE_CHECKING:
 
     from ._session import Row
 
-#: Waiting messages need an operator once their destination has had no relay for so long. A restart takes less.
+#: Waiting messages become a critical problem when their destination has had no relay for this many seconds. That is
+#: longer than a restart of the relay takes.
 RELAY_ABSENT_MAX = 30.0
 
 _LIST = "`pactum outbox list --database URL`"
 
-# It asks the catalogue, since naming a table fails if it is missing or may not be used.
+# Whether we may read the outbox and the leases. The query reads the catalogue, because naming a missing or forbidden
+# table would be an error.
 _MAY_READ: LiteralString = """
 SELECT count(*) = 2 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
  WHERE n.nspname = 'pactum_participant' AND c.relname IN ('outbox', 'lease')
    AND has_schema_privilege(session_user, n.oid, 'USAGE') AND has_table_privilege(session_user, c.oid, 'SELECT')"""
 
-# It reads a bounded number of rows. Younger messages are just being sent. The last column says for how long messages
-# that were not rejected have waited without a relay, and is negative while a relay has the lease.
+# Summarizes the waiting messages by destination, from at most 50000 rows. A destination whose messages are all younger
+# than 2 s and not rejected is left out, because these are just being sent. The last column is the time for which
+# messages that were not rejected have waited without a relay. It is negative while a relay holds the lease.
 _WAITING: LiteralString = """
 SELECT destination, count(*), count(*) FILTER (WHERE retry_at = 'infinity'),
        date_part('epoch', now() - min(created_at)),
@@ -46,7 +49,7 @@ SELECT destination, count(*), count(*) FILTER (WHERE retry_at = 'infinity'),
 
 
 def waiting_messages(database: Postgres) -> list[Waiting]:
-    """One problem for each destination whose messages wait."""
+    """Returns one problem for each destination that has waiting messages."""
     try:
         return [_describe(database.name, *row) for row in _read(database)]
     except (psycopg.Error, HookError, PactumError) as error:

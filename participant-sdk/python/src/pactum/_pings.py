@@ -1,7 +1,8 @@
-"""Pings one database or store. When it has been away for the patience, this tells the requests and all coordinators.
+"""Pings one database or store, and declares an outage when the pings keep failing.
 
-A server that is full, or refuses our login, is not away. A kept connection may be dead while the server is well, so
-only a failed login counts.
+The outage begins once pings have failed for the patience, which is the time for which requests wait. Requests and all
+coordinators are then told. A server that has no free connection, or refuses our login, has answered and is not down. An
+idle connection may be dead while the server is healthy, so only a failed new connection counts.
 """
 
 from __future__ import annotations
@@ -25,15 +26,17 @@ if TYPE_CHECKING:
     from ._postgres import Postgres
     from ._store_resource import StoreResource
 
-#: The pause after an answer, and after a refused login, which the server logs.
+#: The seconds between two pings, and between two logins if the server refuses them. The second pause is longer, because
+#: the server logs each refused login.
 _INTERVAL, _AFTER_REFUSAL = 0.5, 5.0
-#: The shortest pause after a failed ping. However many requests ask, a server that is starting is not flooded.
+#: The shortest pause after a failed ping, so that many waiting requests cannot flood a server that is starting.
 _RETRY_MIN = 0.02
-#: The patience is counted in steps. If this process is paused, it loses one step, and does not blame the database.
+#: The patience is counted in steps of this many seconds. A pause of this process then counts as only one step, and is
+#: not mistaken for an outage of the database.
 _STEP = 0.1
-#: After how many steps coordinators are reminded of an outage.
+#: During an outage, the report to the coordinators is repeated after this many steps.
 _REPORT_STEPS = 10
-#: How long a login may take. psycopg allows no less.
+#: How many seconds a login may take. This is the smallest timeout that psycopg allows.
 _LOGIN_WAIT = 2
 
 _NO_ANSWER = "it does not answer"
@@ -71,7 +74,8 @@ class Pinger(ABC):
                 self._declare()
                 report_at = steps + _REPORT_STEPS
 
-        # Requests wait until the coordinators know, which would abort their branches otherwise.
+        # Tell the coordinators before letting requests through. A coordinator that still believes in the outage would
+        # abort the requests' branches.
         state.is_silent = False
         if state.outage:
             self._report("")
@@ -84,13 +88,17 @@ class Pinger(ABC):
             log.warning("requests that need it fail at once, because %s", outage)
         self._state.outage, self._state.is_pool_away = outage, True
 
-        # The report comes first, so that no coordinator waits for the database when these transactions abort.
+        # Report the outage before interrupting the requests, so that no coordinator waits for this database when their
+        # transactions abort.
         self._report(self._problem)
         for use in self._state.uses():
             use.cut(outage)
 
     def _report(self, problem: str) -> None:
-        """A coordinator that misses a report waits for the database, or forgets the outage by itself."""
+        """Tells all coordinators of an outage, or of its end if `problem` is empty.
+
+        Lost reports do no harm. The coordinator then keeps waiting for the database, or lets the outage expire.
+        """
         participant = self._participant
         request = ReportOutageRequest(instance=participant.instance, resource=self._database.name, problem=problem)
         call = "ReportOutage", request, ReportOutageResponse, PING_USUAL, "OutagesService"
@@ -114,16 +122,16 @@ class Pinger(ABC):
                 state.ping_wanted.clear()
 
         if state.failed_pings > failed_before:
-            # The outage explains the failed logins, so they must not outlast it.
+            # The outage caused the recorded login failures, so these must not be reported once it is over.
             state.failures.clear()
 
     def _kept_answers(self, seconds: float) -> bool:
-        """Whether a kept connection answers, which saves the probe."""
+        """Whether an idle connection answers within `seconds`. If it does, no probe is needed."""
         return False
 
     @abstractmethod
     def _probe(self) -> str | None:
-        """Returns the problem, if the resource is away."""
+        """Contacts the resource. Returns the problem if the resource is down, and otherwise None."""
 
 
 class StorePinger(Pinger):
@@ -142,7 +150,8 @@ class PostgresPinger(Pinger):
 
     def __init__(self, participant: Participant, database: Postgres) -> None:
         super().__init__(participant, database)
-        #: The ping on a kept connection. It may outlast a login, so that a slow server does not cost the connection.
+        #: The running ping on an idle connection. It is not cancelled when it is slow, because that would close the
+        #: connection although the server may only be busy.
         self._kept: Future[bool] | None = None
         self._refused_until = 0.0
 
@@ -154,7 +163,7 @@ class PostgresPinger(Pinger):
         return kept.result()
 
     def _probe(self) -> str | None:
-        """Logs in."""
+        """Probes the server by logging in."""
         own = self._database.own
         if self._probe_began < self._refused_until:
             return None
@@ -164,7 +173,8 @@ class PostgresPinger(Pinger):
         except psycopg.errors.ConnectionTimeout:
             return _NO_ANSWER
         except psycopg.OperationalError as error:
-            # A failed login has no SQLSTATE. libpq's own ping can tell, but may stop all threads while it waits.
+            # A failed login has no SQLSTATE that tells a refusal from a server that is down. libpq's own ping can tell,
+            # but may block all Python threads while it waits. So use it only if the login has failed quickly.
             is_prompt = time.monotonic() - self._probe_began < PING_USUAL
             if own.is_down() if is_prompt else "FATAL" not in str(error):
                 return short(error).partition("\n")[0]

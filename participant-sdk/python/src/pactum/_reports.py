@@ -20,14 +20,17 @@ _ANSWER_WAIT = 1.0
 def problem_of(
     resource: str, text: str, next: str, *, kind: ReportKind = REPORT_KIND_DATABASE, concern: Concern = CONCERN_CRITICAL
 ) -> Waiting:
-    """By default it is a problem of the database that needs an operator now."""
+    """Builds a problem report. The defaults describe a database problem that needs an operator now."""
     problem = Waiting(kind=cast("WaitingKind", kind), concern=concern, resources=[resource], count=1)
     problem.text, problem.next = short(text), short(next)
     return problem
 
 
 def cannot_take_part(database: Resource, why: object) -> Waiting:
-    """The text names the host, since a coordinator has no registration of a database that cannot attach."""
+    """Builds the report for a database that cannot attach.
+
+    The text names the host, because coordinators have no registration of this database that would show it.
+    """
     name = database.name
     at = f" at {database.own.hosts}" if isinstance(database, Postgres) and database.own.hosts else ""
     why = str(why).removeprefix(f"database {name} cannot take part: ")
@@ -37,7 +40,7 @@ def cannot_take_part(database: Resource, why: object) -> Waiting:
 
 
 def report(target: Target, instance: bytes, problems: list[Waiting]) -> None:
-    """A report that is lost is repeated with the next question or check."""
+    """Sends the problems to one coordinator. Failures are ignored, since the next question or check reports again."""
     request = ReportRequest(instance=instance, problems=problems)
     try:
         target.call("Report", request, ReportResponse, _ANSWER_WAIT, "ReportsService")

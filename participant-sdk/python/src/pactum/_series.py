@@ -1,7 +1,7 @@
-"""Notices that branches keep failing because of their database's server, as when its disk is full.
+"""Notices when branches keep failing because of the database server, for example because its disk is full.
 
-The application aborts after such an error, so no coordinator sees it as a vote. The rule is that of the Rust SDK, in
-`failures.rs` and `sqlstate.rs` of the crate pactum-guards.
+Coordinators cannot notice this, because the application aborts after such an error, before any vote. The Rust SDK has
+the same rule, in `failures.rs` and `sqlstate.rs` of the crate pactum-guards.
 """
 
 from __future__ import annotations
@@ -13,23 +13,25 @@ import psycopg
 
 from ._channel import short
 
-#: How long a series lasts after its last failure, if a branch has succeeded since, and if none has.
+#: For how many seconds after its last failure a series is remembered: `CURED` if a branch has succeeded since, and
+#: otherwise `KEPT`.
 CURED, KEPT = 20.0, 900.0
 _FAILURES_MIN = 3
 
-#: The codes of a server that is exhausted or damaged. An application can cause the other codes of these classes.
+#: The SQLSTATEs of a server that is out of resources or damaged. The other codes of the same classes are left out,
+#: because an application can cause them.
 _OF_SERVER = frozenset({"53000", "53100", "53200", "53300", "58000", "58030", "XX001", "XX002"})
 
 
 class Series:
-    """The latest failures at one database."""
+    """The current series of failures in one database."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._count, self._message, self._last_at, self._is_cured = 0, "", 0.0, False
 
     def note_statement(self, error: BaseException | None) -> None:
-        """Counts the error of a statement if the state of the server has caused it."""
+        """Counts a statement's error if it was caused by the state of the server."""
         if isinstance(error, psycopg.Error) and error.sqlstate in _OF_SERVER:
             self.note(f"{error.diag.message_primary} (SQLSTATE {error.sqlstate})")
 
@@ -46,7 +48,7 @@ class Series:
             self._count = 0
 
     def problem(self) -> str:
-        """Describes the failures. The text is empty unless they are a problem."""
+        """Describes the series if it is long and recent enough to be a problem. Otherwise returns an empty string."""
         with self._lock:
             is_problem = self._count >= _FAILURES_MIN and not self._is_over()
             return f"transactions keep failing there: {self._message}" if is_problem else ""

@@ -1,4 +1,7 @@
-"""Finds the transactions that cannot end until a part is back, and ends the statements that wait for their locks."""
+"""Cancels statements that wait for a lock of a *stalled* transaction.
+
+A stalled transaction cannot end, and so keeps its locks, until a database or the log is back.
+"""
 
 from __future__ import annotations
 
@@ -19,13 +22,16 @@ from .v1.outages_pb2 import GetStalledRequest, GetStalledResponse
 if TYPE_CHECKING:
     from ._participant import Participant
 
-#: The pause between two looks: usually, and in an outage. Younger work than that is not looked at.
+#: The seconds between two checks: normally, and during an outage. A connection that has been in use for less than this
+#: time is not checked.
 _INTERVAL, _HASTY = 0.25, 0.05
 _ANSWER_WAIT = 1.0
-#: The limit of coordinators.
+#: How many gids a coordinator accepts in one request.
 _GIDS_MAX = 256
 
-# The processes that wait for a prepared transaction. Those that queue for the same row wait for the first one's tuple.
+# Lists the server processes that wait for a lock of a prepared transaction, with that transaction's name. If several
+# wait for the same row, only the first waits for the transaction. The others wait for the first one's tuple lock, and
+# the second half of the query finds them.
 _WAITERS = """
 WITH locks AS MATERIALIZED (
     SELECT *, (locktype, database, relation, page, tuple, transactionid, classid, objid, objsubid)::text AS object
@@ -42,7 +48,7 @@ SELECT behind.pid, gid FROM direct JOIN locks ahead ON ahead.pid = direct.pid AN
 
 
 def stalled(targets: Iterable[Target], gids: Sequence[bytes]) -> dict[bytes, str] | None:
-    """The stalled ones of these transactions, each with its outage. `None` if no part is known to be down."""
+    """Maps each stalled transaction among `gids` to its outage. Returns None if no outage is known."""
     request = GetStalledRequest(gids=gids[:_GIDS_MAX])
     for target in targets:
         with contextlib.suppress(CallFailed):
@@ -52,12 +58,12 @@ def stalled(targets: Iterable[Target], gids: Sequence[bytes]) -> dict[bytes, str
 
 
 def stalled_by(targets: Iterable[Target], gid: bytes) -> str | None:
-    """The outage that stalls one transaction."""
+    """Returns the outage that keeps this transaction from ending, if there is one."""
     return (stalled(targets, [gid]) or {}).get(gid)
 
 
 class StalledLocks:
-    """Watches one database, which is asked nothing while no part is down."""
+    """Watches the lock waits in one database. It queries the database only while coordinators know of an outage."""
 
     def __init__(self, participant: Participant, database: Postgres) -> None:
         self._participant, self._database = participant, database

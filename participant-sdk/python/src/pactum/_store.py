@@ -1,4 +1,4 @@
-"""A store of the user's own, as the application sees it. docs/stores.md has the rules."""
+"""The class through which an application uses a custom store. docs/stores.md has the rules."""
 
 from __future__ import annotations
 
@@ -21,14 +21,16 @@ if TYPE_CHECKING:
 class Store(Generic[Change]):
     """A store of your own that takes part in transactions. Pass it to :func:`connect` among the ``databases``.
 
-    ``name`` is the resource's name, which is the same in all processes that use this storage. ``hooks`` is an object
-    with the four methods of :class:`StoreHooks`. Test it with :func:`pactum.testing.check_store`. Async hooks run on
-    the event loop that calls :func:`connect`, or else on the one that has made this object.
+    ``name`` is the resource's name, which must be the same in all processes that use this storage.
+    ``hooks`` is an object with the four methods of :class:`StoreHooks`. You can test it with :func:`pactum.testing.check_store`.
+    Async hooks run on the event loop that calls :func:`connect`. If no loop is running then, they run on the loop that
+    created this object.
 
     You promise that only these hooks finish a branch. Pactum does not notice if somebody deletes a branch by hand.
 
-    ``replaces`` lists the labels of stores that are lost for good. Commits that were unfinished there are then reported
-    as hazards.
+    ``replaces`` lists the labels of earlier stores that are permanently lost. A label is the random id by which the SDK
+    identifies a store. Commits that were unfinished in such a store are then reported with the heuristic outcome
+    *hazard*.
     """
 
     def __init__(self, name: str, hooks: StoreHooks[Change], *, replaces: Iterable[str] | str = ()) -> None:
@@ -71,7 +73,10 @@ class Store(Generic[Change]):
         await participant.changes(resource, context).add(change, context, in_loop=in_loop)
 
     def _connected(self, *, blocks: bool) -> tuple[StoreResource, Participant]:
-        """`blocks` says that the caller will block its thread until a hook has run."""
+        """Returns the store's resource and participant, or raises if the store cannot be used now.
+
+        `blocks` says that the caller will block its thread until a hook has run.
+        """
         resource = self._resource
         if resource is None or (participant := resource._participant) is None:
             raise Refused(f"store {self.name} takes no part yet: pass it to pactum.connect(..., databases=[...])")

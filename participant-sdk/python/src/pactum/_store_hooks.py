@@ -17,22 +17,24 @@ from .errors import Refused
 Change = TypeVar("Change")
 
 _HOOKS = ("prepare", "commit", "abort", "recover")
-#: This is more than the participant's threads that prepare and end branches, so `recover` never waits for them.
+#: The most threads that run hooks. This is more than the participant uses to prepare and finish branches, so a thread
+#: is always free for `recover`.
 _THREADS_MAX = 64
 _LOOK_AGAIN = 0.05
 
 
 class StoreHooks(Protocol[Change]):
-    """What :class:`Store` needs. Write all four hooks with ``def``, or all with ``async def``.
+    """The hooks that a :class:`Store` needs. Write all four with ``def``, or all with ``async def``.
 
-    An id has at most 128 characters of ``a-z 0-9 - _ .``, so it can be a file name or a key. The hooks of different ids
-    run at once: plain ones in the SDK's threads, and async ones on your event loop. They raise your own errors.
+    An id has at most 128 characters of ``a-z 0-9 - _ .``, so it can be a file name or a key. Hooks for different ids
+    run concurrently: plain hooks in the SDK's threads, and async hooks on your event loop. A hook may raise any
+    exception.
     """
 
     def prepare(self, id: str, changes: list[Change], /) -> object:
         """Saves the changes under ``id``, durably and without applying them. It must save an empty list too.
 
-        Refuse here whatever ``commit`` could not apply. An error aborts the transaction.
+        Raise an exception here for any change that ``commit`` could not apply. That aborts the transaction.
         """
 
     def commit(self, id: str, /) -> object:
@@ -53,7 +55,7 @@ class StoreHooks(Protocol[Change]):
 
 
 def are_async(hooks: object) -> bool:
-    """Raises unless there are four hooks of one kind."""
+    """Returns whether the hooks are async. Raises unless all four exist and are of the same kind."""
     if isinstance(hooks, type):
         raise Refused(f"a store needs an object, and not its class: write {hooks.__name__}(...)")
     if missing := [hook for hook in _HOOKS if not callable(getattr(hooks, hook, None))]:
@@ -73,7 +75,7 @@ def running_loop() -> asyncio.AbstractEventLoop | None:
 
 
 def read_result(hook: str, result: Any) -> list[str]:
-    """Returns the ids if the hook is `recover`. Raises if the hook has left its work to an `await`."""
+    """Checks a hook's result, and returns the ids if the hook is `recover`. Raises if the result is awaitable."""
     if inspect.isawaitable(result):
         if inspect.iscoroutine(result):
             result.close()
@@ -88,7 +90,7 @@ def read_result(hook: str, result: Any) -> list[str]:
 
 
 class HookCaller:
-    """The methods block, and raise `HookError` for any error of a hook."""
+    """Calls a store's hooks. The methods block, and turn any exception of a hook into `HookError`."""
 
     def __init__(self, hooks: StoreHooks[Any], loop: asyncio.AbstractEventLoop | None) -> None:
         self._hooks, self._loop = hooks, loop
@@ -96,14 +98,14 @@ class HookCaller:
         self._is_closed = False
 
     def needs_this_thread(self) -> bool:
-        """Whether no hook can run while the current thread blocks."""
+        """Whether the hooks run on this thread's event loop, so that blocking this thread would block them too."""
         return self._loop is not None and self._loop is running_loop()
 
     def has_stopped(self) -> bool:
         return self._is_closed or (self._loop is not None and self._loop.is_closed())
 
     def close(self) -> None:
-        """Starts no further hook, and ends the waits for running ones."""
+        """Refuses further calls of hooks, and makes callers stop waiting for hooks that are running."""
         self._is_closed = True
         self._threads.close(0)
 
@@ -111,7 +113,11 @@ class HookCaller:
         return self.call("recover", seconds=ANSWER_WAIT)
 
     def call(self, hook: str, *arguments: object, seconds: float = math.inf) -> list[str]:
-        """A branch's hook gets no time limit, because the next hook of that id would overlap with it."""
+        """Calls a hook, and waits for its result.
+
+        Hooks for a branch get no time limit. After a timeout, the next hook for the same id would overlap with the one
+        that is still running.
+        """
         until = time.monotonic() + seconds
         self._ensure_running()
         running = self._start(hook, lambda: getattr(self._hooks, hook)(*arguments))

@@ -1,4 +1,7 @@
-"""The ids that a store saves. They are a stored format, which the Rust SDK shares."""
+"""The ids that a store saves: those of branches, and the labels that identify the store.
+
+Their format is persistent and shared with the Rust SDK, so it must not change.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +17,10 @@ LABEL = re.compile(r"pactum_store_[0-9a-f]{32}", re.ASCII)
 
 
 class Contents(NamedTuple):
-    """What a store has listed."""
+    """The ids that a store has listed, split into labels and branches."""
 
-    #: The oldest label comes first. There are several if copies of a service have started at once on an empty store.
+    #: The store's labels, oldest first. There are several if instances of a service started on an empty store at the
+    #: same time.
     labels: list[str]
     #: The prepared names of the branches of all clusters.
     branches: list[str]
@@ -27,17 +31,20 @@ class Contents(NamedTuple):
 
 
 def id_of(name: str) -> str:
-    """The prepared name without its colons, which some file systems refuse."""
+    """Returns a branch's id: its prepared name with hyphens instead of colons, which some file systems refuse."""
     return name.replace(":", "-")
 
 
 def _name_of(id: str) -> str | None:
-    """The cluster's name may contain hyphens, so the last three parts are found from the right."""
+    """Parses an id into a prepared name. It splits from the right, since the cluster's name may contain hyphens."""
     name = ":".join(id.replace("-", ":", 1).rsplit("-", 3))
     return name if _NAME.fullmatch(name) and id_of(name) == id else None
 
 
 def new_label() -> str:
-    """A label ends with a UUIDv7, so a later label is greater and does not change the store's identity."""
+    """Returns a new label, which ends with a UUIDv7.
+
+    Labels therefore sort by age. The oldest is the store's identity, so adding a label does not change that.
+    """
     milliseconds = time.time_ns() // 1_000_000
     return f"pactum_store_{milliseconds:012x}7{secrets.randbits(12):03x}{1 << 63 | secrets.randbits(62):016x}"

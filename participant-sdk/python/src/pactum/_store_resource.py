@@ -1,8 +1,9 @@
-"""A store as a participant: prepares branches and ends them, with the user's hooks.
+"""Prepares and finishes the branches of a store, by calling the user's hooks.
 
-A store keeps no evidence of finished branches, so a branch that is gone counts as committed. That holds only in the
-store that has prepared the branch, and a copy of the service may have another disk. So each store gets a random
-*label*, each vote names that label, and only a store with the same label acknowledges a branch that it does not list.
+A store keeps no evidence of finished branches, so a branch that it no longer lists counts as committed. That is safe
+only in the store that prepared the branch, and another instance of the service may have a different disk. So each store
+gets a random id, its *label*, and each vote names that label. A store confirms the commit of a branch that it does not
+list only if it has the label of the vote.
 """
 
 from __future__ import annotations
@@ -26,27 +27,28 @@ from .v1.participants_pb2 import Registration
 if TYPE_CHECKING:
     from ._participant import Participant
 
-#: A branch is prepared at most once, since its changes are taken from memory. So executions need no names of their own.
+#: The execution id in every vote. Other resources need it to tell two runs of one branch apart. A store's branch is
+#: prepared at most once, because preparing takes its changes out of memory, so a constant is enough.
 _EXECUTION = "store"
 
 
 class StoreResource:
-    """A store during one connection to the coordinators. The methods block."""
+    """A store for the duration of one connection to the coordinators. All methods block the calling thread."""
 
     def __init__(self, name: str, hooks: HookCaller, replaces: Sequence[str]) -> None:
         self.name, self.hooks, self._replaces = name, hooks, replaces
         self._participant: Participant | None = None
         self._availability = Availability()
         self._is_strict = False
-        #: The labels at the last check, of which the first is the store's identity.
+        #: The labels that the last check found. The first is the store's identity.
         self.labels: list[str] = []
         #: This lock is held during a check, so that this process writes only one label.
         self._checking = threading.Lock()
-        #: When this process first saw each branch. A store does not tell a branch's age.
+        #: When this process first saw each branch. This stands in for the branch's age, which a store does not report.
         self._seen: dict[str, float] = {}
 
     def forget(self) -> None:
-        """Leaves everything to the parent process, after a fork."""
+        """Detaches the store in a forked child, whose parent goes on finishing the branches."""
         self._participant = None
 
     def close(self) -> None:
@@ -59,7 +61,10 @@ class StoreResource:
         return contents
 
     def check(self) -> None:
-        """Labels a store that has no label. Raises `HookError` if it is down, and `Refused` if it cannot take part."""
+        """Reads the store's labels, and writes one if there is none.
+
+        Raises `HookError` if the store is down, and `Refused` if it cannot take part.
+        """
         with self._checking:
             labels = self.contents().labels or self._write_label()
             if self.labels and self.labels[0] not in labels:
@@ -84,13 +89,13 @@ class StoreResource:
 
     def registration(self) -> Registration:
         self.check()
-        # Another copy may have registered with one of the later labels.
+        # Another instance of the service may have registered with a later label, so this registration replaces those.
         label, *later = self.labels
         replaces = [*self._replaces, *later][:_REPLACES_MAX]
         return Registration(resource=self.name, identity=label, settings={"commits": "oldest-first"}, replaces=replaces)
 
     def prepare(self, name: str, changes: list[object], label: str) -> types.Evidence:
-        """Prepares a branch that has begun in the store with this label."""
+        """Prepares a branch. `label` is the label that the store had when the branch began."""
         labels = self.contents().labels
         if label not in labels:
             self.check()
@@ -99,19 +104,24 @@ class StoreResource:
         try:
             self.hooks.call("prepare", id_of(name), changes)
         except HookError:
-            # If the abort fails too, the next scan finds what is left.
+            # Remove whatever was partly saved. If that fails too, the next scan for prepared branches finds it.
             with contextlib.suppress(HookError):
                 self.hooks.call("abort", id_of(name))
             raise
         return types.Evidence(execution=_EXECUTION, anchor=labels[0])
 
     def commit(self, name: str, decided: types.Evidence, own: bool) -> types.BranchOutcome:
-        """Even an `own` branch is looked for first, because the store may have been wiped since the vote."""
+        """Commits a branch.
+
+        The store is listed first even if this process prepared the branch (`own`), because the store may have been
+        wiped since the vote.
+        """
         contents = self.contents()
         if name in contents.branches:
             self.hooks.call("commit", id_of(name))
         elif decided.anchor in contents.labels:
-            # The last attempt may have crashed after it removed the id, and before that was durable.
+            # The branch is gone, but run the hook again: an earlier attempt may have crashed before its effect was
+            # durable.
             with contextlib.suppress(HookError):
                 self.hooks.call("commit", id_of(name))
         elif decided.anchor in self._replaces:
@@ -138,7 +148,8 @@ class StoreResource:
         """Lists the branches that are prepared in this store, the oldest first."""
         contents = self.contents()
         if contents.labels and contents.labels != self.labels:
-            # Another copy has labelled the store, and this process must be able to end that copy's branches.
+            # Another instance has added a label. Read the labels again, so that this process can finish that instance's
+            # branches.
             self.check()
 
         evidence = types.Evidence(execution=_EXECUTION, anchor=min(contents.labels, default=""))

@@ -1,4 +1,4 @@
-"""The changes that one transaction has for one store. They stay in memory until the coordinator asks for the vote."""
+"""Collects one transaction's changes for one store. They stay in memory until the coordinator asks for the vote."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class Addition:
-    """A call of `add` that has not returned. Like an open block of `begin()`, it keeps a commit from succeeding."""
+    """A running call of `add`. The transaction cannot commit during it, as during an open `begin()` block."""
 
     def __init__(self, database: StoreResource) -> None:
         self.database = database
@@ -42,11 +42,11 @@ class StoreWork(Work[list[object]]):
         self._label = ""
 
     async def add(self, change: object, context: Context, *, in_loop: bool) -> None:
-        """For threads it blocks."""
+        """Adds a change, and enlists the branch if necessary. Without `in_loop`, this blocks the thread."""
         addition = Addition(self.database)
         context._enter(addition, self)
         try:
-            # The change takes its place before the first wait, so that concurrent calls keep their order.
+            # Append the change before the first wait, so that concurrent calls keep their order.
             with self._lock:
                 self.ensure_open()
                 self._note_user(context)
@@ -102,7 +102,8 @@ class StoreWork(Work[list[object]]):
         return changes
 
     def prepare(self) -> Evidence | Failure:
-        # The transaction has its locks by now. So this wait makes changes reach the store in the order of those locks.
+        # Wait for earlier commits in the store. The transaction already holds its locks in the databases, so changes
+        # reach the store in the order in which the transactions got those locks.
         if self.failure is None:
             complete(CatchUp(self.database, Used(frozenset(), has_unnamed=True), self, in_loop=False).wait())
 

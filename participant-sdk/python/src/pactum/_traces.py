@@ -1,6 +1,6 @@
 """Makes a transaction a part of the current trace, if the program uses OpenTelemetry.
 
-The SDK never imports OpenTelemetry: a program that has not imported it has no trace.
+The SDK never imports OpenTelemetry itself. If the program has not imported it, there is no trace to join.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class Trace:
     @classmethod
     def current(cls) -> Trace | None:
         api: Any = sys.modules.get("opentelemetry.trace")
-        # Another thread may be in the middle of its import.
+        # Check the attribute, because another thread may still be importing the module.
         if not hasattr(api, "get_current_span"):
             return None
         span = api.get_current_span()
@@ -35,7 +35,7 @@ class Trace:
 
     @contextlib.contextmanager
     def ending(self, gid: str, error: BaseException | None) -> Iterator[None]:
-        """Records the commit of a transaction, or its abort after `error`. It may run in another thread."""
+        """Records a span for the commit, or for the abort if `error` is given. This may run in another thread."""
         span = self._start("pactum commit" if error is None else "pactum abort")
         try:
             yield
@@ -45,7 +45,7 @@ class Trace:
         self._end(span, gid, "committed" if error is None else "aborted", error, is_error=False)
 
     def _start(self, name: str) -> Any:
-        # An exception of a span processor must not change what the program learns of its transaction.
+        # Ignore exceptions of span processors, which must not hide or change the transaction's result.
         with contextlib.suppress(Exception):
             parent = self._api.set_span_in_context(self._parent)
             return self._api.get_tracer("pactum").start_span(name, parent, self._api.SpanKind.CLIENT)

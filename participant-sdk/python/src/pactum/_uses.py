@@ -1,4 +1,7 @@
-"""What a transaction has used since it last caught up in each database. This decides when it must catch up again."""
+"""Records which databases and services a transaction has used, to decide when it must catch up.
+
+A transaction must catch up in a database if it has used anything else since it last caught up there.
+"""
 
 from __future__ import annotations
 
@@ -7,23 +10,27 @@ from typing import NamedTuple
 
 
 class Used(NamedTuple):
-    """Where a program may have seen a part of another transaction."""
+    """The places in which a program may have seen a part of another transaction."""
 
     databases: frozenset[str]
-    #: Whether the program may have used further databases, as it does through another service.
+    #: Whether the program may also have used databases whose names we do not know, for example through a service.
     has_unnamed: bool
 
 
 class Uses:
-    """The uses of one context, which any thread may note. A moment is the number of uses so far."""
+    """The uses of one context. Any thread may record a use.
+
+    Time is logical here: a *moment* is the number of uses that have been recorded so far.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self.moment = 0
-        #: The moment of the last use of each database, and of any other service.
+        #: The moment of the last use of each database. `_service` is the moment of the last use of any other service.
         self._databases: dict[str, int] = {}
         self._service = 0
-        #: The calls without a response. Such a call can fail at any time, and the SDK is not told.
+        #: How many calls to services have no response yet. Such a call can fail at any time without the SDK being told,
+        #: so it counts as a use for as long as it is open.
         self._open_calls = 0
         #: For each database, the moment at which its last successful catch-up began.
         self._caught_up: dict[str, int] = {}
@@ -35,7 +42,7 @@ class Uses:
             self._databases[database] = self.moment
 
     def note_service(self, open_calls: int) -> None:
-        """Notes that a request has arrived, or that a call begins or returns."""
+        """Notes that a request has arrived from a service, or that a call to a service begins or returns."""
         with self._lock:
             self.moment += 1
             self._service, self._open_calls = self.moment, open_calls
@@ -45,7 +52,7 @@ class Uses:
             self._caught_up[database] = max(moment, self._caught_up.get(database, 0))
 
     def since_caught_up(self, database: str) -> Used | None:
-        """Returns `None` if a statement in this database need not wait."""
+        """Returns what else was used since the last catch-up in this database, or None if there is no need to wait."""
         with self._lock:
             since = self._caught_up.get(database, 0)
             others = [name for name, moment in self._databases.items() if moment > since and name != database]

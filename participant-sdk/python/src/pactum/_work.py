@@ -1,4 +1,4 @@
-"""The rules that hold for a transaction's work in any resource, until the coordinator asks for the vote."""
+"""The base class for a transaction's work in one resource, from its start until the coordinator asks for the vote."""
 
 from __future__ import annotations
 
@@ -22,21 +22,22 @@ T = TypeVar("T")
 
 
 class Work(ABC, Generic[T]):
-    """What all requests of one transaction have done in one resource and in this process."""
+    """The work of one transaction in one resource, from all of its requests in this process."""
 
     def __init__(self, database: Resource, context: Context) -> None:
         self.database, self._deadline = database, context._deadline
         self.id = context._id
         self._lock = threading.Lock()
-        #: The tasks of the requests that have worked here in strict mode. They may outlast their requests.
+        #: The tasks that were started by requests which worked here in strict mode. The vote checks them, because they
+        #: may outlive their requests.
         self._tasks: set[Tasks] = set()
         #: The contexts that have worked here.
         self._users: set[ref[Context]] = set()
-        #: The name under which it is prepared.
+        #: The name under which the work's branch is prepared.
         self.name = ""
-        #: Whether the coordinator is known to have the branch of that name.
+        #: Whether the coordinator has confirmed that the branch is enlisted under that name.
         self.is_enlisted = False
-        #: Why it takes no more work.
+        #: Why no more work is accepted, or None while the branch is open.
         self.failure: Failure | None = None
 
     @property
@@ -58,14 +59,17 @@ class Work(ABC, Generic[T]):
 
     @abstractmethod
     def stop(self, problem: str) -> Failure:
-        """Makes sure that the work never commits, and interrupts it. Returns why."""
+        """Makes sure that the work never commits, and interrupts it. Returns the failure to report."""
 
     @abstractmethod
     def prepare(self) -> Evidence | Failure:
-        """Returns a failure if the work itself has failed. Raises if it is not certainly prepared."""
+        """Prepares the work, and returns the evidence for the vote.
+
+        Returns a failure if the work itself has failed. Raises if it is not certain that the branch is prepared.
+        """
 
     def _note_user(self, context: Context) -> None:
-        """The caller has the lock."""
+        """Records that this context works here. The caller must hold the lock."""
         self._users.add(ref(context))
         if context._is_strict and not context._is_origin:
             self._tasks.add(context._tasks)
@@ -74,7 +78,10 @@ class Work(ABC, Generic[T]):
         return [user for weak in self._users if (user := weak()) is not None]
 
     def take(self) -> T | Failure:
-        """Takes the work, to prepare it. If it cannot be prepared, returns why. It then never commits."""
+        """Closes the work to further changes, and returns what is needed to prepare it.
+
+        If the work cannot be prepared, this returns the reason, and the work will never commit.
+        """
         for tasks in list(self._tasks):
             for pause in tasks.pauses():
                 time.sleep(pause)
@@ -90,4 +97,4 @@ class Work(ABC, Generic[T]):
 
     @abstractmethod
     def _take_if_done(self) -> T | None:
-        """Returns `None` while the service is still working. The caller has the lock."""
+        """Returns what is to be prepared, or None while the service is still working. The caller holds the lock."""

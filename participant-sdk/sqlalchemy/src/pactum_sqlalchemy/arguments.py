@@ -1,4 +1,7 @@
-"""Refuses to give a block the objects of another open session, as a dependency of FastAPI would."""
+"""Refuses ORM objects of another open session as arguments of a block.
+
+A FastAPI dependency that loads an object with its own session would pass such an object.
+"""
 
 from collections.abc import Iterable
 
@@ -11,12 +14,13 @@ from .sessions import BlockSession
 
 
 def check_arguments(databases: Databases, arguments: Iterable[object]) -> None:
-    """The block would not commit changes to such an object.
+    """Raises `Refused` if an argument belongs to a session outside the block.
 
-    Its session also holds a connection while the block waits for a second one, which under load blocks the whole pool.
+    The block would not commit changes to such an object. The other session also holds a connection while the block
+    waits for a second one, which can exhaust the pool under load.
     """
     for argument in arguments:
-        # Inspecting an engine would connect, so the argument's class is inspected first.
+        # Inspect the argument's class first, because inspecting an engine would open a connection.
         state = inspect(argument) if inspect(type(argument), raiseerr=False) else None
         if not isinstance(state, InstanceState) or state.session is None or isinstance(state.session, BlockSession):
             continue

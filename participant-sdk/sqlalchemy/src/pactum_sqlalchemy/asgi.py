@@ -1,4 +1,4 @@
-"""The called side of a call between services, for FastAPI and other ASGI frameworks."""
+"""Middleware that lets a service join its caller's transaction, for FastAPI and other ASGI frameworks."""
 
 from __future__ import annotations
 
@@ -34,7 +34,8 @@ class JoinMiddleware:
         if b"pactum-context" not in headers:
             return await self.app(scope, receive, send)
 
-        # On another route, the work would commit alone although the caller expects it to join.
+        # Refuse routes outside the prefix. Their work would commit by itself, although the caller expects it to be part
+        # of its transaction.
         if not scope["path"].removeprefix(scope.get("root_path", "").rstrip("/")).startswith(self.prefix):
             return await respond(send, 400, "this route does not join transactions", {})
         if not (context := headers[b"pactum-context"].decode("latin-1")):
@@ -47,7 +48,8 @@ class JoinMiddleware:
         offload = transaction.databases.offload
         has_responded = False
 
-        # The server runs outside of the block, so that a connection's next request cannot inherit it.
+        # Call the ASGI server outside the block's context, so that the connection's next request cannot inherit the
+        # transaction.
         async def receive_outside() -> Message:
             with inside(None):
                 return await receive()
@@ -70,7 +72,7 @@ class JoinMiddleware:
         except Exception:
             if has_responded or not (reply := await offload(roll_back_service, transaction)):
                 raise
-            # The framework's own error page would lack the headers.
+            # Send the error response here, because the framework's own error page would lack Pactum's headers.
             logger.info("the caller's transaction has aborted", exc_info=True)
             await respond(send, 500, "the transaction has aborted", reply)
         finally:

@@ -1,4 +1,7 @@
-"""Blocks for asyncio. As in `AsyncSession.run_sync`, the blocking code runs in a greenlet of the current task."""
+"""Transactions for asyncio.
+
+The package's blocking code runs in a greenlet of the current task, as in `AsyncSession.run_sync`.
+"""
 
 import asyncio
 import inspect
@@ -39,7 +42,7 @@ class AsyncPactum:
     def atomic(
         self, **options: Unpack[BlockOptions]
     ) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Coroutine[Any, Any, T]]]:
-        """Returns a decorator that runs each call of a function as a block."""
+        """Returns a decorator that runs each call of a function as a block, in one transaction across all databases."""
 
         def decorate(function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
             if inspect.isasyncgenfunction(function) or inspect.isgeneratorfunction(function):
@@ -57,7 +60,7 @@ class AsyncPactum:
     async def run(
         self, work: Callable[[], Awaitable[T]], *, key: Key | None = None, **options: Unpack[BlockOptions]
     ) -> T:
-        """Runs the function as a block, and again after a conflict. Returns its result after the commit."""
+        """Runs the function as a block, and retries it after a conflict. Returns its result after the commit."""
         return await greenlet_spawn(lambda: blocks.run(self.databases, blocking(work), Options(**options), key))
 
     def session(self, maker: async_sessionmaker[S]) -> S:
@@ -74,12 +77,12 @@ class AsyncPactum:
         blocks.on_commit(blocking(run_hook))
 
     async def outcome(self, receipt: str) -> str:
-        """Asks whether a transaction has committed. Returns `unknown` if no gateway tells within 10 s."""
+        """Asks whether a transaction has committed. Returns `unknown` if no gateway answers within 10 s."""
         return await greenlet_spawn(self.databases.outcome, receipt)
 
     @asynccontextmanager
     async def call(self) -> AsyncIterator[Call]:
-        """Surrounds one request to another service."""
+        """Wraps one request to another service, which then joins the current transaction."""
         with await greenlet_spawn(Call, blocks.require_block()) as call:
             yield call
 
@@ -90,7 +93,10 @@ class AsyncPactum:
         reply: MutableMapping[str, str],
         **options: Unpack[JoinOptions],
     ) -> T:
-        """Runs the function in a caller's transaction. `reply` gets the response's headers, also after an error."""
+        """Runs the function in a caller's transaction.
+
+        The headers to send with the response are added to `reply`, even if the function raises.
+        """
         transaction = Transaction(self.databases, Options(**options), context)
         return await greenlet_spawn(lambda: blocks.join(transaction, blocking(work), reply))
 
@@ -120,7 +126,10 @@ class AsyncDatabases(Databases):
         await_only(asyncio.sleep(seconds))
 
     def can_wait(self) -> bool:
-        """False in methods such as `AsyncSession.get_bind`, which are not awaited and cannot open a branch."""
+        """Whether the current code runs in a greenlet, and so can wait for a database.
+
+        This is false in methods that are not awaited, such as `AsyncSession.get_bind`. These cannot open a branch.
+        """
         return getcurrent().parent is not None
 
     async def offload(self, function: Callable[..., T], *arguments: object) -> T:

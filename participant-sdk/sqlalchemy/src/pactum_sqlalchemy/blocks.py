@@ -1,4 +1,4 @@
-"""Runs functions as blocks."""
+"""Runs *blocks*: functions whose work in all databases commits or rolls back as one transaction."""
 
 import inspect
 import json
@@ -35,8 +35,8 @@ UNREPEATABLE = (
 class Pactum:
     """Commits the work of several sessionmakers together. Their engines must connect to the gateway.
 
-    A block is always a function. A `with` statement could not run again after a conflict, and in a dependency of
-    FastAPI it would commit after the response.
+    The unit of work, called a block, is always a function. The body of a `with` statement could not be retried after a
+    conflict, and inside a FastAPI dependency it would commit only after the response was sent.
     """
 
     def __init__(self, first: sessionmaker[Any], *others: sessionmaker[Any]) -> None:
@@ -46,7 +46,7 @@ class Pactum:
         statements.listen()
 
     def atomic(self, **options: Unpack[BlockOptions]) -> Callable[[Callable[P, T]], Callable[P, T]]:
-        """Returns a decorator that runs each call of a function as a block."""
+        """Returns a decorator that runs each call of a function as a block, in one transaction across all databases."""
 
         def decorate(function: Callable[P, T]) -> Callable[P, T]:
             check_blocking(function)
@@ -61,7 +61,7 @@ class Pactum:
         return decorate
 
     def run(self, work: Callable[[], T], *, key: Key | None = None, **options: Unpack[BlockOptions]) -> T:
-        """Runs the function as a block, and again after a conflict. Returns its result after the commit."""
+        """Runs the function as a block, and retries it after a conflict. Returns its result after the commit."""
         return run(self.databases, partial(completed, work), Options(**options), key)
 
     def session(self, maker: sessionmaker[S]) -> S:
@@ -74,7 +74,7 @@ class Pactum:
         on_commit(partial(completed, hook))
 
     def outcome(self, receipt: str) -> str:
-        """Asks whether a transaction has committed. Returns `unknown` if no gateway tells within 10 s."""
+        """Asks whether a transaction has committed. Returns `unknown` if no gateway answers within 10 s."""
         return self.databases.outcome(receipt)
 
     def call(self) -> Call:
@@ -84,7 +84,10 @@ class Pactum:
     def join(
         self, context: str, work: Callable[[], T], reply: MutableMapping[str, str], **options: Unpack[JoinOptions]
     ) -> T:
-        """Runs the function in a caller's transaction. `reply` gets the response's headers, also after an error."""
+        """Runs the function in a caller's transaction.
+
+        The headers to send with the response are added to `reply`, even if the function raises.
+        """
         return join(Transaction(self.databases, Options(**options), context), partial(completed, work), reply)
 
 
@@ -136,12 +139,14 @@ def run(databases: Databases, work: Callable[[], T], options: Options, key: Key 
         except OutcomeUnknown:
             transaction.is_over = True
 
-            # A rollback would tell the after_rollback listeners that nothing has committed.
+            # Close without a session rollback, which would wrongly tell the after_rollback listeners that nothing has
+            # committed.
             ending.close_branches(transaction)
             ending.close_sessions(transaction)
             raise
         except BaseException as error:
-            # The application may have turned a conflict into an error of its own.
+            # Look at the recorded failure first, because the application may have wrapped a conflict in its own
+            # exception.
             cause = transaction.failure or error
             ending.roll_back(transaction)
             if not isinstance(error, Exception) or retries <= 0 or not is_conflict(cause):

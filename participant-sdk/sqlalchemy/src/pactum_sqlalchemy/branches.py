@@ -1,4 +1,4 @@
-"""The part of a transaction in one database, and the calls to the gateway."""
+"""A branch, which is the part of a transaction in one database, and its calls to the gateway."""
 
 from contextlib import suppress
 from typing import Any
@@ -13,11 +13,12 @@ TURN = text("SELECT pactum.turn()")
 FINISH = text("SELECT pactum.finish(:branches)")
 OUTCOME = text("SELECT pactum.outcome(:receipt)")
 
-#: The execution option that marks a connection with its transaction. `statements.py` ignores statements with `None`.
+#: The execution option that stores a connection's transaction. Pactum's own statements set it to `None`, so that the
+#: listeners in `statements.py` ignore them.
 OWNER = "pactum_transaction"
 UNWATCHED = {OWNER: None}
 
-#: libpq's PQTRANS_IDLE.
+#: The status that libpq reports for a connection without an open transaction (PQTRANS_IDLE).
 IDLE = 0
 
 
@@ -26,14 +27,14 @@ class Branch:
         self.connection = engine.connect().execution_options(**UNWATCHED)
         self.driver: Any = self.connection.connection.driver_connection
         self.needs_turn = False
-        #: The execution context of the statement that is running.
+        #: SQLAlchemy's execution context of the running statement, or None if no statement is running.
         self.running: object = None
 
     def ask(self, call: TextClause, **values: object) -> Any:
         return self.connection.scalar(call, values, execution_options=UNWATCHED)
 
     def is_open(self) -> bool:
-        """Asks the driver, because SQLAlchemy does not notice a ROLLBACK that was sent as text."""
+        """Whether the local transaction is open. Asks the driver, since SQLAlchemy misses a ROLLBACK sent as text."""
         if self.connection.closed or self.connection.invalidated:
             return False
         if self.connection.dialect.driver == "asyncpg":
@@ -41,7 +42,7 @@ class Branch:
         return bool(self.driver.info.transaction_status != IDLE)
 
     def close(self) -> None:
-        """Rolls back. The pool gets the connection back only if that has worked."""
+        """Rolls back, and returns the connection to the pool. If the rollback fails, the connection is discarded."""
         is_clean = False
         try:
             with suppress(Exception):
@@ -59,7 +60,8 @@ def enter(engine: Engine, isolation: str | None, options: dict[str, object]) -> 
     if engine.driver not in ("psycopg", "psycopg2", "asyncpg"):
         raise Refused(f"Pactum needs the driver psycopg, psycopg2 or asyncpg, but the engine has {engine.driver}")
 
-    # Each pooled connection may be closed, and a new one may lead to a gateway that is just stopping.
+    # Allow enough attempts to get past closed connections. Every connection in the pool may be closed, and even a new
+    # one may reach a gateway that is shutting down.
     attempts = 3
     if isinstance(engine.pool, QueuePool):
         attempts += max(engine.pool.size(), engine.pool.checkedin())

@@ -10,7 +10,7 @@ from .transactions import Transaction
 
 
 class Call:
-    """Surrounds one request: send `headers` with it, and pass its response to `accept`."""
+    """Wraps one request to a service. Send `headers` with the request, and pass the response to `accept`."""
 
     def __init__(self, transaction: Transaction) -> None:
         transaction.check()

@@ -15,14 +15,16 @@ from .branches import OUTCOME, UNWATCHED
 from .errors import Refused
 from .sessions import BlockSession, new_session
 
-#: A `sessionmaker` or an `async_sessionmaker`. The latter cannot be imported without greenlet.
+#: A `sessionmaker` or an `async_sessionmaker`. The type is `Any` because the second cannot be imported unless greenlet
+#: is installed.
 Maker = Any
 
 T = TypeVar("T")
 
 OUTCOME_SECONDS = 10
 
-# Flushes that wait for a lock could fill the small pool of asyncio, and keep the holder of that lock from finishing.
+# A large pool of our own. Flushes that wait for a lock could fill asyncio's small default pool, and the holder of that
+# lock would then get no thread to finish in.
 threads = ThreadPoolExecutor(max_workers=4096, thread_name_prefix="pactum")
 
 
@@ -35,13 +37,16 @@ def engines_of(maker: Maker) -> list[Engine]:
 
 
 class Databases:
-    """The package's rules are blocking code. `asyncio.py` runs them in a greenlet, and overrides the waits."""
+    """The application's sessionmakers, and the ways in which the package waits.
+
+    The package's logic is blocking code. `asyncio.py` runs it in a greenlet, and overrides the methods that wait.
+    """
 
     def __init__(self, makers: Sequence[Maker]) -> None:
         self.makers = makers
 
     def engines(self) -> list[Engine]:
-        """Not cached, since an application may call `sessionmaker.configure()` after its imports."""
+        """Returns all engines. They are not cached, since the application may call `sessionmaker.configure()` later."""
         return list(dict.fromkeys(engine for maker in self.makers for engine in engines_of(maker)))
 
     def covers(self, engine: Engine) -> bool:
@@ -76,12 +81,13 @@ class Databases:
         return True
 
     async def offload(self, function: Callable[..., T], *arguments: object) -> T:
-        """Runs blocking code for a coroutine."""
+        """Runs blocking code in a thread, so that a coroutine can await it."""
         running = asyncio.wrap_future(threads.submit(copy_context().run, lambda: function(*arguments)))
         try:
             return await asyncio.shield(running)
         finally:
-            # A thread cannot be cancelled, and a rollback must not use the connections beside it.
+            # Wait for the thread even if this task is cancelled. A thread cannot be cancelled, and the rollback must
+            # not use the connections while the thread still does.
             while not running.done():
                 with suppress(asyncio.CancelledError):
                     await asyncio.wait([running])

@@ -13,12 +13,12 @@ from .databases import OUTCOME_SECONDS
 from .errors import Aborted, OutcomeUnknown, is_conflict, logger, sqlstate
 from .transactions import Transaction, current
 
-#: How long a rollback waits for a running statement, before it discards that connection.
+#: How many seconds a rollback waits for a running statement before it discards that statement's connection.
 STATEMENT_SECONDS = 5
 
 
 class Commit:
-    """The commit of a transaction that has its root here."""
+    """Commits a transaction that was begun in this process, as opposed to one that was joined."""
 
     def __init__(self, transaction: Transaction) -> None:
         self.transaction = transaction
@@ -33,15 +33,18 @@ class Commit:
             for hook in self.transaction.hooks:
                 self._call(hook)
         except CancelledError as error:
-            # `asyncio.timeout` would turn the cancellation into an error that looks like a rollback.
+            # The transaction may have committed, so do not let the cancellation through. `asyncio.timeout` would turn
+            # it into a TimeoutError, which looks like a rollback.
             if self.receipt:
                 raise OutcomeUnknown(self.receipt) from error
             raise
 
     def _commit_sessions(self) -> None:
-        """The databases must commit after all before_commit listeners, and before any after_commit listener.
+        """Commits all sessions, with the databases' commit in the middle.
 
-        `Session.commit()` calls both kinds. So the remaining steps run as the last before_commit listener.
+        The databases must commit after all before_commit listeners and before any after_commit listener, but
+        `Session.commit()` calls both kinds. So this method registers itself as a session's last before_commit listener,
+        and does the remaining steps from inside that session's commit.
         """
         remaining = [session for session in self.transaction.sessions if session not in self.committing]
         for session in remaining:
@@ -51,7 +54,7 @@ class Commit:
                 event.listen(session, "before_commit", lambda _: self._commit_sessions())
                 return self._call(Session.commit, session)
 
-        # The flush can open further sessions, which have listeners of their own.
+        # Flushing can open further sessions, whose listeners must run too.
         count = len(self.transaction.sessions)
         self.transaction.flush()
         if len(self.transaction.sessions) > count:
@@ -82,6 +85,7 @@ class Commit:
         try:
             root.connection.commit()
         except Exception as error:
+            # Only a lost connection or a server shutdown leaves the outcome open. Any other error means an abort.
             state = sqlstate(error)
             if state[:2] not in ("", "08", "57", "HY"):
                 raise
@@ -101,7 +105,7 @@ def check_end(transaction: Transaction) -> None:
 
 
 def seal(transaction: Transaction) -> list[Branch]:
-    """Refuses all further work, and returns the branches."""
+    """Closes the transaction to further work, and returns its branches."""
     check_end(transaction)
     transaction.is_over = True
     if transaction.is_busy():
@@ -138,7 +142,7 @@ def prepare_service(transaction: Transaction) -> dict[str, str]:
 
 
 def roll_back_service(transaction: Transaction) -> dict[str, str]:
-    """Returns the headers for the response."""
+    """Rolls back the work of a called service, and returns the headers for its response."""
     roll_back(transaction)
     reason = transaction.service_abort
     if reason is None and transaction.failure and is_conflict(transaction.failure):
@@ -150,7 +154,7 @@ def roll_back(transaction: Transaction) -> None:
     transaction.is_over = True
     try:
         stop_statements(transaction)
-        # The sessions must forget their inserts, so that another run can add the same objects again.
+        # Roll each session back, so that it forgets its inserts and a retry can add the same objects again.
         for session in transaction.sessions:
             while session.pactum.stack:
                 with suppress(Exception):

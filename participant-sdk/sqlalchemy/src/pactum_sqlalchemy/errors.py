@@ -1,4 +1,4 @@
-"""The package's errors, and the classes of the drivers' errors."""
+"""The package's exceptions, and functions that classify the errors of drivers."""
 
 import logging
 
@@ -14,7 +14,7 @@ class Refused(PactumError):
 
 
 class Aborted(PactumError):
-    """The block's work is rolled back. After a conflict, another run can succeed."""
+    """The block's work was rolled back. If `is_conflict` is true, a retry can succeed."""
 
     def __init__(self, reason: str, is_conflict: bool = False) -> None:
         super().__init__(reason)
@@ -37,7 +37,7 @@ class OutcomeUnknown(PactumError):
 
 
 def sqlstate(error: BaseException) -> str:
-    """Returns an empty text if the error has no SQLSTATE."""
+    """Returns the error's SQLSTATE, or an empty string if it has none."""
     original = getattr(error, "orig", error)
     return getattr(original, "sqlstate", None) or getattr(original, "pgcode", None) or ""
 

@@ -7,7 +7,7 @@ from .transactions import current
 
 
 def with_headers(request: httpx.Request, call: Call) -> httpx.Request:
-    """Returns a copy, because the application may send its request again in another transaction."""
+    """Returns a copy of the request with Pactum's headers. The original may be sent again in another transaction."""
     headers = httpx.Headers(call.headers)
     headers.update(request.headers)
     headers["pactum-context"] = call.headers["pactum-context"]

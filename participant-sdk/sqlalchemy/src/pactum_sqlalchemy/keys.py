@@ -17,7 +17,10 @@ STORE = text("SELECT pactum_participant.store_result(:scope, :key, :result)")
 
 @dataclass(frozen=True)
 class Key:
-    """Makes a block safe to repeat. The request and the block's result must be values that `json.dumps` accepts."""
+    """An idempotency key, which makes a block commit at most once however often it is called.
+
+    The request and the block's result must be values that `json.dumps` accepts.
+    """
 
     scope: str
     key: str
@@ -28,7 +31,7 @@ class Key:
 
 
 def claim(transaction: Transaction, key: Key) -> str | None:
-    """Opens the root, and returns the stored result if there is one."""
+    """Claims the key in the transaction's first branch. Returns the stored result if the key has already committed."""
     root = transaction.branch(engines_of(key.database or transaction.databases.makers[0])[0])
     request = key.request if isinstance(key.request, str) else json.dumps(key.request, sort_keys=True)
     try:

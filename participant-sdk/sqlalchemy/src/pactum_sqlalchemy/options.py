@@ -12,7 +12,7 @@ class JoinOptions(TypedDict, total=False):
 
 
 class BlockOptions(JoinOptions, total=False):
-    #: In seconds, for each run.
+    #: The time limit in seconds. It applies to each attempt separately.
     timeout: float | None
     name: str | None
     retries: int

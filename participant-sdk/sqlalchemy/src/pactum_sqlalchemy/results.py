@@ -7,7 +7,10 @@ from .transactions import Transaction
 
 
 def load_result(transaction: Transaction, result: object) -> None:
-    """A flush expires the columns that the database computes, such as those with `onupdate=func.now()`."""
+    """Loads the expired columns of the objects in `result`, while their sessions are still open.
+
+    A flush expires the columns that the database computes, such as those with `onupdate=func.now()`.
+    """
     parts = result.values() if isinstance(result, dict) else result if isinstance(result, list | tuple) else [result]
     states = [state for part in parts if isinstance(state := inspect(part, raiseerr=False), InstanceState)]
     if states:

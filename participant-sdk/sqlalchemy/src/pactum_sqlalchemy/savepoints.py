@@ -1,4 +1,4 @@
-"""Nested blocks."""
+"""Nested blocks, which are savepoints in all databases of the transaction."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from .errors import Aborted
 if TYPE_CHECKING:
     from .transactions import Transaction
 
-#: The nested block that this task or thread is in.
+#: The innermost nested block that the current task or thread is in.
 innermost: ContextVar[Savepoint | None] = ContextVar("pactum_savepoint", default=None)
 
 
@@ -62,7 +62,8 @@ class Savepoint:
         if len(transaction.enlisted) > self.enlisted_before:
             transaction.doom(Aborted("a nested block has failed, and no savepoint can undo its call to a service"))
 
-        # A failure here aborts the transaction, and must not hide the error that has caused the rollback.
+        # If the rollback fails, the transaction aborts. Suppress that error, so that it does not hide the one that
+        # caused the rollback.
         with suppress(Exception), transaction.essential():
             self._check()
             for session in transaction.sessions:

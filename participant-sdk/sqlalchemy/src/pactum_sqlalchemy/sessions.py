@@ -1,4 +1,4 @@
-"""The sessions of a block. They use the connections of its branches, and cannot end the transaction."""
+"""The sessions of a block. They use the connections of the block's branches, and cannot commit or roll back."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from .savepoints import Savepoint
 if TYPE_CHECKING:
     from .transactions import Transaction
 
-# The session closes with its block, so an expired result could never be loaded again.
+# `expire_on_commit` is off because the session closes with its block, so expired objects could never be reloaded.
 SETTINGS: dict[str, Any] = {"join_transaction_mode": "rollback_only", "expire_on_commit": False, "twophase": False}
 
 
@@ -30,7 +30,7 @@ class Level:
 
 
 class Levels:
-    """Keeps one session in step with the nested blocks."""
+    """Keeps a session's stack of savepoints in step with the transaction's nested blocks."""
 
     def __init__(self, session: Session, transaction: Transaction) -> None:
         self.session, self.transaction = session, transaction
@@ -46,7 +46,11 @@ class Levels:
             self.set_savepoints(connection)
 
     def set_savepoints(self, connection: Connection) -> None:
-        """SQLAlchemy would wait for the session's next statement, and miss those that use the connection directly."""
+        """Sets the session's savepoints on this connection now.
+
+        SQLAlchemy would set them only at the session's next statement, so they would not cover statements that use the
+        connection directly.
+        """
         self.is_setting_savepoint = True
         try:
             self.session.connection(bind_arguments={"bind": connection})
@@ -54,7 +58,10 @@ class Levels:
             self.is_setting_savepoint = False
 
     def release(self) -> None:
-        """Avoids `SessionTransaction.commit()`, which calls the after_commit listeners even for a savepoint."""
+        """Releases the innermost savepoint.
+
+        This avoids `SessionTransaction.commit()`, which calls the after_commit listeners even for a savepoint.
+        """
         for connection in self.connections:
             if savepoint := connection.get_nested_transaction():
                 savepoint.commit()
@@ -67,7 +74,7 @@ class Levels:
 
     def roll_back(self) -> None:
         level = self.stack[-1]
-        # SQLAlchemy warns about a rollback on a connection that has already sent its COMMIT.
+        # Avoid SQLAlchemy's rollback if a connection has already left its transaction, because that gives a warning.
         has_ended = level.native.is_active and not all(each.in_transaction() for each in self.connections)
         level.needs_restoring |= has_ended
         try:
@@ -87,7 +94,10 @@ class Levels:
             self.transaction.has_outside_changes = True
 
     def restore_objects(self) -> None:
-        """Resets objects as a rollback does. SQLAlchemy forgets those of a level that was ended with `close()`."""
+        """Resets the inserted and deleted objects of the innermost level, as a rollback does.
+
+        SQLAlchemy cannot do this itself for objects of a savepoint that we ended with `close()`, since it forgets them.
+        """
         level = self.stack[-1]
         if not level.needs_restoring:
             return
@@ -109,7 +119,7 @@ class Levels:
 
 
 class BlockSession(Session):
-    """Is mixed into the application's session class, whose methods and listeners therefore stay in effect."""
+    """A mixin for the application's session class, so that the class's own methods and listeners stay in effect."""
 
     pactum: Levels
 
@@ -152,13 +162,13 @@ def block_class(base: type[Session]) -> type[BlockSession]:
     event.listen(mixed, "pending_to_persistent", lambda session, row: session.pactum.stack[-1].inserted.append(row))
     event.listen(mixed, "persistent_to_deleted", lambda session, row: session.pactum.stack[-1].deleted.append(row))
     event.listen(mixed, "detached_to_persistent", lambda session, row: session.pactum.note_attached(row))
-    # A failed flush rolls back without `Levels.roll_back`.
+    # After a failed flush, SQLAlchemy rolls back by itself, without calling `Levels.roll_back`.
     event.listen(mixed, "after_rollback", lambda session: session.pactum.restore_objects())
     return mixed
 
 
 def new_session(factory: Any, **options: Any) -> BlockSession:
-    """Takes a sessionmaker or a session class."""
+    """Creates a session for a block. `factory` is a sessionmaker or a session class."""
     if isinstance(factory, sessionmaker):
         return new_session(factory.class_, **(factory.kw | options))
     return block_class(factory)(**(options | SETTINGS))

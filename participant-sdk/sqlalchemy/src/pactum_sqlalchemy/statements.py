@@ -1,4 +1,8 @@
-"""Listeners that follow the waiting rule, and refuse work that would bypass the current block."""
+"""Event listeners that run around each statement.
+
+They catch up when the block turns to another database (the waiting rule), and refuse work that would bypass the current
+block.
+"""
 
 from contextlib import suppress
 from functools import cache
@@ -20,7 +24,7 @@ SAVEPOINT_CLAUSES = (SavepointClause, ReleaseSavepointClause, RollbackToSavepoin
 
 @cache
 def listen() -> None:
-    """Listens on the classes, because a sessionmaker may get its engine later."""
+    """Registers the listeners once. They are set on the classes, since a sessionmaker may get its engine later."""
     event.listen(Engine, "before_cursor_execute", before_statement)
     event.listen(Engine, "after_cursor_execute", after_statement)
     event.listen(Engine, "handle_error", after_error)
@@ -61,7 +65,8 @@ def before_statement(connection: Connection, _cursor: Any, _sql: str, _values: A
         if not any(session.pactum.is_setting_savepoint for session in transaction.sessions):
             transaction.refuse("connection.begin_nested() covers only one database: use session.begin_nested()")
 
-    # The mark comes before the check, so that a thread that ends the block either sees this statement or stops it.
+    # Mark the statement as running before checking the transaction. A thread that ends the block concurrently then
+    # either sees the mark, or makes the check fail.
     branch.running = context
     try:
         if not isinstance(clause, RollbackToSavepointClause):

@@ -1,4 +1,4 @@
-"""The state of one run of a block."""
+"""The state of a transaction. Each attempt to run a block has a new one."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from .savepoints import Savepoint, innermost
 from .sessions import BlockSession, Levels
 from .traces import current_traceparent
 
-#: SQLAlchemy's own limit for listeners that add objects during a flush.
+#: How often to flush while listeners keep adding objects. SQLAlchemy has the same limit.
 FLUSHES_MAX = 100
 
 current: ContextVar[Transaction | None] = ContextVar("pactum_transaction", default=None)
@@ -39,7 +39,8 @@ class Transaction:
         self.is_joined = context is not None
         self.traceparent = options.traceparent or current_traceparent()
 
-        #: The first branch is the root, unless the transaction is joined.
+        #: The first branch is the root, whose COMMIT commits all others. A joined transaction has its root in the
+        #: caller.
         self.branches: dict[Engine, Branch] = {}
         self.opening = databases.new_lock()
         self.sessions: list[BlockSession] = []
@@ -47,16 +48,19 @@ class Transaction:
         self.savepoints: list[Savepoint] = []
         self.hooks: list[Callable[[], object]] = []
 
-        #: The branches of called services, and the header `pactum-aborted` of one.
+        #: The branches that called services have reported. `service_abort` is the first `pactum-aborted` header
+        #: received.
         self.enlisted: list[str] = []
         self.service_abort: str | None = None
-        #: The calls to services and the openings of branches that are under way.
+        #: The calls to services that are running, and the engines for which a branch is being opened.
         self.operations: list[object] = []
-        #: How many statements and calls have ended.
+        #: How many statements and calls have ended. This shows whether other work ran while a branch was being opened.
         self.ended = 0
-        #: A server-side cursor can take locks at any later fetch, which no event reports.
+        #: Whether a server-side cursor was opened. Its later fetches can take locks without any event, so from then on
+        #: we catch up before every statement.
         self.has_cursor = False
-        #: A detached object has brought changes into the block. A rollback erases them, so no other run has them.
+        #: Whether a detached object with unsaved changes was added to a session. A rollback erases those changes, so
+        #: the block cannot be retried.
         self.has_outside_changes = False
 
         #: Why the transaction cannot commit, even if the application has caught the error.
@@ -73,7 +77,7 @@ class Transaction:
 
     @contextmanager
     def essential(self) -> Iterator[None]:
-        """Surrounds a step without which the transaction must not commit."""
+        """Wraps a step that must succeed. If it raises, the transaction can no longer commit."""
         try:
             yield
         except BaseException as error:
@@ -135,7 +139,7 @@ class Transaction:
         branch.needs_turn = self.ended != ended_before
         branch.connection.execution_options(**{OWNER: self})
         self.context = self.context or context
-        # A copy, because another thread may be iterating.
+        # Replace the dict instead of changing it, because another thread may be iterating over it.
         self.branches = self.branches | {engine: branch}
 
         if self.is_over:
@@ -143,7 +147,10 @@ class Transaction:
         self.check()
 
     def note_work(self, place: Branch | None) -> None:
-        """A statement in this branch, or a call to a service, has ended."""
+        """Notes that a statement in the branch `place` has ended, or a call to a service if `place` is None.
+
+        All other branches must then catch up before their next statement.
+        """
         self.ended += 1
         for branch in self.branches.values():
             if branch is not place:

@@ -1,8 +1,11 @@
-//! Asks whether a database's server answers at all. A server that is full, or refuses our login, does.
+//! Pings a database server to find out whether it is reachable. A server counts as reachable even if it has no free
+//! connection or refuses our login, because it has answered.
 //!
-//! A kept connection is asked first, which runs no statement. That connection may be dead or busy while the server is well, so
-//! only a failed [knock](Purpose::knock) shows that the server is away. Logins are rare here, since they are the first thing to
-//! become slow on a busy machine, and more of them would make that worse.
+//! The ping first tries an idle connection of the pool, without running a statement. That connection may be dead or
+//! busy while the server is healthy, so its failure proves nothing. The server counts as down only if a
+//! [knock](Purpose::knock) fails too: a new connection that waits for the server's first answer and does not log in.
+//! Pings rarely log in, because logins are the first thing to become slow on a busy machine, and more of them would
+//! make that worse.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -21,23 +24,28 @@ use crate::session::resource::HookError;
 /// PostgreSQL's SQLSTATE while it starts, recovers or shuts down.
 const CANNOT_CONNECT_NOW: &str = "57P03";
 
-/// A server whose logins are slow this often is busy, and not starting.
+/// How many logins are tried to find out whether the server is restarting. If all of them are slow, the server is taken
+/// to be busy, since a server that is starting refuses a login at once.
 const LOGINS_MAX: u8 = 3;
 
-/// `ENFILE` and `EMFILE`. That this machine has no descriptor left says nothing about the server.
+/// The error numbers `ENFILE` and `EMFILE`. They mean that this machine has run out of file descriptors, which says
+/// nothing about the server.
 const OUT_OF_FILES: [i32; 2] = [23, 24];
 
-/// The pings of one address. Several databases there may share them.
+/// The state of the pings to one server address. All databases at that address may share it.
 #[derive(Debug, Default)]
 pub(in crate::resource) struct Pings(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The latest result. It also answers the pings that began before this time.
+    /// The time until which the latest result is valid, and that result. A ping that began before this time returns the
+    /// result without contacting the server.
     latest: Option<(Instant, Result<(), HookError>)>,
-    /// The ping on a kept connection. It outlives a caller that gives up, so that a slow server does not cost the connection.
+    /// The task that pings an idle connection of the pool. The task keeps running if its caller times out, because
+    /// cancelling it would close the connection although the server may only be slow.
     kept: Option<AbortOnDropHandle<bool>>,
-    /// After each loss of the connections, a login must show that the server is not restarting. This counts the tries left.
+    /// How many more logins may be tried. When the pool has lost its connections, a login checks that the server is not
+    /// restarting, which a knock cannot tell.
     logins_left: u8,
 }
 
@@ -59,6 +67,7 @@ impl Pings {
         if result.is_err() {
             state.logins_left = LOGINS_MAX;
         }
+
         let until = if result.is_ok() { Instant::now() + PING_INTERVAL.get() / 2 } else { Instant::now() };
         state.latest.insert((until, result)).1.clone()
     }
@@ -71,11 +80,13 @@ impl State {
             self.kept = connections.has_any().then(ping);
         }
 
-        // After a failure, requests wait for this ping. So the kept connection gets no head start then.
+        // Normally the idle connection gets some time to answer before we also knock. After a failed ping we knock at
+        // once, because requests are waiting to learn whether the server is back.
         let has_failed = matches!(self.latest, Some((_, Err(_))));
         if !has_failed && timeout(PING_USUAL.get(), self.kept_answers()).await == Ok(true) {
             return Ok(());
         }
+
         let knock = || Box::pin(async { P::knock(&connections.options()).await });
         tokio::select! {
             biased;
@@ -83,7 +94,7 @@ impl State {
             answer = again_if_moved(&connections.shared.pool, knock) => answer?,
         }
 
-        // A server that is starting says so at once, before it asks for a password.
+        // A server that is starting answers a knock, but refuses a login at once, before it asks for a password.
         if self.logins_left > 0 && (has_failed || self.kept.is_none()) {
             self.logins_left -= 1;
             if let Ok(answer) = timeout(PING_USUAL.get(), Box::pin(log_in(&*connections.options()))).await {
@@ -102,12 +113,14 @@ impl State {
     }
 }
 
-/// A ping makes the pool neither grow nor keep a surplus connection, so it does not count as a use.
+/// Pings an idle connection of the pool, and returns whether it answered. The connection keeps its idle time, so pings
+/// neither grow the pool nor keep a surplus connection from being closed.
 async fn ping_kept<P: Purpose>(connections: Connections<P>) -> bool {
     let shared = &connections.shared;
     let Ok(mut idle) = timeout(READ_TIME_MAX.get(), connections.returned()).await else { return false };
 
-    // Callers wait a moment for this connection, as they do for one that is being made.
+    // Holding this permit makes the connection look like one that is being opened. A caller that needs a connection
+    // then waits briefly for it, instead of opening another.
     let _arriving = shared.growing.try_acquire();
     if prompt(idle.session.connection.ping()).await.is_err() {
         connections.suspect();
@@ -120,7 +133,8 @@ async fn ping_kept<P: Purpose>(connections: Connections<P>) -> bool {
     true
 }
 
-/// Fails only if the server cannot be reached, or is starting.
+/// Logs in and disconnects. Fails only if the server cannot be reached or is starting: a refused login counts as an
+/// answer.
 pub(super) async fn log_in<O: ConnectOptions<Connection: Sized>>(options: &O) -> io::Result<()> {
     match options.connect().await {
         Ok(connection) => connection.close().await.or(Ok(())),
@@ -134,12 +148,12 @@ pub(super) async fn log_in<O: ConnectOptions<Connection: Sized>>(options: &O) ->
 }
 
 impl<P: Purpose> Connections<P> {
-    /// The options of the next login.
+    /// The connection options that the next login will use.
     pub(in crate::resource) fn options(&self) -> Arc<super::Options<P>> {
         self.shared.pool.connect_options()
     }
 
-    /// Whether some connection is open, idle or not.
+    /// Whether the pool has at least one open connection, idle or in use.
     pub(in crate::resource) fn has_any(&self) -> bool {
         self.shared.count() > 0
     }

@@ -1,4 +1,5 @@
-//! This database's part when a program [catches up](crate::catch_up).
+//! Lists the prepared branches of a MySQL database, so that a program that [catches up](crate::catch_up) can wait for
+//! them.
 
 use std::sync::Arc;
 

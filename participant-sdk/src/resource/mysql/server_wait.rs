@@ -1,14 +1,18 @@
-//! Lets a transaction catch up when it borrows a connection. A borrow cannot await, so the server waits instead.
+//! Lets a transaction catch up (wait until other transactions' commits are visible) when the service borrows its MySQL
+//! connection. Borrowing is synchronous and cannot await, so the server does the waiting.
 //!
-//! A loop is sent ahead of the service's statement. No expression can list the prepared branches, so a task applies the
-//! [rule](crate::resource::waiting) and then ends the loop. The two sessions signal with user locks that have a random name:
+//! We send a sleep loop ahead of the service's statement, which delays that statement. The loop cannot tell when to
+//! stop, because MySQL has no SQL expression that lists prepared branches. So a background task applies the [waiting
+//! rule](crate::resource::waiting) and then ends the loop from another session. The two sessions signal each other with
+//! two user locks, "waits" and "go", whose names contain a random number:
 //!
 //! ```text
 //! the branch:  takes "waits" ── sleeps until "go" is taken ───────── frees "waits" ── runs the statement
 //! the task:    catches up ── sees "waits", takes "go", asks for "waits" ── gets it, frees both
 //! ```
 //!
-//! A time limit or `KILL QUERY` can end the loop early without an error. So the branch votes yes only if the task has seen it end.
+//! A time limit or `KILL QUERY` can end the loop early without an error, and the service's statement could then read
+//! old rows. So the branch votes yes only if the background task confirms that the loop ran until its signal.
 
 use std::sync::Arc;
 
@@ -29,15 +33,16 @@ use crate::resource::waiting::in_transaction::wait_or_abort;
 use crate::resource::waiting::pause;
 use crate::session::resource::HookError;
 
-/// Each sleep takes a quarter of the time so far, from half a millisecond to 0.1 s. The loop has 1000 rounds.
+/// One of the loop's 1000 rounds. It sleeps for half a millisecond plus a quarter of the time waited so far, and at
+/// most for 0.1 s.
 const SLEEP: &str = "SLEEP(LEAST(0.1, 0.0005 + ABS(TIMESTAMPDIFF(MICROSECOND, NOW(6), SYSDATE(6))) / 4e6))";
 
-/// A loop that was sent.
+/// A sleep loop that was sent to the server. The channel fires when the background task has ended the loop.
 #[derive(Debug)]
 pub(super) struct ServerWait(oneshot::Receiver<()>);
 
 impl ServerWait {
-    /// Returns `None` if the loop cannot be sent now.
+    /// Sends the sleep loop and starts the task that will end it. Returns `None` if the loop cannot be sent now.
     pub(super) fn send(
         inner: &Arc<Inner>,
         connection: &mut MySqlConnection,
@@ -48,13 +53,14 @@ impl ServerWait {
         let has_queued_rollback = connection.should_flush();
         match clear_the_way(connection.flush(), context.time_left()) {
             Some(Ok(())) => {}
-            // The program would have got this error from its next statement. The server lets the transaction go on.
+            // An earlier statement has failed, and the flush has consumed the error that the program would have
+            // received from its next statement. MySQL keeps the transaction open after an error, so we abort it here.
             Some(Err(error)) => {
                 context.interrupt_for(abort_reason("a statement has failed", &error));
                 return None;
             }
             None if has_queued_rollback => return None,
-            // sqlx may have been stopped in the middle of a packet, after which the connection is of no use.
+            // The flush was dropped, perhaps in the middle of a packet, so the connection can no longer be used.
             None => {
                 let problem = "read all rows of a statement before you turn to another database";
                 context.interrupt_for(AbortReason::new(AbortKind::LocalFailure, problem));
@@ -73,7 +79,8 @@ impl ServerWait {
         Some(Self(has_ended))
     }
 
-    /// Call this once the server has answered the loop.
+    /// Checks that the background task ended the loop, and not a time limit. Call this after the server has answered
+    /// the loop.
     ///
     /// # Errors
     /// The loop may have ended before the transaction had caught up. The branch must vote no.
@@ -97,7 +104,7 @@ async fn end_when_caught_up(
 ) {
     wait_or_abort(&inner, &context, used).await;
 
-    // The loop may not have reached the server yet.
+    // Repeat the signal until it finds the loop running, because the loop may not have reached the server yet.
     let began = Instant::now();
     while !signal(&inner, ticket).await.unwrap_or(false) {
         if ended.is_closed() && began.elapsed() >= CATCH_UP_ANSWER.get() {
@@ -108,7 +115,7 @@ async fn end_when_caught_up(
     ended.send(()).ok();
 }
 
-/// Returns whether the loop was running, and has ended.
+/// Tells the loop to stop. Returns true if the loop was running and has now ended.
 async fn signal(inner: &Inner, ticket: u64) -> Result<bool, HookError> {
     let sql = waits(Sql::default().text("SELECT IF(IS_FREE_LOCK("), ticket).text("), 0, IF(GET_LOCK(");
     let sql = waits(go(sql, ticket).text(", 0), GET_LOCK("), ticket).text(", 1), 0)); DO RELEASE_LOCK(");

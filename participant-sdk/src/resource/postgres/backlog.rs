@@ -1,4 +1,5 @@
-//! This database's part when a program [catches up](crate::catch_up).
+//! Lists the prepared branches of a PostgreSQL database, so that a program that [catches up](crate::catch_up) can wait
+//! for them.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use crate::resource::limits::prompt;
 use crate::session::availability::Availability;
 use crate::session::resource::HookError;
 
-/// Most transactions run this query. The view `pg_prepared_xacts` would cost more, since it also joins the roles.
+/// Lists the names of the prepared transactions in the current database. Most transactions run this query, so it avoids
+/// the view `pg_prepared_xacts`, which is slower because it also joins the table of roles.
 const PREPARED: &str = "SELECT gid FROM pg_catalog.pg_prepared_xact() \
     WHERE dbid = (SELECT oid FROM pg_catalog.pg_database WHERE datname = current_database())";
 

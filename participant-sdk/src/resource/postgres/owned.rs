@@ -1,7 +1,7 @@
 //! *Owned sessions*: connections that the resource opens for a service's branches, and that serve nothing else.
 //!
-//! They take the place of the service's pool, so the code in `branch` applies the same rules to them. It needs fewer statements,
-//! because it knows what a session was used for:
+//! Owned sessions take the place of the service's pool, so the code in `branch` applies the same rules to both. An
+//! owned session needs fewer statements, because the resource knows everything that the session was used for:
 //!
 //! | Step | Borrowed from the service's pool | Owned |
 //! |---|---|---|
@@ -40,7 +40,7 @@ pub(super) struct OwnedSessions {
 }
 
 impl OwnedSessions {
-    /// As many sessions as this pool would have, with its options.
+    /// Creates a pool of owned sessions with the same size and connection options as `pool`.
     pub(super) fn like(pool: &PgPool) -> Self {
         let options = pool.options();
         Self {
@@ -70,7 +70,7 @@ impl Source for OwnedSessions {
     }
 }
 
-/// An owned session that is in use. Like a connection of a pool, it is used again unless it was discarded.
+/// An owned session that is checked out. When it is dropped, it returns to its pool, unless it was discarded.
 pub(super) struct OwnedSession {
     control: Control,
     is_discarded: bool,
@@ -82,7 +82,8 @@ impl OwnedSession {
     }
 }
 
-/// What is known of a session. `None` if it is borrowed.
+/// Returns what was recorded about an owned session when it was set up. `None` if the session is borrowed from the
+/// service's pool.
 pub(super) fn facts_of(session: &dyn Pooled) -> Option<&Arc<Facts>> {
     (session as &dyn Any).downcast_ref::<OwnedSession>()?.control.known().owned.as_ref()
 }
@@ -103,7 +104,8 @@ impl DerefMut for OwnedSession {
 
 impl Drop for OwnedSession {
     fn drop(&mut self) {
-        // After a leaked nested transaction, sqlx would misjudge those of the next branch.
+        // If the service has leaked a nested transaction, sqlx's count of the nesting depth is wrong, and the next
+        // branch would get wrong savepoints. So such a session is closed too.
         if self.is_discarded || !is_outermost(self) {
             self.control.discard();
         } else {

@@ -1,8 +1,10 @@
-//! Makes a [`Resource`] of a [`Store`].
+//! Implements [`Resource`] on top of the four hooks of a [`Store`].
 //!
-//! A store keeps no evidence of finished branches, so a branch that is gone counts as committed. That is the exception to law 8,
-//! and it holds only in the store that has prepared the branch. A copy of the service may have another disk. So each store gets a
-//! random *label*, each vote names that label, and only a store with the same label acknowledges a branch that it does not list.
+//! A store keeps no evidence of finished branches, so a branch that it no longer lists counts as committed. That is the
+//! exception to law 8 of `pactum_core`, and it is safe only in the store that prepared the branch. Another instance of
+//! the service may have a different disk, where the branch never existed. So each store gets a random id, its *label*,
+//! and each vote names that label. A store confirms the commit of a branch that it does not list only if it has the
+//! label of the vote.
 
 use std::sync::Arc;
 
@@ -24,7 +26,8 @@ use crate::resource::waiting::Wait;
 use crate::session::availability::Availability;
 use crate::session::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
 
-/// A branch is prepared at most once, since its changes are taken from memory. So executions need no names of their own.
+/// The execution id in every vote. Other resources need it to tell two runs of one branch apart. A store's branch is
+/// prepared at most once, because preparing takes its changes out of memory, so a constant is enough.
 const EXECUTION: &str = "store";
 
 impl<S: Store> Resource for StoreResource<S> {
@@ -36,7 +39,8 @@ impl<S: Store> Resource for StoreResource<S> {
         let contents = self.inner.list().await?;
         let label = self.inner.label.get_or_try_init(|| self.inner.find_label(&contents)).await?.clone();
 
-        // Another copy may have registered with one of the later labels.
+        // A store has several labels if instances of the service started on it at the same time. Another instance may
+        // have registered with a later label, so our registration replaces those too.
         let mut others = self.inner.state().replaced.clone();
         others.extend(contents.labels.iter().filter(|other| **other != label).cloned());
         Ok(others.into_iter().fold(Registration::new(label), Registration::with_replaced))
@@ -58,7 +62,8 @@ impl<S: Store> Resource for StoreResource<S> {
                 "a store has no operations for `submit`: use `add` in a transaction",
             )));
         }
-        // There are no changes if the future of the only `add` was dropped.
+
+        // The branch has no changes if its only `add` was cancelled after it had enlisted the branch.
         let Some(changes) = inner.take_changes(&branch.name) else { return Ok(Prepared::ReadOnly) };
 
         inner.await_earlier_commits(branch).await?;
@@ -66,7 +71,7 @@ impl<S: Store> Resource for StoreResource<S> {
 
         let id = id_of(&branch.name);
         if let Err(error) = inner.store.prepare(&id, changes).await {
-            // If this fails too, the next scan finds what is left.
+            // Remove whatever was partly saved. If that fails too, the next scan for prepared branches finds it.
             inner.store.abort(&id).await.ok();
             return Err(refusal(described(error)));
         }
@@ -93,12 +98,15 @@ impl<S: Store> Resource for StoreResource<S> {
             )));
         }
 
-        // The hook also runs for an id that is gone, since the last attempt may have crashed before it was durable.
+        // Run the hook even if the id is gone, because an earlier attempt may have crashed before its effect was
+        // durable.
         if let Err(error) = inner.store.commit(&id).await
             && !is_gone
         {
             return Err(described(error));
         }
+
+        // If a label has vanished, the store was wiped meanwhile, and the hook may have had nothing to commit.
         if !inner.list().await?.labels.is_superset(&contents.labels) {
             return Err(HookError::new("the store has lost its data during the commit"));
         }
@@ -133,7 +141,8 @@ impl<S: Store> Inner<S> {
         self.state().added.remove(&(name.id, name.branch))
     }
 
-    /// What the store holds at some moment after this call began. Callers share the calls of the hook, so one that hangs is ended.
+    /// Lists the store's ids as they are at some moment after this call began. Concurrent callers share one call of the
+    /// hook `recover`. That call has a time limit, because it would otherwise block all of them if it hung.
     async fn list(&self) -> Result<Arc<Contents>, HookError> {
         let list = |callers: Vec<()>| async move {
             let listed = timeout(SCAN_TIMEOUT.get(), self.store.recover()).await;
@@ -146,7 +155,8 @@ impl<S: Store> Inner<S> {
         self.listings.ask(&(), list).await
     }
 
-    /// The label for a vote. Coordinators know this process by it, so it cannot be replaced while the process runs.
+    /// Returns the label to put in a vote, or an error if the store no longer lists it. Coordinators know this process
+    /// by that label, so it cannot switch to a new one without a restart.
     fn label(&self) -> Result<&String, HookError> {
         self.label.get().filter(|label| self.state().listed.labels.contains(*label)).ok_or_else(|| {
             let problem = "the store has lost its label, and probably its data: repair the data, and restart this service";
@@ -179,7 +189,9 @@ impl<S: Store> Inner<S> {
         )))
     }
 
-    /// Applies the waiting rule. The transaction has its locks by now, so changes reach the store in the order of those locks.
+    /// Waits until branches in this store that were decided earlier have committed (the waiting rule). At its vote, the
+    /// transaction already holds its locks in the databases. So changes reach the store in the order in which the
+    /// transactions got those locks.
     async fn await_earlier_commits(&self, branch: &BranchContext) -> Result<(), AbortReason> {
         let Some(enlister) = self.state().enlister.clone() else { return Ok(()) };
         let used = Used { services: Some(branch.name.id), ..Used::default() };

@@ -1,4 +1,5 @@
-//! The ids that a store saves. They are a stored format, which the SDK for Python shares.
+//! The ids that a store saves: those of branches, and the labels that identify the store. Their format is persistent
+//! and shared with the Python SDK, so it must not change.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +8,11 @@ use uuid::Uuid;
 
 const LABEL_PREFIX: &str = "pactum_store_";
 
-/// What a store has listed.
+/// The ids that a store has listed, split into labels and branches.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
-    /// Oldest first. There are several if copies of a service have started at once on an empty store.
+    /// The store's labels, oldest first. There are several if instances of a service started on an empty store at the
+    /// same time.
     pub(super) labels: BTreeSet<String>,
     pub(super) branches: BTreeSet<PreparedName>,
 }
@@ -22,12 +24,13 @@ impl Contents {
     }
 }
 
-/// The prepared name without its colons, which some file systems refuse.
+/// Returns the id of a branch: its prepared name with hyphens instead of colons, which some file systems refuse.
 pub(crate) fn id_of(name: &PreparedName) -> String {
     name.to_string().replace(':', "-")
 }
 
-/// The cluster's name may contain hyphens, so the last three parts are found from the right.
+/// Parses an id back into a prepared name. The cluster's name may itself contain hyphens, so the id is split from the
+/// right.
 fn name_of(id: &str) -> Option<PreparedName> {
     let mut parts: Vec<&str> = id.strip_prefix("pactum-")?.rsplitn(4, '-').collect();
     parts.reverse();

@@ -15,11 +15,11 @@ pub(in crate::resource) fn send_ahead(command: impl Future) {
     unconstrained(command).now_or_never();
 }
 
-/// Runs a future that reads the answers which a connection of sqlx is still owed, because sqlx sends nothing before them. Returns
-/// `None` if the future had to be dropped.
+/// Runs `reading` to its end from synchronous code. That future reads the pending answers of a sqlx connection, which
+/// sends no new command before it has read them. Returns `None` if the future could not finish and was dropped.
 ///
-/// Usually no answer is owed, or it has arrived long ago. But a nested transaction that was dropped sends its rollback only now.
-/// This thread then waits for the answer, which needs a runtime with other threads.
+/// Usually no answer is pending, or it has already arrived. But a nested transaction that was dropped sends its
+/// rollback only now. This thread must then block until the answer comes, which works only in a multi-threaded runtime.
 pub(in crate::resource) fn clear_the_way<F: Future>(reading: F, limit: Duration) -> Option<F::Output> {
     static WARNING: Once = Once::new();
     let mut reading = pin!(unconstrained(reading));
@@ -35,7 +35,8 @@ pub(in crate::resource) fn clear_the_way<F: Future>(reading: F, limit: Duration)
     read
 }
 
-/// Inside a `LocalSet`, `block_in_place` refuses with a panic, and there is no way to ask beforehand.
+/// Blocks on a future for at most `limit`. Returns `None` after that time, or if this thread must not block. Inside a
+/// `LocalSet`, `block_in_place` panics, and Tokio offers no way to test for that, so the panic is caught.
 fn block_on<F: Future>(future: F, limit: Duration) -> Option<F::Output> {
     let can_block =
         |runtime: &Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread && cfg!(panic = "unwind");

@@ -1,4 +1,4 @@
-//! What a program that catches up asks the coordinators.
+//! The questions that a program asks the coordinators while it catches up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,17 +19,17 @@ use crate::resource::backlog::{Branches, Decided, Hidden};
 use crate::transport::ask_any::{Candidates, ask_any, malformed};
 use crate::transport::here::Connection;
 
-/// The coordinators of an application, or of a participant.
+/// Access to the coordinators, through the connections of either an application or a participant.
 pub(crate) trait Coordinators: Send + Sync {
     fn cluster(&self) -> Option<Cluster>;
 
-    /// How long an interruption is bridged.
+    /// How long requests wait during an outage before they fail.
     fn patience(&self) -> Duration;
 
-    /// Whom to ask about this transaction. The list is never empty.
+    /// The coordinators to ask about this transaction, in order. The list is never empty.
     fn candidates(&self, id: &TransactionId) -> Result<Candidates, Unreachable>;
 
-    /// The outage that keeps this transaction from ending.
+    /// Describes the outage that keeps this transaction from ending, if there is one.
     fn stalled_by(&self, id: TransactionId) -> BoxFuture<'_, Option<String>>;
 }
 
@@ -61,7 +61,7 @@ impl Coordinators for Enlister {
     }
 }
 
-/// Which of these transactions have a commit, or may have one.
+/// Asks which of these transactions were decided to commit, or may have been. The others are missing from the result.
 pub(super) async fn decided(
     coordinators: &dyn Coordinators,
     ids: &[TransactionId],
@@ -88,7 +88,8 @@ pub(super) async fn decided(
     Ok(found)
 }
 
-/// Which of these branches still hide their rows and hold their locks. Without an answer, none counts as hidden.
+/// Asks which of these branches are still *hidden*: they hold their locks, and their rows are not visible yet. If no
+/// coordinator answers, no branch counts as hidden, so the program keeps waiting.
 pub(super) async fn hidden(coordinators: &dyn Coordinators, branches: Branches) -> Hidden {
     let mut found = BTreeSet::new();
     for branches in Vec::from_iter(branches).chunks(DECIDED_IDS_MAX) {
@@ -113,7 +114,7 @@ pub(super) async fn hidden(coordinators: &dyn Coordinators, branches: Branches) 
     Hidden::new(found)
 }
 
-/// The resources that an open transaction has used in all services. `None` if its coordinator does not tell.
+/// Asks which resources an open transaction has used, across all services. Returns `None` if there is no answer.
 pub(super) async fn enlisted(
     coordinators: &dyn Coordinators,
     id: TransactionId,

@@ -1,4 +1,4 @@
-//! The waits that a transaction makes by itself.
+//! Catches up automatically inside a transaction, and converts a failed wait into the transaction's error.
 
 use std::sync::Arc;
 
@@ -12,10 +12,12 @@ use crate::context::sightings::{HeldDatabase, Used, WaitPoint};
 use crate::resource::database::Database;
 use crate::resource::errors::BranchError;
 
-/// Waits before work in this database, if the transaction has turned to it. Returns whether it has.
+/// Catches up in this database, if the transaction has used another database or a service since it last did. Returns
+/// whether catching up was necessary.
 ///
 /// # Errors
-/// The work must not begin. The transaction has read no old rows, so it may go on without that work.
+/// The planned work in this database must not begin. The transaction has not read any old rows, so it may continue
+/// without that work.
 pub(in crate::resource) async fn catch_up<D: Database>(
     database: &Arc<D>,
     context: &Context,
@@ -23,7 +25,8 @@ pub(in crate::resource) async fn catch_up<D: Database>(
     let clock = context.sightings_clock();
     let Some(used) = context.unseen(database.name(), WaitPoint::Await) else { return Ok(false) };
 
-    // Other programs share the queries of this wait. In a task, these go on even if this future is dropped or no longer polled.
+    // Other requests share the queries of this wait. A separate task keeps those queries running even if this future is
+    // dropped or no longer polled.
     let waiting = tokio::spawn(wait(Arc::clone(database), context, used));
     let stopped = || BranchError::NoConnection { message: Arc::from("the runtime is shutting down") };
     waiting.await.unwrap_or_else(|_| Err(stopped()))?;
@@ -31,8 +34,8 @@ pub(in crate::resource) async fn catch_up<D: Database>(
     Ok(true)
 }
 
-/// Waits for a statement that the server holds back. That statement runs afterwards in any case, so a failed wait aborts the
-/// transaction.
+/// Catches up on behalf of a statement that was already sent, and that the server is holding back. The statement will
+/// run afterwards in any case and could read old rows, so a failed wait aborts the transaction.
 pub(in crate::resource) async fn wait_or_abort<D: Database>(
     database: &Arc<D>,
     context: &Context,

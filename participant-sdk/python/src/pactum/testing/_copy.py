@@ -1,4 +1,7 @@
-"""One opened store, which stands for one process. It has its own threads and event loop, so that it can hang alone."""
+"""Simulates one process that has opened the store under test.
+
+Each such *copy* has its own threads and event loop, so that it can hang without blocking the others.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from .._threads import Threads
 from ..errors import Refused
 from ._steps import Crash, Interruption
 
-#: A call that takes longer counts as hanging.
+#: A call that takes longer than this many seconds counts as hanging.
 CALL_WAIT = 30.0
 _CLOSE_WAIT = 2.0
 
@@ -24,7 +27,7 @@ _MUST_OPEN = "`open` must return a new object with the four hooks, with new conn
 
 
 class StoreFault(AssertionError):
-    """A rule that a store breaks. The message says what has happened, and what to mend."""
+    """A rule that a store breaks. The message says what happened and how to fix the store."""
 
 
 def fault(found: str, cure: str) -> StoreFault:
@@ -44,7 +47,10 @@ def result(running: Future[Any], what: str, cure: str) -> Any:
 
 
 class _Workers(ThreadPoolExecutor):
-    """Runs plain hooks, and what async hooks pass to `asyncio.to_thread`. One that hangs does not delay the exit."""
+    """Runs plain hooks, and the functions that async hooks pass to `asyncio.to_thread`.
+
+    Unlike in a normal executor, a thread that hangs does not delay the exit of the process.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -56,8 +62,9 @@ class _Workers(ThreadPoolExecutor):
             with contextlib.suppress(Crash), self.watching():
                 return work(*arguments, **options)
 
-            # The first exception refers to the hook's variables, such as a cursor that holds a lock. This thread keeps
-            # its exception for an unknown time, and a crashed process keeps nothing.
+            # Raise a fresh Crash. The traceback of the first one refers to the hook's variables, such as a cursor that
+            # holds a lock, and this thread may keep its exception for a long time. A real crash would release that
+            # lock.
             raise Crash
 
         return self.threads.submit(run)
@@ -85,7 +92,7 @@ class Copy:
                 loop.run_until_complete(asyncio.wait(tasks, timeout=_CLOSE_WAIT))
 
     def run(self, function: Callable[..., object], *arguments: object) -> Future[Any]:
-        """Starts a function of either kind on the event loop."""
+        """Starts a plain or async function on the event loop."""
 
         async def run() -> object:
             returned = function(*arguments)
@@ -94,7 +101,7 @@ class Copy:
         return asyncio.run_coroutine_threadsafe(run(), self._loop)
 
     def start(self, hook: str, *arguments: object, interruption: Interruption | None = None) -> Future[list[str]]:
-        """As in the SDK, a plain hook runs in another thread than the one that has opened the store."""
+        """Starts a hook. As in the SDK, a plain hook does not run in the thread that opened the store."""
         watching = self._workers.watching = interruption.watching if interruption else contextlib.nullcontext
 
         async def run() -> list[str]:

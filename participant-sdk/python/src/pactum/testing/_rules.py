@@ -1,7 +1,7 @@
 """The rules that the hooks of a store must keep.
 
-The test does not know what a change means. So it first commits some changes undisturbed, and notes what is read after
-each. Every disturbed run then has keys of its own, and must lead to the same readings.
+The test does not know what a change means. So it first commits some changes without faults, and records what `read`
+returns after each commit. Each scenario with faults then uses fresh keys, and must produce the same values.
 """
 
 from __future__ import annotations
@@ -21,9 +21,10 @@ from ._steps import Interruption
 
 S = TypeVar("S", bound=StoreHooks[Any])
 
-#: A commit is interrupted at each of its steps, up to this many.
+#: The test interrupts a commit at each of its first this many steps. `_steps.py` says what a step is.
 _STEPS_MAX = 200
-#: If a second commit takes longer, it probably waits for a lock of the stopped one, which then goes on.
+#: If a second commit takes longer than this many seconds, it probably waits for a lock that the paused commit holds.
+#: The test then resumes the paused commit.
 LOCK_WAIT = 0.3
 
 _MUST_WORK = "the hook must succeed in a healthy store, in any thread"
@@ -52,16 +53,18 @@ def check_store(
 ) -> None:
     """Tests a store's hooks with restarts, repetitions, commits that overlap, and commits that are cut off.
 
-    ``open()`` returns the hooks, and opens the same storage anew each time, as another process would. Use a throw-away
-    storage, since the test commits changes. If the object has ``close`` or ``aclose``, that is called after its use.
+    ``open()`` returns the hooks, and opens the same storage again on each call, as another process would. Use
+    throw-away storage, because the test commits changes. If the returned object has ``close`` or ``aclose``, that
+    method is called when the test is done with the object.
 
-    ``change(key, number)`` makes a change, which may set, add or append. Keys are short texts of a-z and 0-9.
+    ``change(key, number)`` builds a change, which may set, add or append the number. Keys are short texts of a-z and
+    0-9.
 
-    ``read(store, key)`` returns what is committed for a key, also if that is nothing. The value must not contain the
-    key.
+    ``read(store, key)`` returns the committed value of a key, and must also succeed for a key that was never written.
+    The value must not contain the key, because the test compares the values of different keys.
 
     The hooks, ``open`` and ``read`` may be async. This function still blocks, and gives each opened store an event loop
-    of its own. It cannot find a missing ``fsync``, since no machine loses its power.
+    of its own. The test cannot find a missing ``fsync``, because it does not simulate a power loss.
 
     Raises :class:`StoreFault` for the first rule that the store breaks.
     """
@@ -83,7 +86,7 @@ def _new_id() -> str:
 
 
 def _new_keys() -> list[str]:
-    """A branch changes two keys, so that half of a commit shows."""
+    """Returns two keys for one branch, so that the test notices a commit that was only half applied."""
     return [f"key{secrets.token_hex(8)}" for _ in range(2)]
 
 
@@ -101,7 +104,8 @@ class _Check:
         self, open: Callable[[], object], change: Callable[[str, int], object], read: Callable[[Any, str], object]
     ) -> None:
         self._open, self._change, self._read_key = open, change, read
-        #: What a key shows after no commit, after that of the number 1, and after those of 1 and 2.
+        #: The expected values of a key: before any commit, after committing the number 1, and after committing 1 and
+        #: then 2.
         self._readings: list[object] = []
         #: The ids that may still be prepared.
         self._ids: list[str] = []
@@ -168,7 +172,7 @@ class _Check:
             self._expect(copy, keys, commits, f"after a repeated `{hook}`", _MUST_REPEAT)
 
     def crashes(self) -> None:
-        """Each copy finishes what the previous one has left, and then crashes one step later."""
+        """Crashes a commit at each step in turn. After each crash, a new copy must be able to finish that commit."""
         id, keys, what = "", _new_keys(), ""
         for steps in range(_STEPS_MAX):
             with Copy(self._open) as copy:
@@ -195,7 +199,10 @@ class _Check:
                         return
 
     def _overlap(self, slow: Copy, other: Copy, steps: int, thread: ThreadPoolExecutor) -> bool:
-        """One copy hangs in its commit while the other overtakes it. Returns false if the commit has fewer steps."""
+        """Pauses the commit of `slow` after `steps` steps, while `other` commits the same id and a later transaction.
+
+        Returns False if the commit has fewer steps than that.
+        """
         keys = _new_keys()
         id, hang = self._prepare(slow, keys, [1]), Interruption(slow.store.commit, steps, crashes=False)
         _expect_listed(other, id, True, "misses a branch of another process", _MUST_SAVE)
@@ -220,7 +227,11 @@ class _Check:
         return True
 
     def _overtake(self, copy: Copy, id: str, keys: list[str]) -> list[str]:
-        """Commits the id and a later transaction. Returns the ids that must commit, since a lock can fail any hook."""
+        """Commits `id`, and then a later transaction on the same keys.
+
+        Any hook may fail here because the paused commit holds a lock. So this returns the ids that were prepared, which
+        the caller must finish.
+        """
         decided = [id]
         with contextlib.suppress(StoreFault):
             result(copy.start("commit", id), "`commit`", _MUST_WORK)
@@ -234,7 +245,7 @@ class _Check:
             _expect_listed(copy, id, False, f"lists a committed branch after {what}", _MUST_BE_ATOMIC)
 
     def clean_up(self) -> None:
-        """Aborts every id, because a faulty `recover` may not list what is left."""
+        """Aborts every id that the test has prepared. It does not ask `recover`, which may be faulty."""
         if self._ids:
             with contextlib.suppress(StoreFault), Copy(self._open) as copy:
                 for id in self._ids:
@@ -243,7 +254,7 @@ class _Check:
     def _read(self, copy: Copy, key: str) -> object:
         cure = "it must also return a value for a key that was never written"
         reading = result(copy.run(self._read_key, copy.store, key), "`read`", cure)
-        # The store may go on changing a collection that it has returned.
+        # Copy a collection, because the store may change the returned object later.
         return reading.copy() if isinstance(reading, list | dict | set) else reading
 
     def _prepare(self, copy: Copy, keys: list[str], numbers: Sequence[int]) -> str:
@@ -259,7 +270,7 @@ class _Check:
         return id
 
     def _expect(self, copy: Copy, keys: list[str], commits: int, when: str, cure: str) -> None:
-        """The keys must look as they do after so many undisturbed commits."""
+        """Checks that each key has the value that was recorded after `commits` commits without faults."""
         for key in keys:
             if (found := self._read(copy, key)) != self._readings[commits]:
                 raise fault(f"{when}, `read` returns {found!r} instead of {self._readings[commits]!r}", cure)

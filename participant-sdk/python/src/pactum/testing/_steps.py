@@ -19,20 +19,21 @@ from types import FrameType
 from typing import Any
 
 _LIBRARIES = ("<frozen", str(Path(__file__).parents[1]), sysconfig.get_path("stdlib"), *site.getsitepackages())
-#: A real crash frees the locks of its process, so a simulated one must not skip these calls.
+#: A simulated crash never happens at these calls. They release locks, which a real crash would release too.
 _RELEASES = ("__exit__", "__aexit__", "__del__", "release", "close", "aclose")
-#: Later rounds of a loop are not interrupted, so that a long loop does not make the test long.
+#: Only this many iterations of a loop count as steps, so that a long loop does not make the test slow.
 _ROUNDS_MAX = 2
-#: The steps outside of the hook's file that count. A library in an unusual folder must not use up the steps of a test.
+#: How many steps outside the hook's own file are counted. A library in an unusual folder looks like the user's code,
+#: and must not use up all the steps of a test.
 _OTHER_STEPS_MAX = 60
 
 
 class Crash(BaseException):
-    """A hook's `except Exception` does not catch this."""
+    """Simulates a crash. It is a `BaseException`, so that a hook's `except Exception` does not catch it."""
 
 
 class Interruption:
-    """Lets a hook take some steps. Then the hook crashes, or hangs until `resume` is set."""
+    """Lets a hook run for `steps` steps. Then the hook crashes, or hangs until `resume` is set."""
 
     def __init__(self, hook: Callable[..., object], steps: int, *, crashes: bool) -> None:
         self._file = getattr(getattr(inspect.unwrap(hook), "__code__", None), "co_filename", "")
@@ -48,7 +49,8 @@ class Interruption:
     def watching(self) -> Iterator[None]:
         """Counts the steps of the current thread."""
         trace, profile = sys.gettrace(), sys.getprofile()
-        # An exception at the start of a line can skip the exit of a `with`, so a crash comes only at a call.
+        # Crashes happen only at calls, not at lines, because an exception at the start of a line can skip the exit of a
+        # `with` block.
         if not self._crashes:
             sys.settrace(self._at_line)
         sys.setprofile(self._at_call)
@@ -70,7 +72,7 @@ class Interruption:
     def _at_call(self, frame: FrameType, event: str, function: Any) -> None:
         if event == "c_call" and self._is_users(frame) and function.__name__ not in _RELEASES:
             self._step(frame)
-        # A coroutine is reported again each time that it is resumed.
+        # Python reports a "call" each time that a coroutine is resumed, so count each frame only once.
         elif event == "call" and frame.f_back and self._is_users(frame.f_back) and frame not in self._begun:
             self._begun.add(frame)
             if frame.f_code.co_name not in _RELEASES:

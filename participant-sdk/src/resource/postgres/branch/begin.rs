@@ -1,8 +1,12 @@
 //! Opens the local transaction of a branch.
 //!
-//! If a begin is dropped half-way, its session stays inside a transaction. The pool's next user
-//! then writes rows that never become visible (seen with sqlx 0.9). A service's handler is dropped whenever
-//! its caller disconnects. So a session is closed unless its BEGIN was answered.
+//! If the future of a begin is dropped half-way, its session stays inside a transaction. The pool's next user then
+//! writes rows that never become visible (seen with sqlx 0.9). This is common, because a service's handler is dropped
+//! whenever its caller disconnects. So a session is closed unless its BEGIN was answered.
+//!
+//! Several pieces of the service's work can share one local transaction. Each is a *part*, and a later part starts with
+//! the savepoint `pactum_part`. A *reader* is a part that was begun read-only. The *guard cursor* makes a COMMIT by the
+//! service fail, as `guard.rs` explains.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -35,7 +39,7 @@ use crate::resource::postgres::sessions::sql::{Sql, abort_reason, code, one_row,
 use crate::resource::postgres::state::Inner;
 use crate::resource::waiting::ahead::send_ahead;
 
-/// Whether a transaction has written, and whether it is read-only.
+/// Asks whether the current transaction has written anything, and whether it is read-only.
 const AFTER_READER: &str =
     "SELECT (pg_current_xact_id_if_assigned() IS NOT NULL)::text, current_setting('transaction_read_only')";
 
@@ -44,44 +48,47 @@ const AFTER_READER: &str =
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct LocalTransaction {
     session: InTransaction<PlainRollback>,
-    /// The name of its branch.
+    /// The name under which the branch will be prepared.
     pub(crate) name: PreparedName,
     /// See [`Local::options`].
     pub(crate) options: BeginOptions,
-    /// When the server ends it at the latest.
+    /// The deadline of the global transaction. The time limits that the server enforces are derived from it.
     pub(crate) deadline: Instant,
-    /// The session's settings before the transaction. See `settings.rs`.
+    /// A hash of the session's settings before the transaction, to detect changes by the service. See `settings.rs`.
     pub(crate) settings: i64,
-    /// Why the branch must vote no, although the database may not know of it. See `required.rs`.
+    /// Set if the branch must vote no although the database may not know why, for example because the service dropped
+    /// the future of a statement that takes a lock. See `required.rs`.
     pub(crate) unmet: Option<AbortReason>,
     /// The session's time limits before the transaction.
     limits: Limits,
-    /// Whether `pg_stat_statements` would keep an entry for each value of them.
+    /// Set if `pg_stat_statements` would keep a separate entry for each value that a time limit is set to.
     tracking: Option<Tracking>,
-    /// Statements of `at_commit` that run in it at its vote.
+    /// Statements that the service has declared with `at_commit`. They run in this transaction when the branch votes.
     pub(crate) declared: Vec<Statement>,
     /// See [`Local::is_placeholder`].
     pub(crate) is_placeholder: bool,
-    /// Whether the savepoint of a part is set.
+    /// Whether the savepoint `pactum_part` exists now.
     in_part: bool,
-    /// Whether its first part only reads, and the server does not enforce that.
+    /// Whether the first part was begun read-only, but the server does not enforce that. `check_reader` later verifies
+    /// that the part has not written.
     is_unchecked_reader: bool,
-    /// Whether such a reader has the cursor against COMMIT, as a writer has.
+    /// Whether that unenforced read-only part gets the guard cursor, which otherwise only writers get.
     is_guarded_reader: bool,
     keeps_snapshot: bool,
     /// See [`Local::found_none_prepared`].
     found_none_prepared: bool,
-    /// Some drivers run statements through a shared reference.
+    /// Behind a mutex, because some drivers run statements through a shared reference to the connection.
     ahead: Mutex<Ahead>,
     user: Option<Context>,
     _age: Age,
 }
 
-/// What is sent ahead of the service's statements.
+/// Tracks the commands that Pactum sends ahead of the service's statements: the guard cursor and the catch-up wait.
 #[derive(Debug)]
 struct Ahead {
     cursor: Cursor,
-    /// The commands that began the transaction, for as long as it has no snapshot and nothing else was sent.
+    /// The commands that began the transaction. They are kept only while the transaction has taken no snapshot and run
+    /// nothing else, because until then it can be restarted by sending them again.
     untouched_since: Option<Sql>,
     watcher: Option<Watcher>,
     /// Whether the service may have run a statement.
@@ -101,14 +108,16 @@ impl LocalTransaction {
         let mut may_repeat = inner.owns_sessions;
         loop {
             match pool::begin(&*inner.pool, &inner.ages, name, deadline, begin_on).await {
-                // An owned session is not tested if it was just used. After its failure, the next session is.
+                // An owned session that was used a moment ago is handed out untested, and may be dead. Retry once:
+                // after a failure, the pool tests the next session.
                 Err(BranchError::NotBegun { .. }) if may_repeat => may_repeat = false,
                 begun => return begun,
             }
         }
     }
 
-    /// Ends the service's last part of the work. The marker must not belong to a subtransaction.
+    /// Ends the current part of the service's work. This releases the part's savepoint, because a marker row that is
+    /// written next must not belong to a subtransaction.
     ///
     /// # Errors
     /// The branch must vote no.
@@ -116,15 +125,16 @@ impl LocalTransaction {
         if let Some(reason) = &self.unmet {
             return Err(reason.clone());
         }
-        // The check would take the snapshot of a reader that has not read yet.
+        // Skip the check if the reader has run no statement. The check's query would take the snapshot too early.
         if self.is_unchecked_reader && self.ahead().was_used {
             Box::pin(self.check_reader()).await?;
         }
-        // Work that has only read stays read-only for its vote.
+        // Work that has only read keeps its savepoint, and with it the read-only setting, until the vote.
         if self.is_read_only() { Ok(()) } else { self.release_part().await }
     }
 
-    /// Refuses a reader that has written. Otherwise makes it read-only now, as other readers are from their begin.
+    /// Fails if a part that was begun read-only has written. Otherwise makes the transaction read-only from here on, as
+    /// the server would have enforced from the start for other readers.
     async fn check_reader(&mut self) -> Result<(), AbortReason> {
         const DOING: &str = "the read-only branch cannot be checked";
         let row = limited(self.statement_time_max(), one_row(self.session(), AFTER_READER, &[])).await;
@@ -154,7 +164,8 @@ impl LocalTransaction {
         self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns false, and changes nothing, if the cursor is in another state than `from`.
+    /// Changes the state of the guard cursor from `from` to `to`. If the state is not `from`, changes nothing and
+    /// returns false.
     fn move_cursor(&self, from: Cursor, to: Cursor) -> bool {
         let cursor = &mut self.ahead().cursor;
         let is_there = *cursor == from;
@@ -164,7 +175,8 @@ impl LocalTransaction {
         is_there
     }
 
-    /// Comes before statements of the service. Sends the cursor against COMMIT, if that is due. No answer may be pending.
+    /// Declares the guard cursor, if it is needed and has not been declared yet. Call this before the service runs
+    /// statements, and only while the connection is not waiting for an answer.
     pub(crate) fn send_guard(&mut self) {
         self.ahead().was_used = true;
         if self.needs_cursor() && self.move_cursor(Cursor::Due, Cursor::InPart) {
@@ -172,7 +184,8 @@ impl LocalTransaction {
         }
     }
 
-    /// Sends the [wait](super::server_wait) ahead of the next statement. Returns false if the driver cannot.
+    /// Sends the [catch-up wait](super::server_wait) ahead of the service's next statement. Returns false if the driver
+    /// cannot send a command without awaiting it.
     pub(crate) fn send_wait(&mut self, watch: impl FnOnce(&PreparedName) -> Watcher) -> bool {
         let limit = self.statement_time_max();
         let connection = self.session.connection();
@@ -185,7 +198,7 @@ impl LocalTransaction {
         true
     }
 
-    /// The same through a shared reference.
+    /// Like `send_wait`, for drivers that run statements through a shared reference.
     pub(crate) fn send_wait_shared(&self, watch: impl FnOnce(&PreparedName) -> Watcher) -> bool {
         let (connection, mut ahead) = (self.session.connection_ref(), self.ahead());
         let commands = self.wait_commands(&ahead);
@@ -198,15 +211,18 @@ impl LocalTransaction {
         true
     }
 
-    /// One message, since sqlx sends no second one before the answer.
+    /// Builds the catch-up wait and the commands that must follow it. They form a single message, because sqlx does not
+    /// send a second message before the first one is answered.
     fn wait_commands(&self, ahead: &Ahead) -> String {
         let wait = wait_sql(self.statement_time_max());
         let mut commands = vec![wait.as_str()];
-        // The wait takes a snapshot that lacks the awaited rows. So a transaction that has done nothing yet begins again.
+        // The wait takes the transaction's snapshot before the awaited commits are visible. So if the transaction has
+        // done nothing yet, restart it after the wait to get a fresh snapshot.
         if let Some((_begin, set_up)) =
             ahead.untouched_since.as_ref().and_then(|sql| sql.as_str().split_once("; "))
         {
-            // The chained transaction would inherit that a part is read-only.
+            // Release the savepoint of a read-only part first. Otherwise the chained transaction would be read-only
+            // too.
             commands.extend(self.in_part.then_some("RELEASE pactum_part"));
             commands.extend(["ROLLBACK AND CHAIN", set_up]);
         }
@@ -230,33 +246,34 @@ impl LocalTransaction {
         self.is_guarded_reader || !self.is_read_only()
     }
 
-    /// The connection, for the rules.
+    /// The connection, for Pactum's own statements. Unlike `connection`, this does not declare the guard cursor.
     pub(crate) fn session(&mut self) -> &mut dyn Session {
         self.ahead().untouched_since = None;
         &mut **self.session.connection()
     }
 
-    /// The start of the message that prepares or commits it.
+    /// The SQL that closes the guard cursor. The message that prepares or commits the transaction must start with it.
     pub(in crate::resource) fn unguarded(&self) -> Sql {
         self.session.how.guard.lift()
     }
 
-    /// What is known of its session, if the resource owns that.
+    /// What the resource has recorded about the session, if it is an owned session. `None` if it is borrowed from the
+    /// service's pool.
     pub(crate) fn owned_session(&self) -> Option<&Arc<Facts>> {
         facts_of(&**self.session.connection_ref())
     }
 
-    /// How the message that prepares or commits it must leave the session.
+    /// The state in which the message that prepares or commits the transaction must leave the session.
     pub(crate) fn then(&self) -> Then {
         if self.owned_session().is_some() { Then::Unlocked } else { Then::Open }
     }
 
-    /// The session is not used again after the transaction.
+    /// Marks the session to be closed after the transaction, instead of being reused.
     pub(crate) fn spoil_session(&mut self) {
         self.session.how.is_spoiled = true;
     }
 
-    /// Sets whether the session must be closed after the transaction, and returns what was set before.
+    /// Sets whether the session must be closed after the transaction, and returns the previous value.
     pub(crate) fn set_spoiled(&mut self, is_spoiled: bool) -> bool {
         std::mem::replace(&mut self.session.how.is_spoiled, is_spoiled)
     }
@@ -266,17 +283,17 @@ impl LocalTransaction {
         sent.map(drop).map_err(|error| abort_reason(doing, &error))
     }
 
-    /// How long a statement can take. The server ends it at the deadline, so a longer silence means a dead
-    /// connection.
+    /// How long to wait for the answer to a statement. The server cancels statements at the deadline, so if no answer
+    /// has come shortly after that, the connection is dead.
     pub(crate) fn statement_time_max(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now()).saturating_add(ABANDONED_GRACE.get())
     }
 
-    /// Returns the session to the pool, after a message that has prepared or committed the branch and ended as
-    /// [`then`](Self::then) says.
+    /// Returns the session to the pool. Call this after the message that prepared or committed the branch, which must
+    /// have left the session in the state that [`then`](Self::then) names.
     ///
-    /// `settings`: the session's settings after the branch ended, if they may have changed. The session is
-    /// closed if they have.
+    /// `settings` is the hash of the session's settings after the branch, or `None` if they cannot have changed. If the
+    /// hash differs from the one before the branch, the session is closed instead.
     pub(crate) fn let_go(self, usual: &Usual, settings: Option<i64>) {
         if settings.is_some_and(|settings| settings != self.settings) {
             usual.doubt();
@@ -292,6 +309,8 @@ impl LocalTransaction {
             return;
         }
 
+        // A cancel request may still be on its way to this session, or the driver cannot queue its rollback. Finish in
+        // the background, so that the pool's next user is not affected.
         let mut ending = Doubtful::new(connection);
         tokio::spawn(async move {
             cancelling.over().await;
@@ -341,18 +360,24 @@ impl Local for LocalTransaction {
         self.release_part().await?;
         self.options.read_only &= options.read_only;
         self.is_unchecked_reader &= options.read_only;
+
         let mut left = deadline.saturating_duration_since(Instant::now());
         if self.tracking.is_some() {
-            // The work may have changed its role, so a pause could fail. Few different values make few entries.
+            // `pg_stat_statements` keeps an entry for each value of a time limit. Pausing it could fail here, because
+            // the work may have changed the session's role. So round the value, which keeps the entries few.
             left = Duration::from_millis(rounded(milliseconds(left)).into());
         }
+
         let sql = time_limits(Sql::default().text("SAVEPOINT pactum_part"), options, left, self.limits);
         let mut sql =
             sql.text(if options.read_only && !self.is_unchecked_reader { READ_ONLY_PART } else { "" });
+
+        // This driver cannot send the guard cursor when the service borrows the connection, so it must be sent now.
         let is_last_chance = !self.is_read_only() && !self.session.connection_ref().sends_at_once();
         if is_last_chance && self.move_cursor(Cursor::Due, Cursor::InPart) {
             sql = sql.text("; ").text(CURSOR);
         }
+
         (self.in_part, self.is_placeholder) = (true, false);
         self.send(sql, "the earlier work cannot be continued").await
     }
@@ -397,7 +422,7 @@ impl Local for LocalTransaction {
 
     fn connection_ref(&self) -> &Box<dyn Pooled> {
         let connection = self.session.connection_ref();
-        // Held until the cursor is sent, so that no statement of another thread comes first.
+        // Hold the lock until the guard cursor is sent, so that no other thread's statement can run before it.
         let mut ahead = self.ahead();
         (ahead.untouched_since, ahead.was_used) = (None, true);
         if self.is_guard_due(&ahead)
@@ -430,6 +455,7 @@ pub(crate) async fn begin_on(
     if left.is_zero() {
         return Err(BranchError::DeadlinePassed);
     }
+
     let mut beginning = Doubtful::new(connection);
     let of_owned = facts_of(&**beginning.session()).map(|facts| facts.before);
     let before = match of_owned.or_else(|| inner.usual.known()) {
@@ -439,11 +465,16 @@ pub(crate) async fn begin_on(
     let Before { settings, limits, .. } = before;
 
     let level = options.isolation.or(before.isolation).unwrap_or(Isolation::ReadCommitted);
-    // If a transaction is read-only when it takes its snapshot, SERIALIZABLE assumes that it will never write.
-    // The cursor guards such a reader instead, unless it sends `SET TRANSACTION`, which must come before the cursor.
+    // Under SERIALIZABLE, a transaction that is read-only when it takes its snapshot is assumed never to write. But a
+    // writer may continue this reader's transaction. So such a reader is not made read-only: it gets the guard cursor,
+    // and is checked for writes afterwards. A reader that sends its own `SET TRANSACTION` gets no cursor, because that
+    // statement must come first.
     let is_guarded_reader =
         options.is_shared_reader() && level == Isolation::Serializable && !options.is_checked_later;
     options.is_checked_later |= is_guarded_reader;
+
+    // Declaring the guard cursor takes the snapshot. If the transaction will keep that snapshot, postpone the cursor
+    // until the service first borrows the connection, where the driver allows it.
     let guard = Guard::new(options, inner.is_guarded(), before, of_owned.is_some());
     let keeps_snapshot = options.is_checked_later || level != Isolation::ReadCommitted;
     let can_wait = options.read_only && !is_guarded_reader || beginning.session().sends_at_once();
@@ -464,6 +495,7 @@ pub(crate) async fn begin_on(
                 reporter: guard.may_commit_alone.then(|| Reporter::new(inner.name.clone())),
                 is_spoiled: false,
             };
+
             let (session, age) = (InTransaction::new(beginning, how), inner.ages.begin(&name));
             return Ok(LocalTransaction {
                 session,
@@ -497,7 +529,7 @@ pub(crate) async fn begin_on(
     Err(BranchError::NotBegun { message })
 }
 
-/// The result of an [`Opening`].
+/// What sending the message of an [`Opening`] has produced.
 struct Opened {
     /// The message that has begun the transaction.
     sql: Sql,
@@ -525,7 +557,8 @@ async fn open(
         return begun.map(|()| Opened { sql, found_none_prepared: false });
     }
 
-    // This connection has another role than the usual one, or the right was revoked.
+    // The server refused to pause `pg_stat_statements`: this connection has another role than the pool's others, or the
+    // privilege was revoked. Begin again without the pause.
     usual.doubt();
     session.execute("ROLLBACK").await?;
     let sql = opening.message(Before { may_pause_tracking: false, ..before });
@@ -533,7 +566,8 @@ async fn open(
     Ok(Opened { sql, found_none_prepared: false })
 }
 
-/// Runs before the transaction, because the service's own `SET TRANSACTION` must come before any query in it.
+/// Reads the session's settings. This runs before BEGIN, because the service's own `SET TRANSACTION` fails if any query
+/// has already run in the transaction.
 async fn ask_settings(
     usual: &Usual,
     session: &mut dyn Session,

@@ -1,17 +1,20 @@
-//! Keeps a service from committing in a branch's database alone. No driver shows what the service sends, so the
-//! server must refuse it.
+//! Keeps a service from committing a branch's local transaction by itself, which would break atomicity. Drivers do not
+//! let us inspect what the service sends, so the server must refuse it. There are three guards:
 //!
-//! * **A COMMIT** fails while a cursor WITH HOLD is open whose query fails. The server runs that query at the commit,
-//!   and rolls back. It also refuses `PREPARE TRANSACTION` then. Declaring the cursor takes the transaction's snapshot,
-//!   and no statement without one can make a COMMIT fail. After that the service's own
-//!   `SET TRANSACTION ISOLATION LEVEL` would fail. So not every branch has the cursor. Above READ COMMITTED that snapshot
-//!   stays, so the cursor is sent as late as possible: when the service first borrows the connection for work that may write.
-//! * **After a rollback**, each statement would commit by itself. So the session is made read-only before the branch,
-//!   and the branch's first statement takes that back. A commit or PREPARE keeps this statement's effect, and a rollback
-//!   undoes it. This takes no snapshot. An [owned](crate::resource::postgres::owned) session is read-only all the time
-//!   instead, and only the transaction of its branch is not.
-//! * **A COMMIT that could not be refused** shows in the same setting, which is then off after the rollback. A session that
-//!   cannot be made read-only in this way gets a setting that serves only for this.
+//! * **Against COMMIT.** We declare the *guard cursor*: a cursor WITH HOLD whose query fails. The server runs that
+//!   query at COMMIT, gets the error, and rolls back. It also refuses `PREPARE TRANSACTION` while the cursor is open.
+//!   The price is that declaring the cursor takes the transaction's snapshot, as would any other statement that can
+//!   make a COMMIT fail. After that, the service's own `SET TRANSACTION ISOLATION LEVEL` would fail, so not every
+//!   branch gets the cursor. Above READ COMMITTED the transaction keeps that snapshot, so the cursor is declared as
+//!   late as possible: when the service first borrows the connection for work that may write.
+//! * **Against writes after a ROLLBACK.** If the service rolls back, each of its later statements would commit by
+//!   itself. So the session's default is set to read-only before the branch, and the branch's first statement resets
+//!   it. A COMMIT or PREPARE keeps the reset, while a rollback undoes it and leaves the session read-only. This guard
+//!   takes no snapshot. An [owned](crate::resource::postgres::owned) session is read-only by default all the time, and
+//!   only the transaction of its branch may write.
+//! * **Detecting a COMMIT that was not refused.** If the service has committed, the reset above is permanent. So the
+//!   setting is off after our rollback, when it should be on. If the session cannot be made read-only in this way, the
+//!   setting `pactum.rolled_back` is used for this detection alone.
 
 use super::settings::{Before, session_settings};
 use super::then::unlock_all;
@@ -19,8 +22,8 @@ use crate::resource::options::{BeginOptions, Isolation};
 use crate::resource::postgres::driver::Session;
 use crate::resource::postgres::sessions::sql::{Sql, one_row};
 
-/// A column: whether the session takes writes, and still does after a `RESET`. It must come last, because it changes the
-/// setting until the end of its statement.
+/// An SQL expression that tells whether the session's transactions may write by default, both now and after a `RESET`.
+/// It must be the last column of its query, because it changes the setting until the end of the statement.
 macro_rules! writes_by_default {
     () => {
         "(NOT (current_setting('default_transaction_read_only')::bool \
@@ -29,7 +32,7 @@ macro_rules! writes_by_default {
 }
 pub(crate) use writes_by_default;
 
-/// The statement after which a COMMIT fails, with this advice in its message.
+/// Builds the statement that declares the guard cursor. A later COMMIT fails with an error that contains `$advice`.
 macro_rules! forbid_commit {
     ($advice:literal) => {
         concat!(
@@ -41,28 +44,31 @@ macro_rules! forbid_commit {
 }
 pub(crate) use forbid_commit;
 
-/// Declares the cursor in a branch of a service.
+/// Declares the guard cursor in a service's branch.
 pub(crate) const CURSOR: &str =
     forbid_commit!("do not commit here, inside a global transaction; use a savepoint");
 
-/// Whether a local transaction has the cursor.
+/// The state of the guard cursor in a local transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cursor {
-    /// It has it for good, or needs none.
+    /// Nothing is left to do: the cursor stays until the transaction ends, or is not needed.
     Settled,
+    /// The cursor must be declared before the service's next statement that may write.
     Due,
-    /// It was declared in the present part, and ends if that is undone.
+    /// The cursor was declared in the current part of the work. Rolling back to that part's savepoint closes it.
     InPart,
 }
 
-/// Asks after a rollback whether the transaction had committed before, by the [`Guard::mark`] in `$2`. Then asks whether the
-/// server takes writes: it may be a standby after a failover, or read-only. Makes the session writable again if `$1`.
+/// Runs on a borrowed session after its rollback. The first column tells whether the service had committed by itself,
+/// from the setting named in `$2` (see [`Guard::mark`]). The second tells whether the server accepts writes: it may be
+/// read-only, or a standby after a failover. If `$1` is true, the query also makes the session writable again.
 const AFTER_ROLLBACK: &str = "SELECT (current_setting($2::text, true) <> 'on')::text, \
      (NOT (CASE WHEN $1::text::bool \
      THEN set_config('default_transaction_read_only', NULL, false) \
      ELSE current_setting('default_transaction_read_only') END::bool OR pg_is_in_recovery()))::text";
 
-/// Asks an owned session for the hash of its settings, and whether the server takes writes. Also releases its advisory locks.
+/// Runs on an owned session after its rollback. Returns the hash of the session's settings and whether the server
+/// accepts writes, and releases the session's advisory locks.
 const OWNED_AFTER_ROLLBACK: &str = concat!(
     "SELECT ",
     session_settings!(),
@@ -71,40 +77,43 @@ const OWNED_AFTER_ROLLBACK: &str = concat!(
     "::text"
 );
 
-/// On an owned session, lets the next transaction be as writable as the server's own default makes it. `BEGIN READ WRITE` would
-/// also write to a server that its administrator has made read-only.
+/// Resets an owned session's read-only default, so that the next transaction may write if the server's default allows
+/// it. `BEGIN READ WRITE` would be shorter, but would also write to a server that its administrator has made read-only.
 pub(crate) const UNLOCK_SESSION: &str = "BEGIN; RESET default_transaction_read_only; COMMIT; ";
 
-/// Follows the BEGIN of that transaction. The chained transaction has the options of the BEGIN.
+/// Follows the BEGIN that comes after `UNLOCK_SESSION`, and makes the session read-only by default again.
+/// `COMMIT AND CHAIN` saves that setting and starts a transaction with the options of the BEGIN, which may still write.
 pub(crate) const LOCK_SESSION: &str = "; SET default_transaction_read_only = on; COMMIT AND CHAIN";
 
-/// What the server refuses in one branch.
+/// The guards that apply to one branch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Guard {
-    /// A COMMIT.
+    /// Whether the branch gets the guard cursor, which makes a COMMIT fail.
     pub(crate) commit: bool,
-    /// Writes after a rollback.
+    /// Whether the server refuses writes after a rollback.
     after_rollback: bool,
-    /// Whether it writes, and a COMMIT is not refused.
+    /// Whether the branch may write and has no guard cursor, so that a COMMIT by the service would succeed.
     pub(crate) may_commit_alone: bool,
-    /// The hash of the session's settings, if the session is owned and so stays read-only.
+    /// The hash of the session's settings. It is set only for an owned session that we keep read-only by default.
     owned_settings: Option<i64>,
 }
 
 /// The state of a session after a rollback.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AfterRollback {
-    /// Whether the service had committed the transaction by hand.
+    /// Whether the service had committed the transaction by itself.
     pub(crate) has_committed: bool,
     pub(crate) takes_writes: bool,
-    /// False if the service has left the transaction, and then changed the settings of an owned session.
+    /// False if the service has ended the transaction by itself and then changed the settings of an owned session.
     pub(crate) is_unchanged: bool,
 }
 
 impl Guard {
-    /// `asked`: the resource is [guarded](crate::resource::postgres::PostgresResource::guarded).
+    /// Chooses the guards. `asked` is true if the user has made the resource
+    /// [guarded](crate::resource::postgres::PostgresResource::guarded).
     pub(crate) fn new(options: BeginOptions, asked: bool, before: Before, is_owned: bool) -> Self {
-        // The service has chosen its level, and at this one each statement has a new snapshot.
+        // The cursor's early snapshot does no harm if the service has chosen READ COMMITTED in the options. It then
+        // needs no `SET TRANSACTION`, and each statement gets a new snapshot anyway.
         let is_harmless = options.isolation == Some(Isolation::ReadCommitted);
         let writes = options.may_write();
         let commit = writes && (asked || is_harmless);
@@ -120,7 +129,7 @@ impl Guard {
         self.owned_settings.is_some()
     }
 
-    /// The setting that is on after a rollback, and not after a commit.
+    /// The name of the setting that shows how the transaction ended: it is on after a rollback, and off after a commit.
     fn mark(self) -> Option<&'static str> {
         if self.after_rollback {
             Some("default_transaction_read_only")
@@ -138,17 +147,19 @@ impl Guard {
         })
     }
 
-    /// The statements that follow BEGIN, except for the cursor.
+    /// Appends the guard statements that follow BEGIN. The guard cursor is sent separately.
     pub(crate) fn set(self, sql: Sql) -> Sql {
         match self.mark() {
             None => sql,
             Some(_) if self.is_on_owned_session() => sql.text(LOCK_SESSION),
-            // The chained transaction has the options of the BEGIN.
+            // Turn the setting on and commit that. Then reset it in the chained transaction, which has the options of
+            // the BEGIN. A rollback undoes the reset.
             Some(mark) => sql.text("; SET ").text(mark).text(" = on; COMMIT AND CHAIN; RESET ").text(mark),
         }
     }
 
-    /// Checks a session whose branch was rolled back. A borrowed session is made as it was before.
+    /// Checks a session after its branch was rolled back. On a borrowed session, this also removes the read-only
+    /// default that the guard has set.
     pub(crate) async fn check_after_rollback(
         self,
         session: &mut dyn Session,
@@ -164,9 +175,9 @@ impl Guard {
         Ok(AfterRollback { has_committed: row.is(0, "true"), takes_writes: row.get(1)?, is_unchanged: true })
     }
 
-    /// The start of the message that prepares or commits the branch.
+    /// The SQL that closes the guard cursor. The message that prepares or commits the branch must start with it.
     pub(crate) fn lift(self) -> Sql {
-        // Not by name, since the service may have closed all cursors.
+        // Closing the cursor by name would fail if the service has already run `CLOSE ALL`.
         Sql::default().text(if self.commit { "CLOSE ALL; " } else { "" })
     }
 }

@@ -1,4 +1,5 @@
-//! The message that opens the local transaction of a branch: BEGIN, the guards, the branch's name and its time limits.
+//! Builds the message that opens the local transaction of a branch. It has BEGIN, the guards against a commit by the
+//! service, the branch's name, and the time limits.
 
 use std::time::Duration;
 
@@ -13,16 +14,16 @@ use crate::resource::postgres::owned::statements;
 use crate::resource::postgres::sessions::sql::Sql;
 use crate::resource::waits::SessionName;
 
-/// Follows the savepoint of a part that only reads. The setting ends with that savepoint.
+/// Makes a part of the work read-only. It follows the part's savepoint, and the setting ends with that savepoint.
 pub(super) const READ_ONLY_PART: &str = "; SET LOCAL transaction_read_only = on";
 
-/// What the message depends on, besides the settings of the session.
+/// The inputs of the opening message, apart from the session's settings.
 #[derive(Clone, Copy)]
 pub(super) struct Opening<'a> {
     pub(super) name: &'a PreparedName,
     pub(super) options: BeginOptions,
     pub(super) guard: Guard,
-    /// Whether the message declares the cursor against COMMIT, which takes the transaction's snapshot.
+    /// Whether the message declares the guard cursor, which makes a COMMIT fail and takes the transaction's snapshot.
     pub(super) with_cursor: bool,
     /// The time until the branch's deadline.
     pub(super) left: Duration,
@@ -39,14 +40,16 @@ impl Opening<'_> {
         }
     }
 
-    /// Whether the message calls a statement that an owned session has prepared. Such a call takes the snapshot, so only a
-    /// message with the cursor can afford it. With sqlx, that is one at READ COMMITTED.
+    /// Whether the message uses the prepared statement of an owned session, instead of separate `SET` commands.
+    /// Executing that statement takes the snapshot, so it is used only if the guard cursor takes the snapshot anyway.
+    /// With sqlx, that is the case at READ COMMITTED.
     pub(super) fn is_prepared(self) -> bool {
         self.with_cursor && self.guard.is_on_owned_session()
     }
 
     fn by_prepared_call(self, before: Before) -> Sql {
-        // The level is named, since a new default of the server would make the cursor's snapshot last.
+        // Name the isolation level explicitly. If the server's default were raised, the transaction would otherwise
+        // keep the early snapshot that the cursor takes.
         let sql =
             Sql::default().text("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; ").text(CURSOR).text("; ");
         let limits = branch_limits(self.options, self.left, before.limits);
@@ -59,13 +62,15 @@ impl Opening<'_> {
         let sql = begin(self.guard.before_begin(), self.options);
         let sql = sql.text(if self.options.may_write() { "" } else { " READ ONLY" });
 
-        // If the pause is refused, that must happen before the guard has changed the session. The guard's commit ends it.
+        // Pause `pg_stat_statements` twice. The first pause comes before the guard, so that a refusal leaves the
+        // session unchanged. The guard's `COMMIT AND CHAIN` ends that pause, so a second one follows.
         let sql = self.guard.set(if_allowed(sql, PAUSE));
         let sql = if_allowed(sql, PAUSE);
         let sql = if self.with_cursor { sql.text("; ").text(CURSOR) } else { sql };
 
-        // `pg_stat_statements` may keep an entry for each value of a `SET`, but has only one for a query. A query must be planned,
-        // and takes the transaction's snapshot. So it is used only where it saves entries, and the cursor has taken the snapshot.
+        // `pg_stat_statements` may keep an entry for each value of a `SET`, but keeps only one for a query that calls
+        // `set_config`. However, a query must be planned, and takes the transaction's snapshot. So the query is used
+        // only if tracking cannot be paused and the guard cursor has already taken the snapshot.
         let [start, between, end] =
             if self.with_cursor && self.tracking.is_some() && !before.may_pause_tracking {
                 [
@@ -89,7 +94,7 @@ fn begin(sql: Sql, options: BeginOptions) -> Sql {
     }
 }
 
-/// The limits for work that has this much time left. Shorter limits of the session stay.
+/// The time limits for work that has `left` until its deadline. If the session's usual limit is shorter, it is kept.
 fn branch_limits(options: BeginOptions, left: Duration, usual: Limits) -> Limits {
     let usual_lock = if options.has_lock_timeout() { 0 } else { usual.lock };
     Limits {
@@ -100,11 +105,11 @@ fn branch_limits(options: BeginOptions, left: Duration, usual: Limits) -> Limits
     }
 }
 
-/// Limits the waits of the work that follows.
+/// Appends the `SET LOCAL` commands for the time limits of the work that follows.
 pub(super) fn time_limits(sql: Sql, options: BeginOptions, left: Duration, usual: Limits) -> Sql {
     let Limits { lock, statement, idle } = branch_limits(options, left, usual);
     let sql = sql.text("; SET LOCAL lock_timeout = ").splice(&lock);
     let sql = sql.text("; SET LOCAL idle_in_transaction_session_timeout = ").splice(&idle);
-    // Last, since the server sets a timer for each command that follows.
+    // The statement timeout is set last, because the server would start a timer for each command after it.
     sql.text("; SET LOCAL statement_timeout = ").splice(&statement)
 }

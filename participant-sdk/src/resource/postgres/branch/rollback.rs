@@ -15,21 +15,22 @@ use crate::resource::postgres::driver::{Pooled, ServicePool};
 use crate::resource::postgres::sessions::connections::Connections;
 use crate::resource::waits::{Cancelling, SessionName};
 
-/// Cancels whatever statement of the service keeps a branch from its rollback.
+/// Cancels the service's running statement in the session named `$1`, because that statement delays the branch's
+/// rollback.
 const CANCEL_ABANDONED: &str = "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity \
       WHERE datname = current_database() AND application_name = $1 AND state = 'active' AND query <> 'ROLLBACK'";
 
-/// Rolls back by `ROLLBACK`, on a connection of this pool.
+/// What is needed to roll back a branch that is not prepared, with a plain `ROLLBACK` on its own connection.
 #[derive(Clone)]
 pub(super) struct PlainRollback {
     pub(super) pool: ServicePool,
-    /// The connections on which a statement is cancelled, and the branch that it belongs to.
+    /// The resource's monitoring connections. A statement that delays the rollback is cancelled from one of them.
     pub(super) looking: Connections,
     pub(super) name: PreparedName,
     pub(super) cancelling: Arc<Cancelling>,
     pub(super) guard: Guard,
     pub(super) reporter: Option<Reporter>,
-    /// The session is not used again.
+    /// Whether the session must be closed after the rollback, instead of being reused.
     pub(super) is_spoiled: bool,
 }
 
@@ -48,8 +49,9 @@ impl PlainRollback {
 impl RollBack for PlainRollback {
     type Connection = Box<dyn Pooled>;
 
-    /// The work may have failed because the server is an old primary, which takes no writes any more. Then this connection
-    /// and all idle ones are closed, and new ones go where the address leads now.
+    /// Rolls back, and returns whether the server has confirmed that. The work may have failed because the server is a
+    /// former primary that no longer accepts writes. In that case this connection and all idle ones are closed, so that
+    /// new connections reach the current primary.
     async fn roll_back(self, mut ending: Doubtful<Box<dyn Pooled>>) -> bool {
         self.cancelling.over().await;
         let session = &mut **ending.session();
@@ -57,9 +59,11 @@ impl RollBack for PlainRollback {
         let mut rolled_back = Box::pin(async {
             let rolled_back = session.roll_back().await;
             if rolled_back.is_err() {
-                // It may be the error of an interrupted statement. The session is closed, but is asked first.
+                // The error may belong to an interrupted statement of the service. The session will be closed, but
+                // first we roll back again and check whether the service has committed by itself.
                 session.execute("ROLLBACK").await?;
             }
+
             let after = self.guard.check_after_rollback(session).await?;
             if let Some(reporter) = self.reporter.as_ref().filter(|_| after.has_committed) {
                 reporter.found(State::Committed, &self.name);
@@ -67,6 +71,9 @@ impl RollBack for PlainRollback {
             rolled_back?;
             Ok(after)
         });
+
+        // If the rollback is slow, it probably waits behind a statement that the service has abandoned. Cancel that
+        // statement, and do not reuse a session to which a cancel signal was sent.
         let mut is_spoiled = self.is_spoiled;
         let answer = if let Ok(answer) = tokio::time::timeout(ROLLBACK_PATIENCE.get(), &mut rolled_back).await
         {
@@ -91,8 +98,9 @@ impl RollBack for PlainRollback {
     }
 }
 
-/// Cancels a statement that the service has stopped waiting for. It would keep the branch's locks until its time limit.
-/// Returns false only if no signal was sent. A signal may arrive late, and hit a later statement of the session.
+/// Cancels a statement that the service has stopped waiting for, which would otherwise keep the branch's locks until
+/// its time limit. Returns false only if it is certain that no cancel signal was sent. The caller must know, because a
+/// signal may arrive late and hit a later statement of the session.
 async fn cancel_abandoned(looking: &Connections, name: &PreparedName) -> bool {
     let Ok(mut control) = looking.acquire_by(Instant::now() + CANCEL_QUEUE_MAX.get()).await else {
         return false;

@@ -1,12 +1,15 @@
-//! Lets a transaction catch up when it borrows a connection. A borrow cannot await, so the server waits instead.
+//! Lets a transaction catch up (wait until other transactions' commits are visible) when the service borrows its
+//! PostgreSQL connection. Borrowing is synchronous and cannot await, so the server does the waiting.
 //!
-//! The loop in `server_wait.sql` is sent ahead of the service's statement, and ends when the branches that are prepared now have
-//! ended. That is always enough, and usually takes no longer than one commit. But the server does not know the decisions. It also
-//! waits for an undecided branch, whose transaction may need our locks, and for a commit that an unrelated outage holds up.
+//! We send the loop in `server_wait.sql` ahead of the service's statement. The loop ends when all branches that were
+//! prepared at its start have ended. That is always long enough, and usually takes no longer than one commit. But it
+//! can be too long, because the server does not know the decisions. The loop also waits for an undecided branch, whose
+//! transaction may need our locks, and for a commit that is held up by an outage that does not concern us.
 //!
-//! So a task watches the loop, which holds an advisory lock with a random *ticket*. If the task finds that lock, it applies the
-//! exact [rule](crate::resource::waiting), and then asks for the lock. The loop takes that request as the signal to end. The ticket
-//! keeps a late signal from ending a later wait, and a lost signal is repeated.
+//! So a background task can end the loop early. The loop holds an advisory lock whose key includes a random number, the
+//! *ticket*. When the task finds that lock, it applies the exact [waiting rule](crate::resource::waiting), and then
+//! requests the same lock. The loop sees the request and ends. Each wait has a new ticket, so a late signal cannot end
+//! a later wait. If a signal is lost, the task sends it again.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -22,10 +25,12 @@ use crate::resource::postgres::state::Inner;
 use crate::resource::waiting::in_transaction::wait_or_abort;
 use crate::session::resource::HookError;
 
-/// The loop, inside a savepoint that frees its locks. `time_left` is that of the transaction.
+/// Returns the SQL of the wait loop. The loop runs inside a savepoint, whose rollback releases the loop's locks.
+/// `time_left` is the time until the transaction's deadline.
 ///
-/// A service could take a timeout of the loop for one of its own statement, and go on from a savepoint with old rows. So the
-/// loop's time limit ends only after the transaction's. It is in whole minutes, so that `pg_stat_statements` keeps few entries.
+/// The loop's time limit ends after that deadline. If the loop timed out earlier, the service could mistake the error
+/// for one of its own statement, roll back to a savepoint, and go on reading old rows. The limit is rounded up to whole
+/// minutes, so that `pg_stat_statements` keeps few entries for it.
 pub(crate) fn wait_sql(time_left: Duration) -> String {
     const LOOP: &str = include_str!("server_wait.sql");
     /// The longest limit that PostgreSQL accepts.
@@ -38,7 +43,7 @@ pub(crate) fn wait_sql(time_left: Duration) -> String {
     )
 }
 
-/// The ticket of each of these branches, or null if it does not wait.
+/// For each branch name in `$1`, returns the ticket of its running wait loop, or null if the branch is not waiting.
 const TICKETS: &str = "\
 WITH held AS MATERIALIZED (SELECT classid::int, objid::int FROM pg_catalog.pg_lock_status() WHERE locktype = 'advisory' AND granted)
 SELECT (SELECT min(objid) FROM held WHERE classid = hashtext(name))
@@ -46,8 +51,8 @@ FROM unnest($1::text[]) WITH ORDINALITY AS asked (name, place) ORDER BY place";
 
 const SIGNAL: &str = "SELECT pg_advisory_xact_lock(hashtext($1), $2)";
 
-/// The task that watches a branch's latest wait stops when this is dropped. It finishes its query first, since a connection
-/// with a cancelled query would be closed.
+/// A handle to the task that watches a branch's latest wait loop. Dropping the handle stops the task. The task finishes
+/// its current query first, because cancelling a query would close the connection.
 #[derive(Debug, Default)]
 pub(crate) struct Watcher(Arc<()>);
 
@@ -59,7 +64,8 @@ impl Watcher {
         used: Used,
     ) -> Self {
         let watcher = Self::default();
-        // On a thread without a runtime, the loop ends only by itself.
+        // On a thread without a Tokio runtime no task can start. The loop then runs until the prepared branches have
+        // ended.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(watch(
                 Arc::downgrade(&watcher.0),
@@ -73,7 +79,8 @@ impl Watcher {
     }
 }
 
-/// No driver tells when the loop has begun or ended. So this goes on looking, less and less often.
+/// Polls for the branch's wait loop, and ends the loop once the waiting rule is met. Drivers do not report when the
+/// loop begins or ends, so the polling goes on, at growing intervals, until the watcher is dropped.
 async fn watch(watcher: Weak<()>, inner: Arc<Inner>, branch: String, context: Context, used: Used) {
     let mut pause = CATCH_UP_WATCH.get();
     loop {
@@ -84,7 +91,8 @@ async fn watch(watcher: Weak<()>, inner: Arc<Inner>, branch: String, context: Co
         pause = (pause * 2).min(CATCH_UP_ANSWER.get());
 
         let ticket = inner.tickets.ask(&branch, |branches| tickets(&inner, branches)).await;
-        // If the watcher was replaced meanwhile, the ticket may be of a later wait, which has used more databases.
+        // Check the watcher again. If it was replaced during the query, the ticket may belong to a later wait, which
+        // must cover more databases than `used` names.
         if let Ok(Some(ticket)) = ticket
             && watcher.strong_count() > 0
         {

@@ -1,6 +1,6 @@
-//! What follows the PREPARE or the COMMIT of a branch, in the same message.
+//! The SQL that follows the PREPARE or COMMIT of a branch in the same message, to leave the session ready for reuse.
 
-/// A call that releases the advisory locks which a session holds beyond its transactions. Its result is never NULL.
+/// An SQL call that releases all session-level advisory locks, which outlive transactions. Its result is never NULL.
 macro_rules! unlock_all {
     () => {
         "pg_catalog.pg_advisory_unlock_all()"
@@ -11,15 +11,17 @@ pub(crate) use unlock_all;
 /// The state in which the end of a branch leaves its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Then {
-    /// In an empty transaction, so that a driver's ordinary rollback follows.
+    /// The session is in a new, empty transaction. The driver believes that a transaction is still open, and ends it
+    /// with its ordinary rollback.
     Open,
     Idle,
-    /// Idle, and without advisory locks. On an owned session, the service could never release them.
+    /// The session is idle and holds no advisory locks. This is for owned sessions, where the service has no way to
+    /// release such locks after the branch.
     Unlocked,
 }
 
 impl Then {
-    /// What follows a PREPARE or a COMMIT. It returns no row.
+    /// The SQL that brings the session into this state after a PREPARE or a COMMIT. It returns no row.
     pub(crate) fn sql(self) -> &'static str {
         match self {
             Self::Open => "; BEGIN",
@@ -28,7 +30,7 @@ impl Then {
         }
     }
 
-    /// The same after a `COMMIT AND CHAIN`.
+    /// The SQL that brings the session into this state after a `COMMIT AND CHAIN`, which has opened a new transaction.
     pub(crate) fn after_chain(self) -> &'static str {
         match self {
             Self::Open => "",

@@ -1,16 +1,19 @@
-//! What happens before and after the work of a request.
+//! The steps that run before and after the work of a request that has an idempotency key.
 //!
-//! The work's transaction gets no statement of the key until the work has ended. So the work chooses the commit order, the
-//! isolation level and the time of each snapshot, as it would without a key.
+//! No statement about the key runs in the work's transaction until the work has ended. So the work determines the
+//! commit order, the isolation level and the time of each snapshot, just as it would without a key.
 //!
-//! 1. The call waits for its *turn*, in this process (`turns.rs`) and among all (`locks.rs`). It keeps that until its transaction
-//!    has ended.
-//! 2. It looks the key up, by a claim that it rolls back. Unlike a query, that waits for a claim that is open or prepared.
-//! 3. After the work, one statement claims the key and stores the result. It fails if the key has a result by then. This alone
-//!    makes the work commit at most once.
+//! 1. The call waits for its *turn*, so that calls with the same key run one at a time: first within this process
+//!    (`turns.rs`), and then across processes (`locks.rs`). It keeps the turn until its transaction has ended.
+//! 2. The call looks the key up. It does so by claiming the key in a trial transaction, which it rolls back. Unlike a
+//!    plain query, a claim waits for another transaction that has claimed the key and is still open or prepared.
+//! 3. After the work, one statement claims the key and stores the result. The statement fails if the key already has a
+//!    result. This step alone guarantees that the work commits at most once.
 //!
-//! A key in an inner database is visible before the outer rows are, and a turn ends early if its process dies. So such a key has a
-//! *note* with the name of its branch, and a repetition waits until that transaction has finished.
+//! If the key's database is not the last to commit, the key becomes visible before the transaction's other rows. The
+//! turn normally hides that gap, but it ends early if its process dies. So such a key gets a second row, the *note*,
+//! with the name of its branch. A repeated call that finds the note waits until that transaction has finished
+//! everywhere.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -48,10 +51,12 @@ use crate::session::turns::Purpose;
 
 const CLAIM: &str = "SELECT pactum_participant.claim_key($1::text, $2::text, $3::text, $4::text::interval)";
 
-/// A statement of its own, so that it sees the note of a transaction that the claim has waited for.
+/// Reads the key's note. This is a separate statement so that it gets a new snapshot, which includes the note of a
+/// transaction that the claim had to wait for.
 const READ_NOTE: &str = "SELECT result FROM pactum_participant.inbox WHERE consumer = 'request-branch:' || $1::text AND id = $2::text";
 
-/// Returns one row, unless the transaction is read-only.
+/// Claims the key and stores the result. Returns one row, or does nothing and returns no row if the transaction is
+/// read-only.
 const STORE: &str = "\
 SELECT FROM (
     SELECT pg_catalog.set_config('pactum.result_follows', 'on', true), pg_catalog.set_config('pactum.has_turn', 'on', true),
@@ -66,22 +71,23 @@ ON CONFLICT (consumer, id) DO UPDATE SET result = excluded.result, expires_at = 
 
 const NOT_CLAIMED: &str = "the idempotency key was not claimed";
 
-/// The stored result, if the key has committed.
+/// The result of looking up a key: the stored result if a call with that key has committed, and otherwise `None`.
 type Found = Result<Option<String>, KeyError>;
 
-/// What a call must know from the coordinators, to write a note and to wait for the transaction of one.
+/// What a call needs from the coordinators: the cluster's name for writing a note, and the state of the transaction
+/// that a note names.
 pub(crate) trait Coordinators: Sync {
     /// The cluster's name, once it is known.
     fn cluster(&self) -> Option<Cluster>;
 
-    /// Returns those of these transactions that may have a branch that has not ended.
+    /// Returns the subset of `ids` whose transactions may still have an unfinished branch.
     fn unfinished<'a>(
         &'a self,
         ids: &'a BTreeSet<TransactionId>,
     ) -> BoxFuture<'a, Result<BTreeSet<TransactionId>, Unreachable>>;
 }
 
-/// One call with a key.
+/// One call that has an idempotency key.
 #[derive(Clone, Copy)]
 pub(crate) struct Call<'a> {
     coordinators: &'a dyn Coordinators,
@@ -98,7 +104,7 @@ impl<'a> Call<'a> {
         Self { coordinators, inner: &database.inner, key }
     }
 
-    /// Steps 1 and 2.
+    /// Waits for the key's turn and looks the key up (steps 1 and 2). Returns the stored result if there is one.
     pub(crate) fn enter(self, tx: &'a Context) -> BoxFuture<'a, Found> {
         Box::pin(self.unless_down(Box::pin(async move {
             self.take_turn(tx).await?;
@@ -116,6 +122,7 @@ impl<'a> Call<'a> {
         let Key { scope, name, .. } = self.key;
         let ticket = Ticket::new((Arc::as_ptr(self.inner).addr(), scope.clone(), name.clone()));
         let turn = timeout(tx.time_left(), ticket.turn()).await.map_err(|_elapsed| KeyError::InUse(None))?;
+
         let name = locks::name(scope, name);
         let wait = self.wait(tx.deadline());
         loop {
@@ -127,7 +134,8 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Step 2, on a connection of the service's pool, since only that has the role with the rights for keys.
+    /// Looks the key up (step 2). This uses a connection of the service's pool, because only the service's role is sure
+    /// to have the privileges for the table of keys.
     fn look_up(self, deadline: Instant) -> BoxFuture<'a, Found> {
         Box::pin(async move {
             let mut trial = self.begin_trial(deadline).await?;
@@ -137,6 +145,7 @@ impl<'a> Call<'a> {
             let Some(result) = self.text(&mut trial, CLAIM, &values, deadline).await? else {
                 return Ok(None);
             };
+
             let note = self.text(&mut trial, READ_NOTE, &values[..2], deadline).await?;
             drop(trial);
             if let Some(branch) = note.and_then(|note| note.parse::<PreparedName>().ok()) {
@@ -146,9 +155,10 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// After an abort: another call may have committed meanwhile without the turn, which may be why this one has failed.
+    /// Looks the key up again after the transaction has aborted. Another call may have committed the key meanwhile
+    /// without holding the turn, which may be the reason for the abort. The caller then gets that call's result.
     pub(crate) async fn look_again(self, deadline: Instant) -> Found {
-        // The caller should not wait long for its error if the database is down.
+        // Use a short deadline, so that the caller gets its original error soon if the database is down.
         let deadline = deadline.min(Instant::now() + IDLE_ANSWER_TIME_MAX.get());
         match timeout_at(deadline.into(), self.unless_down(self.look_up(deadline))).await {
             Ok(found @ (Ok(_) | Err(KeyError::Reused))) => found,
@@ -162,6 +172,7 @@ impl<'a> Call<'a> {
             let connection = pool::connection(&*self.inner.pool, deadline).await?;
             let wait = self.wait(deadline).longest;
             let silence = silence_max(deadline);
+
             let is_locked = facts_of(&*connection).is_some_and(|facts| facts.before.writes_by_default);
             let [unlock, lock] = if is_locked { [UNLOCK_SESSION, LOCK_SESSION] } else { [""; 2] };
             let begin = format!(
@@ -171,10 +182,12 @@ impl<'a> Call<'a> {
                 milliseconds(wait),
                 milliseconds(silence),
             );
+
             let limit = if is_first { IDLE_ANSWER_TIME_MAX.get() } else { silence };
             match limited(limit, async { Ok(RolledBack::begin(connection, &begin).await?) }).await {
                 Ok(trial) => return Ok(trial),
-                // Not every pool tests its idle connections.
+                // The connection may have been dead, because not every pool tests idle connections. Close the idle ones
+                // and retry once.
                 Err(_) if is_first => self.inner.pool.drop_idle(),
                 Err(error) => return Err(BranchError::NotBegun { message: describe(&error).into() }),
             }
@@ -199,7 +212,8 @@ impl<'a> Call<'a> {
             Err(error) => error,
         };
         if leads_astray(&error) {
-            // After a failover, new connections go to the new primary.
+            // The connection may lead to a former primary. Close it and the idle ones, so that new connections reach
+            // the current primary.
             trial.spoil();
             self.inner.pool.drop_idle();
         }
@@ -224,7 +238,7 @@ impl<'a> Call<'a> {
         Wait { began, longest: self.key.options.lock_time_max(deadline.saturating_duration_since(began)) }
     }
 
-    /// Step 3.
+    /// Claims the key and stores the work's result in the work's transaction (step 3).
     pub(crate) async fn store<D: Driver>(
         self,
         database: &PostgresResource<D>,
@@ -235,15 +249,19 @@ impl<'a> Call<'a> {
         let was_used = tx.has_used(resource);
         let store = self.statement(STORE, &self.key.request).bind(result);
         let has_begun = || self.inner.begun.has_begun(tx.id());
-        // Statements of `at_commit` get the key's isolation level only from a begin.
+        // Statements of `at_commit` get the key's isolation level only if the branch is begun explicitly. So in that
+        // case, and if the branch is open already, store the result right away on the branch's connection.
         if has_begun() || was_used && self.key.options.isolation.is_some() {
             return self.store_on_connection(tx, store).await;
         }
+
         database.at_commit(tx, store.rows(1)).await?;
-        // With some pools that call has begun a branch, which has its place in the order already.
+        // If the database holds only the key, let it commit last, so that the key needs no note. With some pools,
+        // `at_commit` has already begun a branch, whose place in the commit order is fixed.
         if !was_used && !has_begun() {
             tx.commit_last(resource);
         }
+
         let Some(note) = self.note(tx, false) else { return Ok(()) };
         database.at_commit(tx, note).await
     }
@@ -254,9 +272,11 @@ impl<'a> Call<'a> {
         store: Statement,
     ) -> BoxFuture<'a, Result<(), BranchError>> {
         Box::pin(async move {
-            // Statements for other databases go on waiting for their votes.
+            // First try the work's own branch. This purpose leaves the `at_commit` statements of other databases queued
+            // until their votes.
             let continued = (Purpose::KeyRow, BeginOptions::new());
-            // This is for work that has sent SET TRANSACTION READ ONLY, which cannot be taken back.
+            // If the work has sent SET TRANSACTION READ ONLY, which cannot be undone, store the key in a separate
+            // branch.
             let separate = (Purpose::SeparateWork, BeginOptions::new().separate());
             for (purpose, options) in [continued, separate] {
                 let mut branch = Branch::begin_for(purpose, self.inner, tx, options).await?;
@@ -267,12 +287,14 @@ impl<'a> Call<'a> {
                     return Ok(());
                 }
             }
+
             let problem = "the idempotency key cannot be stored, because its database is read-only";
             Err(BranchError::Ended(AbortReason::new(AbortKind::LocalFailure, problem)))
         })
     }
 
-    /// The statement that writes the note, if the key needs one.
+    /// Returns the statement that writes the key's note. Returns `None` if no note is needed, because the key's branch
+    /// commits last.
     fn note(self, tx: &Context, is_separate: bool) -> Option<Statement> {
         if !is_separate && tx.is_outermost(&self.inner.name) {
             return None;
@@ -287,19 +309,20 @@ impl<'a> Call<'a> {
     }
 }
 
-/// After this time without a message, the other side of a connection is taken for dead.
+/// How long a connection may stay silent before the other side is considered dead: until shortly after the deadline.
 fn silence_max(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now()).saturating_add(ABANDONED_GRACE.get())
 }
 
-/// A wait for another call, which ends like a wait for a lock.
+/// A wait for another call with the same key. It has the same time limit and the same error as a wait for a lock.
 struct Wait {
     began: Instant,
     longest: Duration,
 }
 
 impl Wait {
-    /// The longer the wait has lasted, the less often it looks.
+    /// Sleeps between two polls, for a quarter of the time waited so far. Fails with the message `why` once the time
+    /// limit is over.
     async fn pause(&self, why: &str) -> Result<(), KeyError> {
         let pause = (self.began.elapsed() / 4).clamp(Duration::from_millis(2), Duration::from_millis(100));
         sleep(pause).await;

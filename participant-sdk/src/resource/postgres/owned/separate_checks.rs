@@ -1,12 +1,15 @@
-//! Decides whether the check of a branch is sent with its PREPARE (`vote.rs`), or before it.
+//! Decides whether a branch's check before the vote is sent in one message with its PREPARE, or in a round trip of its
+//! own. The single message is faster, but makes the server log an error if the branch is *unusual*, for example if it
+//! has changed nothing. See `vote.rs`.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// How many usual branches in a row must follow an unusual one, until checks are sent with the PREPARE again. So the server logs at
-/// most one error for this many branches.
+/// After an unusual branch, checks are sent separately until this many usual branches have followed in a row. So the
+/// server logs at most one error per this many branches.
 const USUAL_IN_A_ROW: u32 = 1000;
 
-/// How many more usual branches get a separate check. This only chooses the faster way.
+/// Counts how many more usual branches must pass before check and PREPARE are combined again. The count affects only
+/// speed, never correctness.
 #[derive(Debug, Default)]
 pub(crate) struct SeparateChecks(AtomicU32);
 

@@ -1,7 +1,7 @@
-//! Sets up an owned session, and calls the statements that it has prepared.
+//! Sets up an owned session with its prepared statements, and builds the SQL that executes them.
 //!
-//! A service can deallocate these statements. A call then fails before it has changed anything: the begin takes another session,
-//! and the vote goes the long way.
+//! A service can deallocate these statements. Executing one then fails before it has changed anything. A begin recovers
+//! by taking another session, and a vote by sending its check and its PREPARE separately.
 
 use pactum_core::id::PreparedName;
 use sqlx::postgres::PgTransactionManager;
@@ -16,24 +16,27 @@ use crate::resource::postgres::sessions::backend::Backend;
 use crate::resource::postgres::sessions::sql::{Literal, Sql, run};
 use crate::resource::waits::SessionName;
 
-/// What is read once for each session. A branch that changes the settings for good loses the session.
+/// What is read from an owned session once, when it is set up. This stays true, because the session is closed if a
+/// branch changes its settings permanently.
 #[derive(Debug)]
 pub(crate) struct Facts {
     pub(crate) before: Before,
-    /// `None` if the server was a standby, since it may be promoted.
+    /// The session's server process. `None` if the server was a standby, because a promotion would outdate the value.
     pub(crate) backend: Option<Backend>,
     pub(crate) role: String,
 }
 
-/// The columns that follow those of [`ASK`]. The first says that a branch need not pause `pg_stat_statements`, since the whole
-/// session has.
+/// The columns that are appended to [`ASK`]: whether a branch must pause `pg_stat_statements`, the role, and the
+/// database's OID. The first is always false, because tracking is paused for the whole session.
 const ASK_MORE: &str = ", 'false', current_user::text, (SELECT oid::text FROM pg_catalog.pg_database WHERE datname = current_database())";
 
-/// A statement that gives the transaction the name `$1`, the session name `$2` and the time limits `$3` to `$5`. It returns a row
-/// if the condition that follows is true.
+/// The start of a prepared statement that sets the branch's name (`$1`), the session's name (`$2`) and the time limits
+/// (`$3` to `$5`) for the current transaction. The caller appends a condition, and the statement returns a row if that
+/// condition is true.
 ///
-/// `BEGIN READ WRITE` has overridden the session's default. It must not override the server's, with which an administrator stops
-/// all writes. So the transaction takes the value that a `RESET` gives.
+/// The transaction was opened with `BEGIN READ WRITE` to override the session's read-only default. It must not override
+/// the server's default, with which an administrator stops all writes. So the statement also sets
+/// `transaction_read_only` to the default that a `RESET` would give.
 const BEGIN_IF: &str = "(text, text, text, text, text) AS SELECT WHERE CASE WHEN concat(\
     set_config('pactum.branch', $1, true), set_config('application_name', $2, true), \
     set_config('lock_timeout', $3, true), set_config('idle_in_transaction_session_timeout', $4, true), \
@@ -41,20 +44,22 @@ const BEGIN_IF: &str = "(text, text, text, text, text) AS SELECT WHERE CASE WHEN
     set_config('transaction_read_only', set_config('default_transaction_read_only', NULL, true), true), \
     set_config('default_transaction_read_only', 'on', true)) <> '' THEN ";
 
-/// A condition that ends with the oid of a database: whether a branch is prepared there. It names no table, since a table's lock
-/// would become part of the prepared transaction.
+/// An SQL condition that tells whether any branch is prepared in a database. The caller appends the database's OID and
+/// a closing parenthesis. The condition reads no table, because the prepared transaction would keep that table's lock.
 const ANY_PREPARED: &str =
     "EXISTS (SELECT FROM pg_catalog.pg_prepared_xact() WHERE starts_with(gid, 'pactum:') AND dbid = ";
 
-/// The conditions under which `branch/probe.rs` finds nothing to do before a PREPARE. The session's role follows.
+/// An SQL condition that is true for a *usual* branch, for which `branch/probe.rs` would have nothing to do before the
+/// PREPARE. The caller appends the session's role.
 const IS_USUAL: &str = concat!(
     is_own_transaction!(),
     " AND pg_current_xact_id_if_assigned() IS NOT NULL \
       AND current_setting('transaction_isolation') <> 'repeatable read' AND current_user = "
 );
 
-/// Gets a usual branch ready for its PREPARE, and returns its xid. For another branch it fails with [`UNUSUAL`], and with a text for
-/// those who read the server's log.
+/// The end of the check statement. For a usual branch, it makes the settings for a durable PREPARE and returns the
+/// transaction id (xid). For any other branch it fails with [`UNUSUAL`], and the error's text tells readers of the
+/// server's log that it is harmless.
 const XID_OR_ERROR: &str = concat!(
     " AND concat(",
     durable_end!(),
@@ -62,25 +67,29 @@ const XID_OR_ERROR: &str = concat!(
       ELSE set_config('pactum: harmless, this branch is checked in a second step', '', true) END"
 );
 
-/// The SQLSTATEs with which [`check_and_prepare`] stops before its PREPARE: the branch is unusual, or the statement is gone.
+/// The SQLSTATEs with which [`check_and_prepare`] stops before its PREPARE. The first means that the branch is unusual,
+/// and the second that the service has deallocated the check statement.
 pub(super) const UNUSUAL: [&str; 2] = ["42704", "26000"];
 
-/// Makes a new session ready.
+/// Reads the settings of a new owned session, makes it read-only by default, and prepares its statements.
 pub(crate) async fn set_up(connection: &mut PgConnection) -> Result<Facts, sqlx::Error> {
-    // Another client of a pooler may have left statements with our names. sqlx must forget its own with them.
+    // Behind a pooler, another client may have left prepared statements with our names, so all are deallocated. sqlx's
+    // cache must be cleared first, because its statements are deallocated too.
     connection.clear_cached_statements().await?;
     let answer = run(connection, Sql::default().text("DEALLOCATE ALL; ").text(ASK).text(ASK_MORE)).await?;
     let row = answer.last_row()?;
     let (before, role, database) = (Before::read(row)?, row.get::<String>(7)?, row.get::<u32>(8)?);
     let backend = Some(Backend::of(connection, None).await?).filter(|backend| backend.server.is_some());
 
-    // sqlx never hears of the COMMIT, so it takes each later transaction of the service for a nested one.
+    // Begin through sqlx, but commit below with plain SQL. sqlx then believes that a transaction is always open, so it
+    // turns each transaction that the service begins on this session into a savepoint.
     PgTransactionManager::begin(connection, None).await?;
     let sql = Sql::default().text(if before.writes_by_default {
         "SET default_transaction_read_only = on; "
     } else {
         ""
     });
+
     let sql = sql.text("PREPARE pactum_begin ").text(BEGIN_IF).text("false END");
     let sql = sql
         .text("; PREPARE pactum_begin_and_look ")
@@ -94,12 +103,14 @@ pub(crate) async fn set_up(connection: &mut PgConnection) -> Result<Facts, sqlx:
     let sql =
         sql.text(", ").text(ANCHOR_POSITION).text(concat!("::text WHERE ", unlock_all!(), " IS NOT NULL"));
     let sql = sql.text("; COMMIT; SELECT ").text(SESSION_SETTINGS);
+
     let settings = run(connection, sql).await?.last_row()?.get(0)?;
 
     Ok(Facts { before: Before { settings, ..before }, backend, role })
 }
 
-/// Adds the call that names and limits a branch. With `looks`, it returns a row if any branch is prepared in the database.
+/// Appends the call that sets a branch's name and time limits. If `looks` is true, the call also returns a row if any
+/// branch is prepared in the database.
 pub(crate) fn begin(sql: Sql, name: &PreparedName, limits: Limits, looks: bool) -> Sql {
     let sql = sql.text(if looks { "EXECUTE pactum_begin_and_look('" } else { "EXECUTE pactum_begin('" });
     let sql = sql.splice(name).text("', '").splice(&SessionName::new(name));
@@ -112,12 +123,13 @@ pub(crate) fn begin(sql: Sql, name: &PreparedName, limits: Limits, looks: bool) 
         .text("')")
 }
 
-/// The message that checks and prepares a usual branch. Its first row has the xid. Its second row has the hash of the settings that
-/// the branch has left, and the WAL position. It leaves the session without advisory locks.
+/// Builds the message that checks and prepares a usual branch, and releases the session's advisory locks. The first row
+/// of the answer has the xid. The second has the hash of the session's settings after the branch, and the WAL position.
 pub(super) fn check_and_prepare(name: &PreparedName) -> Sql {
     let sql = Sql::default().text("SAVEPOINT pactum; EXECUTE pactum_check('").splice(name);
     sql.text("'); CLOSE ALL; PREPARE TRANSACTION '").splice(name).text("'; EXECUTE pactum_position")
 }
 
-/// Takes back a [`check_and_prepare`] that has stopped before its PREPARE. It fails if the PREPARE has ended the transaction.
+/// Recovers from a [`check_and_prepare`] that failed before its PREPARE, and keeps the branch's work. This SQL fails if
+/// the error came from the PREPARE itself, because that has ended the transaction.
 pub(super) const TAKE_BACK: &str = "ROLLBACK TO pactum; RELEASE pactum";

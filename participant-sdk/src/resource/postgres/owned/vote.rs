@@ -1,10 +1,12 @@
 //! Checks and prepares a branch on an owned session, in one message.
 //!
-//! Most branches are *usual*: they have changed rows, as the role that ends branches, and not under REPEATABLE READ. For any other
-//! the check raises an error, which is the only way to make the server skip the PREPARE. A savepoint keeps the work, and the branch
-//! then takes the same steps as on a borrowed connection. So a branch without changes forces no write.
+//! Most branches are *usual*: they have changed rows, run as the role that finishes prepared branches, and do not use
+//! REPEATABLE READ. For any other branch the check raises an error, which is the only way to make the server skip the
+//! PREPARE in the same message. A savepoint preserves the work, and the branch then takes the same steps as on a
+//! borrowed connection. So a branch that has changed nothing is not prepared, and causes no write to disk.
 //!
-//! The server logs that error. To keep it rare, a resource with unusual branches sends its checks separately.
+//! The server logs that error. To keep such entries rare, a resource that has recently seen an unusual branch sends the
+//! check and the PREPARE separately.
 
 use std::sync::Arc;
 
@@ -22,14 +24,15 @@ use crate::resource::postgres::sessions::warnings::listen;
 use crate::resource::postgres::state::{Inner, Open};
 use crate::session::resource::{BranchContext, Prepared};
 
-/// How far [`check_and_prepare`] has come.
+/// The result of [`check_and_prepare`]: the branch has voted, or was only checked.
 pub(crate) enum Step {
     Voted(Prepared),
     /// The work has passed a separate check, and is not prepared yet.
     Checked(Box<Open>),
 }
 
-/// Whether the work is on an owned session, and nothing is known that would make it unusual.
+/// Whether the branch can use `check_and_prepare`: it runs on an owned session, and nothing known so far makes it
+/// unusual.
 pub(crate) fn fits(inner: &Inner, local: &LocalTransaction) -> bool {
     let ending = &inner.ending().connections;
     let is_at_home = |facts: &Arc<Facts>| {
@@ -43,7 +46,8 @@ pub(crate) fn fits(inner: &Inner, local: &LocalTransaction) -> bool {
         && !inner.keeps_witness()
 }
 
-/// Prepares work that [`fits`], or only checks it.
+/// Prepares a branch for which [`fits`] is true. If the branch turns out to be unusual, or checks are sent separately
+/// at present, the branch is only checked.
 ///
 /// # Errors
 /// The branch must vote no, and has ended.
@@ -56,6 +60,7 @@ pub(crate) async fn check_and_prepare(
     let Some(backend) = backend.filter(|_| !inner.separate_checks.are_due()) else {
         return Box::pin(check_separately(inner, local)).await;
     };
+
     let (pid, server) = (backend.pid, backend.server.clone());
     let probe = Probe { pid, server, settings_changed: true, ..Probe::default() };
     if let Err(reason) = local.end_part().await {
@@ -77,7 +82,8 @@ pub(crate) async fn check_and_prepare(
     }
 }
 
-/// Goes on with an unusual branch. After any other error the branch votes no.
+/// Handles an error of the combined message. If the error only says that the branch is unusual, the branch is checked
+/// separately. After any other error it votes no.
 async fn recover(
     inner: &Inner,
     branch: &BranchContext,
@@ -92,7 +98,7 @@ async fn recover(
                 return check_separately(inner, local).await;
             }
             Err(lost) if is_lost(&lost) => error = lost,
-            // The error was that of a deferred trigger.
+            // The savepoint is gone, so the PREPARE itself has failed: a deferred trigger raised the same SQLSTATE.
             Err(_) => {}
         }
     }

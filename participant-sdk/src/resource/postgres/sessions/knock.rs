@@ -1,4 +1,5 @@
-//! Gets an answer from a PostgreSQL server without a login: the one byte that says whether it offers TLS.
+//! Checks that a PostgreSQL server answers, without logging in. We ask whether it offers TLS, and read the one-byte
+//! reply.
 
 use std::io;
 

@@ -1,4 +1,8 @@
-//! Groups the databases of a gateway by their servers, and has what each group shares.
+//! Groups a gateway's databases by the PostgreSQL server that they are on, and holds what the databases of one server
+//! share: the connection limits, the pings and the overview.
+//!
+//! The *overview* is one query that tells which databases of a server have prepared branches or lock waits. A *visit*
+//! runs a hook on a session of the database itself. See `tenants.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,35 +21,42 @@ use super::tenant::Tenant;
 use crate::resource::connections::{Budget, Need, Pings};
 use crate::resource::postgres::sessions::connections::{Connections, Purpose};
 
-/// So many databases keep two sessions each. With those of a log and of the searches for the primary, that makes ten.
+/// On a server with at most this many databases, each database keeps two sessions open. Together with the sessions of a
+/// log and those that search for the primary, that makes ten.
 const FEW: usize = 3;
 
-/// Two gateways with their logs then leave a quarter of PostgreSQL's default of 100 connections, apart from the sessions
-/// that are kept for branches.
+/// The limits per server for connections that finish branches (`ENDING_MAX`) and for monitoring (`LOOKING_MAX`). With
+/// these limits, two gateways and their logs leave a quarter of PostgreSQL's default of 100 connections free, not
+/// counting the sessions that are kept for branches.
 const ENDING_MAX: usize = 16;
 const LOOKING_MAX: usize = 6;
 
-/// The visits at a time that nobody waits for. They leave most connections to the branches.
+/// How many background visits may run on a server at once. The limits are low so that most connections stay free for
+/// finishing branches.
 const VISITS_MAX: usize = 4;
 const RETRIES_MAX: usize = 2;
 
-/// Through how many databases an overview is tried.
+/// How many databases are tried, one after another, to get a session on which to read the overview.
 const GUIDES_MAX: usize = 3;
 
-/// How many outboxes are read for one question of an operator, who waits for 2 s.
+/// How many databases' outboxes are read for one status request. The number is limited because the operator's request
+/// waits for only 2 s.
 const OUTBOXES_MAX: usize = 16;
 
-/// The servers of one gateway. Cheap to clone. No part of the SDK's interface.
+/// The PostgreSQL servers of one gateway. Cheap to clone. This type is public only for the gateway, and is not part of
+/// the SDK's interface.
 #[derive(Clone, Default)]
 pub struct Servers {
     all: Arc<Mutex<BTreeMap<Key, Weak<Server>>>>,
-    /// The names of the databases in which the newest overview has found branches. These are visited first.
+    /// The names of the databases in which the latest overview found prepared branches. These databases are visited
+    /// first.
     pub(super) prepared: watch::Sender<BTreeSet<String>>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
-    /// For the databases that were never reached. They get no overview, since an address may lead to several servers.
+    /// Groups databases that were never reached by their host and port. Such a group has no overview, because one
+    /// address may lead to several servers.
     Address(String, u16),
     Run(Run),
 }
@@ -54,14 +65,15 @@ pub(super) struct Server {
     pub(super) key: Key,
     pub(super) ending: Arc<Budget<Purpose>>,
     pub(super) looking: Arc<Budget<Purpose>>,
-    /// The turns for visits. Databases with branches, and those whose last visit has failed, have their own.
+    /// Limit how many visits run at once. Databases with prepared branches use `urgent_visits`, and databases whose
+    /// last visit failed use `retries`, so that neither kind queues behind the ordinary visits.
     pub(super) visits: Arc<Semaphore>,
     pub(super) urgent_visits: Arc<Semaphore>,
     pub(super) retries: Arc<Semaphore>,
     members: Mutex<Vec<Weak<Tenant>>>,
-    /// Locked while the next one is read.
+    /// The latest overview. The mutex is held while the next overview is read, so that concurrent callers share it.
     newest: tokio::sync::Mutex<Option<Reading>>,
-    /// By host and port, since one route to the server may fail alone.
+    /// The pings, separately for each host and port, because one route to the server may fail while another works.
     pings: Mutex<BTreeMap<(String, u16), Arc<Pings>>>,
     tidying: Arc<Semaphore>,
     strays: watch::Sender<Vec<String>>,
@@ -100,7 +112,8 @@ impl Servers {
         self.all.lock().unwrap_or_else(PoisonError::into_inner).values().filter_map(Weak::upgrade).collect()
     }
 
-    /// Begins to close the sessions that are surplus, or in the way of a DROP DATABASE. A silent server delays no other.
+    /// Starts a task for each server that closes idle sessions which are surplus or which block a DROP DATABASE. The
+    /// tasks are independent, so an unresponsive server does not delay the others.
     pub fn tidy(&self) {
         for server in self.all() {
             if let Ok(tidying) = Arc::clone(&server.tidying).try_acquire_owned() {
@@ -112,7 +125,8 @@ impl Servers {
         }
     }
 
-    /// Looks at each server for branches that stay prepared in other databases.
+    /// Searches each server for *strays*: branches of this cluster that stay prepared in a database which the gateway
+    /// does not serve.
     pub fn find_strays(&self, cluster: &Cluster) -> BoxFuture<'static, ()> {
         let mut looks = Vec::new();
         for server in self.all().into_iter().filter(|server| matches!(server.key, Key::Run(_))) {
@@ -122,12 +136,13 @@ impl Servers {
         Box::pin(async move { drop(join_all(looks).await) })
     }
 
-    /// What that has found, for people.
+    /// The warnings from the last `find_strays`, about prepared branches in databases that this gateway does not serve.
     pub fn strays(&self) -> Vec<String> {
         self.all().iter().flat_map(|server| server.strays.borrow().clone()).collect()
     }
 
-    /// Visits one database of each server, in rotation. No overview shows a new password, or a new route in a pooler.
+    /// Tests the login of one database on each server with many databases, choosing the one that was visited longest
+    /// ago. The overview cannot show that a database's password, or its route in a pooler, has changed.
     pub fn visit_next(&self) -> BoxFuture<'static, ()> {
         let mut visits = Vec::new();
         for server in self.all().into_iter().filter(|server| server.has_many()) {
@@ -165,7 +180,8 @@ impl Server {
         self.members().len() > FEW
     }
 
-    /// An overview that was begun after this call. After a restart it is one of the new run.
+    /// Returns an overview whose query started after this call, or `None` if none could be read. If the server has
+    /// restarted, the overview describes the restarted server.
     pub(super) async fn overview(&self) -> Option<Arc<Overview>> {
         let Key::Run(run) = &self.key else { return None };
         let asked = Instant::now();
@@ -176,6 +192,7 @@ impl Server {
             }
             sleep_until(*began + OVERVIEW_GAP.get()).await;
         }
+
         let began = Instant::now();
         let overview = Box::pin(self.read(run)).await.map(Arc::new);
         *newest = Some(Reading { began, overview: overview.clone() });
@@ -184,6 +201,8 @@ impl Server {
 
     async fn read(&self, run: &Run) -> Option<Overview> {
         let mut guides = self.tenants();
+
+        // Prefer databases that work, that last gave a good overview, and that have an idle session.
         guides.sort_by_cached_key(|guide| {
             let needs_login = !guide.looking.has_idle();
             let state = guide.state();
@@ -191,7 +210,8 @@ impl Server {
         });
         guides.truncate(GUIDES_MAX);
         for guide in guides {
-            // Set first, since the caller may give up.
+            // Record a failure in advance and clear it on success, because this future may be dropped at its next
+            // await.
             guide.state().misled = Some(Instant::now());
             let reading = async {
                 let mut control = guide.looking.acquire_unless_down().await.ok()?;
@@ -202,18 +222,21 @@ impl Server {
             if overview.run == *run {
                 guide.state().misled = None;
             }
+
             guide.servers.prepared.send_if_modified(|names| {
                 std::mem::replace(names, overview.prepared_names.clone()) != overview.prepared_names
             });
             self.choose_outboxes(&overview);
-            // It has a session anyway, and tells of the problems of the whole server, such as a second primary.
+            // Read this database's outbox next. It has an open session anyway, and its report includes problems of the
+            // whole server, such as a second primary.
             guide.state().outbox.is_next = true;
             return Some(overview);
         }
         None
     }
 
-    /// Of those that may have changed, the ones that were read longest ago are next.
+    /// Chooses the outboxes to read next. Among the outboxes that may have changed, those that were read longest ago
+    /// come first.
     fn choose_outboxes(&self, overview: &Overview) {
         let mut stale = self.tenants();
         stale.retain(|tenant| tenant.state().is_outbox_stale(overview));
@@ -230,13 +253,15 @@ impl Server {
             tenants.iter().filter_map(|it| it.state().home.as_ref().map(|home| home.database)).collect();
         let finding = Box::pin(strays::find(open, served, prefix));
         let Ok(Some(found)) = timeout(READ_TIME_MAX.get(), finding).await else { return };
+
         let before = self.strays.send_replace(found.clone());
         for stray in found.iter().filter(|stray| !before.contains(stray)) {
             tracing::warn!("{stray}: {}", strays::CURE);
         }
     }
 
-    /// Only the first database that works tells the coordinators of them.
+    /// Returns the warnings about strays that `tenant` should report to the coordinators. Only the server's first
+    /// working database reports them, so that they are not listed once per database.
     pub(super) fn strays_told_by(&self, tenant: &Arc<Tenant>) -> Vec<String> {
         let strays = self.strays.borrow().clone();
         let first = || self.tenants().into_iter().find(|it| it.home().is_some());
@@ -253,10 +278,13 @@ impl Server {
         if !is_reached {
             return self.ending.trim(0, std::time::Duration::ZERO).await;
         }
+
         if self.has_many() {
             self.ending.trim(FEW, TIDY_PERIOD_MAX.get()).await;
             self.looking.trim(1, TIDY_PERIOD_MAX.get()).await;
         }
+
+        // Close our idle sessions in databases for which a command such as DROP DATABASE is waiting.
         let wanted = timeout(READ_TIME_MAX.get(), wanted(&tenants)).await.ok().flatten().unwrap_or_default();
         for tenant in tenants {
             let database = tenant.state().home.as_ref().map(|home| home.database);
@@ -272,7 +300,8 @@ fn any_open(tenants: &[Arc<Tenant>]) -> Option<&Connections> {
     looking.or_else(|| tenants.iter().map(|tenant| &tenant.ending).find(|it| it.has_idle()))
 }
 
-/// Asks on any session that is open. Without one, none is in the way.
+/// Finds the databases in which a command such as DROP DATABASE waits for sessions to close. The query runs on any idle
+/// session. If we have none, we have none to close either, and the result is `None`.
 async fn wanted(tenants: &[Arc<Tenant>]) -> Option<Vec<(i64, bool)>> {
     let mut control = any_open(tenants)?.acquire().await.ok()?;
     let read = sqlx::query_as(WANTED).fetch_all(control.session()).await;

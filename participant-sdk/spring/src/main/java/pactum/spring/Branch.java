@@ -12,16 +12,21 @@ import org.postgresql.core.TransactionState;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.transaction.TransactionDefinition;
 
-/** A transaction's connection to one database. It is taken from the pool at the first use. */
+/** A transaction's connection to one database. The connection is taken from the pool when it is first used. */
 final class Branch {
     private static final Log LOG = LogFactory.getLog(Branch.class);
 
     final DataSource pool;
 
-    /** Whether the transaction has worked elsewhere since this branch last waited. */
+    /**
+     * Whether the transaction has worked elsewhere since this branch last caught up. If so, the branch must call
+     * pactum.turn() before its next statement.
+     */
     boolean needsTurn;
 
-    /** Whether a cursor or the driver's own API can take locks here without a statement that Pactum sees. */
+    /**
+     * Whether this branch can take locks without a statement that Pactum sees, through a cursor or the driver's API.
+     */
     boolean hasHiddenWork;
 
     private @Nullable Connection connection;
@@ -52,7 +57,8 @@ final class Branch {
         isReadOnly = definition.isReadOnly();
         previousIsolation = DataSourceUtils.prepareConnectionForTransaction(connection(), definition);
 
-        // The driver would delay BEGIN until the application's statement, when a dead connection cannot be replaced.
+        // Send BEGIN now, so that a dead connection is found while it can still be replaced. The driver would delay
+        // BEGIN until the application's first statement.
         if (driver != null && !entersNext) {
             connection().setAutoCommit(true);
             execute(isReadOnly ? "BEGIN READ ONLY" : "BEGIN");
@@ -104,7 +110,8 @@ final class Branch {
                 used.setAutoCommit(previousAutoCommit);
                 DataSourceUtils.resetConnectionAfterTransaction(used, previousIsolation, isReadOnly);
             } catch (SQLException error) {
-                // The next user of the connection must not find this transaction.
+                // The rollback has failed. Close the connection, so that its next user does not inherit this
+                // transaction.
                 used.abort(Runnable::run);
                 throw error;
             }

@@ -10,7 +10,10 @@ import java.sql.Statement;
 import org.jspecify.annotations.Nullable;
 import org.springframework.transaction.support.DefaultTransactionDefinition;
 
-/** The connection that Spring and Hibernate see. It opens its branch late, and reports each statement. */
+/**
+ * The proxy that Spring and Hibernate get instead of a real connection. It opens its branch at the first use, and
+ * reports each statement to the transaction.
+ */
 final class BranchConnection implements InvocationHandler {
     private final Thread owner = Thread.currentThread();
     private final Resources resources;
@@ -76,7 +79,8 @@ final class BranchConnection implements InvocationHandler {
         if (!transaction.isOver) {
             transaction.open(branch);
         } else if (!branch.isConnected()) {
-            // A hook may still load the lazy associations of the transaction's entities.
+            // The transaction is over, but a hook may still load lazy associations of its entities. Use a read-only
+            // connection for that.
             var readOnly = new DefaultTransactionDefinition();
             readOnly.setReadOnly(true);
             branch.connect();

@@ -18,7 +18,7 @@ import org.springframework.transaction.support.TransactionSynchronizationUtils;
 import org.springframework.util.Assert;
 import org.springframework.util.ClassUtils;
 
-/** Connects transactions to Spring's handling of propagations and synchronizations. */
+/** Plugs Pactum's transactions into Spring's base class, which handles propagation and synchronizations. */
 @SuppressWarnings("serial")
 final class Engine extends AbstractPlatformTransactionManager {
     static final boolean HAS_JPA = Stream
@@ -93,11 +93,14 @@ final class Engine extends AbstractPlatformTransactionManager {
         return Objects.requireNonNull(((Handle) handle).resources);
     }
 
-    /** What Spring calls the transaction object. Each transactional method has its own. */
+    /** Spring's "transaction object". Each call of a transactional method gets its own instance. */
     private static final class Handle implements SmartTransactionObject, SavepointManager {
         private @Nullable Resources resources = Resources.current();
 
-        /** A failed transaction goes on to the commit, which throws the reason instead of Spring's general error. */
+        /**
+         * Returns false for a failed transaction, so that Spring goes on to the commit. The commit then throws the real
+         * reason, instead of Spring's generic rollback exception.
+         */
         @Override
         public boolean isRollbackOnly() {
             return resources.transaction.failure == null && resources.isRollbackOnly();

@@ -1,8 +1,8 @@
 package pactum.spring;
 
-/** A persistence context. This interface lets the other classes load in an application without JPA. */
+/** A JPA persistence context. The interface has no JPA types, so its users also load in an application without JPA. */
 interface Entities {
-    /** Whether a second-level cache or a post-commit listener relies on knowing what this context commits. */
+    /** Whether a second-level cache or a post-commit listener must learn whether this context's work has committed. */
     boolean needsOutcome();
 
     boolean isEmpty();

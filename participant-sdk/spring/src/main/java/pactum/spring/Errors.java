@@ -31,13 +31,14 @@ final class Errors {
         return translate(new SQLException(reason, "40001"));
     }
 
-    /** Translates an error after which nothing has committed. */
+    /** Translates an SQL error into one of Spring's exceptions. Use this only if nothing has committed. */
     static RuntimeException translate(SQLException error) {
         if (isConflict(error)) {
             return new ConcurrencyFailureException(error.getMessage(), error);
         }
 
-        // Spring would take the rest of class 40 for conflicts too, which applications repeat.
+        // Do not let Spring translate other errors of SQLSTATE class 40. It would report them as conflicts, which
+        // applications retry.
         var translated = hasState(error, "40") ? null : TRANSLATOR.translate("Transaction", null, error);
         return translated != null ? translated : new TransactionAbortedException(error.getMessage(), error);
     }

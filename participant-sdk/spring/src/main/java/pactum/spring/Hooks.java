@@ -10,7 +10,7 @@ import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
-/** Watches the synchronizations of a transaction, which include its transactional event listeners. */
+/** Manages a transaction's hooks: its Spring synchronizations, which include transactional event listeners. */
 final class Hooks implements TransactionSynchronization {
     private static final Log LOG = LogFactory.getLog(Hooks.class);
 
@@ -37,12 +37,15 @@ final class Hooks implements TransactionSynchronization {
         return all().stream().anyMatch(hook -> hook != this);
     }
 
-    /** Notes that the work of all newer hooks was rolled back to a savepoint. */
+    /** Marks all hooks except the older ones as undone, because their work was rolled back to a savepoint. */
     void undoAllExcept(List<TransactionSynchronization> older) {
         all().stream().filter(hook -> !older.contains(hook)).forEach(undone::add);
     }
 
-    /** Keeps a failing hook from making the commit look like an error, which the application might repeat. */
+    /**
+     * Wraps all hooks so that their exceptions after the commit are only logged. Otherwise the commit would look as if
+     * it had failed, and the application might repeat the work.
+     */
     void protect() {
         var hooks = all();
         TransactionSynchronizationManager.clearSynchronization();
@@ -52,7 +55,7 @@ final class Hooks implements TransactionSynchronization {
         }
     }
 
-    /** Comes first, because Spring's own synchronizations remove the traces of unmanaged work. */
+    /** Runs before Spring's own synchronizations, which unbind the holders that refuseUnmanagedWork looks for. */
     @Override
     public int getOrder() {
         return HIGHEST_PRECEDENCE;
@@ -68,7 +71,10 @@ final class Hooks implements TransactionSynchronization {
         refuseUnmanagedWork();
     }
 
-    /** Spring binds a holder for each DataSource and EntityManagerFactory that is used during a transaction. */
+    /**
+     * Fails the transaction if it has used a database that Pactum does not manage. Spring binds a holder for each
+     * DataSource and EntityManagerFactory that is used during a transaction, so any unknown holder shows such use.
+     */
     void refuseUnmanagedWork() {
         if (resources.transaction.isOver) {
             return;

@@ -21,7 +21,7 @@ public record IdempotencyKey(DataSource database, String scope, String key, Stri
         this(database, scope, key, request, null);
     }
 
-    /** Returns the stored result, or null if the key is new. */
+    /** Claims the key for this transaction. Returns the stored result, or null if the key is new. */
     @Nullable String claim() {
         var sql = "SELECT pactum_participant.claim_key(?, ?, ?, ?::interval)";
         var interval = Objects.toString(keep, null);

@@ -15,7 +15,7 @@ public final class IncomingCall implements AutoCloseable {
     private final Transaction transaction;
     private boolean isPrepared;
 
-    /** Takes the request's headers pactum-context and traceparent. */
+    /** Joins the transaction. The arguments are the values of the request's headers pactum-context and traceparent. */
     public IncomingCall(PactumTransactionManager manager, String context, @Nullable String traceparent) {
         Assert.isTrue(isContext(context), "The header pactum-context is invalid");
         Assert.state(Resources.current() == null, "A caller's transaction cannot be joined inside another one");
@@ -27,7 +27,7 @@ public final class IncomingCall implements AutoCloseable {
         transaction.traceparent = traceparent;
     }
 
-    /** Checks only the outline, since the gateway checks the fields. */
+    /** Whether the text has the form of a Pactum context. The gateway validates its fields. */
     static boolean isContext(String text) {
         return CONTEXT.matcher(text).matches();
     }
@@ -38,7 +38,7 @@ public final class IncomingCall implements AutoCloseable {
         isPrepared = true;
     }
 
-    /** Returns the headers for the response, which are also needed after an error. */
+    /** Returns the headers that the response must carry, even if the work has failed. */
     public Map<String, String> headers() {
         if (isPrepared) {
             return Map.of("pactum-enlisted", transaction.finished);

@@ -22,7 +22,7 @@ import org.springframework.orm.jpa.JpaDialect;
 import org.springframework.orm.jpa.vendor.HibernateJpaDialect;
 import org.springframework.transaction.support.ResourceHolderSupport;
 
-/** A persistence unit. Only this file uses JPA, so applications without JPA need none of its libraries. */
+/** A JPA persistence unit. Only this file uses JPA, so an application without JPA needs none of JPA's libraries. */
 final class JpaUnit {
     private static final List<EventType<?>> POST_COMMIT =
             List.of(EventType.POST_COMMIT_INSERT, EventType.POST_COMMIT_UPDATE, EventType.POST_COMMIT_DELETE);
@@ -35,7 +35,8 @@ final class JpaUnit {
     private final JpaDialect dialect;
 
     private JpaUnit(EntityManagerFactory factory) {
-        // A provider for tenants would be bypassed, since each session gets its connection from Pactum.
+        // Refuse a MultiTenantConnectionProvider. Each session gets its connection from Pactum, so the provider would
+        // be bypassed.
         if (!(factory instanceof EntityManagerFactoryInfo info) || info.getDataSource() == null
                 || factory.getProperties().containsKey(AvailableSettings.MULTI_TENANT_CONNECTION_PROVIDER)) {
             throw new IllegalStateException("Pactum needs each EntityManagerFactory to come from Spring's factory "
@@ -52,12 +53,18 @@ final class JpaUnit {
         return beans.getBeansOfType(EntityManagerFactory.class).values().stream().map(JpaUnit::new).toList();
     }
 
-    /** An extended EntityManager is bound under its own name, and would commit on a connection of its own. */
+    /**
+     * Whether a resource that is bound to the thread belongs to JPA. That includes an extended EntityManager, which is
+     * bound with itself as the key and would commit on a connection of its own.
+     */
     static boolean isResource(Object key, Object holder) {
         return holder instanceof EntityManagerHolder || key instanceof EntityManager;
     }
 
-    /** Spring's entityManagerInitializer cannot run on Pactum's sessions, which would lack a tenant's filter. */
+    /**
+     * Throws if Spring's entityManagerInitializer enables a Hibernate filter. The initializer does not run on Pactum's
+     * sessions, so they would lack that filter, which may be what separates tenants.
+     */
     void refuseInitializedFilters() {
         if (sessions.getDefinedFilterNames().isEmpty()) {
             return;

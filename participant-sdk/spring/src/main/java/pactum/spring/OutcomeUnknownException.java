@@ -13,7 +13,9 @@ public final class OutcomeUnknownException extends TransactionException {
         this.receipt = receipt;
     }
 
-    /** Returns the argument for {@link PactumTransactionManager#outcome}. */
+    /**
+     * Returns the receipt, with which {@link PactumTransactionManager#outcome} finds out whether the work committed.
+     */
     public String getReceipt() {
         return receipt;
     }

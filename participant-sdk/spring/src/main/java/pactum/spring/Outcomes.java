@@ -23,7 +23,10 @@ final class Outcomes {
 
     private Outcomes() {}
 
-    /** Each pool gets a thread, since JDBC cannot limit the wait for a connection, and one database may be down. */
+    /**
+     * Asks through all pools at once, and returns the first final answer. Each pool gets its own thread, because one
+     * database may be down and JDBC cannot limit the wait for a connection.
+     */
     static String ask(List<DataSource> pools, String receipt, boolean keepsAsking) {
         var lastAnswer = new AtomicReference<>("unknown");
         var questions = pools.stream().<Callable<String>>map(pool -> () -> {

@@ -11,7 +11,7 @@ public final class OutgoingCall {
     private final Transaction transaction;
     private final Map<String, String> headers = new HashMap<>();
 
-    /** Makes the current transaction global. */
+    /** Begins a call. This makes the current transaction global, so that it commits through the gateway. */
     public OutgoingCall() {
         var resources = Resources.current();
         Assert.state(resources != null, "There is no transaction to pass on");
@@ -25,12 +25,17 @@ public final class OutgoingCall {
         return Map.copyOf(headers);
     }
 
-    /** Reports that no response has arrived. The service may still have taken locks. */
+    /**
+     * Reports that the call got no response. The service may still have taken locks, so all branches catch up again.
+     */
     public void failed() {
         transaction.used.forEach(branch -> branch.needsTurn = true);
     }
 
-    /** Takes the response, as a function from a header's name to its values. Throws if the transaction must abort. */
+    /**
+     * Reports the response, given as a function from a header's name to its values. Throws if the transaction must
+     * abort.
+     */
     public void completed(boolean isSuccess, Function<String, List<String>> response) {
         Assert.state(!transaction.isOver, "The transaction has ended before the response arrived");
         transaction.used.forEach(branch -> branch.needsTurn = true);

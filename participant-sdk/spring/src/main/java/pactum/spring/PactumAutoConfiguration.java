@@ -9,7 +9,10 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Primary;
 import org.springframework.core.env.Environment;
 
-/** Replaces Spring Boot's transaction manager. The names are those of Spring Boot 4, and then those of 3. */
+/**
+ * Replaces Spring Boot's transaction manager. The list names the auto-configurations that must run after this one:
+ * first with their names in Spring Boot 4, and then with those in Spring Boot 3.
+ */
 @AutoConfiguration(beforeName = {
     "org.springframework.boot.hibernate.autoconfigure.HibernateJpaAutoConfiguration",
     "org.springframework.boot.jdbc.autoconfigure.DataSourceTransactionManagerAutoConfiguration",
@@ -19,7 +22,10 @@ import org.springframework.core.env.Environment;
     "org.springframework.boot.autoconfigure.transaction.TransactionAutoConfiguration",
 })
 public final class PactumAutoConfiguration {
-    /** This bean does not give way to another kind of manager, under which the databases would commit separately. */
+    /**
+     * Creates the primary transaction manager, even if the application has a manager of another type. Under such a
+     * manager, the databases would commit separately.
+     */
     @Bean
     @Primary
     @ConditionalOnMissingBean

@@ -48,7 +48,8 @@ public final class PactumFilter extends OncePerRequestFilter {
                 throw error;
             }
 
-            // A container may drop the headers when it handles an exception.
+            // Send the error response here, because the container may drop Pactum's headers if it handles the
+            // exception.
             logger.warn("The caller's transaction must abort", error);
             held.sendError(HttpServletResponse.SC_INTERNAL_SERVER_ERROR);
         }

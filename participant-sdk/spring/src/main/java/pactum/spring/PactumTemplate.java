@@ -41,12 +41,12 @@ public final class PactumTemplate {
         this.traceparent = traceparent;
     }
 
-    /** Sets the time that each run may take. */
+    /** Sets the time limit for each attempt. */
     public PactumTemplate withTimeout(int seconds) {
         return with(definition -> definition.setTimeout(seconds));
     }
 
-    /** Sets the name that operators see. */
+    /** Sets the name under which operators see the transaction. */
     public PactumTemplate withName(String name) {
         return with(definition -> definition.setName(name));
     }
@@ -56,7 +56,7 @@ public final class PactumTemplate {
         return with(definition -> definition.setIsolationLevel(level.value()));
     }
 
-    /** Sets how often the block may run again. */
+    /** Sets how often the block is retried after a conflict. */
     public PactumTemplate withRetries(int count) {
         return new PactumTemplate(manager, template, count, traceparent);
     }
@@ -90,12 +90,12 @@ public final class PactumTemplate {
                 key.store(json);
             }
 
-            // The first run reads the JSON too, so that a result which cannot be read never commits.
+            // Parse the JSON on the first run too, so that a result which cannot be parsed fails before the commit.
             return JsonMapper.shared().readValue(json, type);
         });
     }
 
-    /** Returns the result of the run that has committed. */
+    /** Runs the block, retries it after a conflict, and returns the result of the attempt that has committed. */
     public <T extends @Nullable Object> T execute(Supplier<T> block) {
         var outer = Resources.current();
         if (outer != null) {
@@ -129,7 +129,8 @@ public final class PactumTemplate {
         try {
             return block.get();
         } catch (RuntimeException error) {
-            // The block may have replaced a service's conflict with an exception of its own.
+            // Throw the recorded conflict, so that it is retried even if the block has replaced it with another
+            // exception.
             throw Errors.isConflict(transaction.failure) ? transaction.failure : error;
         }
     }

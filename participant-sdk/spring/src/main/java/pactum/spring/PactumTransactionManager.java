@@ -7,7 +7,10 @@ import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
-/** Commits the work in all of an application's databases together. Work in only one of them commits as usual. */
+/**
+ * A transaction manager that commits the work in all of an application's databases together. A transaction that uses
+ * only one database commits as an ordinary local transaction.
+ */
 public final class PactumTransactionManager implements PlatformTransactionManager {
     private final Engine engine;
 
@@ -21,7 +24,10 @@ public final class PactumTransactionManager implements PlatformTransactionManage
         engine.setDefaultTimeout(seconds);
     }
 
-    /** Asks for up to 10 s, and returns the gateway's answer, such as "committed", "aborted" or "unknown". */
+    /**
+     * Asks whether a transaction has committed, for up to 10 s. Returns the gateway's answer, such as "committed",
+     * "aborted" or "unknown".
+     */
     public String outcome(String receipt) {
         return Outcomes.ask(engine.pools, receipt, true);
     }
@@ -34,7 +40,9 @@ public final class PactumTransactionManager implements PlatformTransactionManage
         if (status.isNewTransaction()) {
             TransactionSynchronizationManager.registerSynchronization(resources.hooks);
         } else if (resources != null && resources.transaction.isJoined && definition != null) {
-            // Spring ignores the level of an inner method, but this one may be inner only because of the filter.
+            // Spring ignores the isolation level of a method that joins an existing transaction. But this method may be
+            // the application's outermost one, which joins only because PactumFilter began the transaction. So apply
+            // its level.
             try {
                 resources.transaction.demandIsolation(definition.getIsolationLevel());
             } catch (IllegalStateException error) {

@@ -75,7 +75,7 @@ final class Resources {
             holder.setTimeoutInSeconds(transaction.definition.getTimeout());
         }
 
-        // A ConnectionHolder without any user would drop its connection.
+        // Count ourselves as a user of the holder. A ConnectionHolder drops its connection when it has no user.
         holder.requested();
         holders.put(key, holder);
     }
@@ -98,21 +98,24 @@ final class Resources {
     /**
      * Commits all persistence contexts and the transaction.
      *
-     * <p>Hibernate flushes, commits its connection, and then updates its cache and calls its listeners. So each
-     * context commits inside the previous one's Connection.commit, and the databases commit inside the last. This
-     * puts all flushes before the real commit, and all effects after it.
+     * <p>Hibernate's commit flushes, calls Connection.commit, and then updates its cache and calls its listeners. So
+     * the commits are nested: each context commits inside the previous context's Connection.commit, and the databases
+     * commit inside the last one. That puts all flushes before the real commit, and all cache updates and listeners
+     * after it.
      */
     void commit() {
         try {
             transaction.check();
             if (contexts.size() > 1) {
-                // A callback of one unit's entity may change an entity of another unit.
+                // Flush all contexts first, because an entity callback in one unit may change an entity of another
+                // unit.
                 contexts.forEach(Entities::flush);
             }
             uncommitted = contexts.iterator();
             continueCommit();
         } catch (TransactionTimedOutException error) {
-            // Spring would report this kind of exception to hooks as STATUS_UNKNOWN.
+            // Replace the exception. Spring would report a timeout to the hooks as STATUS_UNKNOWN, although nothing has
+            // committed.
             throw new TransactionAbortedException("its timeout has passed", error);
         } catch (OutcomeUnknownException | TransactionSystemException error) {
             contexts.forEach(Entities::evictCache);
@@ -123,7 +126,10 @@ final class Resources {
         hooks.protect();
     }
 
-    /** Takes the next step of {@link #commit}. Returns false if that method is not running. */
+    /**
+     * Commits the next persistence context, or the databases after the last context. Returns false if {@link #commit}
+     * is not running.
+     */
     boolean continueCommit() {
         if (uncommitted == null || transaction.isOver) {
             return false;
@@ -140,7 +146,7 @@ final class Resources {
             }
         } catch (RuntimeException error) {
             if (!hasCommitted) {
-                // The first error is kept, because each enclosing context wraps it.
+                // Rethrow the original error, because each enclosing context's commit wraps it in another exception.
                 commitError = Objects.requireNonNullElse(commitError, error);
                 throw commitError;
             }
@@ -170,7 +176,7 @@ final class Resources {
         contexts.forEach(context -> Hooks.logFailure(context::rollBack));
     }
 
-    /** Leaves the thread before hooks run, so that their work gets a transaction of its own. */
+    /** Ends the transaction, and unbinds it from the thread so that work in hooks gets a transaction of its own. */
     private void end() {
         transaction.end();
         if (current() == this) {

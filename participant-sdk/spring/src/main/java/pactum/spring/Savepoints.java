@@ -24,7 +24,7 @@ final class Savepoints {
                     + "and clear() on each EntityManager before a nested transaction, and load the entities again.");
         }
 
-        // An empty context may still have to delete an entity that it has never loaded.
+        // Flush anyway: even an empty context may have a pending delete for an entity that it never loaded.
         resources.contexts.forEach(Entities::flush);
 
         var depth = transaction.savepoints.size();

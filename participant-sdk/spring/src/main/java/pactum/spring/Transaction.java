@@ -16,7 +16,10 @@ import org.springframework.transaction.TransactionSystemException;
 import org.springframework.transaction.support.DefaultTransactionDefinition;
 import org.springframework.util.Assert;
 
-/** The gateway's protocol for one transaction, which stays local until it uses a second database or a service. */
+/**
+ * One transaction, and its calls to the gateway. It begins as an ordinary local transaction, and becomes global when it
+ * uses a second database or calls a service.
+ */
 final class Transaction {
     private static final long TIMEOUT_MAX_MS = 3_600_000;
     private static final Duration RECONNECT_TIME = Duration.ofSeconds(30);
@@ -24,13 +27,16 @@ final class Transaction {
     final DefaultTransactionDefinition definition;
     final List<Branch> branches;
 
-    /** The branches in the order of their first use. The first is the root, except in a called service. */
+    /**
+     * The branches in the order of their first use. The first is the root, whose COMMIT commits all others. In a called
+     * service, the root is in the caller.
+     */
     final List<Branch> used = new ArrayList<>();
 
     /** The branches of called services. */
     final List<String> enlisted = new ArrayList<>();
 
-    /** The names of the open savepoints, which each new branch also gets. */
+    /** The names of the open savepoints. A branch that is opened later sets all of them too. */
     final List<String> savepoints = new ArrayList<>();
 
     @Nullable String traceparent;
@@ -38,13 +44,15 @@ final class Transaction {
     /** Why the transaction cannot commit. */
     @Nullable RuntimeException failure;
 
-    /** The last conflict, which the application may have caught. */
+    /** The latest deadlock or serialization failure. It is kept because the application may have caught it. */
     @Nullable SQLException conflict;
 
     /** The header pactum-aborted of a called service. */
     @Nullable String abortOfService;
 
-    /** The last answer of pactum.finish: the receipt, or in a called service the branches. */
+    /**
+     * The latest answer of pactum.finish. In the end that is the receipt, or in a called service its list of branches.
+     */
     String finished = "";
 
     boolean isGlobal;
@@ -66,7 +74,7 @@ final class Transaction {
         isJoined = true;
     }
 
-    /** Prevents the commit, and returns the first reason for that. */
+    /** Marks the transaction so that it cannot commit. Returns the first failure that was recorded. */
     RuntimeException fail(RuntimeException reason) {
         failure = Objects.requireNonNullElse(failure, reason);
         return failure;
@@ -136,7 +144,7 @@ final class Transaction {
         }
     }
 
-    /** Begins the branch, and skips connections that were closed while they lay in the pool. */
+    /** Begins the branch. If a connection turns out to have been closed while idle in the pool, tries another. */
     private void begin(Branch branch) throws SQLException {
         var deadline = Instant.now().plus(RECONNECT_TIME);
         while (true) {
@@ -200,7 +208,10 @@ final class Transaction {
         }
     }
 
-    /** Sends a statement about a savepoint. An error surfaces at the next check, so it hides no other exception. */
+    /**
+     * Runs a savepoint statement in all used databases. An error is only recorded, and thrown by the next check, so
+     * that it does not hide the exception that caused a rollback.
+     */
     void executeEverywhere(String sql) {
         try {
             for (var branch : used) {
@@ -237,7 +248,7 @@ final class Transaction {
         }
     }
 
-    /** Returns only if the transaction has committed. */
+    /** Finds out the outcome after the answer to COMMIT was lost. Returns only if the transaction has committed. */
     private void recover(SQLException lost) {
         if (!isGlobal) {
             throw new TransactionSystemException("The answer to COMMIT was lost", lost);
