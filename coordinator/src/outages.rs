@@ -1,7 +1,8 @@
-//! Declares [outages](pactum_core::outage): of the log, of a resource that a participant cannot reach, and of a resource that
-//! has lost all its participants.
+//! Detects and declares [outages](pactum_core::outage). There are three kinds: the log is down, a participant cannot
+//! reach its resource, or a resource has no participant left.
 //!
-//! The patience is counted in ticks. If this process is paused, it loses one tick, and does not blame the other parts.
+//! An outage is declared once the trouble has lasted for the *patience*. That time is counted in ticks, so a pause of
+//! this process counts as only one tick, and is not mistaken for an outage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,7 +18,8 @@ use tonic::Response;
 
 const TICK: Duration = Duration::from_millis(100);
 
-/// The most reports, and the most absent resources. Requests wait for any further ones.
+/// The limit on stored reports, and on resources without a participant. Beyond it, no further outage is declared, so
+/// requests keep waiting.
 const ENTRIES_MAX: usize = 4096;
 
 #[derive(Debug)]
@@ -30,9 +32,10 @@ pub(crate) struct OutageDetector {
 #[derive(Debug, Default)]
 struct Troubles {
     log: Option<Trouble>,
-    /// The participants have already waited for the patience. A report's age counts from its last repetition.
+    /// The participants' reports that they cannot reach a resource. A report counts at once, because its participant
+    /// has already waited for the patience. Its age is the time since it was last repeated.
     reports: BTreeMap<(ResourceName, InstanceId), Trouble>,
-    /// The resources that all of their attached participants have reported.
+    /// The resources that every one of their attached participants has reported as unreachable.
     unreachable: BTreeSet<ResourceName>,
     /// For how long each of these resources has had no participant.
     absences: BTreeMap<ResourceName, Duration>,
@@ -42,7 +45,7 @@ struct Troubles {
 struct Trouble {
     problem: String,
     age: Duration,
-    /// For operators.
+    /// When the trouble began. This is only shown to operators.
     since: SystemTime,
 }
 
@@ -58,19 +61,20 @@ impl OutageDetector {
         Self { patience, troubles: Mutex::default(), declared: watch::Sender::default() }
     }
 
-    /// The declared outages, with their changes.
+    /// Returns a receiver that holds the declared outages, and is notified when they change.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Outages> {
         self.declared.subscribe()
     }
 
-    /// Returns the outage of the log, once there is one.
+    /// Waits until an outage of the log is declared, and returns its message.
     pub(crate) async fn log_is_down(&self) -> Arc<str> {
         let mut declared = self.subscribe();
         let outages = declared.wait_for(|outages| outages.of_log().is_some()).await;
         outages.ok().and_then(|outages| outages.of_log().cloned()).unwrap_or_default()
     }
 
-    /// The response of a stream. It tells the client the patience, so that one setting serves all processes.
+    /// Wraps a stream in a response whose header tells the client the patience, so that one setting applies to all
+    /// processes.
     pub(crate) fn with_patience<T>(&self, stream: T) -> Response<T> {
         let mut response = Response::new(stream);
         let millis = u64::try_from(self.patience.as_millis()).unwrap_or(u64::MAX);
@@ -78,12 +82,12 @@ impl OutageDetector {
         response
     }
 
-    /// A heartbeat begins. If the log is silent, the patience counts from now.
+    /// Notes that a heartbeat is being sent to the log. If the log does not answer, the patience counts from now.
     pub(crate) fn log_asked(&self) {
         self.troubles().log.get_or_insert_with(|| Trouble::new("it does not answer"));
     }
 
-    /// The log can be written, unless there is a problem.
+    /// Notes the result of a heartbeat. `problem` says why the log cannot be written, and is `None` if it can.
     pub(crate) fn log_answered(&self, problem: Option<&str>) {
         self.change(|troubles| {
             let age = troubles.log.as_ref().map_or(Duration::ZERO, |trouble| trouble.age);
@@ -100,7 +104,8 @@ impl OutageDetector {
         self.patience
     }
 
-    /// A participant cannot reach its resource. Without a problem, it can again.
+    /// Notes a participant's report that it cannot reach its resource. A report without a `problem` means that it can
+    /// again.
     pub(crate) fn reported(&self, resource: ResourceName, instance: InstanceId, problem: Option<&str>) {
         let key = (resource, instance);
         if let (Some(problem), Some(repeated)) = (problem, self.troubles().reports.get_mut(&key)) {
@@ -116,7 +121,8 @@ impl OutageDetector {
         });
     }
 
-    /// The resources that participants cannot reach: each participant, its words, and since when.
+    /// Lists the resources that participants cannot reach. Each report has the participant, its error message, and the
+    /// time of its first report.
     pub(crate) fn reports(&self) -> BTreeMap<ResourceName, Vec<(InstanceId, String, SystemTime)>> {
         let mut all = BTreeMap::<_, Vec<_>>::new();
         for ((resource, instance), report) in &self.troubles().reports {
@@ -125,7 +131,8 @@ impl OutageDetector {
         all
     }
 
-    /// A participant of the resource has left, or cannot attach. The next tick finds out whether another is attached.
+    /// Notes that a participant of the resource has left or cannot attach. The next tick checks whether any other is
+    /// attached.
     pub(crate) fn may_be_absent(&self, resource: &ResourceName) {
         let absences = &mut self.troubles().absences;
         if absences.len() < ENTRIES_MAX {
@@ -140,7 +147,8 @@ impl OutageDetector {
         });
     }
 
-    /// Counts the time, for as long as the coordinator runs. `attached` lists the participants of a resource.
+    /// Ages all troubles by one tick at a time, for as long as the coordinator runs. `attached` lists the participants
+    /// of a resource.
     pub(crate) async fn run(&self, attached: impl Fn(&ResourceName) -> Vec<InstanceId>) {
         loop {
             sleep(TICK).await;
@@ -163,7 +171,7 @@ impl OutageDetector {
         }
     }
 
-    /// Changes the troubles, and declares those that have outlasted the patience.
+    /// Applies `change` to the troubles, and then publishes the outages that follow from them.
     fn change(&self, change: impl FnOnce(&mut Troubles)) {
         let mut troubles = self.troubles();
         change(&mut troubles);
@@ -188,7 +196,7 @@ impl OutageDetector {
         });
     }
 
-    /// Each change leaves the data valid, so a lock poisoned by a panic can be used.
+    /// Locks the troubles and ignores poisoning. That is safe because every change leaves the data valid.
     fn troubles(&self) -> MutexGuard<'_, Troubles> {
         self.troubles.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,4 +1,8 @@
-//! The one list of what is wrong in the cluster. `pactum check`, `status`, the console and the alerts all show it.
+//! The list of what is wrong in the cluster. `pactum check`, `pactum status`, the console and the alerts all show this
+//! same list.
+//!
+//! Each coordinator writes what it sees into a *note* in the log, and reads the notes of the others. A *look* asks the
+//! log and the participants what is waiting. A problem's *part* is what it concerns: the log, a resource or a process.
 //!
 //! ```text
 //!  this coordinator ── its note ──▶ the log ◀── their notes ── the other coordinators
@@ -6,10 +10,12 @@
 //!  what waits (a look) ─────────▶ list (pure) ─▶ problems: a cause, a part, a start, transactions, the next step
 //! ```
 //!
-//! * **One cause is one problem.** Transactions that wait for a dead database belong to that database's problem.
-//! * **A problem is a state.** It is listed for as long as it lasts. An event that needs a person, such as a commit out of
-//!   order, is kept in the log as a *mark* until an operator dismisses it.
-//! * **Nothing here affects an outcome.** So times come from ordinary clocks, and a lost note only delays a display.
+//! * **One cause is one problem.** For example, transactions that wait for a dead database are listed under that
+//!   database's problem.
+//! * **A problem is a state.** It is listed for as long as it lasts. A one-time event that needs an operator, such as a
+//!   commit out of order, is stored in the log as a *mark*, and is listed until an operator dismisses it.
+//! * **Nothing here affects the outcome of a transaction.** So ordinary clocks are good enough, and a lost note only
+//!   delays what is displayed.
 
 pub(crate) mod board;
 pub(crate) mod kind;

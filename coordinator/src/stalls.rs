@@ -1,4 +1,5 @@
-//! Finds the transactions that an [outage](pactum_core::outage) has stalled, and aborts those that wait for their locks.
+//! Finds the transactions that cannot end because of an [outage](pactum_core::outage). These are called *stalled*. Also
+//! aborts other transactions that wait for their locks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +30,7 @@ impl Stalls {
         !self.lifecycle.outages.subscribe().borrow().is_empty()
     }
 
-    /// The stalled ones of these transactions, each with its outage.
+    /// Returns the stalled transactions among `gids`, each with the message of its outage.
     pub(crate) async fn among(&self, mut gids: BTreeSet<Gid>) -> BTreeMap<Gid, Arc<str>> {
         let outages = self.lifecycle.outages.subscribe().borrow().clone();
         let mut stalled = BTreeMap::new();
@@ -47,11 +48,13 @@ impl Stalls {
         stalled
     }
 
-    /// Only the log tells what the transactions of other coordinators wait for.
+    /// Finds the stalled transactions among those that other coordinators own. Only the log can tell what they are
+    /// waiting for.
     async fn of_other_owners(&self, gids: Vec<Gid>, outages: &Outages) -> Vec<(Gid, Arc<str>)> {
         if let Some(outage) = outages.of_log() {
-            // A transaction that began after the patience had run out was never prepared. Other coordinators may have
-            // noticed the outage later than we did, so they get a second patience.
+            // The log is down, so we go by age. A transaction that began after the outage was declared cannot have been
+            // prepared. Other coordinators may have declared the outage later than we did, so the patience is allowed
+            // twice.
             let detector = &self.lifecycle.outages;
             let age_min = detector.log_away_for().saturating_sub(detector.patience().saturating_mul(2));
             let now = self.lifecycle.standing().clock.now_millis();
@@ -70,7 +73,8 @@ impl Stalls {
         found.into_iter().filter_map(stalled).collect()
     }
 
-    /// Aborts the transactions that wait for a lock of a stalled one. Their participants then cancel the statements.
+    /// Aborts the transactions that wait for a lock of a stalled transaction. Their participants then cancel the
+    /// waiting statements.
     pub(crate) async fn abort_waiters(self, resource: ResourceName, waits: Vec<LockWait>) {
         let holder = |wait: &LockWait| match wait.holder {
             LockHolder::Transaction(holder) if !is_pool(holder) => Some(holder),
@@ -84,7 +88,7 @@ impl Stalls {
             };
             let text = pactum_core::outage::describe_lock(&resource, *holder, outage);
             let reason = AbortReason::caused_by(AbortCause::Outage, &text);
-            // As in a deadlock, the wait would not end by itself.
+            // Report the wait as a deadlock, because it would not end by itself either.
             self.shards.tell(wait.gid, Event::DeadlockFound { gid: wait.gid, branch: wait.branch, reason });
         }
     }

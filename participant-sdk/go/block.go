@@ -17,7 +17,7 @@ type block struct {
 	failure     error
 	hasEnded    bool
 	hasEnlisted bool
-	unfinished  int // Its statements, calls and inner blocks that have not ended.
+	unfinished  int // How many statements, calls and nested blocks are still running in this block.
 
 	// A step is a statement, a call to a service, or an added hook. steps counts those of this block and its nested
 	// blocks, and stepsBefore those of the transaction when this block began. If the transaction has more steps than

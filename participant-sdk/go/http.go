@@ -40,6 +40,7 @@ func (t Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 			return Reply{response.Header, response.StatusCode >= http.StatusBadRequest}, nil
 		})
 	}
+
 	if err == nil {
 		return response, nil
 	}

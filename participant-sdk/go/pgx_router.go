@@ -115,6 +115,7 @@ func (r *pgxRouter) begin(
 	default:
 		tx.block, err = b.nest(strictLevels[options.IsoLevel])
 	}
+
 	if err != nil {
 		return nil, err
 	}

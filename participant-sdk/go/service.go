@@ -65,6 +65,7 @@ func (b *block) endCall(reply Reply, err error) error {
 
 	b.unfinished--
 	t.requireTurns(nil)
+
 	aborted := reply.Header.Get(abortedHeader)
 	switch {
 	case t.outermost.hasEnded:

@@ -34,12 +34,12 @@ type transaction struct {
 	id         string
 	deadline   time.Time
 	outermost  *block
-	branches   []*branch // The first is the root, unless the transaction is joined.
+	branches   []*branch // The first is the root, whose COMMIT commits all, unless the transaction is joined.
 	hooks      []hook
 	enlisted   []string
 	savepoints int
-	abortSent  string // The header pactum-aborted of a called service.
-	finished   string // The answer of the last finish: the receipt, or a joined transaction's branches.
+	abortSent  string // The first pactum-aborted header that a called service has sent.
+	finished   string // The last answer of pactum.finish: the receipt, or the branches of a joined transaction.
 	lostAnswer error
 }
 

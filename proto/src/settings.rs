@@ -3,6 +3,6 @@
 /// The database's server, as `host:port`. Several hosts are separated by commas.
 pub const DATABASE_HOST: &str = "database_host";
 
-/// The participant's process, as `host/pid`. A participant that sends it must send `Draining` before it leaves on purpose.
-/// Otherwise operators are told that its process has vanished.
+/// The participant's process, as `host/pid`. A participant that sends this setting must send `Draining` before a
+/// planned shutdown. Otherwise operators are told that its process has vanished.
 pub const PROCESS: &str = "process";

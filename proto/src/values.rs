@@ -1,10 +1,10 @@
-//! The messages of a participant's stream as values.
+//! The messages of a participant's stream as Rust values, before any encoding.
 //!
-//! Both sides queue their messages in this form. A stream over the network encodes them into [frames](crate::frames). Between a
-//! participant and a coordinator in one process they are passed on as they are.
+//! Both sides queue their messages in this form. A stream over the network encodes them into [frames](crate::frames).
+//! If participant and coordinator are in the same process, the values are passed on without encoding.
 //!
-//! The messages of an ordinary commit have the core's types, and are valid by construction. All others have the generated types,
-//! and their receiver checks them as if they came from the network.
+//! The messages of an ordinary commit use the types of the core, and are valid by construction, so they need no checks.
+//! All other messages use the generated protobuf types, and the receiver checks them as if they came from the network.
 
 use std::time::Duration;
 
@@ -18,24 +18,25 @@ use crate::frames::{Frame, write};
 use crate::v1;
 use crate::v1::{coordinator_message, participant_message};
 
-/// An upper bound for the ids, numbers and framing of a usual message, in bytes.
+/// An upper bound, in bytes, for the ids, numbers and framing of one of the common messages.
 const FIXED_BYTES_MAX: usize = 128;
 
-/// The messages that arrive on a stream at one time.
+/// The messages that arrive together on a stream.
 #[derive(Debug)]
 pub enum Batch<M> {
-    /// From the network.
+    /// A frame of encoded messages that came over the network.
     Encoded(Frame),
-    /// From this process.
+    /// Messages that came from the same process.
     Values(Vec<M>),
 }
 
-/// A message of a participant. Make it with the functions of this type, which keep invalid parts out of the usual variants.
+/// A message from a participant to a coordinator. Create it with the functions of this type. They put invalid data into
+/// the variant `Other`, which the receiver checks.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ParticipantMessage {
     /// Adds a branch to a transaction.
     Enlist {
-        /// The id of the call on its stream.
+        /// The number by which the answer refers to this call.
         call_id: u64,
         /// The transaction.
         id: TransactionId,
@@ -98,7 +99,7 @@ impl ParticipantMessage {
         }
     }
 
-    /// An upper bound for its encoded length.
+    /// An upper bound for the length of the encoded message.
     pub fn bytes_max(&self) -> usize {
         match self {
             Self::Enlist { branch, .. } | Self::Finished(_, branch, _) => bytes_with(branch),
@@ -123,7 +124,7 @@ impl From<participant_message::Message> for ParticipantMessage {
 /// A message of a coordinator to a participant.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CoordinatorMessage {
-    /// The answer that the branch of this call is enlisted.
+    /// The answer that the branch was enlisted. It has the `call_id` of the request.
     Enlisted(u64),
     /// A Prepare, a Commit or an Abort.
     Order(ToParticipant),
@@ -154,12 +155,12 @@ impl CoordinatorMessage {
         }
     }
 
-    /// An upper bound for its encoded length.
+    /// An upper bound for the length of the encoded message.
     pub fn bytes_max(&self) -> usize {
         match self {
             Self::Enlisted(_) => 16,
             Self::Order(ToParticipant::Prepare { branch, operation, traceparent, .. }) => {
-                // An operation names its resource again.
+                // The encoded operation repeats the resource's name, so count that name again.
                 let operation = operation
                     .as_ref()
                     .map(|it| branch.resource.as_str().len() + it.name.len() + it.payload.len());
@@ -204,7 +205,8 @@ fn generated_enlist(
     })
 }
 
-/// Whether a coordinator would accept this evidence from the network. A resource of the user's own may return any.
+/// Whether this evidence would pass the coordinator's checks if it came from the network. A custom resource may return
+/// invalid evidence.
 fn is_valid(evidence: &Evidence) -> bool {
     let is_text = |text: &str| text.len() <= Evidence::BYTES_MAX && !text.contains('\0');
     !evidence.execution.is_empty() && is_text(&evidence.execution) && is_text(&evidence.anchor)

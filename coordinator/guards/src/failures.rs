@@ -1,7 +1,7 @@
-//! The rule for when failures at one database are a problem for operators.
+//! Decides when repeated failures in one database become a problem that operators are told about.
 //!
-//! A coordinator applies the rule to no votes. A participant applies it to the failures that never become a vote, because the
-//! application aborts after them. No transaction depends on the result.
+//! A coordinator applies this rule to the branches that vote no. A participant applies it to failures that never become
+//! a vote, because the application aborts after them. The result is only displayed, and affects no transaction.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,10 +13,12 @@ use tokio::time::Instant;
 
 use crate::sqlstate::Step;
 
-/// Fewer failures at a database are bad luck, as at a quick restart.
+/// The number of failures in a series from which it is a problem. Fewer can be bad luck, such as a quick restart of the
+/// server.
 const FAILURES_MIN: u64 = 3;
 
-/// A series of failures at one database. In its methods, `successes` counts all branches that have succeeded there so far.
+/// A series of failures in one database. The argument `successes` of its methods is the total number of branches that
+/// have succeeded in that database so far.
 #[derive(Clone, Debug)]
 pub struct Series {
     /// The number of failures.
@@ -31,7 +33,7 @@ pub struct Series {
 }
 
 impl Series {
-    /// Continues the earlier series with one more failure, or begins a new series if that one is over.
+    /// Returns `earlier` with one more failure, or a new series if there is no earlier one or it has expired.
     pub fn after(earlier: Option<&Self>, reason: &AbortReason, successes: u64) -> Self {
         let earlier = earlier.filter(|earlier| !earlier.is_over(successes));
         Self {
@@ -43,7 +45,7 @@ impl Series {
         }
     }
 
-    /// Whether operators must be told of the series now.
+    /// Whether the series is long and recent enough to be reported to operators.
     pub fn is_problem(&self, successes: u64) -> bool {
         self.count >= FAILURES_MIN && !self.is_over(successes)
     }
@@ -62,7 +64,7 @@ pub struct Failures {
 }
 
 impl Failures {
-    /// Counts a failure if the state of the server has caused it.
+    /// Counts a failure if it was caused by the state of the server, and not by the application.
     pub fn note(&self, step: Step, reason: &AbortReason) {
         if let Some(AbortCause::Statement { sqlstate, .. }) = reason.cause()
             && step.blames_server(sqlstate)
@@ -72,7 +74,7 @@ impl Failures {
         }
     }
 
-    /// Counts a branch that has done its work.
+    /// Counts a branch that has succeeded.
     pub fn note_success(&self) {
         self.successes.fetch_add(1, Ordering::Relaxed);
     }
@@ -82,14 +84,14 @@ impl Failures {
         *self.series() = None;
     }
 
-    /// Describes the failures, if they are a problem.
+    /// Describes the current series of failures, if it is a problem for operators.
     pub fn problem(&self) -> Option<String> {
         let series = self.series().clone()?;
         let is_problem = series.is_problem(self.successes.load(Ordering::Relaxed));
         is_problem.then(|| format!("transactions keep failing there: {}", series.message))
     }
 
-    /// No panic is possible while the lock is held.
+    /// Locks the series. Poisoning is ignored, because no code can panic while it holds this lock.
     fn series(&self) -> MutexGuard<'_, Option<Series>> {
         self.series.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -4,7 +4,8 @@ use std::sync::OnceLock;
 
 static SIMULATED: OnceLock<&str> = OnceLock::new();
 
-/// The machine and the process id, as in `web-1/4711`. A coordinator and the participants in its process have the same name.
+/// Returns the host name and the process id, as in `web-1/4711`. A coordinator and the participants in its process have
+/// the same name.
 pub fn name() -> String {
     if let Some(name) = SIMULATED.get() {
         return (*name).to_owned();
@@ -14,7 +15,7 @@ pub fn name() -> String {
     format!("{host}/{}", std::process::id())
 }
 
-/// Replaces the name for a simulation, whose runs must send the same bytes. Only the first call counts.
+/// Sets a fixed name for a simulation, in which every run must send the same bytes. Only the first call has an effect.
 pub fn simulate_name(name: &'static str) {
     SIMULATED.get_or_init(|| name);
 }

@@ -1,4 +1,4 @@
-//! Tells the errors that an operator must cure from those of an application.
+//! Classifies SQLSTATEs into errors that an operator must fix and errors that an application has caused.
 
 /// Whether an error with this SQLSTATE comes from the state of the server, so that other statements fail as well.
 pub fn is_of_server_state(sqlstate: &str) -> bool {
@@ -7,7 +7,7 @@ pub fn is_of_server_state(sqlstate: &str) -> bool {
         .any(|start| sqlstate.starts_with(start))
 }
 
-/// The step of a branch at which its server has answered with an error.
+/// The step of a branch during which the database returned an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// The login, or the begin of the local transaction.
@@ -19,11 +19,12 @@ pub enum Step {
 }
 
 impl Step {
-    /// Whether an error with this SQLSTATE at this step is a matter for operators.
+    /// Whether an error with this SQLSTATE at this step points to a fault of the server, which operators should see.
     ///
-    /// Fewer codes count before the vote, because an application can cause the others: 25006 by a write in a reader, 55000 by an
-    /// early `currval`, 58P01 by a wrong path, and XX000 by bad input for an extension. Lost connections are left to the pings.
-    /// The Python SDK has the same codes in `_series.py`.
+    /// Before the vote, fewer codes count, because an application can cause the others: 25006 by writing in a read-only
+    /// transaction, 55000 by calling `currval` before `nextval`, 58P01 by naming a missing file, and XX000 by passing
+    /// bad input to an extension. Lost connections do not count there either, because the pings detect them. The Python
+    /// SDK has the same codes in `_series.py`.
     pub fn blames_server(self, sqlstate: &str) -> bool {
         let is_exhausted_or_damaged =
             matches!(sqlstate, "53000" | "53100" | "53200" | "53300" | "58000" | "58030" | "XX001" | "XX002");

@@ -1,4 +1,5 @@
-//! The recent aborts by reason, and the resources at which transactions keep failing for a reason outside the application.
+//! Counts recent aborts by reason, and tracks the resources at which transactions keep failing through no fault of the
+//! application.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,14 +18,14 @@ use super::shards::label;
 const PERIOD: Duration = Duration::from_mins(5);
 const RECENT: Duration = Duration::from_hours(1);
 
-/// The most groups. Aborts of further ones are only counted in the metrics.
+/// The limit on the number of groups. An abort that would need a further group is counted only in the metrics.
 const GROUPS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Aborts {
-    /// By reason, resource and SQLSTATE.
+    /// The recent aborts, grouped by reason, resource and SQLSTATE.
     groups: Mutex<BTreeMap<GroupKey, Group>>,
-    /// By resource. The limit on meters bounds their number.
+    /// The series of failures at each resource. The map is bounded, because the number of resources with a meter is.
     failures: Mutex<BTreeMap<Arc<str>, Failures>>,
 }
 
@@ -32,7 +33,7 @@ type GroupKey = (&'static str, Option<Arc<str>>, String);
 
 #[derive(Debug)]
 struct Group {
-    /// The start of each period, and its count.
+    /// The start of each period, and the number of aborts in it.
     periods: VecDeque<(Instant, u64)>,
     last_at: SystemTime,
     message: Arc<str>,
@@ -49,13 +50,13 @@ fn sqlstate(reason: &AbortReason) -> Option<&str> {
     if let Some(AbortCause::Statement { sqlstate, .. }) = reason.cause() { Some(sqlstate) } else { None }
 }
 
-/// Each change leaves the data valid, so a lock poisoned by a panic can be used.
+/// Locks a mutex and ignores poisoning. That is safe because every change leaves the data valid.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Aborts {
-    /// A transaction has aborted, because of a branch at this resource if there is one.
+    /// Counts an aborted transaction. `at` is the resource whose branch caused the abort, if any.
     pub(crate) fn aborted(&self, reason: &AbortReason, at: Option<&ResourceMeter>) {
         let key = (
             label(reason),
@@ -76,14 +77,14 @@ impl Aborts {
         groups.insert(key, Group { periods, last_at, message });
     }
 
-    /// A branch has voted no. That counts as a failure if the database's server is at fault.
+    /// Notes that a branch has voted no. This counts as a failure of the resource if the database server is at fault.
     pub(crate) fn voted_no(&self, reason: &AbortReason, meter: &Arc<ResourceMeter>) {
         if sqlstate(reason).is_some_and(|code| Step::Vote.blames_server(code)) {
             self.failed(reason, meter);
         }
     }
 
-    /// A transaction has failed at a resource for a reason outside the application.
+    /// Notes that a transaction has failed at a resource through no fault of the application.
     pub(crate) fn failed(&self, reason: &AbortReason, meter: &Arc<ResourceMeter>) {
         let mut all = lock(&self.failures);
         let earlier = all.get(&meter.name).map(|earlier| &earlier.series);

@@ -1,4 +1,4 @@
-//! Gauges for the problems of the cluster. The alerts read these.
+//! The gauges that describe the cluster's problems. The alerting rules are based on these gauges.
 
 use std::fmt;
 
@@ -8,7 +8,8 @@ use super::exposition::{Label, Page};
 use super::histogram::to_float;
 use crate::problems::list::age;
 
-/// The most problems with series of their own. The critical ones come first.
+/// How many problems get their own time series. Critical problems come first in the list, so they are the last to be
+/// left out.
 const PROBLEMS_MAX: usize = 256;
 
 fn labels(problem: &v1::Problem) -> [Label<'_>; 4] {

@@ -1,4 +1,5 @@
-//! This coordinator's access to the notes in the log. It remembers them, so that operators still see them while the log is down.
+//! Reads and writes the notes in the log, through which coordinators share what they see. The notes are cached, so that
+//! operators still see them while the log is down.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,21 +13,21 @@ use crate::decision_log::{DecisionLog, DecisionLogError};
 #[derive(Debug)]
 pub(crate) struct Board {
     log: Arc<dyn DecisionLog>,
-    /// The name of this coordinator's own note. It stays the same with a new incarnation.
+    /// The name of this coordinator's own note. It does not change when the coordinator gets a new incarnation.
     pub(crate) own_name: String,
     known: Mutex<Known>,
-    /// Held during a read or a write, so that an older read cannot replace a newer write in `known`.
+    /// Held during each read or write of the log, so that a slow read cannot overwrite a newer write in `known`.
     turn: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug)]
 struct Known {
-    /// If the log keeps no notes, these are the only ones.
+    /// The cached notes. If the log cannot store notes, this is their only copy.
     notes: Notes,
-    /// The time at which the notes have their ages.
+    /// When the ages of the cached notes were last brought up to date.
     aged_at: Instant,
     read_at: Option<Instant>,
-    /// Whether the log has kept no notes at the last read.
+    /// Whether the last read found that the log cannot store notes.
     is_only_here: bool,
 }
 
@@ -43,17 +44,18 @@ impl Board {
         self.known().notes.clone()
     }
 
-    /// Whether the log keeps no notes, so that other coordinators see none of ours.
+    /// Whether the log cannot store notes, so that other coordinators do not see ours.
     pub(crate) fn is_only_here(&self) -> bool {
         self.known().is_only_here
     }
 
-    /// Whether the notes were read within this time.
+    /// Whether the notes were last read less than `age` ago.
     pub(crate) fn is_newer_than(&self, age: Duration) -> bool {
         self.known().read_at.is_some_and(|at| at.elapsed() < age)
     }
 
-    /// Reads the notes from the log. If the log has lost them, writes back those that no running coordinator would write again.
+    /// Reads the notes from the log. If our own note is missing there, the log has lost its notes, and we write the
+    /// cached ones back. The notes of coordinators are left out, because each running coordinator rewrites its own.
     pub(crate) async fn read(&self) -> Result<(), DecisionLogError> {
         let _turn = self.turn.lock().await;
         let stored = self.log.notes().await?;
@@ -87,7 +89,7 @@ impl Board {
         Ok(())
     }
 
-    /// The known notes, with their ages as of now.
+    /// Locks the cached notes, and brings their ages up to date.
     fn known(&self) -> MutexGuard<'_, Known> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();

@@ -4,17 +4,17 @@ use std::time::SystemTime;
 
 use pactum_proto::v1::{self, Concern};
 
-/// The part of problems that concern the decision log.
+/// The value of a problem's `part` if the problem concerns the decision log.
 pub(crate) const LOG: &str = "log";
 
-/// The longest name of a part or a host.
+/// The maximum length of the name of a part or a host.
 const NAME_BYTES_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Kind {
     pub(crate) name: &'static str,
     concern: Concern,
-    /// The next step, unless the problem has its own. `{id}` stands for the problem's id.
+    /// What the operator should do next, unless the problem has its own advice. `{id}` is replaced by the problem's id.
     next: &'static str,
 }
 
@@ -92,7 +92,7 @@ pub(crate) const PROCESS_VANISHED: Kind = warning(
 );
 
 impl Kind {
-    /// A problem of this kind that has begun now, and affects no known transaction.
+    /// Creates a problem of this kind at `part`. It begins now, and has no affected transactions yet.
     pub(crate) fn at(self, part: &str, cause: &str) -> v1::Problem {
         let id = self.id(part);
         v1::Problem {
@@ -116,7 +116,8 @@ impl Kind {
     }
 }
 
-/// A name that a participant has sent, made safe as a word of a command and as the label of a metric.
+/// Sanitises a name that a participant has sent, so that it is safe as an argument of a command and as a metric's
+/// label.
 pub(crate) fn plain_name(name: &str) -> String {
     let plain = |letter: char| {
         if letter.is_ascii_alphanumeric() || "-_.:/,@".contains(letter) { letter } else { '_' }
@@ -124,12 +125,12 @@ pub(crate) fn plain_name(name: &str) -> String {
     name.chars().map(plain).take(NAME_BYTES_MAX).collect()
 }
 
-/// The machine in the name of a process.
+/// Returns the host of a process name of the form `host/pid`.
 pub(crate) fn host_of(process: &str) -> String {
     process.rsplit_once('/').map_or("", |(host, _)| host).to_owned()
 }
 
-/// A time that can be compared. A missing one is the earliest.
+/// Converts a timestamp so that it can be compared. A missing timestamp becomes the earliest possible time.
 pub(crate) fn time(stamp: Option<prost_types::Timestamp>) -> SystemTime {
     stamp.and_then(|stamp| stamp.try_into().ok()).unwrap_or(SystemTime::UNIX_EPOCH)
 }

@@ -1,4 +1,5 @@
-//! Makes the list of problems: collects the causes, and gives each waiting transaction to the cause that it waits for. Pure.
+//! Builds the list of problems. It collects the causes, and assigns each waiting transaction to the cause that it is
+//! waiting for. This module does no I/O.
 
 pub(crate) mod causes;
 
@@ -12,13 +13,14 @@ use super::kind::{self, Kind, LOG, time};
 use super::note::Cluster;
 use super::{onsets, vanished};
 
-/// The most transactions that a problem lists.
+/// The maximum number of transactions that a problem lists.
 const TRANSACTIONS_MAX: usize = 1000;
 
-/// If more databases of one server are down, they are one problem of that server.
+/// If more than this many databases of one server are down, they are merged into a single problem of that server.
 const DATABASES_APART_MAX: usize = 3;
 
-/// What can keep a resource from taking part. One cause often shows as several of these, so only the first is listed.
+/// The kinds of problem that can keep a resource from taking part, in order of priority. One cause often shows up as
+/// several of them, so only the first that applies is listed.
 const OF_RESOURCE: [Kind; 6] = [
     kind::DATABASE_DOWN,
     kind::DATABASE_UNFIT,
@@ -28,15 +30,16 @@ const OF_RESOURCE: [Kind; 6] = [
     kind::UNANSWERED,
 ];
 
-/// The same for the log.
+/// The kinds of problem that can affect the log, in order of priority. Only the first that applies is listed.
 const OF_LOG: [Kind; 4] = [kind::LOG_STANDBY, kind::LOG_UNAVAILABLE, kind::UNANSWERED, kind::NOTES_MISSING];
 
-/// The kinds that keep a prepared branch from ending, at its resource and at the log.
+/// The kinds of problem that keep a prepared branch from ending: `BLOCKING` at its resource, and `BLOCKING_AT_LOG` at
+/// the log.
 const BLOCKING: [Kind; 4] =
     [kind::DATABASE_DOWN, kind::DATABASE_UNFIT, kind::PARTICIPANT_ABSENT, kind::BRANCHES_FAILING];
 const BLOCKING_AT_LOG: [Kind; 2] = [kind::LOG_STANDBY, kind::LOG_UNAVAILABLE];
 
-/// The other kinds whose part is a resource.
+/// The kinds of problem that concern a resource, besides those in `OF_RESOURCE`.
 const ALSO_OF_RESOURCE: [Kind; 6] = [
     kind::TRANSACTIONS_STUCK,
     kind::QUARANTINED,
@@ -49,13 +52,14 @@ const ALSO_OF_RESOURCE: [Kind; 6] = [
 /// What this coordinator has found by asking the log and the participants.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    /// All that waits, each with the name of its transaction.
+    /// Everything that is waiting, such as transactions and outbox messages. Each entry comes with its transaction's
+    /// name, if any.
     pub(crate) waiting: Vec<(v1::Waiting, String)>,
     /// The transactions in doubt, by gid.
     pub(crate) transactions: BTreeMap<Vec<u8>, v1::Transaction>,
-    /// Those of them that an operator can unblock.
+    /// The transactions in doubt that an operator can unblock.
     pub(crate) blocked: BTreeSet<Gid>,
-    /// Problems that are neither among `waiting` nor in a note.
+    /// Further problems, which come neither from `waiting` nor from a note.
     pub(crate) problems: Vec<v1::Problem>,
     pub(crate) log_host: String,
 }
@@ -72,7 +76,8 @@ pub(crate) struct List {
 struct Problems(BTreeMap<String, v1::Problem>);
 
 impl Problems {
-    /// Adds a problem. One that is known keeps its words, and gets the worse concern, the earlier start and more transactions.
+    /// Adds a problem. If its id is already listed, the existing entry keeps its texts, and takes the higher concern,
+    /// the earlier start, and the transactions of both.
     fn add(&mut self, problem: v1::Problem) -> &mut v1::Problem {
         let empty = || v1::Problem { transactions_affected: 0, transactions: Vec::new(), ..problem.clone() };
         let known = self.0.entry(problem.id.clone()).or_insert_with(empty);
@@ -83,12 +88,13 @@ impl Problems {
         known
     }
 
-    /// The id of the first of these kinds that the part has.
+    /// Returns the id of the first problem among `kinds` that is listed for `part`.
     fn first(&self, kinds: &[Kind], part: &str) -> Option<String> {
         kinds.iter().map(|kind| kind.id(part)).find(|id| self.0.contains_key(id))
     }
 
-    /// Keeps only the first of these kinds that the part has. It takes over the transactions of the others.
+    /// Of the problems of these kinds at `part`, keeps only the first. That problem takes over the transactions of the
+    /// others.
     fn keep_first(&mut self, kinds: &[Kind], part: &str) {
         let mut found = kinds.iter().filter_map(|kind| self.0.remove(&kind.id(part)));
         let Some(mut first) = found.next() else { return };
@@ -133,10 +139,12 @@ pub(crate) fn list(findings: &Findings, cluster: &Cluster) -> List {
     list
 }
 
-/// Gives a transaction to the problem that explains it. A young one without such a problem is ordinary work.
+/// Assigns a waiting transaction to the problem that explains its wait. If there is none, the transaction gets a
+/// problem of its own, unless it is so young that its wait is normal.
 fn add_transaction(problems: &mut Problems, one: &v1::Waiting, name: &str) {
     let resource = one.resources.first().map_or("unknown", String::as_str);
     let started = |problem| v1::Problem { since: Some(causes::began(one).into()), ..problem };
+
     let (explained_by, own) = if one.kind() == WaitingKind::Heuristic {
         (None, Some(started(kind::HEURISTIC.at(resource, &one.text))))
     } else if one.kind() == WaitingKind::Quarantined {
@@ -172,7 +180,8 @@ fn add_transaction(problems: &mut Problems, one: &v1::Waiting, name: &str) {
     }
 }
 
-/// Lists the vanished processes. One whose branches wait for a participant is named in that problem instead.
+/// Adds a problem for each vanished process. If one of its resources already has the problem that no participant is
+/// attached, the process is mentioned in that problem instead.
 fn add_vanished(problems: &mut Problems, cluster: &Cluster) {
     for note in vanished::listed(cluster) {
         let mut is_named = false;
@@ -189,7 +198,7 @@ fn add_vanished(problems: &mut Problems, cluster: &Cluster) {
     }
 }
 
-/// Says where each part runs, and joins the databases of a server that is down.
+/// Fills in the host of each problem. If many databases of one server are down, merges their problems into one.
 fn with_hosts(problems: Problems, findings: &Findings, cluster: &Cluster) -> List {
     let hosts = cluster.database_hosts();
     let host = |resource: &str| hosts.get(resource).copied().unwrap_or_default();
@@ -221,7 +230,8 @@ fn with_hosts(problems: Problems, findings: &Findings, cluster: &Cluster) -> Lis
     List { problems: joined.0.into_values().collect(), of_resources }
 }
 
-/// Orders the transactions, and offers what an operator can do for all of them.
+/// Sorts and limits a problem's transactions, and lists the actions that an operator can apply to the problem as a
+/// whole.
 fn add_actions(problem: &mut v1::Problem, findings: &Findings) {
     let gid = |one: &v1::AffectedTransaction| Gid::from_slice(&one.id.as_ref()?.gid).ok();
     problem.transactions.sort_by_key(gid);

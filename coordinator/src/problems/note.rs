@@ -1,4 +1,5 @@
-//! What the notes in the log contain. They are protobuf messages, so that coordinators of different versions can read each other.
+//! The contents of the notes through which coordinators share what they see. The notes are stored in the log as
+//! protobuf messages, so that coordinators of different versions can read each other's.
 //!
 //! | Name | Content | Removed |
 //! |---|---|---|
@@ -19,28 +20,28 @@ pub(crate) const NODE: &str = "node/";
 pub(crate) const VANISHED: &str = "vanished/";
 pub(crate) const MARK: &str = "mark/";
 
-/// What one coordinator sees, and the others cannot.
+/// What one coordinator knows that the others cannot see for themselves.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct NodeNote {
     #[prost(message, required, tag = "1")]
     pub(crate) node: v1::Node,
-    /// The note counts for as long as this incarnation lives.
+    /// The coordinator's incarnation. The note is valid for as long as this incarnation is running.
     #[prost(bytes = "vec", tag = "2")]
     pub(crate) incarnation: Vec<u8>,
-    /// How many coordinators run, itself included.
+    /// How many coordinators are running, including this one.
     #[prost(uint64, tag = "3")]
     pub(crate) coordinators: u64,
     #[prost(message, repeated, tag = "4")]
     pub(crate) attached: Vec<Attached>,
-    /// The problems that it knows without asking anybody.
+    /// The problems that the coordinator knows of without asking the log or a participant.
     #[prost(message, repeated, tag = "5")]
     pub(crate) observed: Vec<v1::Problem>,
-    /// Its latest list of problems, without their transactions. Empty if nobody has asked for one lately.
+    /// The coordinator's latest list of problems, without their transactions. Empty if no list was requested recently.
     #[prost(message, repeated, tag = "6")]
     pub(crate) listed: Vec<v1::Problem>,
     #[prost(message, repeated, tag = "7")]
     pub(crate) aborts: Vec<v1::AbortGroup>,
-    /// The oldest transactions in doubt that it works on.
+    /// The oldest in-doubt transactions that the coordinator is working on.
     #[prost(message, repeated, tag = "8")]
     pub(crate) driven: Vec<Driven>,
 }
@@ -63,30 +64,31 @@ pub(crate) struct Attached {
     pub(crate) resource: String,
     #[prost(string, tag = "3")]
     pub(crate) database_host: String,
-    /// Its process, without the resources.
+    /// The participant's process. Its list of resources is left empty.
     #[prost(message, required, tag = "4")]
     pub(crate) node: v1::Node,
 }
 
-/// A process that has ended without stopping.
+/// A process that has disappeared without a clean shutdown.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Vanished {
     #[prost(message, required, tag = "1")]
     pub(crate) node: v1::Node,
     #[prost(message, optional, tag = "2")]
     pub(crate) since: Option<prost_types::Timestamp>,
-    /// How many coordinators ran with it, itself included; 0 if it had none.
+    /// How many coordinators were running before the process vanished, including its own. 0 if the process had no
+    /// coordinator.
     #[prost(uint64, tag = "3")]
     pub(crate) coordinators: u64,
-    /// The same for the participants of each of its resources.
+    /// For each resource of the process, how many participants were attached before it vanished, including its own.
     #[prost(btree_map = "string, uint64", tag = "4")]
     pub(crate) participants: BTreeMap<String, u64>,
-    /// The host of each of their databases, which nobody else may be left to tell.
+    /// The database host of each of those resources. It is kept here because no participant may be left to report it.
     #[prost(btree_map = "string, string", tag = "5")]
     pub(crate) database_hosts: BTreeMap<String, String>,
 }
 
-/// A note that was read.
+/// A decoded note, with its name and its age.
 #[derive(Clone, Debug)]
 pub(crate) struct Read<T> {
     pub(crate) name: String,
@@ -94,7 +96,7 @@ pub(crate) struct Read<T> {
     pub(crate) content: T,
 }
 
-/// The notes whose names have this beginning. Removed and unreadable ones are left out.
+/// Decodes the notes whose names start with `prefix`. Removed and unreadable notes are left out.
 pub(crate) fn read<T: Message + Default>(notes: &Notes, prefix: &str) -> Vec<Read<T>> {
     let present = notes.iter().filter(|(name, note)| name.starts_with(prefix) && !note.content.is_empty());
     present
@@ -105,7 +107,7 @@ pub(crate) fn read<T: Message + Default>(notes: &Notes, prefix: &str) -> Vec<Rea
         .collect()
 }
 
-/// All that the notes say.
+/// The state of the cluster according to all notes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cluster {
     /// This coordinator's own note, as of now.
@@ -129,7 +131,7 @@ impl Cluster {
         }
     }
 
-    /// The notes of all running coordinators, in the same order at each of them.
+    /// The notes of all running coordinators. They are sorted, so that every coordinator gets the same order.
     pub(crate) fn nodes(&self) -> Vec<&NodeNote> {
         let mut nodes: Vec<&NodeNote> = self.others.iter().chain([&self.own]).collect();
         nodes.sort_by_key(|note| &note.incarnation);
@@ -145,8 +147,8 @@ impl Cluster {
         all
     }
 
-    /// Where the database of each resource runs. A participant that starts beside a broken database cannot attach to tell that,
-    /// so the earlier lists of problems count too.
+    /// Returns the database host of each resource. A participant whose database is broken at its start cannot attach to
+    /// report the host, so hosts are also taken from earlier problems and from vanished processes.
     pub(crate) fn database_hosts(&self) -> BTreeMap<&str, &str> {
         let former = self.vanished.iter().flat_map(|note| &note.content.database_hosts);
         let attached = self.nodes().into_iter().flat_map(|note| &note.attached);
@@ -154,7 +156,7 @@ impl Cluster {
         let listed =
             listed.filter(|problem| DATABASE_DOWN.includes(problem) || DATABASE_UNFIT.includes(problem));
 
-        // The last entry for a resource wins.
+        // Later entries overwrite earlier ones, so an attached participant's value has priority.
         let all = listed
             .map(|problem| (&problem.part, &problem.host))
             .chain(former)

@@ -1,4 +1,5 @@
-//! When each problem began. Most states do not tell that, so a problem keeps the earliest time at which any coordinator saw it.
+//! Determines when each problem began. Most causes have no start time of their own, so a problem gets the earliest time
+//! at which any coordinator saw it.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -9,13 +10,16 @@ use super::kind::{UNANSWERED, time};
 use super::list::age;
 use super::note::Cluster;
 
-/// For so long a list counts as the present state. It covers the usual intervals between scrapes.
+/// For how long the latest list of problems is taken to be current. This is longer than the usual interval between two
+/// scrapes of the metrics.
 pub(crate) const LIST_VALID: Duration = Duration::from_secs(90);
 
-/// A missing answer may be bad luck. After this time it is an outage, such as that of a server without a free connection.
+/// After this time, an unanswered question becomes critical. A single missing answer may be bad luck, but a lasting
+/// silence is an outage, for example of a server that has no free connection.
 const UNANSWERED_MAX: Duration = Duration::from_secs(30);
 
-/// Gives each problem its earliest known start, in whole seconds, and the concern that its age calls for. Sorts the list.
+/// Sets each problem's start to the earliest known one, in whole seconds. Also raises the concern of old unanswered
+/// questions, and sorts the list by concern and age.
 pub(crate) fn set_starts(problems: &mut [v1::Problem], cluster: &Cluster) {
     let mut earliest: BTreeMap<&str, SystemTime> = BTreeMap::new();
     for listed in cluster.nodes().into_iter().flat_map(|note| &note.listed) {

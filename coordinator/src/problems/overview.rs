@@ -1,4 +1,5 @@
-//! What the cluster consists of, from the notes of its coordinators. Pure.
+//! Builds the overview of the cluster's processes, resources and aborts from the coordinators' notes. This module does
+//! no I/O.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,10 +10,11 @@ use super::kind::time;
 use super::note::Cluster;
 use super::vanished;
 
-/// The most groups of aborts that are shown.
+/// The maximum number of groups of aborts that are shown.
 const ABORT_GROUPS_MAX: usize = 64;
 
-/// All processes, by host. `silent` are the addresses of running coordinators without a note, such as those of older versions.
+/// Lists all processes, sorted by host. `silent` has the addresses of running coordinators that have written no note,
+/// such as those of older versions.
 pub(crate) fn nodes(cluster: &Cluster, silent: impl Iterator<Item = String>) -> Vec<v1::Node> {
     let own = v1::Node { is_here: true, ..cluster.own.node.clone() };
     let mut nodes: Vec<v1::Node> = cluster.others.iter().map(|note| note.node.clone()).chain([own]).collect();

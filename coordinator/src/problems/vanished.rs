@@ -1,7 +1,8 @@
-//! Processes that have ended without stopping. Pure.
+//! Tracks *vanished* processes, which have disappeared without a clean shutdown. This module does no I/O.
 //!
-//! A restarted process often has another host name and another process id. So a vanished process counts as replaced when as many
-//! coordinators, and as many participants of each of its resources, run as before it vanished.
+//! A restarted process often has a different host name and process id, so it cannot be recognised by its name. Instead,
+//! a vanished process counts as replaced once there are again as many coordinators, and as many participants for each
+//! of its resources, as before it vanished.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
@@ -14,10 +15,10 @@ use super::kind::{PROCESS_VANISHED, time};
 use super::note::{Cluster, NodeNote, Read, VANISHED, Vanished};
 use crate::decision_log::notes::NoteChanges;
 
-/// The most vanished processes that are kept.
+/// The maximum number of vanished processes that are stored.
 const VANISHED_MAX: usize = 1000;
 
-/// The vanished processes that operators are told of.
+/// Returns the vanished processes to show to operators: those that have been gone for a while and were not replaced.
 pub(crate) fn listed(cluster: &Cluster) -> Vec<&Read<Vanished>> {
     let participants = cluster.participants();
     let is_listed = |note: &&Read<Vanished>| {
@@ -47,11 +48,12 @@ pub(crate) fn problem(vanished: &Vanished) -> v1::Problem {
     v1::Problem { host: host.clone(), since: vanished.since, ..PROCESS_VANISHED.at(name, &cause) }
 }
 
-/// The changes that bring the notes of vanished processes up to date. `ended` are the notes of coordinators whose incarnation does
-/// not run, and `departed` the participants whose streams have broken here.
+/// Computes the changes that bring the notes about vanished processes up to date. `ended` has the notes of coordinators
+/// whose incarnation is no longer running. `departed` has the participants whose streams to this coordinator have
+/// broken.
 ///
-/// A note younger than [`VANISHED_AFTER`] is left alone, since our view of the others may be older than the note. The second
-/// result says whether such a note waits for a later call.
+/// A note younger than [`VANISHED_AFTER`] is left alone, because our view of the other coordinators may be older than
+/// that note. The second result is true if there is such a note, so that the caller knows to call again later.
 pub(crate) fn update(
     cluster: &Cluster,
     ended: Vec<Read<NodeNote>>,
@@ -79,7 +81,7 @@ pub(crate) fn update(
         }
     }
 
-    // A process can have a coordinator and several participants, which share one note.
+    // One process can contain a coordinator and several participants. They are merged into a single note.
     for mut vanished in new {
         let name = format!("{VANISHED}{}", vanished.node.name);
         if let Some(earlier) = present.remove(&name) {
@@ -111,7 +113,7 @@ fn of_coordinator(note: NodeNote) -> Vanished {
 
 fn merged(one: Vanished, other: Vanished) -> Vanished {
     let since = time(one.since).min(time(other.since));
-    // The note of a coordinator knows best what the process was.
+    // Prefer the entry that comes from a coordinator's note, because it describes the process best.
     let (mut merged, rest) = if other.coordinators > 0 { (other, one) } else { (one, other) };
     merged.since = Some(since.into());
     merged.database_hosts.extend(rest.database_hosts);

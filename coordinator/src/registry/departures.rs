@@ -1,4 +1,5 @@
-//! Participants whose stream has ended although they did not say that they stop. They wait here until they are noted in the log.
+//! Collects participants whose stream has ended although they did not announce a shutdown. They are kept here until
+//! they have been written to the log as vanished processes.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -17,12 +18,14 @@ const DEPARTURES_MAX: usize = 4096;
 pub(crate) struct Departures(Mutex<BTreeMap<InstanceId, Vanished>>);
 
 impl Departures {
-    /// A session has ended. `remaining` counts the participants that a resource still has.
+    /// Records the end of a session, unless it was a clean shutdown. `remaining` returns how many participants a
+    /// resource still has.
     pub(crate) fn ended(&self, session: &Session, remaining: impl Fn(&ResourceName) -> usize) {
-        // Only a participant that names its process promises to say that it stops.
+        // Only a participant that has sent its process name promises to announce its shutdown. For any other, a clean
+        // shutdown looks like a crash.
         let is_named =
             session.resources.values().any(|registration| registration.settings.contains_key(PROCESS));
-        // The demo kills its own banks, and nobody would start them again.
+        // Ignore the demo's banks. The demo kills them on purpose, and they would be listed as vanished afterwards.
         let is_of_demo = session.resources.keys().all(|resource| resource.as_str().starts_with(DEMO_PREFIX));
         if session.is_draining() || !is_named || is_of_demo {
             return;
@@ -46,7 +49,8 @@ impl Departures {
         self.lock().clone()
     }
 
-    /// These are in the log now. A later departure of the same instance stays.
+    /// Removes the departures that have been written to the log. If the same instance has departed again since, the new
+    /// entry stays.
     pub(crate) fn noted(&self, noted: &BTreeMap<InstanceId, Vanished>) {
         self.lock().retain(|instance, vanished| noted.get(instance) != Some(vanished));
     }

@@ -1,7 +1,7 @@
 //! The services of a coordinator for an SDK in the same process.
 //!
-//! The two streams carry all messages of a transaction, so they exchange values. The other calls are rare, and use the routes of
-//! gRPC without a socket.
+//! The participant's stream and the application's stream carry all messages of a transaction, so they pass Rust values
+//! without encoding them. All other calls are rare, and go through the usual gRPC routes, only without a socket.
 
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -19,7 +19,9 @@ use crate::wire;
 /// The answer to a call that opens a stream.
 type Opened<T> = Result<Response<BoxStream<'static, Result<T, Status>>>, Status>;
 
-/// Made by [`Coordinator::in_process`](super::Coordinator::in_process). No part of the interface.
+/// The coordinator's services for an SDK in the same process.
+/// [`Coordinator::in_process`](super::Coordinator::in_process) creates it. This type is not part of the supported
+/// interface.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct InProcess {
@@ -34,10 +36,10 @@ impl InProcess {
         self.routes.clone()
     }
 
-    /// The call `Attach`.
+    /// Opens a participant's stream, like the gRPC call `Attach`.
     ///
     /// # Errors
-    /// The coordinator takes no calls.
+    /// The coordinator is not accepting calls.
     pub fn attach(
         &self,
         requests: mpsc::Receiver<Vec<ParticipantMessage>>,
@@ -47,10 +49,11 @@ impl InProcess {
         Ok(response.map(|drain| drain.map_ok(Batch::Values).err_into().boxed()))
     }
 
-    /// The call `Pipeline`, for an application that tells a stopping coordinator when its transactions have ended.
+    /// Opens an application's stream, like the gRPC call `Pipeline`. The application must tell a stopping coordinator
+    /// when its transactions have ended.
     ///
     /// # Errors
-    /// The coordinator takes no calls.
+    /// The coordinator is not accepting calls.
     pub fn pipeline(&self, requests: mpsc::Receiver<v1::PipelineRequest>) -> Opened<v1::PipelineResponse> {
         let inbound = ReceiverStream::new(requests).map(|request| Ok(Batch::Values(request.calls)));
         let response = self.transactions.open_pipeline(inbound.boxed(), None, true)?;

@@ -1,4 +1,5 @@
-//! The service at which participants report outages, and applications ask what these have stalled.
+//! The gRPC service through which participants report outages, and applications ask which transactions an outage has
+//! stalled.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The service for participants: one stream each, for everything.
+//! The gRPC service for participants. Each participant has one stream, which carries the messages of all its
+//! transactions.
 
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};

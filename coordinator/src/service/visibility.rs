@@ -1,5 +1,6 @@
-//! Tells a program that follows the [waiting rule](pactum_core::catch_up) what it can have seen of a commit. A program cannot
-//! find that out alone, because other services work in its transaction, and only they can reach their databases.
+//! Tells a program that follows the [waiting rule](pactum_core::catch_up) which parts of a committed transaction it may
+//! have seen. The program cannot find that out by itself, because other services work in its transaction too, and only
+//! those services can reach their databases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +27,8 @@ pub(crate) struct Visibility {
     pub(crate) examiner: Examiner,
 }
 
-/// Stands for the transaction's branch at a resource, if its record cannot be read.
+/// The id that a caller sends if it could not read a transaction's record. It means whichever branch of the transaction
+/// is at the resource.
 const ANY_BRANCH: BranchId = BranchId::new(0);
 
 type Asked = (TransactionId, Branch);
@@ -58,7 +60,8 @@ impl VisibilityService for Visibility {
         let id = read_id(request.into_inner().id)?;
         let views = self.shards.inspect(|reply| Inspect::Transactions(Selection::One(id.gid), reply)).await?;
 
-        // Only the owner's undecided transaction is sure to list all branches.
+        // Answer only for an undecided transaction that this coordinator owns, because only that is sure to list all
+        // branches.
         let is_open =
             |view: &TransactionView| view.id == id && matches!(view.phase, Phase::Active | Phase::Preparing);
         let Some(view) = views.into_iter().flatten().find(is_open) else {
@@ -72,8 +75,8 @@ impl VisibilityService for Visibility {
 }
 
 impl Visibility {
-    /// The branches that their participants find prepared now. A resource that is down is not asked, since it would only delay
-    /// the answer.
+    /// Asks the participants which of these branches are still prepared. A resource that is down is not asked, because
+    /// that would only delay the answer.
     async fn prepared(&self, commits: &[Commit]) -> BTreeSet<Asked> {
         let outages = self.lifecycle.outages.subscribe().borrow().clone();
         let mut questions: BTreeMap<&ResourceName, Vec<Asked>> = BTreeMap::new();
@@ -83,7 +86,7 @@ impl Visibility {
             }
         }
 
-        // One slow resource must not cost the caller the answers of the others.
+        // Stop before the caller's own timeout, so that one slow resource does not cost it the answers of the others.
         let limit = CATCH_UP_ANSWER.get() * 3 / 4;
         let asking: Vec<_> = questions
             .into_iter()
@@ -93,6 +96,7 @@ impl Visibility {
     }
 
     async fn prepared_in(&self, resource: &ResourceName, branches: Vec<Asked>) -> Vec<Asked> {
+        // If the caller does not know a branch's id, find the id in the resource's list of prepared branches.
         let mut listed = BTreeMap::new();
         if branches.iter().any(|(_, branch)| branch.id == ANY_BRANCH) {
             let findings = self
@@ -107,11 +111,13 @@ impl Visibility {
                     .filter_map(|it| Some((Gid::from_slice(&it.id?.gid).ok()?, BranchId::new(it.branch)))),
             );
         }
+
         let real = |gid: Gid, asked: BranchId| {
             listed.get(&gid).copied().filter(|_| asked == ANY_BRANCH).unwrap_or(asked)
         };
 
-        // A listing is not enough, since it may name a branch whose rows have just become visible.
+        // Ask about each branch separately. A listing is not enough, because it may still include a branch whose rows
+        // have just become visible.
         let question = |(id, branch): &Asked| v1::BranchQuestion {
             id: Some((*id).into()),
             branch: Some(Branch { id: real(id.gid, branch.id), ..branch.clone() }.into()),

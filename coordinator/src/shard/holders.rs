@@ -1,9 +1,12 @@
-//! Leaves a decided branch to one process, its *holder*, so that copies of a service do not all run its hook.
+//! Reserves a decided branch for one process, its *holder*, so that the instances of a service do not all run its
+//! commit or abort hook.
 //!
-//! Any instance of a resource may end a branch. It hears of the decision by a repeated order, or by an inquiry after its
-//! scan. Both are kept from the others until the holder has detached, has failed, or has had its time (C5).
+//! Any instance of a resource may finish a branch. An instance learns the decision either when the coordinator resends
+//! its order, or when the instance finds the branch in a scan and asks. The coordinator withholds both from other
+//! instances until the holder has disconnected, has failed, or has used up its time (case C5 in `docs/failures.md`).
 //!
-//! This only chooses who works. To the core it looks like a lost message, so no outcome depends on it (law 6).
+//! This only chooses which instance does the work. To the core, a withheld order or answer looks like a lost message,
+//! so no outcome depends on this module (law 6).
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,7 +23,8 @@ use crate::registry::Sessions;
 /// How often old entries are dropped.
 const TIDY_EVERY: Duration = Duration::from_secs(1);
 
-/// How long a branch of another owner is remembered after its wait. Its participant asks far more often.
+/// For how long an entry of `asked` is kept after its wait has ended. A participant repeats its question much more
+/// often than that, so the wait does not start over.
 const ASKED_KEPT: Duration = Duration::from_mins(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,12 +34,12 @@ enum Progress {
     Ended,
 }
 
-/// The instance that got a branch's decision last.
+/// The instance to which a branch's decision was last sent.
 #[derive(Clone, Copy, Debug)]
 struct Holder {
     instance: InstanceId,
     progress: Progress,
-    /// The branch is kept from other instances until then.
+    /// Until this time, the decision is withheld from other instances.
     until: Timestamp,
 }
 
@@ -43,17 +47,19 @@ struct Holder {
 #[derive(Debug, Default)]
 pub(crate) struct Holders {
     by_branch: HashMap<(Gid, BranchId), Holder, RandomState>,
-    /// When a commit of another living owner was first kept from an inquirer.
+    /// For branches of transactions that another running coordinator owns: when we first withheld the commit from an
+    /// instance that asked.
     asked: HashMap<(Gid, BranchId), Timestamp, RandomState>,
     tidy_at: Timestamp,
 }
 
 impl Holders {
-    /// The instance that must get this order instead of the one whose turn it is.
+    /// Returns the instance that must get this order, or `None` if the usual choice applies.
     pub(super) fn choose(&self, order: &Order, sessions: &Sessions, now: Timestamp) -> Option<InstanceId> {
         let holder = self.by_branch.get(&order.key())?;
         let branch = &order.branch;
-        // Only the instance that has enlisted a branch can roll back its open work.
+        // An abort goes to the instance that enlisted the branch while that is connected, because only it can roll back
+        // work that is not prepared.
         if order.commit.is_none() && sessions.of_instance(branch.instance, &branch.resource).is_some() {
             return None;
         }
@@ -65,7 +71,8 @@ impl Holders {
         next.map(|session| session.instance).find(|instance| *instance != holder.instance)
     }
 
-    /// Notes who got an order. A repetition gives a working holder no more time.
+    /// Records the instance that got an order as the holder. Resending an order does not extend the time of a holder
+    /// that is still working.
     pub(super) fn sent(&mut self, order: &Order, sessions: &Sessions, now: Timestamp) {
         let Some(instance) = order.target(sessions).map(|session| session.instance) else { return };
         let new = Holder { instance, progress: Progress::Working, until: now + LEFT_TO_HOLDER.get() };
@@ -75,14 +82,15 @@ impl Holders {
         }
     }
 
-    /// An instance could not end a branch.
+    /// Notes that an instance could not finish a branch. If it was the holder, other instances may now try.
     pub(super) fn failed(&mut self, gid: Gid, branch: BranchId, from: InstanceId, now: Timestamp) {
         if let Some(holder) = self.by_branch.get_mut(&(gid, branch)).filter(|it| it.instance == from) {
             (holder.progress, holder.until) = (Progress::Failed, now);
         }
     }
 
-    /// A branch has ended. If its resource `has_copies`, one of them may have listed it just before.
+    /// Notes that a branch has ended. If its resource has several instances (`has_copies`), the entry is kept briefly,
+    /// because another instance may have listed the branch just before and be about to ask.
     pub(super) fn ended(&mut self, gid: Gid, branch: BranchId, has_copies: bool, now: Timestamp) {
         if !has_copies {
             self.by_branch.remove(&(gid, branch));
@@ -91,7 +99,8 @@ impl Holders {
         }
     }
 
-    /// Whether an instance that has only found the branch must wait for its holder.
+    /// Whether the decision must be withheld from an instance that has found the branch in a scan, because the branch
+    /// has a holder.
     pub(super) fn is_held(&self, gid: Gid, branch: BranchId, sessions: &Sessions, now: Timestamp) -> bool {
         self.by_branch.get(&(gid, branch)).is_some_and(|holder| {
             now < holder.until
@@ -99,8 +108,9 @@ impl Holders {
         })
     }
 
-    /// The same for a commit of another living owner, which alone knows the holder. That owner may reach no instance, so
-    /// this wait ends too.
+    /// Like `is_held`, for a commit that another running coordinator owns. Only that coordinator knows the holder, so
+    /// we withhold the commit for a fixed time. The time is limited because that coordinator may be unable to reach any
+    /// instance.
     pub(super) fn is_held_elsewhere(
         &mut self,
         id: TransactionId,
@@ -118,7 +128,8 @@ impl Holders {
         now < *self.asked.entry((id.gid, branch)).or_insert(now) + patience.get()
     }
 
-    /// Drops what is no longer needed. An abort's hook may outlast its transaction.
+    /// Drops entries that are no longer needed. A holder is kept until its time is over even if its transaction is
+    /// closed, because an abort hook may still be running then.
     pub(super) fn tidy(&mut self, is_open: impl Fn(Gid) -> bool, now: Timestamp) {
         if now >= self.tidy_at {
             self.tidy_at = now + TIDY_EVERY;

@@ -100,7 +100,7 @@ export class Block {
     }
   }
 
-  /** Accepts the branches of a called service. */
+  /** Adds the branches of a called service to the transaction. A savepoint cannot undo that service's work. */
   enlist(branches: string): void {
     if (this.#isRolledBack) {
       throw this.transaction.doom(new TransactionAborted("a service has worked for a block that was rolled back"));

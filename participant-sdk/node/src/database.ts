@@ -63,7 +63,7 @@ export class Connection {
     }
   }
 
-  /** Sends one of the gateway's calls. */
+  /** Calls one of the gateway's SQL functions, such as `pactum.enter`, and returns its result. */
   async call(name: "enter" | "turn" | "finish" | "outcome", ...values: [string] | []): Promise<string> {
     const result = await this.query(`SELECT pactum.${name}(${values.length ? "$1" : ""}) AS answer`, values);
     return result.rows[0].answer;

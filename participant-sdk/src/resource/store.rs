@@ -65,7 +65,8 @@ pub trait Store: Send + Sync + 'static {
 
     /// Lists all ids that are saved, by any process. Other names in the list are ignored.
     ///
-    /// This is called several times for each transaction, and twice a second, so it must be cheap. Its future may be dropped.
+    /// The SDK calls this hook several times for each transaction, and twice a second besides, so it must be cheap. The
+    /// SDK may drop its future before it completes.
     ///
     /// # Errors
     /// If it fails or hangs for about 2 s, the store counts as down, and transactions that need it fail at once.

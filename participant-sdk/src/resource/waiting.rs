@@ -32,7 +32,8 @@ use crate::session::resource::HookError;
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CatchUpError {
-    /// A prepared branch cannot end because a database or the log is down, or it has not ended within 10 s.
+    /// A prepared branch cannot end because a database or the log is down, or it has not ended in time. The time limit
+    /// is 10 s, or the coordinators' `unknown_bound` if that is longer.
     #[error("{resource} is behind: the branch {branch} is still prepared, and {problem}. See `pactum tx show {}`", branch.id.gid)]
     Behind {
         /// The database.
@@ -42,7 +43,7 @@ pub enum CatchUpError {
         /// A message that says why the branch's transaction has not finished.
         problem: String,
     },
-    /// The database is down, or did not list its prepared branches within 10 s.
+    /// The database is down, or did not list its prepared branches within the same time limit.
     #[error("{resource} may be behind, and does not list its prepared branches: {problem}")]
     Database {
         /// The database's name.

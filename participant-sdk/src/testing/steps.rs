@@ -1,4 +1,4 @@
-//! Stops a future between two of its steps, so that a test can make something else happen there.
+//! Pauses a future at one of its await points, so that a test can make something else happen at that moment.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -32,6 +32,8 @@ where
             let answer = timeout(limit, call(connection));
             calls.push(async move { (name, answer.await) });
         }
+
+        // Wait for any call to end. If none ends soon and a coordinator is left, ask that one too.
         let ended = tokio::select! {
             biased;
             ended = calls.next() => ended,

@@ -1,7 +1,9 @@
-//! The parts that are known to be down, so that no request queues behind them.
+//! Tracks which resources, and whether the log, are known to be down, so that requests fail instead of queueing for
+//! them.
 //!
-//! The shell declares an *outage* when the log or a resource has not answered for the *patience*. An outage chooses only
-//! between waiting and an error (law 6), so a wrong one costs requests and never rows:
+//! The shell declares an *outage* when the log or a resource has not answered for a configured time, the *patience*. An
+//! outage only decides whether a request waits or fails (law 6). So a false alarm makes requests fail, but never
+//! affects data:
 //!
 //! | A transaction that needs the part | What happens |
 //! |---|---|
@@ -14,8 +16,8 @@ use std::sync::Arc;
 
 use crate::id::{Branch, Gid, InstanceId, ResourceName};
 
-/// The current outages. Each has a sentence for people that names the part. Drivers give no code for a failed login, so
-/// the Django package looks for the words " is down: " to stop waiting.
+/// The current outages. Each has a message for users that names what is down. Do not change the words " is down: " in
+/// it. The Django package looks for them to stop waiting, because drivers give no error code for a failed login.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Outages {
     log: Option<Arc<str>>,
@@ -28,7 +30,8 @@ impl Outages {
         self.log = Some(format!("the decision log is down: {problem}").into());
     }
 
-    /// Adds a resource that this instance cannot reach. [`InstanceId::NIL`] stands for all of its instances, if it has any.
+    /// Adds the outage of a resource that `instance` cannot reach. [`InstanceId::NIL`] means that no instance can reach
+    /// the resource, or that it has none.
     pub fn add_resource(&mut self, resource: &ResourceName, instance: InstanceId, problem: &str) {
         self.resources.entry(resource.clone()).or_default().insert(instance, describe(resource, problem));
     }
@@ -38,29 +41,30 @@ impl Outages {
         self.log.is_none() && self.resources.is_empty()
     }
 
-    /// The outage of the log.
+    /// The message of the log's outage, if the log is down.
     pub fn of_log(&self) -> Option<&Arc<str>> {
         self.log.as_ref()
     }
 
-    /// The outage that keeps a branch from being finished: at its own instance, or at all. One copy of a service that is cut
-    /// off stalls no branch of the other copies.
+    /// Returns the outage that keeps a branch from being finished: either the branch's own instance cannot reach the
+    /// resource, or no instance can. If only one instance of a service is cut off, the branches of the other instances
+    /// are not affected.
     pub fn of_branch(&self, branch: &Branch) -> Option<&Arc<str>> {
         self.of_instance(branch).or_else(|| self.resources.get(&branch.resource)?.get(&InstanceId::NIL))
     }
 
-    /// The outage at a branch's own instance, which alone can prepare it.
+    /// Returns the outage of the instance that enlisted the branch. Only that instance can prepare it.
     pub(crate) fn of_instance(&self, branch: &Branch) -> Option<&Arc<str>> {
         self.resources.get(&branch.resource)?.get(&branch.instance)
     }
 }
 
-/// The sentence for the outage of a resource.
+/// Builds the message for the outage of a resource.
 pub fn describe(resource: &ResourceName, problem: &str) -> Arc<str> {
     format!("{resource} is down: {problem}").into()
 }
 
-/// The sentence for a statement that has waited for a lock of a stalled transaction.
+/// Builds the error message for a statement that was waiting for a lock of a stalled transaction.
 pub fn describe_lock(resource: &ResourceName, holder: Gid, outage: &str) -> String {
     format!("transaction {holder} keeps a lock in {resource} while {outage}")
 }

@@ -1,4 +1,4 @@
-//! The causes of problems, before any transaction is given to them.
+//! Collects the causes of problems. `list.rs` then assigns the waiting transactions to them.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
@@ -9,11 +9,13 @@ use super::Findings;
 use crate::problems::kind::{self, Kind, LOG};
 use crate::problems::note::{Cluster, NodeNote};
 
-/// The kinds that only a coordinator with a participant of the resource can find.
+/// The kinds of problem that a coordinator can find only by asking a participant of the resource, which must be
+/// attached to it.
 const FOUND_BY_ASKING: [Kind; 5] =
     [kind::DATABASE_UNFIT, kind::MESSAGES_WAITING, kind::OTHER_CLUSTER, kind::QUARANTINED, kind::UNANSWERED];
 
-/// The causes that this coordinator has found, that any coordinator has observed, and that are marked in the log.
+/// Collects the causes from three sources: this coordinator's findings, the notes of all coordinators, and the marks in
+/// the log.
 pub(super) fn all(findings: &Findings, cluster: &Cluster) -> Vec<v1::Problem> {
     let mut all = findings.problems.clone();
     all.extend(findings.waiting.iter().filter_map(|(one, _)| of_waiting(one)));
@@ -26,7 +28,8 @@ pub(super) fn all(findings: &Findings, cluster: &Cluster) -> Vec<v1::Problem> {
     let observed = cluster.nodes().into_iter().flat_map(|note| &note.observed);
     all.extend(observed.filter(|problem| !is_back(problem)).cloned());
 
-    // A resource that is attached here was just asked, which is newer than any note.
+    // Take another coordinator's findings only for resources that are not attached here. Those that are attached here
+    // were just asked, which is more recent than any note.
     let mut asked = resources(&cluster.own);
     for note in &cluster.others {
         let only_there: BTreeSet<&str> = resources(note).difference(&asked).copied().collect();
@@ -35,7 +38,7 @@ pub(super) fn all(findings: &Findings, cluster: &Cluster) -> Vec<v1::Problem> {
                 && FOUND_BY_ASKING.iter().any(|kind| kind.includes(problem))
         };
         all.extend(note.listed.iter().filter(is_only_there).map(|problem| v1::Problem {
-            // Waiting transactions are counted again here.
+            // Reset the count, because this coordinator counts the waiting transactions itself.
             transactions_affected: 0,
             ..problem.clone()
         }));
@@ -50,7 +53,8 @@ fn resources(note: &NodeNote) -> BTreeSet<&str> {
     note.attached.iter().map(|attached| attached.resource.as_str()).collect()
 }
 
-/// The problem that an entry of what waits stands for, unless it is a transaction or has a better source.
+/// Converts a waiting entry into a problem. Returns `None` for an entry that is no cause for concern, for a
+/// transaction, and for kinds that are reported from elsewhere.
 fn of_waiting(one: &v1::Waiting) -> Option<v1::Problem> {
     let resource = one.resources.first().map(String::as_str);
     let (kind, part) = match (one.kind(), ReportKind::try_from(one.kind)) {
@@ -66,7 +70,7 @@ fn of_waiting(one: &v1::Waiting) -> Option<v1::Problem> {
     (one.concern() > Concern::None).then(|| told(kind, part, one))
 }
 
-/// A problem with the words, the concern and the age of an entry of what waits.
+/// Creates a problem that takes its texts, its concern and its age from a waiting entry.
 pub(crate) fn told(kind: Kind, part: &str, one: &v1::Waiting) -> v1::Problem {
     let problem = kind.at(part, &one.text);
     v1::Problem {
@@ -77,7 +81,8 @@ pub(crate) fn told(kind: Kind, part: &str, one: &v1::Waiting) -> v1::Problem {
     }
 }
 
-/// The causes that show only in a waiting transaction: a branch has no participant anywhere, or its hook fails.
+/// Finds the causes that only a waiting transaction reveals: a branch's resource has no participant at any coordinator,
+/// or the hook that finishes the branch keeps failing.
 pub(super) fn of_transaction(
     one: &v1::Waiting,
     findings: &Findings,
@@ -85,11 +90,13 @@ pub(super) fn of_transaction(
 ) -> Vec<v1::Problem> {
     let transaction = one.id.as_ref().and_then(|id| findings.transactions.get(&id.gid));
     let branches = transaction.into_iter().flat_map(|transaction| &transaction.branches);
+
     let cause = |status: &v1::BranchStatus| {
         let resource = &status.branch.as_ref()?.resource;
         if status.outcome() != v1::BranchOutcome::Unspecified || !one.resources.contains(resource) {
             return None;
         }
+
         let problem = if !is_attached(resource) {
             absent(resource)
         } else if !status.last_error.is_empty() {
@@ -108,7 +115,7 @@ pub(crate) fn absent(resource: &str) -> v1::Problem {
         .at(resource, &format!("{resource} has unfinished branches, and no participant is attached for it"))
 }
 
-/// When an entry began to wait; now, if that is not known.
+/// Returns when an entry began to wait, or the current time if that is unknown.
 pub(crate) fn began(one: &v1::Waiting) -> SystemTime {
     let age = one.age.and_then(|age| Duration::try_from(age).ok()).unwrap_or_default();
     SystemTime::now().checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH)

@@ -1,4 +1,5 @@
-//! Tells the other coordinators what this one sees, and hears what they see. See [`crate::problems`].
+//! Exchanges notes with the other coordinators through the log, so that each can show the state of the whole cluster.
+//! See [`crate::problems`].
 //!
 //! A note is written only when it has changed, so an idle cluster costs the log one read a minute.
 
@@ -24,28 +25,29 @@ use crate::problems::kind::{VIOLATION, host_of, plain_name};
 use crate::problems::note::{self, Cluster, MARK, NODE, NodeNote};
 use crate::problems::vanished;
 
-/// The notes are read at least this often, to notice that the log has lost them.
+/// The notes are read at least this often, so that we notice if the log has lost them.
 const READ_EVERY: Duration = Duration::from_mins(1);
 
-/// The most marks in the log. With so many, more would tell an operator nothing.
+/// The maximum number of marks in the log. Further marks would tell an operator nothing new.
 const MARKS_MAX: usize = 2000;
 
-/// What this coordinator needs to keep its notes.
+/// The state that this coordinator needs to write and read notes.
 #[derive(Debug)]
 pub(crate) struct NoteKeeper {
     pub(super) board: Board,
-    /// This process.
+    /// The description of this process.
     node: v1::Node,
-    /// Held during an exchange.
+    /// The mutex is held for the whole of an exchange, so that exchanges do not overlap.
     exchanged: Mutex<Exchanged>,
 }
 
-/// The state after the last exchange.
+/// What this coordinator remembers from its last exchange of notes.
 #[derive(Debug, Default)]
 struct Exchanged {
-    /// How many violations of the protocol were marked.
+    /// How many protocol violations this coordinator had counted, and so has already marked.
     violations: u64,
-    /// Whether a note was too young to be judged.
+    /// Whether a note about a vanished process was too recent to act on, so that the next exchange must read the notes
+    /// again.
     must_look_again: bool,
 }
 
@@ -69,7 +71,8 @@ impl NoteKeeper {
 impl Admin {
     /// Keeps the notes up to date for as long as the coordinator runs.
     pub(crate) async fn keep_notes(self) {
-        // With the default times, this is between two heartbeats, so that both can use one connection.
+        // Start with an offset. With the default timers, exchanges then fall between two heartbeats, so that both can
+        // use the same connection.
         sleep(NOTES_PERIOD.get() / 4).await;
         loop {
             self.exchange_notes(READ_EVERY).await;
@@ -77,13 +80,14 @@ impl Admin {
         }
     }
 
-    /// Removes our note, so that the others do not take this stop for a crash. Call it while the coordinator drains.
+    /// Removes this coordinator's note, so that the others do not mistake its shutdown for a crash. Call this while the
+    /// coordinator drains.
     pub(crate) async fn remove_own_note(&self) {
         self.exchange_notes(Duration::MAX).await;
     }
 
-    /// Writes what has changed, and returns all that is known. The others' notes are at most `age_max` old, or a problem says
-    /// why they are not.
+    /// Writes the notes that have changed, and returns the state of the cluster. The other coordinators' notes were
+    /// read at most `age_max` ago. If that was not possible, the result contains a problem that says why.
     pub(super) async fn exchange_notes(&self, age_max: Duration) -> Cluster {
         if !self.lifecycle.is_log_available() {
             return self.cluster(self.own_note().await);
@@ -101,7 +105,8 @@ impl Admin {
         self.cluster(own)
     }
 
-    /// If this is cancelled, the next call does the same again.
+    /// Reads the notes and writes the changes. Cancelling this is safe, because the next call repeats the unfinished
+    /// work.
     async fn exchange(&self, age_max: Duration) -> Result<Cluster, DecisionLogError> {
         let (board, registry) = (&self.notes.board, &self.registry);
         let mut exchanged = self.notes.exchanged.lock().await;
@@ -125,7 +130,7 @@ impl Admin {
         let mut changes = self.new_marks(&cluster, marks);
         changes.extend(self.change_of(&cluster.own).map(|content| (board.own_name.clone(), content)));
 
-        // A participant inside this process has not vanished.
+        // Ignore participants inside this process. The process is still running, so they have not vanished.
         let outside =
             departed.values().filter(|gone| gone.node.name != self.notes.node.name).cloned().collect();
         let (of_vanished, must_look_again) = vanished::update(&cluster, self.ended_nodes(), outside);
@@ -147,7 +152,8 @@ impl Admin {
         self.lifecycle.members().iter().any(|member| member.incarnation.as_uuid().as_bytes() == incarnation)
     }
 
-    /// The notes of other coordinators that do not run. Without an incarnation of our own, we cannot tell.
+    /// Returns the notes of other coordinators that are no longer running. Returns none while this coordinator is
+    /// draining or has no incarnation, because it cannot tell then which others are running.
     fn ended_nodes(&self) -> Vec<note::Read<NodeNote>> {
         let board = &self.notes.board;
         let can_tell = self.lifecycle.own().is_some() && !self.lifecycle.is_draining();
@@ -158,7 +164,7 @@ impl Admin {
         nodes
     }
 
-    /// The new content of our note, if it has changed.
+    /// Returns the new content of this coordinator's note, or `None` if there is nothing to write.
     fn change_of(&self, own: &NodeNote) -> Option<Vec<u8>> {
         let board = &self.notes.board;
         let stored = board.notes().remove(&board.own_name).map(|note| note.content).unwrap_or_default();
@@ -170,7 +176,7 @@ impl Admin {
         (content != stored).then_some(content)
     }
 
-    /// The mark for new violations of the protocol, unless an earlier one is still there.
+    /// Creates a mark for new protocol violations, unless this process already has one that was not dismissed.
     fn violation(&self, cluster: &Cluster, count: u64) -> Option<(String, v1::Problem)> {
         let v1::Node { name, host, .. } = &self.notes.node;
         let cause =
@@ -180,7 +186,8 @@ impl Admin {
         is_new.then(|| (format!("{MARK}{}/{}/{count}", mark.id, self.notes.board.own_name), mark))
     }
 
-    /// An event can be reported again, also to other coordinators. It is marked once, so that a dismissed mark stays away.
+    /// Selects the marks that are not in the log yet. The same event can be reported repeatedly, and to several
+    /// coordinators. It is marked only once, so that a dismissed mark does not come back.
     fn new_marks(&self, cluster: &Cluster, marks: BTreeMap<String, v1::Problem>) -> NoteChanges {
         let known = self.notes.board.notes();
         let new = marks.into_iter().filter(|(name, _)| !known.contains_key(name));

@@ -1,7 +1,8 @@
 //! The tracing spans of open transactions.
 //!
-//! The `traceparent` comes with a begin, a commit, a submit or a description. The spans start later, with the first
-//! message to a branch, so that they mean the same for all kinds of application.
+//! An application sends its `traceparent` with a begin, a commit, a submit or a description of the transaction. The
+//! spans always start later, with the first message to a branch, so that they cover the same work however the
+//! application began the transaction.
 
 use std::time::SystemTime;
 
@@ -13,7 +14,8 @@ use super::TransactionProgress;
 use crate::trace::{Span, SpanKind, SpanRef, Started, Tracer};
 
 impl TransactionProgress {
-    /// The application has named its span. A later one replaces it, until the transaction's own span has started.
+    /// Records the application's span as the parent of the transaction's span. A later call replaces the parent, unless
+    /// the transaction's span has already started.
     pub(in crate::shard) fn trace_beneath(&mut self, gid: Gid, traceparent: &str) {
         if self.spans.tracer.is_on()
             && let Some(parent) = SpanRef::sampled(traceparent)
@@ -24,7 +26,7 @@ impl TransactionProgress {
         }
     }
 
-    /// The commit of a transaction was read from the log, with this `traceparent`.
+    /// Starts tracing a committed transaction that was recovered from the log. `traceparent` is the one in its record.
     pub(super) fn trace_recovered(&mut self, gid: Gid, traceparent: &str) {
         if self.spans.tracer.is_on()
             && let Some(original) = SpanRef::sampled(traceparent)
@@ -33,7 +35,8 @@ impl TransactionProgress {
         }
     }
 
-    /// Forgets the `traceparent` of each request that has opened no transaction. All orders must have been recorded.
+    /// Forgets the `traceparent` of each request that has not opened a transaction. Call this only after all of the
+    /// core's commands were recorded, since that is what marks a transaction as open.
     pub(in crate::shard) fn forget_unused_traces(&mut self) {
         for gid in self.newly_traced.drain(..).filter(|gid| !self.open.contains_key(gid)) {
             self.traced.remove(&gid);
@@ -57,7 +60,8 @@ impl TransactionProgress {
         }
     }
 
-    /// The `traceparent` for a Prepare, instead of the application's, if the transaction is traced.
+    /// If the transaction is traced, returns the `traceparent` of this branch's prepare span. It is sent with the
+    /// Prepare instead of the application's.
     pub(in crate::shard) fn traceparent(&self, gid: Gid, branch: BranchId) -> Option<String> {
         let traced = self.traced.get(&gid)?;
         Some(traced.children[traced.place("prepare", Some(branch))?].1.span.id.traceparent())
@@ -68,7 +72,7 @@ impl TransactionProgress {
 #[derive(Debug)]
 pub(super) struct Spans {
     tracer: Tracer,
-    /// The time of day at the shards' origin.
+    /// The time of day that corresponds to the shards' timestamp zero.
     origin: SystemTime,
 }
 
@@ -80,13 +84,13 @@ struct OpenSpan {
 }
 
 impl Spans {
-    /// `now` is the time since the shards' origin.
+    /// `now` is the current time as a timestamp of the shards.
     pub(super) fn new(tracer: Tracer, now: Timestamp) -> Self {
         let today = SystemTime::now();
         Self { tracer, origin: today.checked_sub(now.since_origin()).unwrap_or(today) }
     }
 
-    /// A span that begins now, and of which the tracer knows nothing yet.
+    /// Builds a span that begins now. The span is not passed to the tracer yet.
     fn draft(&self, name: &'static str, parent: Option<SpanRef>, now: Timestamp) -> Span {
         let start = self.origin + now.since_origin();
         Span {
@@ -125,16 +129,17 @@ pub(super) struct Traced {
     gid: Gid,
     origin: Origin,
     own: Option<OpenSpan>,
-    /// Each with its branch. The span of the decision has none.
+    /// The open child spans, each with its branch. The span of the decision has no branch.
     children: Vec<(Option<BranchId>, OpenSpan)>,
 }
 
-/// How the application's span is related to the transaction's.
+/// How the application's span is related to the transaction's span.
 #[derive(Clone, Copy, Debug)]
 enum Origin {
-    /// It is the parent.
+    /// The application's span is the parent.
     Application(SpanRef),
-    /// It has ended long ago, so a new trace links to it.
+    /// The transaction was recovered from the log. The application's span ended long ago, so a new trace starts and
+    /// links to it.
     Recovery(SpanRef),
 }
 
@@ -160,7 +165,8 @@ impl Traced {
         })
     }
 
-    /// Begins a child span, unless it exists already because of an earlier attempt. Branches for calls get none.
+    /// Begins a child span, unless an earlier attempt has already begun it. A branch that only stands for a call to a
+    /// service gets no span.
     pub(super) fn begin(
         &mut self,
         name: &'static str,

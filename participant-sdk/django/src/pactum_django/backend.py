@@ -109,7 +109,8 @@ class PactumMixin(BaseDatabaseWrapper):
     rollback_exc: BaseException | None
 
     def __init__(self, settings_dict: dict[str, Any], alias: str = DEFAULT_DB_ALIAS) -> None:
-        # A gateway that stops closes a connection at this check, and Django opens a new one.
+        # Turn health checks on. A gateway that is shutting down closes the connection during this check, and Django
+        # then opens a new one.
         settings_dict["CONN_HEALTH_CHECKS"] = True
         self.creation_class = type("DatabaseCreation", (testing.Creation, self.creation_class), {})
         super().__init__(settings_dict, alias)
@@ -180,6 +181,7 @@ class PactumMixin(BaseDatabaseWrapper):
         opened, of_test = dict(self._opened), self.test_blocks
         if len(self.atomic_blocks) == of_test:
             self.work = Work.NONE
+
         if of_test:
             of_program = self.savepoint_ids[of_test - 1 :]
             opened = dict(itertools.dropwhile(lambda item: item[0] not in of_program, opened.items()))
@@ -187,6 +189,7 @@ class PactumMixin(BaseDatabaseWrapper):
             self.savepoint_ids.insert(0, BEGINNING)
         else:
             opened, self.in_atomic_block, self.commit_on_exit = {}, True, True
+
         self.atomic_blocks.insert(of_test, transaction.atomic(self.alias))
         self.shared, self.rollback_exc = shared, None
         return opened

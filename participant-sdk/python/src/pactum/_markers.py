@@ -98,7 +98,7 @@ DELETE FROM pactum_participant.marker WHERE ctid = ANY (ARRAY(
 
 
 def install_sql() -> str:
-    """One statement that creates the tables, unless that would stop a subscriber of logical replication."""
+    """Returns one statement that creates the tables. It fails if they would stop a logical replication subscriber."""
     guard = files("pactum").joinpath("publications.sql").read_text(encoding="utf-8")
     return guard.replace("{schema}", "pactum_participant").replace("{code}", _PUBLISHED).replace("{statements}", TABLES)
 

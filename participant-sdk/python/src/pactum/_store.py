@@ -22,9 +22,10 @@ class Store(Generic[Change]):
     """A store of your own that takes part in transactions. Pass it to :func:`connect` among the ``databases``.
 
     ``name`` is the resource's name, which must be the same in all processes that use this storage.
-    ``hooks`` is an object with the four methods of :class:`StoreHooks`. You can test it with :func:`pactum.testing.check_store`.
-    Async hooks run on the event loop that calls :func:`connect`. If no loop is running then, they run on the loop that
-    created this object.
+
+    ``hooks`` is an object with the four methods of :class:`StoreHooks`, which you can test with
+    :func:`pactum.testing.check_store`. Async hooks run on the event loop that calls :func:`connect`. If no loop is
+    running then, they run on the loop that created this object.
 
     You promise that only these hooks finish a branch. Pactum does not notice if somebody deletes a branch by hand.
 

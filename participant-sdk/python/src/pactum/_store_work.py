@@ -52,6 +52,7 @@ class StoreWork(Work[list[object]]):
                 self._note_user(context)
                 self._adding.add(addition)
                 self._changes.append(change)
+
             await self._join(context, in_loop=in_loop)
             self.ensure_open()
         except BaseException as error:

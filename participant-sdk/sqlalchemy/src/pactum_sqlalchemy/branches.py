@@ -70,6 +70,7 @@ def enter(engine: Engine, isolation: str | None, options: dict[str, object]) -> 
 
     given = {name: value for name, value in options.items() if value is not None}
     query = urlencode(given | {"savepoints": "sa_savepoint_"})
+
     while True:
         branch = Branch(engine)
         try:

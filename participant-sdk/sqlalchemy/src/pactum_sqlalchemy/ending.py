@@ -85,7 +85,7 @@ class Commit:
         try:
             root.connection.commit()
         except Exception as error:
-            # Only a lost connection or a server shutdown leaves the outcome open. Any other error means an abort.
+            # Only these errors, such as a lost connection, leave the outcome open. Any other error means an abort.
             state = sqlstate(error)
             if state[:2] not in ("", "08", "57", "HY"):
                 raise

@@ -77,6 +77,7 @@ class Levels:
         # Avoid SQLAlchemy's rollback if a connection has already left its transaction, because that gives a warning.
         has_ended = level.native.is_active and not all(each.in_transaction() for each in self.connections)
         level.needs_restoring |= has_ended
+
         try:
             self.restore_objects()
             if has_ended:

@@ -50,6 +50,8 @@ impl ServerWait {
         used: Used,
     ) -> Option<Self> {
         let runtime = Handle::try_current().ok()?;
+
+        // sqlx sends no new command before it has read the answers to earlier ones.
         let has_queued_rollback = connection.should_flush();
         match clear_the_way(connection.flush(), context.time_left()) {
             Some(Ok(())) => {}

@@ -10,7 +10,8 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{block_in_place, unconstrained};
 use tokio::time::timeout;
 
-/// Sends a command without waiting for its answer, which the driver skips before the next statement.
+/// Sends a command by polling its future once, without waiting for the answer. The driver reads and discards that
+/// answer before the next statement.
 pub(in crate::resource) fn send_ahead(command: impl Future) {
     unconstrained(command).now_or_never();
 }

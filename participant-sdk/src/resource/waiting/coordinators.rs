@@ -74,6 +74,7 @@ pub(super) async fn decided(
                 v1::GetDecidedRequest { ids: ids.iter().copied().map(Into::into).collect(), with_branches };
             async { DecisionsServiceClient::new(connection).get_decided(request).await }
         };
+
         let answer = ask(coordinators, &ids[0], call).await?;
         for id in answer.unclear {
             found.insert(id.try_into().map_err(malformed)?, Decided::Unclear);

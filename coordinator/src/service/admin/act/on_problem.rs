@@ -1,7 +1,8 @@
-//! Acts on a problem: one plan, and one beginning and one end in the audit, for all of its transactions.
+//! Performs an operator's action on all transactions of a problem. The action has a single plan, and one pair of
+//! entries in the audit trail for its beginning and its end.
 //!
-//! Each transaction is still judged by the rules of its own act, just before it is changed. All of these acts may be repeated, so
-//! two operators who act at once do no harm.
+//! Just before a transaction is changed, it is still checked by the same rules as for an action on that transaction
+//! alone. All of these actions are safe to repeat, so two operators who act at the same time do no harm.
 
 use std::collections::BTreeMap;
 
@@ -24,13 +25,13 @@ use crate::error::ServiceError;
 use crate::problems::kind::PROCESS_VANISHED;
 use crate::problems::note::{Cluster, Driven};
 
-/// How many transactions are changed at once.
+/// How many transactions are changed concurrently.
 const AT_ONCE: usize = 32;
 
-/// So much of each transaction's refusal is kept, so that those of all transactions fit into one entry of the audit.
+/// The reason why a transaction was not changed is cut to this length, so that all reasons fit into one audit entry.
 const WHY_BYTES_MAX: usize = 120;
 
-/// Each action, and its name in the audit.
+/// Each action's name in requests, and its name in the audit trail.
 const ACTIONS: [(&str, &str); 4] =
     [("retry", "retry-all"), ("unblock", "unblock-all"), ("forget", "forget-all"), ("dismiss", "dismiss")];
 
@@ -38,12 +39,12 @@ const ACTIONS: [(&str, &str); 4] =
 #[derive(Debug)]
 struct ProblemPlan {
     problem: v1::Problem,
-    /// The name in the audit.
+    /// The action's name in the audit trail.
     name: &'static str,
     shown: v1::Plan,
-    /// One for each transaction.
+    /// The action to perform on each of the problem's transactions.
     acts: Vec<Act>,
-    /// The notes to remove.
+    /// The names of the notes that a dismissal removes from the log.
     notes: Vec<String>,
     cluster: Cluster,
 }
@@ -57,7 +58,7 @@ impl Admin {
         Ok(v1::PlanProblemActResponse { plan: Some(plan.shown) })
     }
 
-    /// Does what was planned. It runs to its end even if the caller disconnects.
+    /// Performs a planned action. It runs in its own task, so it completes even if the caller disconnects.
     pub(in crate::service::admin) async fn performed_for_problem(
         &self,
         request: Request<v1::PerformProblemActRequest>,
@@ -140,7 +141,7 @@ impl Admin {
         let targets: Vec<String> =
             plan.acts.iter().map(Act::target).chain(plan.notes.iter().cloned()).collect();
 
-        // After a forget, only the audit has the heuristic outcomes.
+        // Copy the heuristic outcomes into the audit entry, because `forget` deletes them from the log.
         let outcomes = self
             .log
             .heuristics(&gids(problem).collect::<Vec<_>>())
@@ -168,7 +169,7 @@ impl Admin {
         })
     }
 
-    /// Also returns why each transaction that is left was not changed.
+    /// Performs all acts. Returns the overall result, and the reason for each transaction that was not changed.
     async fn act_on_each(
         &self,
         acts: &[Act],
@@ -208,7 +209,8 @@ impl Admin {
             Ok(work @ (Work::Retry { .. } | Work::Unblock { .. } | Work::Forget { .. })) => {
                 self.carry_out(work, reason).await
             }
-            // An unblock is requested as an overrule, and would become one if its branch no longer waited.
+            // Refuse any other kind of work. An unblock is requested as an overrule, and would be planned as a real
+            // overrule if its branch were no longer waiting.
             Ok(_) => {
                 End::Refused(Refusal::new(ErrorCode::PlanChanged, "its branch no longer waits for another"))
             }
@@ -229,8 +231,9 @@ impl Admin {
     }
 }
 
-/// The end of an act for which this coordinator has found nothing to do. The transaction has ended meanwhile, unless another
-/// coordinator works on it without a commit record.
+/// The result of an act for which this coordinator has found nothing to do. Usually the transaction has ended
+/// meanwhile, which counts as done. But a retry is refused if another coordinator is working on the transaction and the
+/// log has no commit record, because only that coordinator can retry it.
 fn without_work(act: &Act, cluster: &Cluster) -> End {
     let Act::Retry { gid } = act else { return End::Done(String::new()) };
     let gid = gid.parse::<Gid>().ok();
@@ -269,7 +272,7 @@ fn acts(problem: &v1::Problem, action: &str, blocked: &BTreeMap<Gid, Blocked>) -
     gids(problem).filter_map(act).collect()
 }
 
-/// The notes that a problem comes from.
+/// Returns the names of the notes in the log from which a problem stems.
 fn notes(problem: &v1::Problem, cluster: &Cluster) -> Vec<String> {
     let marks = cluster.marks.iter().filter(|mark| mark.content.id == problem.id).map(|mark| &mark.name);
     let vanished =
@@ -304,7 +307,8 @@ fn describe(problem: &v1::Problem, action: &str, acts: &[Act], notes: &[String])
         ),
     };
 
-    // A retry risks nothing, so it need not be planned again when more transactions wait.
+    // The hash of a retry leaves out the transactions. A retry has no risk, so its plan stays valid when more
+    // transactions start waiting.
     let targets = acts.iter().filter(|_| action != "retry").map(Act::target).chain(notes.iter().cloned());
     let hashed: Vec<String> = ["pactum problem plan 1", action, &problem.id]
         .map(str::to_owned)

@@ -1,4 +1,5 @@
-//! Shows transactions that another coordinator works on as that coordinator sees them.
+//! Completes the display of a transaction that another coordinator is working on, with the details from that
+//! coordinator's note.
 
 use pactum_core::id::Gid;
 use pactum_proto::v1::{self, TransactionState};
@@ -31,7 +32,8 @@ impl Admin {
         }
     }
 
-    /// The only transaction of another coordinator that fits an id or a part of one.
+    /// Finds a transaction of another coordinator by its id, or by a part of its id. Returns `None` unless exactly one
+    /// matches.
     pub(in crate::service::admin) async fn driven_elsewhere_as(&self, name: &str) -> Option<v1::Transaction> {
         let given = given_id(name).ok()?;
         let fits = |there: &v1::Transaction| {
@@ -52,7 +54,7 @@ impl Admin {
 
 fn add_progress(shown: &mut v1::Transaction, there: &v1::Transaction) {
     shown.steps.clone_from(&there.steps);
-    // The note may be older than the record in the log.
+    // Take these fields only if the states agree, because the note may be older than the record in the log.
     if shown.state == there.state {
         shown.waits_for.clone_from(&there.waits_for);
         shown.next_attempt_in = there.next_attempt_in;

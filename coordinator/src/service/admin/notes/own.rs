@@ -1,4 +1,5 @@
-//! This coordinator's note: what it knows without asking the log or a participant.
+//! Builds this coordinator's note for the other coordinators, from what it knows without asking the log or a
+//! participant.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use crate::problems::list::causes;
 use crate::problems::note::{Driven, NodeNote};
 use crate::problems::onsets::LIST_VALID;
 
-/// The most transactions in a note, and the most of them with their steps. The oldest come first.
+/// A note lists at most `DRIVEN_MAX` transactions, oldest first. Only the first `WITH_STEPS_MAX` of them include their
+/// steps.
 const DRIVEN_MAX: usize = 256;
 const WITH_STEPS_MAX: usize = 16;
 
@@ -33,6 +35,7 @@ impl Admin {
 
         let mut observed = self.problems_of_node();
         observed.extend(self.problems_of_resources());
+
         NodeNote {
             node: self.notes.node.clone(),
             incarnation: self
@@ -49,13 +52,13 @@ impl Admin {
         }
     }
 
-    /// A problem of this process.
+    /// Creates a problem that concerns this process.
     pub(in crate::service::admin) fn problem_here(&self, kind: Kind, cause: &str) -> v1::Problem {
         let v1::Node { name, host, .. } = &self.notes.node;
         v1::Problem { host: host.clone(), ..kind.at(name, &format!("{name} {cause}")) }
     }
 
-    /// The problem of a coordinator that must answer from old notes.
+    /// Creates the problem which says that the notes could not be exchanged, so that the list may be out of date.
     pub(super) fn notes_not_exchanged(&self, why: &str) -> v1::Problem {
         let name = &self.notes.node.name;
         let cause = format!(
@@ -65,7 +68,8 @@ impl Admin {
         v1::Problem { next: next.to_owned(), ..kind::NOTES_MISSING.at(LOG, &cause) }
     }
 
-    /// False during a start or a stop, which are no problem, and while the log is down, which is a problem of its own.
+    /// Whether it is a problem if this coordinator is not ready. It is not during startup or shutdown, nor while the
+    /// log is down, which is reported as a problem of its own.
     pub(in crate::service::admin) fn should_be_ready(&self) -> bool {
         self.lifecycle.own().is_some() && !self.lifecycle.is_draining() && self.lifecycle.is_log_available()
     }
@@ -131,7 +135,8 @@ impl Admin {
             });
         }
 
-        // These transactions have aborted, and no participant was there to roll their branches back.
+        // These transactions have aborted, but their branches are still prepared, because no participant was attached
+        // to roll them back.
         for (resource, left) in self.registry.left_prepared.all() {
             if left.since.elapsed() >= ORDINARY_DOUBT.get()
                 && !self.registry.sessions().is_attached(&resource)
@@ -146,7 +151,7 @@ impl Admin {
         all
     }
 
-    /// The processes that cannot reach a resource, if others can.
+    /// Names the processes that cannot reach a resource, provided that other processes can. Otherwise returns `None`.
     fn only_cut_off(
         &self,
         resource: &ResourceName,
@@ -159,13 +164,13 @@ impl Admin {
         (!names.is_empty() && !others.is_empty()).then(|| names.join(", "))
     }
 
-    /// Our oldest transactions in doubt, with their attempts and errors.
+    /// Returns this coordinator's oldest in-doubt transactions, with their attempts and errors.
     async fn driven(&self) -> Vec<Driven> {
         let shards = self.shards.in_doubt(Arc::from([])).await.unwrap_or_default();
         let mut views: Vec<_> = shards.into_iter().flat_map(|shard| shard.shown).collect();
         views.sort_by_key(|(view, age)| (Reverse(*age), view.id.gid));
 
-        // What only the log knows is left out, since the others read it there.
+        // Leave out what comes from the log, because the other coordinators read that themselves.
         let around = Surroundings {
             own: self.lifecycle.own(),
             members: self.lifecycle.members(),
@@ -174,6 +179,7 @@ impl Admin {
             log_problem: self.lifecycle.log_problem(),
             registry: Arc::clone(&self.registry),
         };
+
         let mut driven = Vec::new();
         for (view, in_doubt_for) in views.into_iter().take(DRIVEN_MAX) {
             let gid = view.id.gid;

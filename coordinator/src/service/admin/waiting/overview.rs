@@ -1,4 +1,4 @@
-//! Turns the facts of a look into the overview of the cluster.
+//! Builds the overview of the cluster from the facts that were collected from the log, the participants and the notes.
 
 use std::time::Duration;
 
@@ -37,6 +37,7 @@ impl Admin {
             let name = one.id.as_ref().and_then(|id| names.get(id.gid.as_slice())).cloned();
             (one, name.unwrap_or_default())
         };
+
         let listed = facts.in_doubt.listed.iter();
         let mut findings = Findings {
             waiting: judge::entries(facts).0.into_iter().map(with_name).collect(),
@@ -47,15 +48,17 @@ impl Admin {
             problems: self.problems_found(facts),
             log_host: self.log.location(),
         };
+
         for driven in facts.cluster.others.iter().flat_map(|note| &note.driven) {
             add_unrecorded(&mut findings, driven);
         }
-        // The words of a problem are those of its worst and oldest entry.
+
+        // Sort the worst and oldest entries first, because a problem takes its texts from its first entry.
         findings.waiting.sort_by_key(|(one, _)| (-one.concern, one.id.as_ref().map(|id| id.gid.clone())));
         findings
     }
 
-    /// The problems of the log's servers, and of a test transaction.
+    /// Returns the problems of the log's servers, and the reasons why this coordinator is not ready or is overloaded.
     fn problems_found(&self, facts: &Facts) -> Vec<v1::Problem> {
         let servers = judge::log_servers(facts).filter(|(_, one)| one.concern() > Concern::None);
         let mut all: Vec<v1::Problem> = servers
@@ -88,7 +91,8 @@ impl Admin {
     }
 }
 
-/// Adds a transaction of another coordinator that the log does not show, such as an abort that cannot be finished.
+/// Adds an in-doubt transaction from another coordinator's note, unless it is already listed from the log. An example
+/// is an abort that cannot be finished, which has no record.
 fn add_unrecorded(findings: &mut Findings, Driven { transaction, in_doubt_seconds }: &Driven) {
     let Some(id) = &transaction.id else { return };
     findings.transactions.entry(id.gid.clone()).or_insert_with(|| transaction.clone());

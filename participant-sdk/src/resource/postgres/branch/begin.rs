@@ -52,7 +52,7 @@ pub(crate) struct LocalTransaction {
     pub(crate) name: PreparedName,
     /// See [`Local::options`].
     pub(crate) options: BeginOptions,
-    /// The deadline of the global transaction. The time limits that the server enforces are derived from it.
+    /// The time at which the server ends this transaction at the latest.
     pub(crate) deadline: Instant,
     /// A hash of the session's settings before the transaction, to detect changes by the service. See `settings.rs`.
     pub(crate) settings: i64,
@@ -456,6 +456,7 @@ pub(crate) async fn begin_on(
         return Err(BranchError::DeadlinePassed);
     }
 
+    // Use the known settings of the session, and ask the server only if there are none.
     let mut beginning = Doubtful::new(connection);
     let of_owned = facts_of(&**beginning.session()).map(|facts| facts.before);
     let before = match of_owned.or_else(|| inner.usual.known()) {

@@ -100,7 +100,8 @@ fn branch_limits(options: BeginOptions, left: Duration, usual: Limits) -> Limits
     Limits {
         lock: shorter(usual_lock, milliseconds(options.lock_time_max(left))),
         statement: shorter(usual.statement, milliseconds(left)),
-        // The database must end the transaction if this process is paused or disconnected.
+        // The idle limit makes the server end the transaction, and free its locks, if this process hangs or loses its
+        // connection.
         idle: shorter(usual.idle, milliseconds(left.saturating_add(ABANDONED_GRACE.get()))),
     }
 }

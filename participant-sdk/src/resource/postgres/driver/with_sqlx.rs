@@ -92,7 +92,8 @@ impl Pooled for PoolConnection<Postgres> {
     }
 }
 
-/// A session that the resource owns. For sqlx it is in a transaction all the time, so that a nested one is always a savepoint.
+/// An owned session as a pooled connection. sqlx believes that such a session is always inside a transaction, so a
+/// transaction that the service begins on it is always a savepoint.
 impl Pooled for OwnedSession {
     fn close(self: Box<Self>) {
         self.discard();
@@ -121,20 +122,24 @@ impl Pooled for OwnedSession {
 
 const LEAKED: &str = "a nested transaction was leaked";
 
-/// sqlx counts nested begins, and its rollback ends the whole transaction only at a depth of one.
+/// Whether exactly one transaction is open, by sqlx's count of nested begins. Only then does sqlx's rollback end the
+/// whole transaction, and not just a savepoint.
 pub(in crate::resource::postgres) fn is_outermost(connection: &PgConnection) -> bool {
     PgTransactionManager::get_transaction_depth(connection) == 1
 }
 
 fn clear_the_way(connection: &mut PgConnection, limit: Duration) -> bool {
-    // No error is lost: a refusal has failed the transaction or its savepoint, and a broken connection stays broken.
+    // Skipping errors here loses nothing. A statement's error has already failed the transaction or its savepoint, and
+    // a broken connection stays broken.
     let skip_answers = async { while let Err(sqlx::Error::Database(_)) = connection.flush().await {} };
     ahead::clear_the_way(skip_answers, limit).is_some()
 }
 
-/// Also if the answer is an error that nobody has seen.
+/// Whether the service has stopped waiting for a statement: its answer is still outstanding, or is an error that was
+/// never read.
 fn is_interrupted(connection: &mut PgConnection) -> bool {
-    // Unsent data is the rollback of a nested transaction, which also undoes the interrupted statement.
+    // Unsent data can only be the rollback of a nested transaction. That also undoes the interrupted statement, so the
+    // statement does not count.
     !connection.should_flush() && !matches!(connection.flush().now_or_never(), Some(Ok(())))
 }
 
@@ -163,7 +168,7 @@ macro_rules! session_by_deref {
 
 session_by_deref!(PoolConnection<Postgres>, OwnedSession);
 
-/// Only the rules call this, whose texts are safe (`resource/sql.rs`).
+/// Only Pactum's own code calls these methods, and its SQL is built safely (see `resource/sql.rs`).
 impl Session for PgConnection {
     fn execute<'a>(&'a mut self, commands: &'a str) -> SqlFuture<'a, ()> {
         Box::pin(async move { answer(self, commands).await.map(drop) })

@@ -207,6 +207,7 @@ impl<'a> Call<'a> {
             let rows = trial.session().query(query, values).await?;
             rows.first().map_or(Ok(None), |row| row.optional::<String>(0))
         };
+
         let error = match limited(silence_max(deadline), asking).await {
             Ok(text) => return Ok(text),
             Err(error) => error,

@@ -26,8 +26,9 @@ pub(crate) struct Facts {
     pub(crate) role: String,
 }
 
-/// The columns that are appended to [`ASK`]: whether a branch must pause `pg_stat_statements`, the role, and the
-/// database's OID. The first is always false, because tracking is paused for the whole session.
+/// The columns that are appended to [`ASK`]: whether a branch should pause `pg_stat_statements`, the role, and the
+/// database's OID. The first is always false, because an owned session turns tracking off for its whole life, if its
+/// role may.
 const ASK_MORE: &str = ", 'false', current_user::text, (SELECT oid::text FROM pg_catalog.pg_database WHERE datname = current_database())";
 
 /// The start of a prepared statement that sets the branch's name (`$1`), the session's name (`$2`) and the time limits

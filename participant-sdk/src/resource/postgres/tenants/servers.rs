@@ -90,6 +90,7 @@ impl Servers {
         if let Some(server) = all.get(&key).and_then(Weak::upgrade) {
             return server;
         }
+
         let server = Arc::new(Server {
             key: key.clone(),
             ending: Budget::new(ENDING_MAX),
@@ -103,6 +104,7 @@ impl Servers {
             tidying: Arc::new(Semaphore::new(1)),
             strays: watch::Sender::default(),
         });
+
         all.retain(|_, server| server.strong_count() > 0);
         all.insert(key, Arc::downgrade(&server));
         server
