@@ -165,6 +165,15 @@ def test_an_outage_fails_requests_until_the_store_is_back(site: Site, monkeypatc
     site.sell("c")
 
 
+def test_a_store_that_is_wiped_and_labelled_anew_during_a_commit_does_not_acknowledge(tmp_path: Path) -> None:
+    hooks, (old, new) = Mock(wraps=Folder(tmp_path)), sorted(new_label() for _ in range(2))
+    hooks.recover.side_effect = [[old, id_of(NAME)], [new]]
+    store = pactum.Store("files", hooks)._new_resource()
+
+    with pytest.raises(HookError, match="lost its data"):
+        store.commit(NAME, types.Evidence(anchor=old), True)
+
+
 def test_only_the_store_with_the_label_acknowledges_a_branch_that_is_gone(tmp_path: Path) -> None:
     hooks, (first, second, lost, foreign) = Mock(wraps=Folder(tmp_path)), sorted(new_label() for _ in range(4))
     for label in (second, first):

@@ -132,7 +132,7 @@ class StoreResource:
                 f'good, pass replaces=["{decided.anchor}"] to pactum.Store'
             )
 
-        if not contents.labels <= self.contents().labels:
+        if not set(contents.labels) <= set(self.contents().labels):
             raise HookError("the store has lost its data during the commit")
         return types.BRANCH_OUTCOME_COMMITTED
 
