@@ -30,12 +30,15 @@ from pactum.v1.reports_pb2 import REPORT_KIND_DATABASE, REPORT_KIND_MESSAGES, Re
 from pactum.v1.transactions_pb2 import Welcome
 
 WORKER = """
-import multiprocessing, os, sys, pactum
+import multiprocessing, os, select, sys, pactum
 
 def serve(how, coordinator, url):
     connected = pactum.connect(coordinator, databases=[pactum.Postgres("stock", url)])
     print("ready", os.getpid(), flush=True)
-    os.read(0, 1)
+    # Python runs a signal's handler only between its own steps. If the signal comes just before a blocking call, the
+    # handler waits until that call returns.
+    while not select.select([0], [], [], 0.1)[0]:
+        pass
     if how == "close":
         connected.close()
 
