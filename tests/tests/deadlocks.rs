@@ -3,6 +3,7 @@
 //! Each transaction has a minute. A test that ends before that has not waited for a timeout.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use futures::future::{join_all, try_join_all};
 use pactum::application::Submit;
 use pactum::resource::Statement;
 use pactum::{AbortReason, BoxError, Context, Outcome, Pactum, PostgresResource, Transaction};
+use pactum_test_kit::proxy::{Cut, Direction, Inspector, Proxy, contains};
 use pactum_tests::bank::{APPLY, Bank, Entry, OPENING, Teller as _, apply};
 use pactum_tests::cluster::Cluster;
 use pactum_tests::history::fresh_key;
@@ -302,6 +304,48 @@ async fn a_wait_for_a_connection_is_a_deadlock_only_if_no_holder_can_go_on() {
         format!("{standing:?}").contains("deadlock: it waited in small for a connection"),
         "{standing:?}"
     );
+}
+
+/// Holds the BEGIN of a branch between two waits at a barrier.
+struct HoldsBegin(Arc<Barrier>);
+
+impl Inspector for HoldsBegin {
+    async fn inspect(&mut self, direction: Direction, chunk: &mut Vec<u8>) -> Option<Cut> {
+        if direction == Direction::ToServer && contains(chunk, "BEGIN") && contains(chunk, "application_name")
+        {
+            self.0.wait().await;
+            self.0.wait().await;
+        }
+        None
+    }
+}
+
+/// A coordinator cannot abort a transaction twice. So if this wait stayed, a deadlock through it would never end.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_branch_that_was_aborted_during_its_begin_does_not_wait_for_locks() {
+    const LOCK: &str = "SELECT pg_advisory_xact_lock(1)";
+    let (town, barrier) = (Town::new().await, Arc::new(Barrier::new(2)));
+    let (url, in_proxy) = (postgres::database(postgres::shared(), "slow"), Arc::clone(&barrier));
+    let proxy = Proxy::inspecting(postgres::shared().port(), move || HoldsBegin(Arc::clone(&in_proxy))).await;
+    let pool = PgPoolOptions::new().connect_lazy(&proxy.url(&url)).unwrap();
+    let slow = town.pactum.postgres("slow", pool).await.unwrap();
+
+    let mut holder = PgPoolOptions::new().connect_lazy(&url).unwrap().begin().await.unwrap();
+    sqlx::query(LOCK).execute(&mut *holder).await.unwrap();
+
+    let tx = town.pactum.begin().timeout(Duration::from_mins(10)).await.unwrap();
+    let context = tx.context().clone();
+    let abort_meanwhile = async {
+        barrier.wait().await;
+        pactum_test_kit::wait::until("the enlistment", async || !context.enlisted().is_empty()).await;
+        tx.abort().await.unwrap();
+        barrier.wait().await;
+    };
+    let (branch, ()) = tokio::join!(slow.begin(&context), abort_meanwhile);
+
+    let mut branch = branch.unwrap();
+    let waited = timeout(SOON, sqlx::query(LOCK).execute(&mut *branch)).await.expect("it is cancelled");
+    assert!(waited.unwrap_err().to_string().contains("canceling statement"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
