@@ -123,6 +123,7 @@ LAYERS = {
     "traces": Layer("spans reach the OpenTelemetry Collector over TLS", "tests/checks/traces"),
     "book": Layer("the manual as a book, with all its links", "tests/checks/book"),
     "tutorial": Layer("the tutorial, with a project of its own", "tests/checks/tutorial"),
+    "cargo_test": Layer("plain `cargo test`, as a newcomer runs it", "cargo test --locked"),
     "features": Layer("each crate alone, with each feature", "tests/checks/features"),
     "lean": Layer("the feature embedded-lean, beside rusqlite", "tests/checks/lean"),
     "rustdoc": Layer(
@@ -144,7 +145,9 @@ FOR_RELEASE = {
     **{name: LAYERS[name] for name in ("features", "lean", "brokers", "oldest_rust", "dependencies")},
     **{name: LAYERS[name] for name in ("package", "release", "tutorial", "rustdoc", "book", "traffic")},
     **{name: LAYERS[name] for name in ("serial", "serial_released", "image", "incidents")},
-    **{name: LAYERS[name] for name in ("gateway_clients", "copied_helpers")},
+    **{name: LAYERS[name] for name in ("gateway_clients", "copied_helpers", "cargo_test")},
+    # CI runs only a sample of these.
+    **{name: LAYERS[name] for name in ("simulation", "full_stack", "ways", "cuts", "repetitions")},
     # At full size, a single gauntlet takes up to an hour.
     **{name: layer.shortened() for name, layer in LAYERS.items() if name.endswith("gauntlet")},
 }
