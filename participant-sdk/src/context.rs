@@ -124,7 +124,7 @@ struct Enlisted {
     /// understood, a closure that had joined it failed, or split work is refused.
     broken: Option<AbortReason>,
     /// Whether some of the branches hold work that must not commit.
-    spoilt: bool,
+    is_rollback_only: bool,
     /// Calls that were sent with the context and have not been answered.
     unanswered: usize,
     /// Closures that have [joined](crate::Pactum::participate) the transaction and still run.
@@ -347,18 +347,18 @@ impl Context {
     }
 
     /// From now on, the transaction can only abort.
-    pub(crate) fn spoil(&self, why: &str) {
-        self.lock().spoil(why);
+    pub(crate) fn set_rollback_only(&self, why: &str) {
+        self.lock().set_rollback_only(why);
     }
 
-    pub(crate) fn is_spoilt(&self) -> bool {
-        self.lock().spoilt
+    pub(crate) fn is_rollback_only(&self) -> bool {
+        self.lock().is_rollback_only
     }
 
     /// From now on it can only abort, because of a conflict with another transaction, which the next run may not meet.
-    pub(crate) fn spoil_by_conflict(&self, why: &str) {
+    pub(crate) fn set_rollback_only_by_conflict(&self, why: &str) {
         let mut enlisted = self.lock();
-        enlisted.spoilt = true;
+        enlisted.is_rollback_only = true;
         enlisted.break_for(AbortReason::new(AbortKind::LockTimeout, why));
     }
 
@@ -487,8 +487,8 @@ impl Enlisted {
         branches
     }
 
-    fn spoil(&mut self, why: &str) {
-        self.spoilt = true;
+    fn set_rollback_only(&mut self, why: &str) {
+        self.is_rollback_only = true;
         self.break_for(incomplete(why));
     }
 

@@ -1,4 +1,5 @@
-//! The coordinators that an application asks about transactions of others.
+//! Lets the waiting rule use an application's connections to its coordinators. The rule asks them whether the
+//! transactions of other processes are decided.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::resource::waiting::coordinators::Coordinators;
 use crate::transport::ask_any::Candidates;
 
 impl Shared {
-    /// The owner of this transaction, and then the other connected coordinators.
+    /// The connected coordinators in the order in which to ask about this transaction. The coordinator that owns it
+    /// comes first.
     pub(super) fn candidates(&self, id: &TransactionId) -> Result<Candidates, Unreachable> {
         let connected = self.pipelines().iter().filter(|pipeline| pipeline.is_up()).count();
         let candidates: Candidates = (0..connected)

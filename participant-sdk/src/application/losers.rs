@@ -22,13 +22,13 @@ pub(super) struct Losers {
 
 /// A turn ends when this is dropped.
 #[derive(Debug)]
-pub(super) struct Turn {
+pub(super) struct RetryPermit {
     _end: oneshot::Sender<()>,
 }
 
 impl Losers {
     /// Waits for the turn of a call whose lost run has taken this long.
-    pub(super) async fn turn(&self, lost: Duration) -> Turn {
+    pub(super) async fn turn(&self, lost: Duration) -> RetryPermit {
         if !self.waiting.is_empty() && !self.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 "calls wait to run again after deadlocks: use the databases in the same order everywhere"
@@ -40,7 +40,7 @@ impl Losers {
         timeout(lost, follow(&mut latest)).await.ok();
         let (end, ended) = oneshot::channel();
         *latest = Some(ended);
-        Turn { _end: end }
+        RetryPermit { _end: end }
     }
 
     pub(super) fn waiting(&self) -> usize {

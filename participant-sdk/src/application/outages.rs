@@ -1,5 +1,8 @@
-//! What an application knows of [outages](pactum_core::outage): whether its coordinators are down, and which transactions wait
-//! for a part that is.
+//! What an application knows of [outages](pactum_core::outage): whether all of its coordinators are down, and which
+//! transactions are *stalled*.
+//!
+//! A transaction is stalled if it cannot end until a failed part is back, such as a database or the log. A part counts
+//! as down only after the *patience*, the time for which requests wait out a short interruption.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,31 +19,33 @@ use tokio::time::{Instant, timeout};
 use super::pipeline::Pipeline;
 use super::{Pactum, Shared};
 
-/// Transactions that cannot end until a part is back, each with a sentence that names the part.
+/// The stalled transactions, each with a sentence that names the failed part.
 type Stalled = BTreeMap<Gid, String>;
 
 #[doc(hidden)]
 impl Pactum {
-    /// The stalled ones of these prepared transactions. `None` if no part is known to be down. For the gateway; no part of the
-    /// SDK's interface.
+    /// Returns which of these prepared transactions are stalled, or `None` if no part is known to be down. This method
+    /// serves the gateway, and is no part of the SDK's interface.
     pub fn stalled(&self, gids: Vec<Gid>) -> BoxFuture<'_, Option<Stalled>> {
         let up = self.shared.pipelines().iter().find(|pipeline| pipeline.is_up()).map(Arc::clone);
         Box::pin(self.shared.stalled(up, gids))
     }
 
-    /// The outage that stalls one transaction. Its owner is asked if possible.
+    /// Describes the outage that stalls this transaction, if there is one. The coordinator that owns the transaction is
+    /// asked if it is connected.
     pub fn stalled_by(&self, id: TransactionId) -> BoxFuture<'_, Option<String>> {
         Box::pin(self.shared.stalled_by(id))
     }
 
-    /// How long an interruption is bridged.
+    /// How long requests wait for a part that has stopped answering, before they fail.
     pub fn patience(&self) -> Duration {
         self.shared.pipelines().iter().map(|pipeline| pipeline.patience()).max().unwrap_or_default()
     }
 }
 
 impl Shared {
-    /// Until when requests wait for a coordinator. That counts from the loss of the last one, and not from each request.
+    /// The time until which requests wait for a coordinator. The wait counts from the loss of the last connection, and
+    /// not from the start of each request, so that later requests fail at once.
     pub(super) fn end_of_patience(&self) -> Instant {
         if self.is_timeout_chosen {
             return Instant::now() + self.connect_timeout;

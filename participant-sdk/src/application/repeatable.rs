@@ -1,4 +1,5 @@
-//! A bound that exists for its compiler message.
+//! The trait bound of `atomic`. It means the same as `Clone`, but gives users a compiler error that says what to
+//! change.
 
 /// A closure that [`Pactum::atomic`](crate::Pactum::atomic) can run several times. That is every closure that is `Clone`.
 #[diagnostic::on_unimplemented(
@@ -9,7 +10,7 @@
     note = "`atomic_once` takes any closure, and returns a conflict as an error"
 )]
 pub trait Repeatable {
-    /// A copy for one run.
+    /// Returns a copy of the closure, which one run may consume.
     #[must_use]
     fn for_one_run(&self) -> Self;
 }

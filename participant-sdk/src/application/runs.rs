@@ -29,7 +29,7 @@ use pactum_guards::sqlstate::Step;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Shared;
-use super::losers::Turn;
+use super::losers::RetryPermit;
 use super::transaction::{Begin, Transaction};
 use crate::context::Context;
 use crate::context::lessons::{Lesson, Lessons};
@@ -75,7 +75,7 @@ pub(super) struct Runs {
     /// How long that run took, if the next one must wait for a turn.
     lost: Option<Duration>,
     /// A call keeps its turn for all further runs.
-    turn: Option<Turn>,
+    turn: Option<RetryPermit>,
     /// The gid and the deadline of the first run, once it has ended.
     first: Option<(Gid, Instant)>,
     /// The gid whose age the next run has.
@@ -453,9 +453,9 @@ impl<'a> Joined<'a> {
             None => String::from("a closure that had joined it failed"),
         };
         if failure.again.is_some() {
-            self.context.spoil_by_conflict(&why);
+            self.context.set_rollback_only_by_conflict(&why);
         } else {
-            self.context.spoil(&why);
+            self.context.set_rollback_only(&why);
         }
         Box::pin(async move {
             // A closure around this one may still use a connection.
@@ -475,7 +475,7 @@ impl Drop for Joined<'_> {
     fn drop(&mut self) {
         if !self.has_succeeded {
             let why = "a closure that had joined it failed, or was dropped";
-            self.context.spoil(why);
+            self.context.set_rollback_only(why);
             // There may be no branch here that could vote no.
             if self.context.is_answered() {
                 self.shared.tell_abort(self.context.id(), &[], why);

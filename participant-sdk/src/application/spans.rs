@@ -1,7 +1,7 @@
-//! The application's own spans, for its commits and aborts.
+//! The spans that an application records for its commits and aborts, with the feature `opentelemetry`.
 //!
-//! They also show what no coordinator learns: a commit that has not arrived, and an abort before any branch has enlisted.
-//! They need the feature `opentelemetry`.
+//! These spans also show what no coordinator can trace: a commit request that never arrived, and an abort before any
+//! branch has enlisted.
 
 #[cfg(not(feature = "opentelemetry"))]
 mod absent;
@@ -29,7 +29,8 @@ pub(super) fn join_current_trace(details: &mut Details) {
     }
 }
 
-/// The span of a commit or an abort. It is empty unless the transaction is traced. If it is dropped, it has no outcome.
+/// The span of a commit or an abort, or nothing if the transaction is not traced. A span that is dropped early ends
+/// without an outcome.
 pub(super) struct CallSpan(Option<Box<Span>>);
 
 impl CallSpan {
@@ -64,7 +65,8 @@ impl CallSpan {
             return self.end(Some(id), "heuristic", Some(&HEURISTIC), true);
         }
 
-        // The coordinator may have aborted it first, for example in a deadlock.
+        // The coordinator may have aborted the transaction first, for example in a deadlock. Its reason then says more
+        // than the application's message.
         let reason = outcome.and_then(Outcome::abort_reason).map_or(message, |reason| &reason.message);
         self.end(Some(id), "aborted", Some(&reason), false);
     }

@@ -97,7 +97,7 @@ impl Context {
     pub fn enlisted(&self) -> Vec<Branch> {
         let mut enlisted = self.lock();
         if self.is_own() {
-            return if enlisted.spoilt { Vec::new() } else { enlisted.sorted() };
+            return if enlisted.is_rollback_only { Vec::new() } else { enlisted.sorted() };
         }
         let failure = if enlisted.running.encloses_caller() {
             // This may be no answer, so only this list makes a caller abort, and the work goes on.

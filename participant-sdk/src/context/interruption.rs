@@ -1,5 +1,8 @@
-//! Ends a closure that holds a connection to a database which is down. A silent server would keep its statement waiting, and
-//! with it a worker and the transaction's locks in other databases. Drivers offer no other way to end that wait.
+//! Drops a transaction's closure if it holds a connection to a database that is down.
+//!
+//! A server that has stopped answering would keep the closure's statement waiting. The statement would occupy a worker,
+//! and the transaction would keep its locks in other databases. Dropping the future is the only way to end that wait
+//! that all drivers offer.
 
 use std::sync::OnceLock;
 
@@ -15,18 +18,18 @@ pub(super) struct Interruption {
 }
 
 impl Context {
-    /// From now on the transaction can only abort, and its closures in this process are dropped.
+    /// Reports an outage. The transaction can then only abort, and its closures in this process are dropped.
     pub(crate) fn interrupt(&self, outage: &str) {
         self.interrupt_for(AbortReason::caused_by(AbortCause::Outage, outage));
     }
 
-    /// The same for any reason.
+    /// Like [`interrupt`](Self::interrupt), for a reason other than an outage.
     pub(crate) fn interrupt_for(&self, cause: AbortReason) {
         let Interruption { reason, has_come } = &self.inner.interruption;
         let reason = reason.get_or_init(|| cause);
         {
             let mut enlisted = self.lock();
-            enlisted.spoilt = true;
+            enlisted.is_rollback_only = true;
             enlisted.break_for(reason.clone());
         }
         has_come.notify_waiters();

@@ -1,7 +1,8 @@
-//! What one run of a closure finds out for the next run.
+//! *Lessons*: facts about a program that one run of its closure reveals, and that the next run uses.
 //!
-//! The SDK chooses how to begin some work before it can see what the program does next. If that choice turns out to be wrong,
-//! the run aborts, and the next one chooses otherwise. Lessons travel in a header to and from called services.
+//! The SDK must choose how to begin some work before it can see what the program does next. If the choice turns out to
+//! be wrong, the run aborts, and the next run chooses differently. A header carries the lessons to and from called
+//! services.
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 
@@ -9,14 +10,16 @@ const HEADER: HeaderName = HeaderName::from_static("pactum-lessons");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lesson {
-    /// A reader sends `SET TRANSACTION`. PostgreSQL refuses that inside the savepoint that makes a reader read-only. So readers
-    /// begin without the savepoint, and are checked for writes afterwards.
+    /// The program sends `SET TRANSACTION` in a read-only branch. The SDK usually makes such a branch read-only inside
+    /// a savepoint, where PostgreSQL refuses that command. So the next run begins readers without the savepoint, and
+    /// checks afterwards that they have not written.
     ReaderSetsTransaction,
-    /// The program makes a call with a header that it has set by hand, and that cannot wait for statements of `at_commit`. So
-    /// these run at once.
+    /// The program calls another service with a header that it has set by hand. The SDK cannot delay such a call until
+    /// the waiting statements of `at_commit` have run. So the next run executes those statements at once.
     CallsByHand,
-    /// A writer has continued a reader above READ COMMITTED. It needs that level if it writes what was read, but then fails
-    /// whenever another transaction changes the same row. So its runs take turns, and are not counted.
+    /// A writer has continued a reader's local transaction above READ COMMITTED. At that level, the writer fails
+    /// whenever another transaction has changed the same row. So further runs of such closures go one at a time, and do
+    /// not count against the limit of runs.
     WriterInheritsLevel,
 }
 

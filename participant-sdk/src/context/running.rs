@@ -145,7 +145,9 @@ impl Drop for Scope {
         let mut enlisted = self.context.lock();
         enlisted.running.scopes.retain(|scope| *scope != self.id);
         if self.is_half_done {
-            enlisted.spoil("work that was given the transaction was cancelled half-way, or has panicked");
+            enlisted.set_rollback_only(
+                "work that was given the transaction was cancelled half-way, or has panicked",
+            );
         }
     }
 }
@@ -178,7 +180,7 @@ impl Context {
     /// Work could not be added. After the answer, the caller would commit without it.
     pub(crate) fn work_refused(&self) {
         if self.is_answered() {
-            self.spoil("a service has begun work after its answer");
+            self.set_rollback_only("a service has begun work after its answer");
         }
     }
 
@@ -198,9 +200,9 @@ impl Context {
                 let mut enlisted = self.lock();
                 let is_running = enlisted.joined > 0 || enlisted.running.has_awaited_scope();
                 if is_running && Instant::now() >= until {
-                    enlisted.spoil(STILL_RUNNING);
+                    enlisted.set_rollback_only(STILL_RUNNING);
                 }
-                if enlisted.spoilt || !is_running {
+                if enlisted.is_rollback_only || !is_running {
                     return enlisted.broken.as_ref().map(|reason| Arc::clone(&reason.message));
                 }
             }
@@ -232,7 +234,7 @@ impl Enlisted {
     /// after the closure has got that result, and will probably be in time in the next run.
     pub(super) fn refuse_running_tasks(&mut self) {
         if self.uses.is_strict && self.broken.is_none() && self.tasks.iter().any(Exists::get) {
-            self.spoilt = true;
+            self.is_rollback_only = true;
             self.break_for(AbortReason::new(AbortKind::LockTimeout, TASK_RUNNING));
         }
     }

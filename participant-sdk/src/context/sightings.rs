@@ -1,9 +1,13 @@
-//! When a transaction must [catch up](crate::catch_up): before it works in a database, if it may have seen rows or freed locks
-//! elsewhere since it last caught up there.
+//! Decides when a transaction must [catch up](crate::catch_up), that is, wait for the commits that are under way in a
+//! database.
 //!
-//! No driver shows the statements of a program. So a database counts as used when the program borrows its connection, and again
-//! when it gives the branch back. Other services count as used at the start of a call that this process serves, and at each
-//! call that it makes.
+//! Another transaction may have committed in database A, and not yet in B. A program that has seen its rows in A, or
+//! has taken a lock that it released there, must not read old rows in B. So a program must catch up in B if it has used
+//! any other database or service since it last caught up in B.
+//!
+//! No driver shows the SDK a program's statements. So a database counts as used each time the program borrows its
+//! connection, and again when the program gives the branch back. Other services count as used at each call that this
+//! process makes, and at the start of each call that it serves.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +19,8 @@ use tokio::task::JoinHandle;
 use super::running::PollId;
 use super::{Context, Enlisted};
 
-/// Where a program may have seen a part of another transaction.
+/// The other databases and services that a transaction has used. There it may have seen a part of another transaction's
+/// commit.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Used {
     pub(crate) databases: BTreeSet<ResourceName>,
@@ -23,22 +28,26 @@ pub(crate) struct Used {
     pub(crate) services: Option<TransactionId>,
 }
 
-/// Where a transaction can wait.
+/// The kinds of place in a program at which the SDK can insert a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitPoint {
-    /// A `begin`, or the return of a call. A connection that is still lent may have run statements up to now.
+    /// A `begin`, or the return of a call. Each other branch that the program still holds counts as used just now,
+    /// since a statement may have been running on it.
     Await,
-    /// The borrow of a connection. This comes before nearly every statement, so only a known turn causes a wait.
+    /// The program borrows a connection, as it does before nearly every statement. Waits must be rare here, so only a
+    /// use of another database since the last wait causes one.
     Borrow,
 }
 
 /// A database in which the program holds a branch.
 pub(crate) trait HeldDatabase: Send + Sync {
-    /// Waits if that is due. The program can use its connection whatever happens, so a failed wait aborts the transaction.
+    /// Catches up in this database if the rule asks for it. If the wait fails, the transaction is made to abort,
+    /// because the program already has the connection and would read old rows.
     fn catch_up_or_abort(self: Arc<Self>, context: Context) -> BoxFuture<'static, ()>;
 }
 
-/// The times in here are readings of `clock`, and zero means never.
+/// When a transaction has used each database, and when it has caught up there. All times are values of the counter
+/// `clock`, and zero means never.
 #[derive(Default)]
 pub(super) struct Sightings {
     clock: u64,
@@ -54,12 +63,13 @@ struct DatabaseUse {
     name: ResourceName,
     used_at: u64,
     caught_up_at: u64,
-    /// Nothing confirms a wait that was sent at a borrow, so it counts only for later borrows.
+    /// When a wait was last sent ahead of a statement. The SDK does not learn when such a wait has ended, so it counts
+    /// only for later statements on the same connection.
     wait_sent_at: u64,
 }
 
 struct LoanState {
-    /// No other loan has this time.
+    /// When the loan began. No two loans have the same value, so it also identifies the loan.
     since: u64,
     name: ResourceName,
     database: Arc<dyn HeldDatabase>,
@@ -113,7 +123,8 @@ impl Sightings {
 
 impl Enlisted {
     fn is_wait_due(&mut self, name: &ResourceName, point: WaitPoint) -> bool {
-        // The program may know the result of a call whose response it has not recorded.
+        // A call without a recorded response counts as a use of another service, since the program may know the result
+        // already.
         self.unanswered > 0 && point == WaitPoint::Await || self.sightings.is_wait_due(name, point)
     }
 }
@@ -124,7 +135,8 @@ impl Context {
         self.lock().is_wait_due(name, WaitPoint::Await)
     }
 
-    /// What the transaction has used beside this database, if it must wait there now.
+    /// Returns what else the transaction has used, if it must catch up in this database now. Returns `None` if no wait
+    /// is due.
     pub(crate) fn unseen(&self, name: &ResourceName, point: WaitPoint) -> Option<Used> {
         let mut enlisted = self.lock();
         if !enlisted.is_wait_due(name, point) {
@@ -139,7 +151,8 @@ impl Context {
         })
     }
 
-    /// Read this before a wait, and pass it to [`Self::caught_up`] afterwards. Other work of the transaction may go on meanwhile.
+    /// The current time of the counter. Read it before a wait, and pass it to [`Self::caught_up`] afterwards. Uses of
+    /// other databases during the wait then still count as later.
     pub(crate) fn sightings_clock(&self) -> u64 {
         self.lock().sightings.clock
     }
@@ -158,7 +171,7 @@ impl Context {
     }
 }
 
-/// The program holds a branch until this is dropped.
+/// Records that the program holds a branch, from the end of its `begin` until this guard is dropped.
 pub(crate) struct Loan {
     context: Context,
     since: u64,
@@ -172,8 +185,8 @@ impl Loan {
         Self { context: context.clone(), since }
     }
 
-    /// The program borrows the connection. If it must wait first, `send_wait` is called, and returns whether the next statement
-    /// will wait. Otherwise the wait stays due.
+    /// Call this when the program borrows the connection. If a wait is due, `send_wait` must put it ahead of the next
+    /// statement. It returns false if the driver cannot do that, and the wait then stays due.
     pub(crate) fn borrow(&self, name: &ResourceName, send_wait: impl FnOnce(&Context, Used) -> bool) {
         let clock = self.note_use(name);
         if self.context.unseen(name, WaitPoint::Borrow).is_some_and(|used| send_wait(&self.context, used)) {
@@ -181,7 +194,7 @@ impl Loan {
         }
     }
 
-    /// A statement is about to run on the connection. Returns the time.
+    /// Records that a statement is about to run on the connection. Returns the new time of the counter.
     pub(crate) fn note_use(&self, name: &ResourceName) -> u64 {
         let now = PollId::current();
         let sightings = &mut self.context.lock().sightings;
@@ -202,7 +215,8 @@ impl Drop for Loan {
         if let Some(loan) = loan.as_ref().filter(|loan| loan.last_borrow.is_some()) {
             enlisted.sightings.note_use(&loan.name);
         }
-        // The loan may have the last reference to its database, whose branches need the lock when they are dropped.
+        // Release the lock before the loan is dropped. The loan may have the last reference to its database, and
+        // dropping that database's branches takes the same lock.
         drop(enlisted);
     }
 }

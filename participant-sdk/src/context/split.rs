@@ -99,7 +99,7 @@ impl Enlisted {
     /// Makes the transaction abort if its work is split and must not be. Returns why.
     fn refusal_of_split(&mut self) -> Option<Arc<str>> {
         let problem = self.splits.first.clone().filter(|_| self.splits.is_refused)?;
-        self.spoil(&problem);
+        self.set_rollback_only(&problem);
         Some(problem)
     }
 }

@@ -78,7 +78,7 @@ impl Enlisted {
 
     fn refuse_overtaking(&mut self, worked_in: &ResourceName, waiting: &ResourceName) {
         if self.uses.is_strict {
-            self.spoil(&format!(
+            self.set_rollback_only(&format!(
                 "work in {worked_in} would run before the statements for {waiting} that were given to at_commit, without \
                  their rows and locks: call at_commit after all other work, or use begin instead"
             ));

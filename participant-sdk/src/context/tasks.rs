@@ -1,13 +1,16 @@
-//! Notices a task that was given a clone of a closure's context, has begun work, and still runs when the closure returns. That
-//! happens if the closure gives the task up at a timeout. The first half of the task's work must not commit in strict mode.
+//! Detects a task that has begun work with a clone of a closure's context, and still runs when the closure returns.
 //!
-//! A task that is wrapped in `with` needs none of this, since `running.rs` sees its end. Of any other task, only its clone of the
-//! context can be seen. So such a task counts as running for as long as that clone exists.
+//! That happens, for example, if the closure stops waiting for the task at a timeout. In strict mode, the first half of
+//! the task's work must then not commit.
+//!
+//! If a task is wrapped in `with`, `running.rs` sees when it ends. The SDK cannot see the end of any other task, only
+//! the drop of the task's clone of the context. So such a task counts as running for as long as its clone exists.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Tells whether one clone of a context still exists. A panic leaves it set, since the work then has not ended either.
+/// A flag that is set while one clone of a context exists. The flag stays set if a panic drops the clone, because the
+/// task's work is then unfinished too.
 #[derive(Clone)]
 pub(super) struct Exists(Arc<AtomicBool>);
 
@@ -24,8 +27,11 @@ impl Exists {
 /// The identity of one clone of a closure's context.
 pub(super) struct Lineage {
     own: Exists,
-    /// The clones that this one was made from, since a task may pass a further clone to each helper. `None` for the closure's
-    /// argument. That is left out of these lists, because a closure may return it.
+    /// The flags of the clones from which this clone was made. A task may pass a short-lived clone to each helper, and
+    /// only the task's own clone shows that it still runs.
+    ///
+    /// This is `None` in the closure's argument. The argument is never listed as a source, because a closure may return
+    /// it.
     sources: Option<Vec<Exists>>,
 }
 

@@ -64,7 +64,7 @@ impl Spawned {
 impl Drop for Spawned {
     fn drop(&mut self) {
         if !self.has_succeeded {
-            self.context.spoil("a task of the transaction has failed, or was aborted");
+            self.context.set_rollback_only("a task of the transaction has failed, or was aborted");
         }
         self.context.end_joined();
     }

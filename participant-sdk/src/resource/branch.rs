@@ -508,7 +508,7 @@ impl<D: Database> Work<D> {
             Ok(true) => return Ok(Some(work)),
             Ok(false) => work.keep_as(earlier.is_optional),
             // The transaction does not need the failed reader, so the new part gets a new branch.
-            Err(_) if earlier.is_optional && !context.is_spoilt() => {
+            Err(_) if earlier.is_optional && !context.is_rollback_only() => {
                 work.place.leave();
                 work.local.roll_back().await;
             }
@@ -599,7 +599,9 @@ impl<D: Database> Drop for Branch<D> {
                     && !work.local.is_read_only()
                     && work.local.is_interrupted() =>
             {
-                context.spoil("a task that was given the transaction was aborted during a statement");
+                context.set_rollback_only(
+                    "a task that was given the transaction was aborted during a statement",
+                );
             }
             // In a closure, dropping the branch is the usual way to hand the work back.
             Some((context, enlister)) if context.enlists_dropped() && !std::thread::panicking() => {

@@ -48,7 +48,7 @@ const ENDING_DEFAULT_MIN: u32 = 8;
 const ENDING_DEFAULT_MAX: u32 = 32;
 
 /// Connections that look at prepared branches for operators.
-pub(super) const LOOKING_CONNECTIONS_MAX: u32 = 2;
+pub(super) const MONITORING_CONNECTIONS_MAX: u32 = 2;
 
 /// The default number of connections for ending branches: half of the service's pool. A branch uses a
 /// connection of the pool for its whole work, but one of ours only for a single statement.
@@ -638,10 +638,10 @@ mod tests {
 
     #[tokio::test]
     async fn connections_for_ending_follow_the_size_of_the_services_pool() {
-        let ending = |max| {
+        let phase_two = |max| {
             let options = PgPoolOptions::new().max_connections(max);
             connections_for(&options.connect_lazy("postgres://127.0.0.1:1/none").unwrap())
         };
-        assert_eq!([1, 10, 16, 30, 64, 100, 1000].map(ending), [8, 8, 8, 15, 32, 32, 32]);
+        assert_eq!([1, 10, 16, 30, 64, 100, 1000].map(phase_two), [8, 8, 8, 15, 32, 32, 32]);
     }
 }

@@ -156,7 +156,7 @@ impl<'a> Handing<'a> {
 impl Drop for Handing<'_> {
     fn drop(&mut self) {
         if !self.is_done {
-            self.context.spoil("a reservation has failed, or its future was dropped");
+            self.context.set_rollback_only("a reservation has failed, or its future was dropped");
         }
         self.context.end_joined();
     }

@@ -58,7 +58,7 @@ impl<D: Database> Turn<D> {
                  drop a branch before a helper, a call or a task that begins the same database",
                 database.name()
             );
-            context.spoil(&problem);
+            context.set_rollback_only(&problem);
             AbortReason::new(AbortKind::Deadline, &problem)
         })?;
 

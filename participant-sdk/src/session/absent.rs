@@ -1,4 +1,8 @@
-//! The coordinators whose stream is lost. Enlistments wait for such an owner only until the patience is over.
+//! Tracks the coordinators to which a participant has lost its stream.
+//!
+//! A branch can enlist only with the coordinator that owns its transaction. An enlistment waits for a lost owner until
+//! the *patience* is over, which is the time for which requests wait out a short interruption. After that, enlistments
+//! with that owner fail at once.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,9 +13,9 @@ use crate::members::MEMBERS_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct AbsentOwners {
-    /// Each with the end of its patience.
+    /// The lost coordinators for which enlistments still wait, each with the time at which that wait ends.
     awaited: BTreeMap<Incarnation, Instant>,
-    /// Those whose patience is over, the newest first.
+    /// The lost coordinators for which enlistments no longer wait, the most recent first.
     down: VecDeque<Incarnation>,
 }
 
@@ -33,7 +37,7 @@ impl AbsentOwners {
         self.awaited.values().min().copied()
     }
 
-    /// An owner whose patience has just run out.
+    /// Moves one coordinator whose wait has ended to the list of those that are down, and returns it.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<Incarnation> {
         let (owner, _) = self.awaited.extract_if(.., |_, due| *due <= now).next()?;
         self.down.push_front(owner);

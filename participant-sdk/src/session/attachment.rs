@@ -193,8 +193,8 @@ impl Attachment {
         });
     }
 
-    /// Stores which coordinators this one names.
-    pub(super) fn told(&self, welcome: &Welcome) {
+    /// Stores the list of the cluster's coordinators that this coordinator has sent.
+    pub(super) fn record_members(&self, welcome: &Welcome) {
         self.shared.told.send_if_modified(|told| {
             let before = told.insert(self.place, welcome.members.clone());
             before.as_ref() != Some(&welcome.members)
@@ -223,13 +223,13 @@ impl Attachment {
             Ok(opened) => opened?,
             Err(_elapsed) => return Err(End::Broken(String::from("no answer within the connect timeout"))),
         };
-        self.agree(&stream.welcome).map_err(End::Broken)?;
+        self.check_cluster(&stream.welcome).map_err(End::Broken)?;
         Ok((stream, checked))
     }
 
     /// Checks that the coordinator belongs to the same cluster as the others. The name of a branch contains
     /// the cluster's.
-    pub(super) fn agree(&self, welcome: &Welcome) -> Result<(), String> {
+    pub(super) fn check_cluster(&self, welcome: &Welcome) -> Result<(), String> {
         let mut other = None;
         self.shared.cluster.send_if_modified(|cluster| {
             let first = cluster.is_none();

@@ -1,4 +1,4 @@
-//! Whether a resource is known to be down, for the requests that need it. `pings.rs` finds that out.
+//! Tells requests whether their resource is down, so that they can fail instead of waiting. `pings.rs` sets that state.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,7 +25,8 @@ impl Availabilities {
     }
 }
 
-/// Only this crate can name it.
+/// The availability of one resource. The type is `pub` because a method of a sealed trait returns it, but users cannot
+/// name it.
 #[derive(Debug, Default)]
 pub struct Availability {
     pub(super) state: watch::Sender<State>,
@@ -34,13 +35,15 @@ pub struct Availability {
     /// The transactions whose work holds a connection to the resource.
     users: Mutex<BTreeMap<u64, Context>>,
     last_user: AtomicU64,
-    /// The failures that no coordinator sees as votes. `fitness.rs` reports them.
+    /// The recent failures of work that never came to a vote, such as a failed `begin`. No coordinator hears of these,
+    /// so `fitness.rs` reports them to operators.
     pub(crate) failures: Arc<Failures>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    /// Set once the patience is over. Names the resource and its problem.
+    /// A sentence that names the resource and its problem. It is set once pings have failed for long enough to count as
+    /// an outage.
     pub(super) outage: Option<Arc<str>>,
     /// Whether pings hang, as opposed to being refused.
     pub(super) is_silent: bool,
@@ -48,15 +51,19 @@ pub(super) struct State {
 }
 
 impl Availability {
-    /// Fails if the resource is down. No request fails after the resource is back: a silent one answers the running ping
-    /// then, and one that refuses is tried again first, which takes no time.
+    /// Fails if the resource is down, and succeeds as soon as it is back.
+    ///
+    /// If the resource has stopped answering, a ping is always under way and ends the outage when the answer comes. If
+    /// the resource refuses connections, this asks for a fresh ping first, which costs little because a refusal is
+    /// quick.
     pub(crate) async fn check(&self) -> Result<(), Arc<str>> {
         if self.state.borrow().outage.is_none() {
             return Ok(());
         }
 
         let mut changes = self.state.subscribe();
-        // The next ping to fail may have begun before this call.
+        // Wait for two failed pings, because the first may have begun before this call, and before the resource came
+        // back.
         let enough = changes.borrow().failed_pings + 2;
         let is_settled = |state: &State| {
             self.ping_wanted.notify_one();
@@ -102,7 +109,7 @@ impl Availability {
         }
     }
 
-    /// No panic is possible while the lock is held.
+    /// A poisoned lock is used as it is, since no code that holds the lock can panic.
     fn users(&self) -> MutexGuard<'_, BTreeMap<u64, Context>> {
         self.users.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -117,7 +124,7 @@ pub(crate) struct InUse {
 
 impl Drop for InUse {
     fn drop(&mut self) {
-        // The context is dropped after the lock.
+        // The variable keeps the context until the lock is released, because dropping a context can run further code.
         let _context = self.availability.users().remove(&self.user);
     }
 }

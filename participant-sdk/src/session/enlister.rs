@@ -71,7 +71,7 @@ impl Enlister {
             let is_unreached = matches!(added, Err(EnlistError::NotAttached | EnlistError::Unanswered));
             if is_unreached && !context.time_left().is_zero() {
                 // Another run has another coordinator.
-                context.spoil_by_conflict("its coordinator has ended");
+                context.set_rollback_only_by_conflict("its coordinator has ended");
             }
             let value = then(added.is_err());
             added.map(|_| value)

@@ -1,7 +1,8 @@
-//! Whether an attached resource can still take part. A restart or a new setting may have broken it since its check.
+//! Checks whether an attached resource is still *fit*, that is, able to take part in transactions. A restart or a
+//! changed setting, such as `max_prepared_transactions = 0`, may have broken it since it was attached.
 //!
-//! Only the question of an operator starts a check. That runs in a task of its own, so that a slow login does not keep the
-//! question from being answered.
+//! A check starts only when an operator's tool asks. It runs in a task of its own, so that a slow login to the database
+//! does not delay the answer for long.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use super::erased::DynResource;
 use super::hooks::caught;
 use super::tasks::Tasks;
 
-/// The fitness of one resource. Clones share it.
+/// The result of the latest check of one resource. Clones share the result.
 #[derive(Clone)]
 pub(super) struct Fitness {
     resource: Arc<dyn DynResource>,
@@ -27,7 +28,8 @@ struct Check {
     problem: Option<String>,
     /// `None` while the next check runs.
     ended: Option<Instant>,
-    /// How many pings had failed when the check began. More of them mean that the server may have restarted.
+    /// How many pings had failed when the check began. If that count has grown since, the server may have restarted,
+    /// and the result is trusted for a shorter time.
     failed_pings: u64,
 }
 
@@ -51,7 +53,8 @@ impl Fitness {
         problem.or_else(|| self.shared.availabilities.of(self.resource.name()).failures.problem())
     }
 
-    /// Whether the caller must start a check. A resource that is down gets none.
+    /// Returns true if a new check is due, and marks it as running, so that only this caller starts it. No check is due
+    /// while the resource is down.
     fn claim_check(&self) -> bool {
         let availability = self.shared.availabilities.of(self.resource.name());
         let pings = availability.state.borrow();
@@ -70,7 +73,8 @@ impl Fitness {
     async fn check(&self) {
         let answer = timeout(CHECK_TIMEOUT.get(), caught(self.resource.why_unfit())).await;
         if matches!(answer, Ok(Ok(Ok(None)))) && self.last.borrow().problem.is_some() {
-            // The cured problem explains the failures, so they must not outlast it.
+            // The earlier problem is cured. It has probably caused the recorded failures of branches, so stop reporting
+            // those too.
             self.shared.availabilities.of(self.resource.name()).failures.clear();
         }
 

@@ -1,8 +1,11 @@
-//! Lets a resource delete the evidence of branches that no coordinator will ask about again.
+//! Lets a resource delete its *evidence*, the record of how a branch has ended, once no coordinator will ask about the
+//! branch again.
 //!
-//! The resource lists its evidence itself, so nothing is left behind by a restart. The log does not force the end of a transaction
-//! to disk. So evidence is deleted only if two sweeps in a row have found it needless. If the log loses that end all the same, the
-//! repeated commit reports a hazard, and no row changes.
+//! A periodic sweep asks the resource to list its evidence, so the evidence of earlier processes is found too.
+//!
+//! The log does not force the end of a transaction to disk, so after a crash a coordinator may repeat a recent commit.
+//! Evidence is therefore deleted only if two sweeps in a row have found it unneeded. If a commit is repeated even
+//! later, its outcome is reported as unprovable, and no row changes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -45,7 +48,8 @@ pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
     shared.stop.run_until_cancelled(sweeping).await;
 }
 
-/// The branches whose evidence no attached coordinator needs. All are asked, since only its owner knows an undecided transaction.
+/// Returns the branches whose evidence no attached coordinator needs. Every coordinator is asked, because an undecided
+/// transaction is known only to its owner.
 async fn needless(resource: &dyn DynResource, shared: &Shared) -> Result<BTreeSet<PreparedName>, BoxError> {
     let coordinators: Vec<_> = shared.connections.lock().values().cloned().collect();
     let Some(cluster) = shared.cluster().filter(|_| !coordinators.is_empty()) else {
@@ -57,7 +61,8 @@ async fn needless(resource: &dyn DynResource, shared: &Shared) -> Result<BTreeSe
         return Ok(BTreeSet::new());
     }
 
-    // A branch may be half finished, or prepared a second time. Its evidence then says how to finish it.
+    // Keep the evidence of transactions that still have a prepared branch here. Such a branch may be half finished, and
+    // its evidence then says how to finish it.
     let mut needed: BTreeSet<_> =
         scan::list(resource, &cluster).await?.iter().map(|prepared| prepared.name.id).collect();
     for connection in coordinators {

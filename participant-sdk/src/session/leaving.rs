@@ -1,4 +1,5 @@
-//! The first step of a shutdown: work that has begun comes to its end, and new work is refused.
+//! The first step of a participant's shutdown: transactions and calls that have begun may finish, and new ones are
+//! refused.
 
 use pactum_timers::sdk::LEAVING_HEARD;
 use tokio::sync::watch;
@@ -6,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::context::Context;
 
-/// The transaction or call that wants a new branch.
+/// Describes the transaction or call that wants a new branch: when it began, and whether this process began it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Origin {
     since: Instant,
@@ -19,15 +20,16 @@ impl Origin {
     }
 }
 
-/// Who refuses the transactions that this process begins during a shutdown.
+/// Which part of the SDK refuses the transactions that this process begins during its shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gate {
-    /// The application, which still lets a closure run again after a conflict.
+    /// The application refuses them. It still lets a closure run again after a conflict, so the participant must accept
+    /// the branches of that new run.
     Application,
     Participant,
 }
 
-/// A participant that is leaving.
+/// The state of a participant whose shutdown has begun.
 #[derive(Debug)]
 pub(crate) struct Leaving {
     since: Instant,
@@ -36,18 +38,20 @@ pub(crate) struct Leaving {
 }
 
 impl Leaving {
-    /// Begins now. The receiver tells whether nothing is left to wait for.
+    /// Starts the shutdown. The receiver shows true while the participant has no work left to wait for.
     pub(crate) fn new(gate: Gate) -> (Self, watch::Receiver<bool>) {
         let (is_done, receiver) = watch::channel(false);
         (Self { since: Instant::now(), gate, is_done }, receiver)
     }
 
-    /// Whether this work was in progress already, and so may still add branches.
+    /// Whether this transaction or call may still add branches. It may if it began before the shutdown, or if the
+    /// application has let it begin.
     pub(super) fn admits(&self, origin: Origin) -> bool {
         origin.since <= self.since || origin.is_own && self.gate == Gate::Application
     }
 
-    /// From this time on, the coordinators send one-shot operations to other instances.
+    /// The time by which the coordinators should have heard of the shutdown. From then on, they send one-shot
+    /// operations to other instances.
     pub(super) fn heard_at(&self) -> Instant {
         self.since + LEAVING_HEARD.get()
     }
@@ -57,7 +61,8 @@ impl Leaving {
     }
 }
 
-/// Waits until all participants are done at the same time, since a call at one of them may go on to another.
+/// Waits for a moment at which none of the participants has work left. Waiting for each in turn would not do, because a
+/// call that uses one participant may go on to use another.
 pub(crate) async fn all_done(mut participants: Vec<watch::Receiver<bool>>) {
     let is_working = |it: &&mut watch::Receiver<bool>| it.has_changed().is_ok() && !*it.borrow();
     while let Some(working) = participants.iter_mut().find(is_working) {

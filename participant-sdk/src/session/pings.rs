@@ -1,5 +1,8 @@
-//! Pings one resource. When it has been away for the patience, this declares an [outage](pactum_core::outage), to the
-//! requests of this process and to all coordinators.
+//! Pings one resource, and declares an [outage](pactum_core::outage) to the requests of this process and to all
+//! coordinators.
+//!
+//! An outage begins when pings have failed for the *patience*, the time for which requests wait out a short
+//! interruption.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -19,7 +22,8 @@ use super::availability::Availability;
 use super::erased::DynResource;
 use super::hooks::caught;
 
-/// The shortest pause after a failed ping. However many requests ask, a server that is starting is not flooded.
+/// The shortest pause after a failed ping. Each waiting request asks for a fresh ping, and without this pause they
+/// would flood a server that is just starting.
 const RETRY_MIN: Duration = Duration::from_millis(20);
 
 /// How often coordinators are reminded of an outage.
@@ -36,7 +40,7 @@ struct Pinger<'a> {
 /// Runs until the participant stops.
 pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
     shared.stop.run_until_cancelled(watch_over(&*resource, &shared)).await;
-    // No ping would end an outage any more.
+    // Clear a declared outage, because no further ping would ever end it.
     shared.availabilities.of(resource.name()).state.send_modify(|state| state.outage = None);
 }
 
@@ -81,7 +85,7 @@ impl Pinger<'_> {
         }
     }
 
-    /// Waits for the patience, and then keeps the outage declared.
+    /// Waits until the patience is over. Then declares the outage, and repeats the report until this future is dropped.
     async fn declare_outage(&self, problem: &watch::Sender<String>) -> Infallible {
         let resource = self.resource.name();
         self.shared.availabilities.patience.run_out().await;
@@ -92,7 +96,8 @@ impl Pinger<'_> {
             let outage = describe(resource, &problem);
             self.availability.state.send_modify(|state| state.outage = Some(Arc::clone(&outage)));
             self.report(&problem).await;
-            // After the report, so that the coordinator does not wait for the resource when these transactions abort.
+            // Interrupt the transactions only after the report. When they abort, the coordinator then knows that it
+            // need not wait for this resource.
             self.availability.interrupt_users(&outage);
             sleep(REPORT_INTERVAL).await;
         }
@@ -101,7 +106,8 @@ impl Pinger<'_> {
     async fn end_outage(&self) {
         let state = &self.availability.state;
         if state.borrow().outage.is_some() {
-            // Requests wait until the coordinators know, which would abort their branches otherwise.
+            // Hold new requests back until the coordinators know that the resource is back. A coordinator that still
+            // thinks it is down would abort their branches.
             state.send_modify(|state| state.is_silent = false);
             self.report("").await;
             state.send_modify(|state| state.outage = None);
@@ -109,7 +115,8 @@ impl Pinger<'_> {
         }
     }
 
-    /// A coordinator that misses a report waits for the resource, or forgets the outage by itself.
+    /// Tells all coordinators of the problem. An empty text means that the outage is over. A lost report does no harm:
+    /// that coordinator keeps waiting for the resource, or forgets the outage when the reminders stop.
     async fn report(&self, problem: &str) {
         let request = v1::ReportOutageRequest {
             instance: self.shared.instance.as_uuid().as_bytes().to_vec(),
@@ -122,7 +129,8 @@ impl Pinger<'_> {
             let sending = async move { OutagesServiceClient::new(connection).report_outage(request).await };
             tokio::spawn(timeout(REPORT_ANSWER.get(), sending))
         });
-        // Requests wait meanwhile, so a slow coordinator gets its report in the background.
+        // Requests are held back during this call, so wait only briefly. The report to a slow coordinator goes on in
+        // its task.
         timeout(PING_USUAL.get(), join_all(reports)).await.ok();
     }
 }

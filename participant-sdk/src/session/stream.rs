@@ -155,7 +155,7 @@ impl Attachment {
         self.shared.connections.lock().insert(session, connection.clone());
         *led_to = welcome.incarnation.or(*led_to);
         self.note(SessionState::Attached { incarnation: welcome.incarnation });
-        self.told(&welcome);
+        self.record_members(&welcome);
         self.shared.attached.send_modify(|times| *times += 1);
 
         let mut end = self.take_in(session, first, led_to).await.err();
@@ -254,13 +254,13 @@ impl Attachment {
         for message in messages {
             match message {
                 Ok(Incoming::Welcome(welcome)) => {
-                    if let Err(problem) = self.agree(&welcome) {
+                    if let Err(problem) = self.check_cluster(&welcome) {
                         broken = Some(End::Broken(problem));
                         break;
                     }
                     *led_to = welcome.incarnation.or(*led_to);
                     self.note(SessionState::Attached { incarnation: welcome.incarnation });
-                    self.told(&welcome);
+                    self.record_members(&welcome);
                     read.push(Incoming::Welcome(welcome));
                 }
                 Ok(incoming) => read.push(incoming),

@@ -1,15 +1,18 @@
-//! Keeps a stopping coordinator until the transactions have ended that this process has begun there. A begin sends no request,
-//! so only this process knows of them.
+//! Makes a coordinator that is shutting down wait for the transactions which this process has begun with it.
+//!
+//! Beginning a transaction sends no request, so the coordinator may not know of these transactions. Each one therefore
+//! keeps a *hold*, and the process tells the coordinator when the last hold is dropped.
 
 use std::convert::Infallible;
 use std::future::pending;
 
 use tokio::sync::mpsc;
 
-/// Each transaction has a clone. So has the pipeline's state, as long as the coordinator takes new transactions.
+/// A hold is a sender that never sends, so its receiver learns when all clones are dropped. Each transaction has a
+/// clone. The pipeline keeps one too, for as long as the coordinator takes new transactions.
 pub(in crate::application) type Hold = mpsc::Sender<Infallible>;
 
-/// The holds of one pipeline. They outlast a broken stream.
+/// The holds for one coordinator. They stay valid if the stream breaks and is opened again.
 #[derive(Debug, Default)]
 pub(super) struct Holds {
     given: Option<(mpsc::WeakSender<Infallible>, mpsc::Receiver<Infallible>)>,
@@ -30,7 +33,8 @@ impl Holds {
         })
     }
 
-    /// Returns when the coordinator must be told that no hold is left. The future may be dropped.
+    /// Waits until the coordinator is shutting down and no hold is left, so that the caller can tell it. Cancelling
+    /// this future loses nothing.
     pub(super) async fn released(&mut self) {
         if !self.is_awaited {
             return pending().await;

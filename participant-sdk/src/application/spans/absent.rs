@@ -4,7 +4,7 @@ pub(super) fn current_traceparent() -> Option<String> {
     None
 }
 
-/// No value of this type exists.
+/// Stands in for the real span. No value of this type can exist, so the code that ends spans compiles to nothing.
 pub(super) enum Span {}
 
 impl Span {

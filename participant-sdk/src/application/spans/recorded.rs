@@ -1,7 +1,7 @@
-//! With the feature `opentelemetry`: finds the current span, and records spans where the application records its own.
+//! Finds the current span, and records Pactum's spans, with the feature `opentelemetry`.
 //!
-//! That is the subscriber of `tracing`, if it has the layer of `tracing-opentelemetry`, and otherwise the global tracer
-//! provider. Many programs set up only one of the two.
+//! Spans go to the subscriber of `tracing` if that has the layer of `tracing-opentelemetry`, and otherwise to the
+//! global tracer provider. Both ways are needed, because many programs set up only one of them.
 
 use opentelemetry::trace::{
     SpanContext, SpanId, SpanKind, Status, TraceContextExt as _, TraceFlags, TraceId, TraceState, Tracer as _,
@@ -14,7 +14,8 @@ use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 /// The `traceparent` of the current span, if that is sampled.
 pub(super) fn current_traceparent() -> Option<String> {
     let of = |context: &Context| Some(context.span().span_context().clone()).filter(SpanContext::is_valid);
-    // The layer can be told not to make its spans the current context.
+    // A program can configure the layer not to update OpenTelemetry's current context. In that case, ask the current
+    // span of `tracing`.
     let span = Context::map_current(of).or_else(|| of(&tracing::Span::current().context()))?;
     span.is_sampled().then(|| format!("00-{}-{}-01", span.trace_id(), span.span_id()))
 }

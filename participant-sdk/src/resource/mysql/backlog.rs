@@ -30,7 +30,7 @@ impl Listing for Inner {
     fn prepared(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>> {
         Box::pin(async {
             let server = self.server().await?;
-            let mut control = self.looking().or(self.ending()).acquire().await?;
+            let mut control = self.monitoring().or(self.phase_two()).acquire().await?;
             let found = prompt(sessions::prepared(control.session(), &server)).await;
             Ok(control.conclude(found, "listing the prepared branches")?)
         })

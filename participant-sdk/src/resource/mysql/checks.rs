@@ -49,7 +49,7 @@ pub(super) async fn check(inner: &Inner) -> Result<Registration, HookError> {
 /// The hook `why_unfit`.
 pub(super) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError> {
     let server = inner.server().await?;
-    let mut control = match inner.ending().try_login().await? {
+    let mut control = match inner.phase_two().try_login().await? {
         Ok(control) => control,
         Err(refusal) => return Ok(Some(refusal)),
     };

@@ -60,7 +60,7 @@ pub(super) async fn these(
     questions: &[BranchQuestion],
 ) -> Result<Vec<BranchFinding>, HookError> {
     let server = inner.server().await?;
-    let mut control = inner.looking().acquire_unless_down().await?;
+    let mut control = inner.monitoring().acquire_unless_down().await?;
     let look = async {
         let session = control.session();
         let here = anchor(session, &server).await?;
@@ -118,7 +118,7 @@ pub(super) async fn all(
 /// The prepared branches of all clusters, oldest first.
 pub(super) async fn every(inner: &Inner) -> Result<Vec<BranchFinding>, HookError> {
     let server = inner.server().await?;
-    let mut control = inner.looking().acquire_unless_down().await?;
+    let mut control = inner.monitoring().acquire_unless_down().await?;
     let look = async {
         let session = control.session();
         let here = anchor(session, &server).await?;

@@ -40,7 +40,7 @@ pub(super) fn tell(inner: &Inner, holders: &HashMap<u64, Named>) {
     for (session, branch) in holders.iter().take(HOLDERS_MAX) {
         sql = sql.text(";").splice(session).text(" ").splice(&SessionName(*branch));
     }
-    let connections = inner.looking().clone();
+    let connections = inner.monitoring().clone();
     tokio::spawn(async move {
         let _telling = telling;
         let Ok(mut control) = connections.acquire().await else { return };

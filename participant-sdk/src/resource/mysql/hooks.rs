@@ -164,7 +164,7 @@ impl Resource for Inner {
     }
 
     async fn check_reachable(&self) -> Result<(), HookError> {
-        self.pings.ping(|| self.ending().clone()).await
+        self.pings.ping(|| self.phase_two().clone()).await
     }
 
     async fn lock_waits(&self) -> Result<Vec<LockWait>, HookError> {

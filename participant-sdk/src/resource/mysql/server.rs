@@ -35,9 +35,9 @@ pub(super) struct Server {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Purpose {
     /// Ending branches. A lock wait means that a branch has not ended, so it is short.
-    Ending,
+    PhaseTwo,
     /// Answering operators.
-    Looking,
+    Monitoring,
 }
 
 /// The session's number, and its server.
@@ -65,7 +65,7 @@ impl connections::Purpose for Purpose {
         let rows = send(connection, Sql::default().text(SET_UP).text(WHO)).await?;
         let row = rows.last().ok_or(sqlx::Error::RowNotFound)?;
         let server = server(row)?.map(Arc::new);
-        if matches!(self, Self::Looking) {
+        if matches!(self, Self::Monitoring) {
             let limit = match server.as_ref().map(|server| server.kind) {
                 Some(Kind::MariaDb) | None => "SET SESSION max_statement_time = 2",
                 Some(Kind::Mysql) => "SET SESSION max_execution_time = 2000",
@@ -113,7 +113,7 @@ impl connections::Purpose for Purpose {
     }
 
     fn idle_max(&self) -> Option<Duration> {
-        matches!(self, Self::Looking).then_some(LOOKING_IDLE_MAX.get())
+        matches!(self, Self::Monitoring).then_some(LOOKING_IDLE_MAX.get())
     }
 }
 

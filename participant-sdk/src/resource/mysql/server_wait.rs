@@ -123,7 +123,7 @@ async fn signal(inner: &Inner, ticket: u64) -> Result<bool, HookError> {
     let sql = waits(go(sql, ticket).text(", 0), GET_LOCK("), ticket).text(", 1), 0)); DO RELEASE_LOCK(");
     let sql = waits(go(sql, ticket).text("), RELEASE_LOCK("), ticket).text(")");
 
-    let mut control = inner.looking().or(inner.ending()).acquire().await?;
+    let mut control = inner.monitoring().or(inner.phase_two()).acquire().await?;
     let rows = prompt(send(control.session(), sql)).await;
     let has_ended = rows.and_then(|rows| is_on(rows.first().ok_or(sqlx::Error::RowNotFound)?, 0));
     Ok(control.conclude(has_ended, "ending the wait of a branch")?)

@@ -91,7 +91,7 @@ impl Inner {
 
     /// Reads the list on a new connection. It is new if that connection's own transaction is in it.
     async fn look_at(&self, branches: Vec<Listed>) -> Result<Vec<bool>, HookError> {
-        let mut control = self.ending().one_more().await?;
+        let mut control = self.phase_two().one_more().await?;
         let own = control.known().id;
         // Before the first reading, so that whatever renews the list from now on adds it.
         let snapshot = Sql::default().text("START TRANSACTION WITH CONSISTENT SNAPSHOT; ").text(RENEWING);

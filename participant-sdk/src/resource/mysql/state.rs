@@ -17,7 +17,7 @@ use crate::participant::Enlister;
 use crate::participant::throwaway::Throwaway;
 use crate::resource::ages::Ages;
 use crate::resource::backlog::Backlog;
-use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, Pings, connections_for};
+use crate::resource::connections::{MONITORING_CONNECTIONS_MAX, Pings, connections_for};
 use crate::resource::waits::Cancelling;
 use crate::resource::{database, operation};
 use crate::session::resource::HookError;
@@ -33,9 +33,9 @@ pub(super) struct Inner {
     /// Known once a connection was made.
     pub(super) server: OnceLock<Arc<Server>>,
     /// Connections that end branches of other sessions, and check on them. Made at first use.
-    pub(super) ending: OnceLock<Connections>,
+    pub(super) phase_two: OnceLock<Connections>,
     /// Connections that answer operators and programs that catch up. Made at the first question.
-    pub(super) looking: OnceLock<Connections>,
+    pub(super) monitoring: OnceLock<Connections>,
     /// Limits how many branches of other sessions are ended at once. Further orders wait here without a time limit, which
     /// waiting for a connection has.
     pub(super) turns: Semaphore,
@@ -67,19 +67,20 @@ pub(super) struct Settings {
 
 impl Inner {
     /// Call this only inside a tokio runtime, as in a hook.
-    pub(super) fn ending(&self) -> &Connections {
-        self.ending
-            .get_or_init(|| Connections::like(&self.pool, connections_for(&self.pool), Purpose::Ending))
+    pub(super) fn phase_two(&self) -> &Connections {
+        self.phase_two
+            .get_or_init(|| Connections::like(&self.pool, connections_for(&self.pool), Purpose::PhaseTwo))
     }
 
     /// Call this only inside a tokio runtime, as in a hook.
-    pub(super) fn looking(&self) -> &Connections {
-        self.looking.get_or_init(|| Connections::like(&self.pool, LOOKING_CONNECTIONS_MAX, Purpose::Looking))
+    pub(super) fn monitoring(&self) -> &Connections {
+        self.monitoring
+            .get_or_init(|| Connections::like(&self.pool, MONITORING_CONNECTIONS_MAX, Purpose::Monitoring))
     }
 
     /// Takes a connection that ends branches.
     pub(super) async fn control(&self) -> Result<Control, HookError> {
-        self.ending().acquire().await
+        self.phase_two().acquire().await
     }
 
     /// What statements need to know of the server.

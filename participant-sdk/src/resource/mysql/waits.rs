@@ -55,7 +55,7 @@ pub(super) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError
     let Some(look) = inner.ages.look(inner.pool.status().max) else { return Ok(Vec::new()) };
     let own = &look.open[..look.open.len().min(OWN_MAX)];
     let server = inner.server().await?;
-    let mut control = inner.looking().acquire().await?;
+    let mut control = inner.monitoring().acquire().await?;
     let edges = match prompt(edges(inner, control.session(), &server, own)).await {
         // Without the right to see waits, there are none.
         Err(error) if is_denied(&error) => Ok(Vec::new()),
@@ -76,7 +76,7 @@ pub(super) async fn stop_waiting(inner: &Inner, name: &PreparedName) {
 }
 
 async fn cancel(inner: &Inner, name: &SessionName) {
-    let Ok(mut control) = inner.looking().acquire().await else { return };
+    let Ok(mut control) = inner.monitoring().acquire().await else { return };
     let _cancelling = inner.cancelling.begin().await;
     let session = control.session();
     let cancel = async {

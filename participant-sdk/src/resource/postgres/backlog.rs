@@ -35,7 +35,7 @@ impl Listing for Inner {
 
     fn prepared(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>> {
         Box::pin(async {
-            let mut control = self.looking().or(&self.ending().connections).acquire().await?;
+            let mut control = self.monitoring().or(&self.phase_two().connections).acquire().await?;
             let found = prompt(sqlx::query_scalar(PREPARED).fetch_all(control.session())).await;
             let names: Vec<String> = control.conclude(found, "listing the prepared branches")?;
             Ok(names.iter().filter_map(|name| name.parse().ok()).collect())

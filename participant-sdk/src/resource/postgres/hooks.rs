@@ -207,7 +207,7 @@ impl Resource for Inner {
         let watch = self.begun.watch(branch.name.id, branch.name.branch);
         // Declared statements have not run.
         if give_up(self, &branch.name).await || self.declared.take(&branch.name).is_some() {
-            return Ok(Box::pin(manual_end::outcome(self.looking(), &branch.name, watch)).await);
+            return Ok(Box::pin(manual_end::outcome(self.monitoring(), &branch.name, watch)).await);
         }
         ending::abort(self, branch, prepared).await.inspect(|_| visits::has_ended(self, &branch.name))
     }
@@ -219,7 +219,7 @@ impl Resource for Inner {
     async fn check_reachable(&self) -> Result<(), HookError> {
         match self.tenant.get().filter(|tenant| tenant.is_one_of_many()) {
             Some(tenant) => tenant.ping().await,
-            None => self.pings.ping(|| self.ending().connections.clone()).await,
+            None => self.pings.ping(|| self.phase_two().connections.clone()).await,
         }
     }
 

@@ -27,7 +27,7 @@ impl RolledBack {
 
     /// The connection is not used again.
     #[cfg(feature = "outbox")]
-    pub(super) fn spoil(&mut self) {
+    pub(super) fn set_rollback_only(&mut self) {
         self.is_spoiled = true;
     }
 }

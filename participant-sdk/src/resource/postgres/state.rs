@@ -10,7 +10,7 @@ use sqlx::PgPool;
 
 use super::branch::deciders::Deciders;
 use super::branch::early_votes::Early;
-use super::branch::end_limits::Ending;
+use super::branch::end_limits::PhaseTwo;
 use super::branch::last::Room;
 use super::branch::settings;
 use super::declared::{Declared, Translate};
@@ -28,7 +28,7 @@ use crate::participant::Enlister;
 use crate::participant::throwaway::Throwaway;
 use crate::resource::ages::Ages;
 use crate::resource::backlog::Backlog;
-use crate::resource::connections::{LOOKING_CONNECTIONS_MAX, Pings, connections_for};
+use crate::resource::connections::{MONITORING_CONNECTIONS_MAX, Pings, connections_for};
 use crate::resource::lookup::LookUps;
 use crate::resource::waits::Cancelling;
 use crate::resource::{database, operation};
@@ -52,9 +52,9 @@ pub(super) struct Inner {
     /// Whether `own` is the service's pool, so that these connections are set up like the service's.
     pub(super) own_is_like_pool: bool,
     /// Connections that end branches. Made at first use, when all settings are known.
-    pub(super) ending: OnceLock<Ending>,
+    pub(super) phase_two: OnceLock<PhaseTwo>,
     /// Connections that answer operators. Made at the first question.
-    pub(super) looking: OnceLock<Connections>,
+    pub(super) monitoring: OnceLock<Connections>,
     /// Connections that run statements. Made at the first use.
     pub(super) working: OnceLock<Connections>,
     /// Statements that wait for their vote.
@@ -132,8 +132,8 @@ impl Inner {
             own,
             follower: Follower::default(),
             own_is_like_pool,
-            ending: OnceLock::new(),
-            looking: OnceLock::new(),
+            phase_two: OnceLock::new(),
+            monitoring: OnceLock::new(),
             working: OnceLock::new(),
             declared: Declared::default(),
             commits: Commits::default(),
@@ -179,21 +179,21 @@ impl Inner {
     }
 
     /// Connections that end branches. Call this only inside a tokio runtime, as in a hook.
-    pub(super) fn ending(&self) -> &Ending {
-        self.ending.get_or_init(|| {
+    pub(super) fn phase_two(&self) -> &PhaseTwo {
+        self.phase_two.get_or_init(|| {
             let (max, owner) = {
                 let settings = self.settings();
                 (settings.ending_connections_max, settings.branch_owner.clone())
             };
-            Ending::like(&self.own, max.unwrap_or_else(|| connections_for(&*self.pool)), owner)
+            PhaseTwo::like(&self.own, max.unwrap_or_else(|| connections_for(&*self.pool)), owner)
         })
     }
 
     /// Connections that answer operators and programs that catch up, while those that end branches may all wait. Call this
     /// only inside a tokio runtime, as in a hook.
-    pub(super) fn looking(&self) -> &Connections {
-        self.looking
-            .get_or_init(|| Connections::like(&self.own, LOOKING_CONNECTIONS_MAX, Task::Looking.into()))
+    pub(super) fn monitoring(&self) -> &Connections {
+        self.monitoring
+            .get_or_init(|| Connections::like(&self.own, MONITORING_CONNECTIONS_MAX, Task::Monitoring.into()))
     }
 
     /// Connections that run statements. Call this only inside a tokio runtime, as in a hook.
@@ -210,7 +210,7 @@ impl Inner {
             let settings = self.settings();
             settings.enlister.as_ref().filter(|_| !settings.witness)?.last_branches()?
         };
-        branches.is_log_at(&self.ending().connections.purpose().place()).then_some(branches)
+        branches.is_log_at(&self.phase_two().connections.purpose().place()).then_some(branches)
     }
 
     /// How many of the connections that run statements may wait for a decision.
@@ -229,7 +229,7 @@ impl Inner {
 
     /// Whether statements run as another role than the one that ends branches.
     pub(super) fn works_as_other_role(&self) -> bool {
-        self.working().known_role() != self.ending().connections.known_role()
+        self.working().known_role() != self.phase_two().connections.known_role()
     }
 
     /// Takes a connection that ends branches.
@@ -237,7 +237,7 @@ impl Inner {
     /// # Errors
     /// No connection was available in time.
     pub(super) async fn control(&self) -> Result<Control, HookError> {
-        self.ending().acquire().await
+        self.phase_two().acquire().await
     }
 
     pub(super) fn settings(&self) -> std::sync::MutexGuard<'_, Settings> {

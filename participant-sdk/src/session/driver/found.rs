@@ -1,7 +1,8 @@
-//! Branches that only a scan knows. Most belong to a neighbour, which ends them without telling this process.
+//! Handles prepared branches that this process knows only from a scan of its resource.
 //!
-//! So such a branch is asked about only right after a scan has listed it, and is forgotten once it is gone. Otherwise the
-//! answer to a repeated inquiry would run its hook a second time.
+//! Most of these belong to another instance of the service, which ends them without telling this process. So the
+//! process asks a coordinator about such a branch only right after a scan has listed it, and forgets the branch once a
+//! scan no longer does. Otherwise the answer to a repeated inquiry would run the branch's hook a second time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ use super::Driver;
 
 #[derive(Debug, Default)]
 pub(super) struct Found {
-    /// What scans have reported in this round.
+    /// The branches that a scan has reported in the current round of the driver's loop. An inquiry about these can be
+    /// sent at once.
     pub(super) fresh: BTreeSet<BranchKey>,
     /// Inquiries that wait for the next scan.
     postponed: BTreeMap<BranchKey, (Branch, Evidence)>,
@@ -29,7 +31,8 @@ impl Driver {
         self.tell(event);
     }
 
-    /// Sends an inquiry of the core, or starts the scan that must come first.
+    /// Carries out the core's order to ask about a branch. If only an earlier scan knows the branch, this starts a new
+    /// scan and postpones the inquiry.
     pub(super) fn inquire(&mut self, key: BranchKey, branch: Branch, evidence: Evidence) {
         if self.core.is_only_found(key) && !self.found.fresh.contains(&key) {
             self.found.postponed.insert(key, (branch, evidence));
@@ -40,7 +43,8 @@ impl Driver {
         }
     }
 
-    /// A scan has ended: sends or drops the inquiries that have waited for it.
+    /// Call this when a scan of the resource has ended, with the branches that it has listed. Sends the postponed
+    /// inquiries about these, and drops the others.
     pub(super) fn listed(&mut self, resource: &ResourceName, keys: &BTreeSet<BranchKey>) {
         let waited = self.found.postponed.extract_if(.., |_, (branch, _)| branch.resource == *resource);
         for (key, (branch, evidence)) in waited.collect::<Vec<_>>() {

@@ -311,13 +311,16 @@ impl LocalTransaction {
 
         // A cancel request may still be on its way to this session, or the driver cannot queue its rollback. Finish in
         // the background, so that the pool's next user is not affected.
-        let mut ending = Doubtful::new(connection);
+        let mut phase_two = Doubtful::new(connection);
         tokio::spawn(async move {
             cancelling.over().await;
             if is_idle
-                || matches!(timeout(ROLLBACK_TIME_MAX.get(), ending.session().roll_back()).await, Ok(Ok(())))
+                || matches!(
+                    timeout(ROLLBACK_TIME_MAX.get(), phase_two.session().roll_back()).await,
+                    Ok(Ok(()))
+                )
             {
-                drop(ending.answered());
+                drop(phase_two.answered());
             }
         });
     }
@@ -489,7 +492,7 @@ pub(crate) async fn begin_on(
         Ok(Ok(Opened { sql, found_none_prepared })) => {
             let how = PlainRollback {
                 pool: inner.pool.clone(),
-                looking: inner.looking().clone(),
+                monitoring: inner.monitoring().clone(),
                 name: name.clone(),
                 cancelling: Arc::clone(&inner.cancelling),
                 guard,

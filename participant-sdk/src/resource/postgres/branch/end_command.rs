@@ -52,8 +52,8 @@ type Answer = (Ended, Arc<str>);
 /// Sends COMMIT PREPARED or ROLLBACK PREPARED.
 pub(crate) async fn attempt(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Answer, Failed> {
     // The semaphore is never closed.
-    let _turn = inner.ending().turns.acquire().await;
-    let _at_server = inner.ending().connections.long_turn().await;
+    let _turn = inner.phase_two().turns.acquire().await;
+    let _at_server = inner.phase_two().connections.long_turn().await;
     // In a box, made only now: after an outage thousands of orders wait for their turn, and should need
     // little memory.
     let ended = Box::pin(attempt_now(inner, name, verb)).await?;
@@ -100,9 +100,9 @@ async fn attempt_now(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<A
 
 /// Repeats an order on a new connection. `None` if another session is carrying it out.
 async fn repeat(inner: &Inner, name: &PreparedName, verb: Verb) -> Result<Option<Answer>, HookError> {
-    let ending = inner.ending();
-    let _one_at_a_time = ending.doubting.lock().await;
-    let mut control = ending.connections.one_more().await?;
+    let phase_two = inner.phase_two();
+    let _one_at_a_time = phase_two.doubting.lock().await;
+    let mut control = phase_two.connections.one_more().await?;
     let answer = timeout(END_SILENCE.get(), unwarned(control.session(), order(verb, name))).await;
     match answer {
         Ok(Err(error)) if refusal(&error) == Some(Refused::Busy) => {

@@ -27,7 +27,7 @@ const SPARE_CONNECTIONS: u32 = 2;
 
 /// The connections for ending branches, and the queue for them.
 #[derive(Debug)]
-pub(crate) struct Ending {
+pub(crate) struct PhaseTwo {
     pub(in crate::resource) connections: Connections,
     /// One permit for each connection except the spare ones. Further orders wait here without a time limit, which
     /// waiting for a connection has.
@@ -36,14 +36,14 @@ pub(crate) struct Ending {
     pub(crate) doubting: tokio::sync::Mutex<()>,
 }
 
-impl Ending {
+impl PhaseTwo {
     /// Makes at least two connections when needed, with the options of the service's pool. `owner` is the role that
     /// prepared branches belong to, if it is not the pool's.
     pub(crate) fn like(pool: &PgPool, connections_max: u32, owner: Option<Identifier>) -> Self {
         let connections_max = connections_max.max(2);
         let turns = connections_max.saturating_sub(SPARE_CONNECTIONS).max(1);
         Self {
-            connections: Connections::like(pool, connections_max, Task::Ending { owner }.into()),
+            connections: Connections::like(pool, connections_max, Task::PhaseTwo { owner }.into()),
             turns: Semaphore::new(turns as usize),
             doubting: tokio::sync::Mutex::default(),
         }

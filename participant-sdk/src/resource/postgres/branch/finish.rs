@@ -48,7 +48,7 @@ impl Phase2 for Inner {
     }
 
     async fn prepared(&self, name: &PreparedName) -> Result<Option<u64>, HookError> {
-        self.look_ups.ask(name, |names| lookup::prepared_xids(self.ending(), names)).await
+        self.look_ups.ask(name, |names| lookup::prepared_xids(self.phase_two(), names)).await
     }
 
     async fn surely_prepared(&self, name: &PreparedName) -> Result<Option<u64>, HookError> {

@@ -110,7 +110,7 @@ pub(crate) async fn run_deferred(
 ) -> Result<(), sqlx::Error> {
     if probe.may_have_deferred {
         let sql = hold(inner.usual.untracked(Sql::default()), branch);
-        inner.ending().hear_out(probe.pid, run(session, sql)).await?;
+        inner.phase_two().hear_out(probe.pid, run(session, sql)).await?;
     }
     Ok(())
 }

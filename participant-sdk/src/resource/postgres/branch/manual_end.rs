@@ -19,12 +19,12 @@ const HAS_LEFT: &str = "SELECT NOT bool_or(application_name = $1) AND (NOT $2 OR
        FROM pg_catalog.pg_stat_activity WHERE datname = current_database()";
 
 /// Whether no session has the branch's name, and one may be busy in its place. False if the server does not tell.
-pub(crate) async fn is_busy_outside(looking: &Connections, name: &PreparedName) -> bool {
-    has_left(looking, name, true).await
+pub(crate) async fn is_busy_outside(monitoring: &Connections, name: &PreparedName) -> bool {
+    has_left(monitoring, name, true).await
 }
 
-async fn has_left(looking: &Connections, name: &PreparedName, must_be_busy: bool) -> bool {
-    let Ok(mut control) = looking.acquire_by(Instant::now() + MANUAL_END_QUEUE.get()).await else {
+async fn has_left(monitoring: &Connections, name: &PreparedName, must_be_busy: bool) -> bool {
+    let Ok(mut control) = monitoring.acquire_by(Instant::now() + MANUAL_END_QUEUE.get()).await else {
         return false;
     };
     let ask = sqlx::query_scalar(HAS_LEFT).bind(SessionName::new(name).to_string()).bind(must_be_busy);
@@ -35,13 +35,13 @@ async fn has_left(looking: &Connections, name: &PreparedName, must_be_busy: bool
 /// How a branch has ended that was given up before its vote. If the service has left the local transaction and keeps the
 /// connection, this waits for it, so that the application's answer waits too.
 pub(crate) async fn outcome(
-    looking: &Connections,
+    monitoring: &Connections,
     name: &PreparedName,
     mut watch: Option<Watch>,
 ) -> BranchOutcome {
     if let Some(watch) = &mut watch
         && !watch.is_returned_within(ABORT_NOTICED.get()).await
-        && has_left(looking, name, false).await
+        && has_left(monitoring, name, false).await
     {
         watch.is_returned_within(LONE_COMMIT_FINDING.get()).await;
     }

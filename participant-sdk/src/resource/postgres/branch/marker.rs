@@ -101,7 +101,7 @@ impl Register for Inner {
         let sql = probe::as_owner(sql, self, probe.other_role).text("SELECT 1/");
         let sql = commit_sql(guard(sql, name).text("::int, "), name);
         let sql = probe::ask_settings_left(sql.text(local.then().sql()), &probe);
-        let committed = self.ending().hear_out(probe.pid, listen(local.session(), sql)).await;
+        let committed = self.phase_two().hear_out(probe.pid, listen(local.session(), sql)).await;
         match committed.and_then(|answer| Ok((probe::read_settings(&probe, &answer)?, answer))) {
             Ok((settings, answer)) => {
                 local.let_go(&self.usual, settings);

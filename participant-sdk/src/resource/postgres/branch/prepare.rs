@@ -115,7 +115,7 @@ pub(crate) async fn commit_read_only(
     probe: &Probe,
 ) -> Result<Option<i64>, AbortReason> {
     let sql = guard(start.text("SELECT 1/"), name).text("::int; COMMIT").text(then.sql());
-    let ended = inner.ending().hear_out(probe.pid, run(session, ask_settings_left(sql, probe))).await;
+    let ended = inner.phase_two().hear_out(probe.pid, run(session, ask_settings_left(sql, probe))).await;
     let settings = ended.and_then(|answer| read_settings(probe, &answer));
     settings.map_err(|error| guarded_reason("the read-only branch did not end", &error))
 }
@@ -165,7 +165,7 @@ pub(crate) async fn send(
     probe: &Probe,
 ) -> Result<(Evidence, Option<i64>), sqlx::Error> {
     let message = prepare_message(start, then, inner, &branch.name, probe);
-    let answer = inner.ending().hear_out(probe.pid, listen(session, message)).await?;
+    let answer = inner.phase_two().hear_out(probe.pid, listen(session, message)).await?;
     judge(inner, branch, xid, probe, &answer).await
 }
 

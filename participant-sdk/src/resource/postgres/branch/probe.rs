@@ -192,7 +192,7 @@ const SNAPSHOT_BEFORE_LOCK: &str = "under REPEATABLE READ, this branch may have 
 /// * may have sent a NOTIFY, and would have to commit before the decision.
 pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'_>) -> Result<Probe, Unfit> {
     let unfit = |reason| Unfit { reason, is_elsewhere: false };
-    let owner = inner.ending().connections.role().await.map_err(|error| {
+    let owner = inner.phase_two().connections.role().await.map_err(|error| {
         let message =
             format!("the branch cannot be prepared: as which role it could be ended is not known: {error}");
         unfit(AbortReason::new(AbortKind::LocalFailure, &message))
@@ -264,7 +264,7 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
         return Err(unfit(AbortReason::new(AbortKind::LocalFailure, SNAPSHOT_BEFORE_LOCK)));
     }
     if probe.xid.is_some()
-        && let Err(error) = same_database::check(inner.ending(), &place).await
+        && let Err(error) = same_database::check(inner.phase_two(), &place).await
     {
         let reason =
             AbortReason::new(AbortKind::LocalFailure, &format!("the branch cannot be prepared: {error}"));
@@ -303,7 +303,7 @@ pub(crate) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result
 ///
 /// `other_role`: whether the transaction now runs as another one.
 pub(crate) fn as_owner(sql: Sql, inner: &Inner, other_role: bool) -> Sql {
-    let Some(owner) = inner.ending().connections.known_role().filter(|_| other_role) else { return sql };
+    let Some(owner) = inner.phase_two().connections.known_role().filter(|_| other_role) else { return sql };
     let sql = sql.text("SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL SESSION AUTHORIZATION DEFAULT; ");
     if owner.name().is_ascii() {
         return sql.text("SET LOCAL ROLE ").splice(owner).text("; ");

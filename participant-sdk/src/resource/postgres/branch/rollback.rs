@@ -25,7 +25,7 @@ const CANCEL_ABANDONED: &str = "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg
 pub(super) struct PlainRollback {
     pub(super) pool: ServicePool,
     /// The resource's monitoring connections. A statement that delays the rollback is cancelled from one of them.
-    pub(super) looking: Connections,
+    pub(super) monitoring: Connections,
     pub(super) name: PreparedName,
     pub(super) cancelling: Arc<Cancelling>,
     pub(super) guard: Guard,
@@ -38,7 +38,7 @@ impl PlainRollback {
     async fn suspects_commit(&self) -> bool {
         let Some(reporter) = &self.reporter else { return false };
         tokio::time::sleep(CANCEL_PATIENCE.get()).await;
-        let is_suspected = is_busy_outside(&self.looking, &self.name).await;
+        let is_suspected = is_busy_outside(&self.monitoring, &self.name).await;
         if is_suspected {
             reporter.found(State::Suspected, &self.name);
         }
@@ -80,7 +80,7 @@ impl RollBack for PlainRollback {
             drop(rolled_back);
             answer
         } else {
-            is_spoiled |= Box::pin(cancel_abandoned(&self.looking, &self.name)).await;
+            is_spoiled |= Box::pin(cancel_abandoned(&self.monitoring, &self.name)).await;
             tokio::select! {
                 answer = limited(ROLLBACK_TIME_MAX.get(), rolled_back) => answer,
                 true = Box::pin(self.suspects_commit()), if was_interrupted => return false,
@@ -101,8 +101,8 @@ impl RollBack for PlainRollback {
 /// Cancels a statement that the service has stopped waiting for, which would otherwise keep the branch's locks until
 /// its time limit. Returns false only if it is certain that no cancel signal was sent. The caller must know, because a
 /// signal may arrive late and hit a later statement of the session.
-async fn cancel_abandoned(looking: &Connections, name: &PreparedName) -> bool {
-    let Ok(mut control) = looking.acquire_by(Instant::now() + CANCEL_QUEUE_MAX.get()).await else {
+async fn cancel_abandoned(monitoring: &Connections, name: &PreparedName) -> bool {
+    let Ok(mut control) = monitoring.acquire_by(Instant::now() + CANCEL_QUEUE_MAX.get()).await else {
         return false;
     };
     let cancel = sqlx::query(CANCEL_ABANDONED).bind(SessionName::new(name).to_string());

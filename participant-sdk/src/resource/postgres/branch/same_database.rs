@@ -3,24 +3,24 @@
 //! They may lead elsewhere than the service's pool: their URL is wrong, or the address has moved on while connections
 //! stayed with the former server.
 
-use super::end_limits::Ending;
+use super::end_limits::PhaseTwo;
 use crate::session::resource::HookError;
 
 /// Compares the [`place`](pactum_guards::place) of a session with that of the newest connection that ends branches.
 ///
 /// # Errors
 /// They differ, or that could not be found out.
-pub(crate) async fn check(ending: &Ending, place: &str) -> Result<(), HookError> {
-    let purpose = ending.connections.purpose();
+pub(crate) async fn check(phase_two: &PhaseTwo, place: &str) -> Result<(), HookError> {
+    let purpose = phase_two.connections.purpose();
     if **purpose.place() == *place {
         return Ok(());
     }
     // In a box, since this is rare and the future is large.
     Box::pin(async {
-        let _one_at_a_time = ending.doubting.lock().await;
+        let _one_at_a_time = phase_two.doubting.lock().await;
         if **purpose.place() != *place {
             // The server may have restarted.
-            ending.connections.one_more().await?;
+            phase_two.connections.one_more().await?;
         }
         let own = purpose.place();
         if **own == *place {

@@ -105,13 +105,13 @@ async fn watch(watcher: Weak<()>, inner: Arc<Inner>, branch: String, context: Co
 }
 
 async fn tickets(inner: &Inner, branches: Vec<String>) -> Result<Vec<Option<i32>>, HookError> {
-    let mut control = inner.looking().or(&inner.ending().connections).acquire().await?;
+    let mut control = inner.monitoring().or(&inner.phase_two().connections).acquire().await?;
     let found = prompt(sqlx::query_scalar(TICKETS).bind(branches).fetch_all(control.session())).await;
     Ok(control.conclude(found, "looking for branches that catch up")?)
 }
 
 async fn signal(inner: &Inner, branch: &str, ticket: i32) -> Result<(), HookError> {
-    let mut control = inner.looking().or(&inner.ending().connections).acquire().await?;
+    let mut control = inner.monitoring().or(&inner.phase_two().connections).acquire().await?;
     let sent = prompt(sqlx::query(SIGNAL).bind(branch).bind(ticket).execute(control.session())).await;
     control.conclude(sent, "ending the wait of a branch")?;
     Ok(())

@@ -123,7 +123,7 @@ fn run_waiting(inner: Arc<Inner>, context: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let take = || inner.declared.take_early(context.id());
         if let Err(error) = run_now(Purpose::WaitingStatements, &inner, &context, take).await {
-            context.spoil(&format!("the statements for {} could not run: {error}", inner.name));
+            context.set_rollback_only(&format!("the statements for {} could not run: {error}", inner.name));
         }
     })
 }

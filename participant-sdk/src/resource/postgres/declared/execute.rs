@@ -181,7 +181,7 @@ struct Trial {
 impl Trial {
     fn new(inner: &Inner, branch: &BranchContext, permit: OwnedSemaphorePermit) -> Option<Self> {
         let branches = inner.last_branches()?;
-        let place = inner.ending().connections.purpose().place().to_string();
+        let place = inner.phase_two().connections.purpose().place().to_string();
         Some(Self { reservation: branches.reserve(branch.name.id, &place)?, place, permit })
     }
 
@@ -330,7 +330,7 @@ impl Session {
         let local = |error: HookError| {
             AbortReason::new(AbortKind::LocalFailure, &format!("the branch cannot be prepared: {error}"))
         };
-        inner.ending().connections.role().await.map_err(local)?;
+        inner.phase_two().connections.role().await.map_err(local)?;
         let control = inner.working().acquire_by(branch.deadline).await.map_err(local)?;
         Ok(Self { control, _age: inner.ages.begin(&branch.name) })
     }
@@ -358,12 +358,12 @@ impl Session {
         let pid = self.pid();
         let (session, known) = self.control.working();
         let (limits, _) = known.statements.message(branch).finish();
-        inner.ending().hear_out(pid, run(session, limits)).await.map_err(failed)?;
+        inner.phase_two().hear_out(pid, run(session, limits)).await.map_err(failed)?;
         let plans = &mut known.statements.plans;
         for statement in statements {
             if !plans.knows(statement) {
                 inner
-                    .ending()
+                    .phase_two()
                     .hear_out(pid, plans.learn(session, &branch.name, statement))
                     .await
                     .map_err(failed)?;
@@ -375,7 +375,7 @@ impl Session {
     /// Sends a message. The answer has the first warning that came with it.
     async fn send(&mut self, inner: &Inner, sql: Sql) -> Result<Answer, sqlx::Error> {
         // The server limits each statement, but not the wait for a standby.
-        let sent = inner.ending().hear_out(self.pid(), listen(self.control.session(), sql)).await;
+        let sent = inner.phase_two().hear_out(self.pid(), listen(self.control.session(), sql)).await;
         inner.cancelling.over().await;
         sent
     }

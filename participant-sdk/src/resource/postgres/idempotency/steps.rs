@@ -126,7 +126,7 @@ impl<'a> Call<'a> {
         let name = locks::name(scope, name);
         let wait = self.wait(tx.deadline());
         loop {
-            if let Some(lock) = self.inner.key_locks.try_take(self.inner.looking(), &name, tx).await {
+            if let Some(lock) = self.inner.key_locks.try_take(self.inner.monitoring(), &name, tx).await {
                 tx.at_end(move || drop((lock, turn, ticket)));
                 return Ok(());
             }
@@ -215,7 +215,7 @@ impl<'a> Call<'a> {
         if leads_astray(&error) {
             // The connection may lead to a former primary. Close it and the idle ones, so that new connections reach
             // the current primary.
-            trial.spoil();
+            trial.set_rollback_only();
             self.inner.pool.drop_idle();
         }
         Err(KeyError::of_claim(BranchError::Ended(abort_reason(NOT_CLAIMED, &error))))

@@ -34,10 +34,10 @@ pub(crate) enum Step {
 /// Whether the branch can use `check_and_prepare`: it runs on an owned session, and nothing known so far makes it
 /// unusual.
 pub(crate) fn fits(inner: &Inner, local: &LocalTransaction) -> bool {
-    let ending = &inner.ending().connections;
+    let phase_two = &inner.phase_two().connections;
     let is_at_home = |facts: &Arc<Facts>| {
-        ending.known_role().is_some_and(|owner| owner.name() == facts.role)
-            && facts.backend.as_ref().is_some_and(|backend| **ending.purpose().place() == *backend.place)
+        phase_two.known_role().is_some_and(|owner| owner.name() == facts.role)
+            && facts.backend.as_ref().is_some_and(|backend| **phase_two.purpose().place() == *backend.place)
     };
     local.owned_session().is_some_and(is_at_home)
         && !local.is_read_only()
@@ -68,7 +68,7 @@ pub(crate) async fn check_and_prepare(
     }
 
     let voting = async {
-        let answer = inner.ending().hear_out(pid, listen(local.session(), message(&branch.name))).await?;
+        let answer = inner.phase_two().hear_out(pid, listen(local.session(), message(&branch.name))).await?;
         let xid = answer.rows.first().ok_or(sqlx::Error::RowNotFound)?.get(0)?;
         judge(inner, branch, xid, &probe, &answer).await
     };

@@ -115,7 +115,7 @@ pub(crate) async fn these(
     inner: &Inner,
     questions: &[BranchQuestion],
 ) -> Result<Vec<BranchFinding>, HookError> {
-    let mut control = inner.looking().acquire().await?;
+    let mut control = inner.monitoring().acquire().await?;
     let look = async {
         let session = control.session();
         let names: Vec<String> = questions.iter().map(|question| question.name.to_string()).collect();
@@ -137,7 +137,7 @@ pub(crate) async fn these(
 
 /// The hook `examine_all`: one cluster's prepared branches, and how many the other clusters have.
 pub(crate) async fn all(inner: &Inner, prefix: &str, limit: usize) -> Result<PreparedFindings, HookError> {
-    let mut control = inner.looking().acquire_unless_down().await?;
+    let mut control = inner.monitoring().acquire_unless_down().await?;
     let look = async {
         let session = control.session();
         let sql = Sql::default().text(PREPARED).text("starts_with(gid, $1) ORDER BY prepared, gid LIMIT $2");

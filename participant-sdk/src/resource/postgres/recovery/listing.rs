@@ -16,7 +16,7 @@ use crate::session::resource::{HookError, PreparedBranch};
 pub(crate) async fn recover(inner: &Inner, prefix: &str) -> Result<Vec<PreparedBranch>, HookError> {
     // Wait behind the branches whose decisions are known. After an outage those are the most, and they need not
     // be listed once they have ended. But limit the wait, since only this list finds the others.
-    let _turn = timeout(LISTING_TURN.get(), inner.ending().turns.acquire()).await;
+    let _turn = timeout(LISTING_TURN.get(), inner.phase_two().turns.acquire()).await;
     let mut control = inner.control().await?;
     let scan = async {
         let rows = sqlx::query(
@@ -89,7 +89,7 @@ mod tests {
     async fn a_list_goes_on_without_a_turn_when_none_is_to_be_had() {
         let pool = PgPoolOptions::new().connect_lazy("postgres://127.0.0.1:1/none").unwrap();
         let resource = PostgresResource::new("bank", pool).unwrap().ending_connections(2);
-        let _all = resource.inner.ending().turns.acquire().await.unwrap();
+        let _all = resource.inner.phase_two().turns.acquire().await.unwrap();
         let listed = timeout(Duration::from_mins(1), recover(&resource.inner, "pactum:")).await;
         // It got as far as asking for a connection.
         let refused = listed.expect("the list waits for ever").unwrap_err();

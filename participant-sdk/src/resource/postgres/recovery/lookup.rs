@@ -11,7 +11,7 @@ use sqlx::Row as _;
 use super::evidence::xid_of;
 use crate::resource::limits::prompt;
 use crate::resource::lookup;
-use crate::resource::postgres::branch::end_limits::Ending;
+use crate::resource::postgres::branch::end_limits::PhaseTwo;
 use crate::session::resource::HookError;
 
 /// Pending questions for the xid of a name.
@@ -22,11 +22,11 @@ pub(crate) type LookUps = lookup::LookUps<PreparedName, Option<u64>>;
 /// # Errors
 /// The database did not answer.
 pub(crate) async fn prepared_xids(
-    ending: &Ending,
+    phase_two: &PhaseTwo,
     names: Vec<PreparedName>,
 ) -> Result<Vec<Option<u64>>, HookError> {
     let names: Vec<String> = names.iter().map(PreparedName::to_string).collect();
-    let mut control = ending.acquire().await?;
+    let mut control = phase_two.acquire().await?;
     let look = async {
         let rows = sqlx::query(
             // A join, so that the server hashes the names and does not compare each row with all of them. The

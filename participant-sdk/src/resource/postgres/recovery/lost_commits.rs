@@ -129,7 +129,7 @@ pub(crate) async fn report(inner: &Inner) {
 
 async fn find(inner: &Inner) -> Result<(), HookError> {
     let commits = {
-        let place = Arc::clone(&inner.ending().connections.purpose().place());
+        let place = Arc::clone(&inner.phase_two().connections.purpose().place());
         inner.commits.not_at(&place)
     };
     if commits.is_empty() {

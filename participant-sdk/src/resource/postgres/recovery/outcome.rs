@@ -23,7 +23,7 @@ impl PostgresResource {
     ) -> BoxFuture<'a, Result<Fate, HookError>> {
         Box::pin(async move {
             let Some((xid, anchor)) = evidence::read(voted) else { return Ok(Fate::Unprovable) };
-            let mut control = self.inner.looking().acquire().await?;
+            let mut control = self.inner.monitoring().acquire().await?;
             let seen = bounded(finish::see_fate(&self.inner, control.session(), name, xid, &anchor)).await;
             Ok(match control.conclude(seen, "finding out how the branch ended")?.fate {
                 ending::Fate::Committed => Fate::Committed,

@@ -96,7 +96,7 @@ pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
 
 /// The hook `why_unfit`.
 pub(crate) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError> {
-    let mut control = match inner.ending().connections.try_login().await? {
+    let mut control = match inner.phase_two().connections.try_login().await? {
         Ok(control) => control,
         Err(refusal) => return Ok(Some(refusal)),
     };

@@ -36,9 +36,9 @@ pub(crate) struct Purpose {
 pub(crate) enum Task {
     /// Ending branches, as the role that owns them if there is one. No time limit of the service may apply: a
     /// commit that is cancelled while it waits for a standby returns success with a warning.
-    Ending { owner: Option<Identifier> },
+    PhaseTwo { owner: Option<Identifier> },
     /// Answering operators: read-only, with a short time limit.
-    Looking,
+    Monitoring,
     /// Running the statements of branches, as the service's own role.
     Working,
     /// The work of a service that lets the resource [own](crate::resource::postgres::owned) its sessions.
@@ -93,7 +93,7 @@ impl Known {
 
 /// The server's keepalives stop firewalls from dropping the connection, and end the server's side of a dead one.
 /// sqlx cannot set them on our side.
-const SET_UP_ENDING: &str = concat!(
+const SET_UP_PHASE_TWO: &str = concat!(
     // In a transaction that the pool's `after_connect` has left open, no branch could be ended.
     "BEGIN; COMMIT; ",
     no_time_limits!(is_local = false),
@@ -105,7 +105,7 @@ const SET_UP_ENDING: &str = concat!(
 );
 
 /// The server cancels an operator's query after two seconds.
-const SET_UP_LOOKING: &str = concat!(
+const SET_UP_MONITORING: &str = concat!(
     no_time_limits!(is_local = false),
     "; SET statement_timeout = 2000; SET lock_timeout = 2000; SET default_transaction_read_only = on"
 );
@@ -150,11 +150,11 @@ impl connections::Purpose for Purpose {
         pactum_guards::statistics::spare(connection).await?;
         let (mut statements, mut owned) = (session_state::Known::default(), None);
         let sql = match &self.task {
-            Task::Ending { owner: None } => Some(Sql::default().text(SET_UP_ENDING)),
-            Task::Ending { owner: Some(role) } => {
-                Some(Sql::default().text(SET_UP_ENDING).text("; SET ROLE ").splice(role))
+            Task::PhaseTwo { owner: None } => Some(Sql::default().text(SET_UP_PHASE_TWO)),
+            Task::PhaseTwo { owner: Some(role) } => {
+                Some(Sql::default().text(SET_UP_PHASE_TWO).text("; SET ROLE ").splice(role))
             }
-            Task::Looking => Some(Sql::default().text(SET_UP_LOOKING)),
+            Task::Monitoring => Some(Sql::default().text(SET_UP_MONITORING)),
             Task::Working => {
                 let answers = run(connection, Sql::default().text(session_state::SET_UP)).await?;
                 statements = session_state::Known::read(&answers)?;
@@ -200,7 +200,7 @@ impl connections::Purpose for Purpose {
             return HookError::new(format!("no connection to the database: {explained}"));
         }
         let refused = matches!(code(error).as_deref(), Some("42501" | "22023"));
-        let Task::Ending { owner: Some(owner) } = &self.task else {
+        let Task::PhaseTwo { owner: Some(owner) } = &self.task else {
             return HookError::new(format!("no connection to the database: {}", describe(error)));
         };
         if !refused {
@@ -238,7 +238,7 @@ impl connections::Purpose for Purpose {
 
     fn idle_max(&self) -> Option<Duration> {
         // A gateway lets no transaction join while it cannot look at the database.
-        let is_needed = !matches!(self.task, Task::Looking) || self.is_of_gateway.load(Ordering::Relaxed);
+        let is_needed = !matches!(self.task, Task::Monitoring) || self.is_of_gateway.load(Ordering::Relaxed);
         (!is_needed).then_some(LOOKING_IDLE_MAX.get())
     }
 }

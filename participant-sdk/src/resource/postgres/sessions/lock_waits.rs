@@ -94,7 +94,7 @@ pub(crate) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError
     {
         return Ok(Vec::new());
     }
-    let mut control = inner.looking().acquire().await?;
+    let mut control = inner.monitoring().acquire().await?;
     let asked = prompt(ask(control.session(), &look)).await;
     let (edges, pools) = control.conclude(asked, "looking for lock waits")?;
     drop(control);
@@ -112,7 +112,7 @@ pub(crate) async fn behind_prepared(inner: &Inner) -> Result<Vec<(i32, Gid)>, Ho
     {
         return Ok(Vec::new());
     }
-    let mut control = inner.looking().acquire().await?;
+    let mut control = inner.monitoring().acquire().await?;
     let asked = prompt(read(control.session(), Duration::ZERO)).await;
     let (edges, _) = control.conclude(asked, "looking for lock waits")?;
     let direct = edges.iter().filter(|edge| edge.holder_session.is_none());
@@ -159,7 +159,7 @@ pub(crate) async fn stop_waiting(inner: &Inner, name: &PreparedName) {
 }
 
 async fn cancel(inner: &Inner, name: SessionName) {
-    let Ok(mut control) = inner.looking().acquire().await else { return };
+    let Ok(mut control) = inner.monitoring().acquire().await else { return };
     let _cancelling = inner.cancelling.begin().await;
     let cancel = sqlx::query(CANCEL).bind(name.to_string()).execute(control.session());
     let cancelled = prompt(cancel).await;
@@ -172,7 +172,7 @@ async fn cancel(inner: &Inner, name: SessionName) {
 /// Ends the server process that was sent the branch's statements on a connection that is lost, and waits for its end.
 pub(crate) async fn terminate(inner: &Inner, pid: i32, name: &PreparedName) {
     let ending = async {
-        let mut control = inner.looking().acquire().await?;
+        let mut control = inner.monitoring().acquire().await?;
         let end = sqlx::query(TERMINATE).bind(pid).bind(SessionName::new(name).to_string());
         let ended = prompt(end.execute(control.session())).await;
         control.conclude(ended, "ending a lost session").map_err(HookError::from)

@@ -38,14 +38,14 @@ const WHO: &str = concat!(
 /// these do not, to another database, or have another login. The connections that this takes are closed.
 pub(crate) async fn check_pool(inner: &Inner) -> Result<(), HookError> {
     let take = || inner.pool.acquire().map_ok(Doubtful::new);
-    let owner = inner.ending().connections.role().await?;
+    let owner = inner.phase_two().connections.role().await?;
     let asked = bounded(async {
         let row = one_row(&mut **take().await?.session(), WHO, &[Some(owner.name())]).await?;
         Ok((row.get::<String>(0)?, row.get::<String>(1)?, row.get::<bool>(2)?))
     });
     let (found, login, is_member) =
         asked.await.map_err(|error| unsettled("taking a connection of the pool", &error))?;
-    same_database::check(inner.ending(), &found).await?;
+    same_database::check(inner.phase_two(), &found).await?;
     if !is_member {
         return Err(HookError::new(format!(
             "branches are ended as role {owner}, but the pool's login {login} may not prepare them as that role: use the \

@@ -223,7 +223,7 @@ impl Store {
         let mut control = self.inner.control().await.map_err(Failed::Refused)?;
         let pid = control.known().pid().unwrap_or_default();
         let answer =
-            Box::pin(bounded(self.inner.ending().hear_out(pid, unwarned(control.session(), sql)))).await;
+            Box::pin(bounded(self.inner.phase_two().hear_out(pid, unwarned(control.session(), sql)))).await;
         // The first row is that of the settings.
         let stored = answer.and_then(|answer| answer.rows.get(1).map(stored).transpose());
         control.conclude(stored, "writing the journal")
@@ -307,7 +307,7 @@ impl Store {
     pub(in crate::resource) async fn named(&self, names: Vec<String>) -> Result<Vec<Listed>, HookError> {
         let uptime = self.started.elapsed();
         let query = sqlx::query(NAMED).bind(self.name().as_str()).bind(names);
-        let mut control = self.inner.looking().acquire().await?;
+        let mut control = self.inner.monitoring().acquire().await?;
         let rows = prompt(query.fetch_all(control.session())).await;
         Ok(control.conclude(
             rows.and_then(|rows| rows.iter().map(|row| self.listed(row, uptime)).collect()),

@@ -20,13 +20,13 @@ impl LentResource {
     /// Lets it share its server with the others of these. Call this after its settings.
     pub fn share(&self, servers: &Servers) {
         let inner = &self.inner;
-        let ending = inner.ending().connections.clone();
+        let phase_two = inner.phase_two().connections.clone();
         inner.tenant.get_or_init(|| {
             Tenant::new(
                 servers,
                 &inner.own.connect_options(),
-                ending,
-                inner.looking().clone(),
+                phase_two,
+                inner.monitoring().clone(),
                 inner.early.clone(),
             )
         });
@@ -49,7 +49,7 @@ impl LentResource {
                 return Ok(());
             };
             let is_recent = tenant.state().visited.is_some_and(|at| at.elapsed() < VISIT_TRUSTED.get());
-            let has_session = tenant.ending.was_used_within(TIDY_PERIOD_MAX.get() / 2);
+            let has_session = tenant.phase_two.was_used_within(TIDY_PERIOD_MAX.get() / 2);
             if is_recent && has_session && tenant.home().is_some() {
                 Ok(())
             } else {
@@ -63,7 +63,7 @@ impl LentResource {
         if let Some(tenant) = self.inner.tenant.get() {
             let is_limited = tenant.state().home.as_ref().is_some_and(|home| home.is_limited);
             if !is_limited {
-                tenant.server().ending.note_full();
+                tenant.server().phase_two.note_full();
             }
         }
     }
@@ -78,7 +78,7 @@ impl LentResource {
     pub fn give_way(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if let Some(tenant) = self.inner.tenant.get() {
-                tenant.server().ending.give_way().await;
+                tenant.server().phase_two.give_way().await;
             }
         })
     }

@@ -25,11 +25,11 @@ use crate::resource::postgres::sessions::connections::{Connections, Purpose};
 /// log and those that search for the primary, that makes ten.
 const FEW: usize = 3;
 
-/// The limits per server for connections that finish branches (`ENDING_MAX`) and for monitoring (`LOOKING_MAX`). With
+/// The limits per server for connections that finish branches (`PHASE_TWO_MAX`) and for monitoring (`MONITORING_MAX`). With
 /// these limits, two gateways and their logs leave a quarter of PostgreSQL's default of 100 connections free, not
 /// counting the sessions that are kept for branches.
-const ENDING_MAX: usize = 16;
-const LOOKING_MAX: usize = 6;
+const PHASE_TWO_MAX: usize = 16;
+const MONITORING_MAX: usize = 6;
 
 /// How many background visits may run on a server at once. The limits are low so that most connections stay free for
 /// finishing branches.
@@ -63,8 +63,8 @@ pub(super) enum Key {
 
 pub(super) struct Server {
     pub(super) key: Key,
-    pub(super) ending: Arc<Budget<Purpose>>,
-    pub(super) looking: Arc<Budget<Purpose>>,
+    pub(super) phase_two: Arc<Budget<Purpose>>,
+    pub(super) monitoring: Arc<Budget<Purpose>>,
     /// Limit how many visits run at once. Databases with prepared branches use `urgent_visits`, and databases whose
     /// last visit failed use `retries`, so that neither kind queues behind the ordinary visits.
     pub(super) visits: Arc<Semaphore>,
@@ -93,8 +93,8 @@ impl Servers {
 
         let server = Arc::new(Server {
             key: key.clone(),
-            ending: Budget::new(ENDING_MAX),
-            looking: Budget::new(LOOKING_MAX),
+            phase_two: Budget::new(PHASE_TWO_MAX),
+            monitoring: Budget::new(MONITORING_MAX),
             visits: Arc::new(Semaphore::new(VISITS_MAX)),
             urgent_visits: Arc::new(Semaphore::new(VISITS_MAX)),
             retries: Arc::new(Semaphore::new(RETRIES_MAX)),
@@ -206,7 +206,7 @@ impl Server {
 
         // Prefer databases that work, that last gave a good overview, and that have an idle session.
         guides.sort_by_cached_key(|guide| {
-            let needs_login = !guide.looking.has_idle();
+            let needs_login = !guide.monitoring.has_idle();
             let state = guide.state();
             (state.failure.is_some(), state.misled, needs_login)
         });
@@ -216,7 +216,7 @@ impl Server {
             // await.
             guide.state().misled = Some(Instant::now());
             let reading = async {
-                let mut control = guide.looking.acquire_unless_down().await.ok()?;
+                let mut control = guide.monitoring.acquire_unless_down().await.ok()?;
                 let read = Overview::read(control.session()).await;
                 control.conclude(read, "reading the overview").ok()
             };
@@ -278,12 +278,12 @@ impl Server {
         let tenants = self.tenants();
         let is_reached = matches!(self.key, Key::Run(_));
         if !is_reached {
-            return self.ending.trim(0, std::time::Duration::ZERO).await;
+            return self.phase_two.trim(0, std::time::Duration::ZERO).await;
         }
 
         if self.has_many() {
-            self.ending.trim(FEW, TIDY_PERIOD_MAX.get()).await;
-            self.looking.trim(1, TIDY_PERIOD_MAX.get()).await;
+            self.phase_two.trim(FEW, TIDY_PERIOD_MAX.get()).await;
+            self.monitoring.trim(1, TIDY_PERIOD_MAX.get()).await;
         }
 
         // Close our idle sessions in databases for which a command such as DROP DATABASE is waiting.
@@ -298,8 +298,8 @@ impl Server {
 }
 
 fn any_open(tenants: &[Arc<Tenant>]) -> Option<&Connections> {
-    let looking = tenants.iter().map(|tenant| &tenant.looking).find(|it| it.has_idle());
-    looking.or_else(|| tenants.iter().map(|tenant| &tenant.ending).find(|it| it.has_idle()))
+    let monitoring = tenants.iter().map(|tenant| &tenant.monitoring).find(|it| it.has_idle());
+    monitoring.or_else(|| tenants.iter().map(|tenant| &tenant.phase_two).find(|it| it.has_idle()))
 }
 
 /// Finds the databases in which a command such as DROP DATABASE waits for sessions to close. The query runs on any idle

@@ -23,8 +23,8 @@ use crate::session::resource::{HookError, Registration};
 
 pub(crate) struct Tenant {
     pub(super) servers: Servers,
-    pub(super) ending: Connections,
-    pub(super) looking: Connections,
+    pub(super) phase_two: Connections,
+    pub(super) monitoring: Connections,
     name_at_server: String,
     /// Its branches that have not voted.
     early: Early,
@@ -85,17 +85,17 @@ impl Tenant {
     pub(super) fn new(
         servers: &Servers,
         options: &PgConnectOptions,
-        ending: Connections,
-        looking: Connections,
+        phase_two: Connections,
+        monitoring: Connections,
         early: Early,
     ) -> Arc<Self> {
-        ending.purpose().name_after_gateway();
-        looking.purpose().name_after_gateway();
+        phase_two.purpose().name_after_gateway();
+        monitoring.purpose().name_after_gateway();
         let server = servers.get(Key::Address(options.get_host().to_owned(), options.get_port()));
         let tenant = Arc::new(Self {
             servers: servers.clone(),
-            ending,
-            looking,
+            phase_two,
+            monitoring,
             name_at_server: options.get_database().unwrap_or(options.get_username()).to_owned(),
             server: Mutex::new(Arc::clone(&server)),
             early,
@@ -103,7 +103,7 @@ impl Tenant {
             state: Mutex::default(),
         });
         let weak = Arc::downgrade(&tenant);
-        tenant.ending.set_need(move || weak.upgrade().map_or(Need::None, |tenant| tenant.need()));
+        tenant.phase_two.set_need(move || weak.upgrade().map_or(Need::None, |tenant| tenant.need()));
         tenant.move_to(&server);
         tenant
     }
@@ -135,13 +135,13 @@ impl Tenant {
         current.members().retain(|member| !member.ptr_eq(&own));
         *current = Arc::clone(server);
         server.members().push(own);
-        self.ending.count_against(&server.ending);
-        self.looking.count_against(&server.looking);
+        self.phase_two.count_against(&server.phase_two);
+        self.monitoring.count_against(&server.monitoring);
     }
 
     /// Where its newest session leads.
     pub(super) fn place(&self) -> Arc<str> {
-        Arc::clone(&self.ending.purpose().place())
+        Arc::clone(&self.phase_two.purpose().place())
     }
 
     /// Where it was found, unless a visit has failed or a session has led elsewhere since.
@@ -168,20 +168,21 @@ impl Tenant {
         let (server, address) = (self.server(), self.address());
         let guide = || {
             let neighbours = server.tenants().into_iter().filter(|it| it.address() == address);
-            let open = neighbours.filter(|it| it.looking.has_any()).max_by_key(|it| it.looking.has_idle());
-            open.map_or_else(|| self.ending.clone(), |it| it.looking.clone())
+            let open =
+                neighbours.filter(|it| it.monitoring.has_any()).max_by_key(|it| it.monitoring.has_idle());
+            open.map_or_else(|| self.phase_two.clone(), |it| it.monitoring.clone())
         };
         server.pings(address.clone()).ping(guide).await
     }
 
     fn address(&self) -> (String, u16) {
-        let options = self.looking.options();
+        let options = self.monitoring.options();
         (options.get_host().to_owned(), options.get_port())
     }
 
     /// Whether it is worth a session to look for waits for locks.
     pub(crate) async fn may_have_waits(&self) -> bool {
-        if self.looking.has_idle() {
+        if self.monitoring.has_idle() {
             return true;
         }
         let Some((home, overview)) = self.overview().await else { return true };
@@ -258,7 +259,7 @@ impl Tenant {
     }
 
     async fn locate(self: &Arc<Self>) -> Result<(), HookError> {
-        let mut control = self.ending.acquire().await?;
+        let mut control = self.phase_two.acquire().await?;
         let place = Arc::clone(&control.known().place);
         let read = prompt(async {
             let home = Home::read(control.session()).await?;
@@ -271,8 +272,8 @@ impl Tenant {
         if server.has_many()
             && let Ok(max_connections) = usize::try_from(home.max_connections)
         {
-            server.ending.fit(max_connections);
-            server.looking.fit(max_connections);
+            server.phase_two.fit(max_connections);
+            server.monitoring.fit(max_connections);
         }
         {
             let mut state = self.state();
@@ -283,14 +284,14 @@ impl Tenant {
         }
         if self.server().key != server.key {
             self.move_to(&server);
-            server.ending.make_room().await;
-            server.looking.make_room().await;
+            server.phase_two.make_room().await;
+            server.monitoring.make_room().await;
         }
         Ok(())
     }
 
     pub(super) async fn close_idle(&self) {
-        self.ending.close_idle().await;
-        self.looking.close_idle().await;
+        self.phase_two.close_idle().await;
+        self.monitoring.close_idle().await;
     }
 }

@@ -9,7 +9,7 @@ use crate::outage::Outages;
 use crate::vote::{AbortCause, AbortReason, Vote};
 
 impl Transaction {
-    /// The outage that keeps this transaction from its end.
+    /// Returns the description of the outage that keeps this transaction from ending, if there is one.
     pub(in crate::coordinator) fn outage<'a>(&self, outages: &'a Outages) -> Option<&'a Arc<str>> {
         let unfinished = || {
             let branches = self.branches.work();
@@ -18,7 +18,9 @@ impl Transaction {
         let of_instance = || unfinished().find_map(|state| outages.of_instance(&state.branch));
 
         match self.state {
-            // Long work may outlast the outage of the log. A gateway's branch would be prepared meanwhile.
+            // An active transaction usually ignores an outage of the log, which may be over by the time of its commit.
+            // A gateway prepares its branches before the commit, however, and nothing new may be prepared while the log
+            // is down.
             State::Active => of_instance().or(outages.of_log().filter(|_| self.prepares_early())),
             State::Preparing => of_instance().or(outages.of_log().filter(|_| self.needs_log(None))),
             State::OnePhase { .. } => of_instance(),
@@ -30,13 +32,15 @@ impl Transaction {
         }
     }
 
-    /// Whether the log is the register of these branches, with `added` among them.
+    /// Whether the decision for these branches, including `added`, would be stored in the log. It would not if a single
+    /// branch commits in one phase.
     pub(super) fn needs_log(&self, added: Option<&Branch>) -> bool {
         let mut branches = self.branches.iter().map(|state| &state.branch).chain(added).peekable();
         branches.peek().is_some() && !is_own_register(branches)
     }
 
-    /// Lets no caller wait for a part that is down. Runs after each step.
+    /// Answers the callers that would wait for a part that is down, and aborts the transaction if that is still
+    /// allowed. This runs after each step.
     pub(in crate::coordinator) fn heed_outages(&mut self, step: &mut Step<'_>) {
         if step.outages.is_empty() {
             return;
@@ -54,7 +58,8 @@ impl Transaction {
             }
         }
 
-        // The answer to an abort still waits for the healthy branches. The others inquire when they are back (law 3).
+        // The answer to an abort waits only for the branches that can be reached. The others ask for the decision when
+        // they are back, and learn of the abort then (law 3).
         if matches!(self.state, State::Aborting { .. }) {
             for state in self.branches.iter_mut() {
                 state.not_attached |= step.outages.of_instance(&state.branch).is_some();

@@ -145,9 +145,9 @@ pub(super) async fn admit(
     branch: &BranchContext,
     is_sole: bool,
 ) -> Result<Admitted, JoinError> {
-    let ending = &inner.ending().connections;
+    let phase_two = &inner.phase_two().connections;
     let no_connection = |error: HookError| BranchError::NoConnection { message: error.to_string().into() };
-    let owner = ending.role().await.map_err(no_connection)?;
+    let owner = phase_two.role().await.map_err(no_connection)?;
     let sole_lock = is_sole.then(|| format!("pactum-branch:{}:{}", branch.name.id.gid, inner.name));
     let marking = mark(session, branch, Some(owner.name()), sole_lock.as_deref());
     let row = in_time(branch, marking).await?.ok_or(JoinError::SecondBranch)?;
@@ -170,10 +170,10 @@ pub(super) async fn admit(
         Ok((admitted, row.get::<Hex>(0)?.0, row.is(1, "true"), row.optional::<String>(3)?))
     };
     let (admitted, login, is_member, order) = in_time(branch, asked).await?;
-    same_database::check(inner.ending(), &admitted.backend.place)
+    same_database::check(inner.phase_two(), &admitted.backend.place)
         .await
         .map_err(|error| JoinError::Elsewhere(error.to_string()))?;
-    if !is_member && !ending.purpose().is_superuser() {
+    if !is_member && !phase_two.purpose().is_superuser() {
         return Err(JoinError::OtherLogin(format!(
             "branches of {} are ended as role {owner}, but login {login} may not prepare them as that role",
             inner.name

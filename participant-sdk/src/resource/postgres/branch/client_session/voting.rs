@@ -67,7 +67,7 @@ pub(super) async fn vote(
         was_begun_early: false,
     };
     let mut probe = probe::check(inner, session, work).await.map_err(|unfit| unfit.reason)?;
-    probe.other_role &= !inner.ending().connections.purpose().is_superuser();
+    probe.other_role &= !inner.phase_two().connections.purpose().is_superuser();
     let around = (Sql::default().text(LIFT_GUARD), Then::Idle);
     let Some(xid) = probe.xid else {
         let settings = prepare::commit_read_only(inner, session, &branch.name, around, &probe).await?;
@@ -93,7 +93,7 @@ async fn prepare_at_once(
     admitted: &Admitted,
 ) -> Result<(Prepared, Left), AbortReason> {
     let Backend { pid, server, place } = admitted.backend.clone();
-    if let Err(error) = same_database::check(inner.ending(), &place).await {
+    if let Err(error) = same_database::check(inner.phase_two(), &place).await {
         return Err(AbortReason::new(
             AbortKind::LocalFailure,
             &format!("the branch cannot be prepared: {error}"),
@@ -103,7 +103,7 @@ async fn prepare_at_once(
     let probe = Probe {
         pid,
         server,
-        other_role: !inner.ending().connections.purpose().is_superuser(),
+        other_role: !inner.phase_two().connections.purpose().is_superuser(),
         ..Probe::default()
     };
     let sql =
@@ -120,7 +120,7 @@ async fn prepare_at_once(
         Ok((heard(session, answer).await?, xid, settings))
     };
     let prepared = async {
-        let (answer, xid, settings) = inner.ending().hear_out(pid, sending).await?;
+        let (answer, xid, settings) = inner.phase_two().hear_out(pid, sending).await?;
         let (evidence, _) = prepare::judge(inner, branch, xid, &probe, &answer).await?;
         Ok((Prepared::Yes(evidence), Left::Idle(Some(settings))))
     };
