@@ -21,14 +21,14 @@
 //! A new branch is Begun. The table below gives the next state for each [`Event`]. An empty cell means that nothing changes, and
 //! so Left, Lost, Abandoned and Failed are final. A test compares this table with the code.
 //!
-//! | Transitions | Work | HandBack | Leave | Fail | Drop | Continue | Abandon |
+//! | Transitions | Work | Return | Leave | Fail | Drop | Continue | Abandon |
 //! |---|---|---|---|---|---|---|---|
 //! | Begun | Working | Idle | Left | Failed | Left | | |
 //! | Working | | Idle | Left | Failed | Lost | | |
 //! | Idle | | | | | | Begun | Abandoned |
 //!
 //! The first hook that prepares or aborts a branch [takes it out](Access::take) of the machine, whatever its state. If the
-//! program still has the connection at that moment, the machine refuses the later `HandBack`, and the program rolls back.
+//! program still has the connection at that moment, the machine refuses the later `Return`, and the program rolls back.
 //!
 //! # The states of a request
 //!
@@ -95,8 +95,8 @@ pub(crate) enum State<L> {
 pub(crate) enum Event<L> {
     /// The program is about to do work that must not be lost.
     Work,
-    /// The program has finished a part of its work, and returns the local transaction.
-    HandBack(L),
+    /// The program has finished a part of its work, and hands the local transaction back.
+    Return(L),
     /// The program has rolled its work back on purpose.
     Leave,
     /// The database has refused the work.
@@ -167,7 +167,7 @@ impl<L> State<L> {
     fn after(self, event: Event<L>) -> (Self, Option<L>) {
         match (self, event) {
             (Self::Begun, Event::Work) => (Self::Working, None),
-            (Self::Begun | Self::Working, Event::HandBack(local)) => (Self::Idle(local), None),
+            (Self::Begun | Self::Working, Event::Return(local)) => (Self::Idle(local), None),
             (Self::Begun | Self::Working, Event::Leave) | (Self::Begun, Event::Drop) => (Self::Left, None),
             (Self::Begun | Self::Working, Event::Fail(reason)) => (Self::Failed(reason), None),
             (Self::Working, Event::Drop) => (Self::Lost, None),
@@ -208,7 +208,7 @@ impl<L> State<L> {
 
 impl<L> Event<L> {
     fn into_local(self) -> Option<L> {
-        if let Self::HandBack(local) = self { Some(local) } else { None }
+        if let Self::Return(local) = self { Some(local) } else { None }
     }
 }
 
@@ -230,7 +230,7 @@ impl<L, C> Access<L, C> {
     }
 
     /// Applies an event to a branch. Returns the local transaction if the caller is now responsible for it: after `Continue` and
-    /// `Abandon`, and after a `HandBack` that came too late.
+    /// `Abandon`, and after a `Return` that came too late.
     pub(crate) fn handle(&mut self, id: BranchId, event: Event<L>) -> Option<L> {
         let Some(branch) = self.branch_mut(id) else { return event.into_local() };
 

@@ -8,9 +8,9 @@
 //!
 //! | State of a run | Meaning | If it is behind a loser | When its closure returns |
 //! |---|---|---|---|
-//! | Repeatable | The closure is running, and would be repeated. | GaveWay, if there is time for another run | Protected |
+//! | Repeatable | The closure is running, and would be repeated. | Aborted, if there is time for another run | Protected |
 //! | Protected | The closure would not be repeated, or its commit has begun. | Protected | Protected |
-//! | GaveWay | The run was aborted for the sake of other transactions. | GaveWay | GaveWay, and the closure runs again |
+//! | Aborted | The run was aborted for the sake of other transactions. | Aborted | Aborted, and the closure runs again |
 //!
 //! This affects only speed. The waits are those of the last report, so a run whose wait has just ended may be repeated needlessly.
 //!
@@ -47,15 +47,15 @@ enum State {
         until: Option<Instant>,
     },
     Protected,
-    GaveWay,
+    Aborted,
 }
 
 impl State {
     /// The run is behind a loser. Returns the function that aborts the run, if the run gives way.
     fn give_way(&mut self, now: Instant) -> Option<Abort> {
-        match std::mem::replace(self, Self::GaveWay) {
+        match std::mem::replace(self, Self::Aborted) {
             Self::Repeatable { abort, until } if until.is_none_or(|until| now < until) => Some(abort),
-            unchanged @ (Self::Repeatable { .. } | Self::Protected | Self::GaveWay) => {
+            unchanged @ (Self::Repeatable { .. } | Self::Protected | Self::Aborted) => {
                 *self = unchanged;
                 None
             }
@@ -98,7 +98,7 @@ pub(crate) fn note_abort(gid: Gid) {
     let Table { waits, runs } = &mut *table();
 
     // A run that has given way is no loser, and takes no further runs with it.
-    if let Some(run) = runs.get_mut(&gid).filter(|run| !matches!(run.state, State::GaveWay)) {
+    if let Some(run) = runs.get_mut(&gid).filter(|run| !matches!(run.state, State::Aborted)) {
         run.behind.get_or_insert_with(|| younger_behind(gid, waits.values().flatten().copied()));
     }
 }
@@ -138,10 +138,10 @@ impl Run {
     /// Call this when the closure has returned. Returns whether the run has given way. If it has not, it no longer will.
     pub(crate) fn finish(&self) -> bool {
         let before = table().runs.get_mut(&self.0).map(|run| {
-            let next = if matches!(run.state, State::GaveWay) { State::GaveWay } else { State::Protected };
+            let next = if matches!(run.state, State::Aborted) { State::Aborted } else { State::Protected };
             std::mem::replace(&mut run.state, next)
         });
-        matches!(before, Some(State::GaveWay))
+        matches!(before, Some(State::Aborted))
     }
 
     /// Call this if the run has lost a deadlock. Aborts the runs that give way with it.

@@ -200,7 +200,7 @@ impl<L> InUse<L> {
     /// # Errors
     /// A hook has taken the branch meanwhile. The caller gets its local transaction back, and must roll it back.
     pub(crate) fn hand_back(mut self, local: L) -> Result<(), L> {
-        self.give_up(Event::HandBack(local)).map_or(Ok(()), Err)
+        self.give_up(Event::Return(local)).map_or(Ok(()), Err)
     }
 
     /// Takes the branch out, so that the transaction may commit without it.

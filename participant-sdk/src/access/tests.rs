@@ -23,8 +23,8 @@ fn states() -> [State<u64>; 7] {
 }
 
 fn events() -> [Event<u64>; 7] {
-    use Event::{Abandon, Continue, Drop, Fail, HandBack, Leave, Work};
-    [Work, HandBack(2), Leave, Fail(refusal()), Drop, Continue, Abandon]
+    use Event::{Abandon, Continue, Drop, Fail, Leave, Return, Work};
+    [Work, Return(2), Leave, Fail(refusal()), Drop, Continue, Abandon]
 }
 
 /// The name of a variant, without its data.
@@ -86,7 +86,7 @@ fn work_that_ends_after_its_branch_goes_back_to_be_rolled_back() {
     access.begin(BRANCH, Role::Writer);
     access.take(BRANCH);
 
-    assert_eq!(access.handle(BRANCH, Event::HandBack("work")), Some("work"));
+    assert_eq!(access.handle(BRANCH, Event::Return("work")), Some("work"));
     assert!(access.is_empty(), "a branch that has ended does not come back");
 }
 
@@ -227,10 +227,10 @@ impl World {
                 0 => (Event::Leave, false),
                 1 => (Event::Fail(refusal()), true),
                 2 => (Event::Drop, user.has_worked),
-                _ => (Event::HandBack(branch), false),
+                _ => (Event::Return(branch), false),
             };
             let (is_handed_back, is_in_time) =
-                (matches!(event, Event::HandBack(_)), self.unasked.contains(&branch));
+                (matches!(event, Event::Return(_)), self.unasked.contains(&branch));
 
             assert_eq!(self.access.handle(branch, event), (is_handed_back && !is_in_time).then_some(branch));
             self.idle.extend((is_handed_back && is_in_time).then_some(branch));

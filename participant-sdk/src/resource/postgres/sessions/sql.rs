@@ -134,7 +134,7 @@ pub(crate) fn column(row: &PgRow, index: usize) -> Result<String, sqlx::Error> {
 pub(crate) enum Refused {
     /// 42704: no branch of that name is prepared.
     Missing,
-    /// 55000 at the end of a prepared branch: another session is phase_two it.
+    /// 55000 at the end of a prepared branch: another session is ending it.
     Busy,
     /// 23505: that key exists.
     Exists,
