@@ -6,8 +6,6 @@
 
 use std::time::SystemTime;
 
-use pactum_core::id::Incarnation;
-
 pub use pactum_proto::audit::{AuditDraft, AuditEntry, AuditHash, AuditKind, Broken, verify};
 
 use super::DecisionLogError;
@@ -64,57 +62,10 @@ pub(super) fn now_microseconds() -> i64 {
     i64::try_from(since_1970.as_micros()).unwrap_or(i64::MAX)
 }
 
-/// An entry as both databases store it.
-pub(super) struct AuditColumns {
-    pub(super) number: i64,
-    pub(super) at_microseconds: i64,
-    pub(super) kind: String,
-    pub(super) begun: Option<i64>,
-    /// The texts of an [`AuditDraft`], in the order of its fields.
-    pub(super) texts: [String; 9],
-    pub(super) incarnation: Option<Incarnation>,
-    pub(super) previous: Vec<u8>,
-    pub(super) hash: Vec<u8>,
-}
-
-impl AuditColumns {
-    /// The entry. Its hash is not checked.
-    ///
-    /// # Errors
-    /// [`DecisionLogError::Corrupt`].
-    pub(super) fn entry(self) -> Result<AuditEntry, DecisionLogError> {
-        let number = self.number;
-        self.read().map_err(|problem| DecisionLogError::Corrupt {
-            gid: format!("entry {number} of the audit"),
-            problem: problem.to_owned(),
-        })
-    }
-
-    fn read(self) -> Result<AuditEntry, &'static str> {
-        let number = |number: i64| u64::try_from(number).or(Err("a negative number"));
-        let hash = |bytes: Vec<u8>| bytes.try_into().map(AuditHash).or(Err("a hash of another length"));
-        let [who, origin, act, target, reason, plan, before, after, result] = self.texts;
-        Ok(AuditEntry {
-            number: number(self.number)?,
-            at_microseconds: self.at_microseconds,
-            draft: AuditDraft {
-                kind: AuditKind::from_name(&self.kind).ok_or("of an unknown kind")?,
-                begun: self.begun.map(number).transpose()?,
-                who,
-                origin,
-                act,
-                target,
-                reason,
-                plan,
-                before,
-                after,
-                result,
-                incarnation: self.incarnation,
-            },
-            previous: hash(self.previous)?,
-            hash: hash(self.hash)?,
-        })
-    }
+/// The texts of an entry, in the order of their columns in both databases.
+pub(super) fn texts(draft: &AuditDraft) -> [&str; 9] {
+    let AuditDraft { who, origin, act, target, reason, plan, before, after, result, .. } = draft;
+    [who, origin, act, target, reason, plan, before, after, result].map(String::as_str)
 }
 
 /// Which part of the audit to read.
@@ -124,4 +75,16 @@ pub enum AuditPage {
     After(u64),
     /// Entries before this number, newest first; `None` starts at the newest.
     Before(Option<u64>),
+}
+
+impl AuditPage {
+    /// Chooses the statement that reads this page, and returns it with the number at which the page starts.
+    pub(super) fn choose<S>(self, after: S, before: S) -> (S, i64) {
+        let (statement, number) = match self {
+            Self::After(number) => (after, number),
+            Self::Before(number) => (before, number.unwrap_or(u64::MAX)),
+        };
+        // The column cannot hold a greater number, so no entry is missed.
+        (statement, i64::try_from(number).unwrap_or(i64::MAX))
+    }
 }

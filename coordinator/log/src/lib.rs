@@ -663,6 +663,7 @@ pub mod notes;
 pub mod postgres;
 #[cfg(feature = "sqlite")]
 pub mod relocation;
+mod row;
 mod schema;
 pub mod snapshots;
 #[cfg(feature = "sqlite")]
@@ -680,7 +681,7 @@ pub use config_error::ConfigError;
 pub use heuristic::HeuristicRecord;
 pub use hold::{HOLD_MAX, Hold};
 pub use listing::{ListPage, StoredHeuristic, StoredState, StoredTransaction};
-use listing::{PageFilter, page_filter, whole_gids};
+use listing::{page_filter, whole_gids};
 pub use schema::{schema_version, schema_version_of_several};
 pub use status::{
     DoubtedIncarnation, IncarnationStatus, LogEvent, LogEventKind, LogProbe, LogStatus, Release, Replication,

@@ -1,13 +1,17 @@
 //! Notes: small named values in which coordinators tell each other what operators should see.
 //!
-//! The log is the only thing that all coordinators can reach, since those inside services have no address. No outcome depends on
-//! a note, so notes are written lazily, and a crash of the log's server may lose them. The last write of a name wins.
+//! Coordinators that are embedded in services have no address, so the log is the only thing that all coordinators can reach.
+//! No transaction's outcome depends on a note. So notes are written without waiting for the disk, and a crash of the log's
+//! server may lose them. If two coordinators write a note with the same name, the later write wins.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a removed note is still listed, with empty content. That keeps a server of the log that has missed the removal from
-/// bringing the note back. It also outlasts the hour for which a gateway repeats the report of an escaped branch.
+/// How long a removed note is still listed, with empty content.
+///
+/// If the log has several servers, one of them may miss a removal. The empty note is newer than that server's copy, and so
+/// keeps the note from coming back. The time is also longer than the hour for which a gateway repeats its report of a branch
+/// that was committed outside of Pactum, so that a dismissed report stays dismissed.
 pub const REMOVED_KEPT: Duration = Duration::from_hours(2);
 
 /// The new content of notes, by name. Empty content removes a note.
@@ -19,9 +23,9 @@ pub type Notes = BTreeMap<String, Note>;
 /// A stored note.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
-    /// Empty if the note was removed.
+    /// The note's content. Empty if the note was removed.
     pub content: Vec<u8>,
-    /// The time since its last write, by the log's clock.
+    /// The time since the note was last written, by the log's clock.
     pub age: Duration,
 }
 

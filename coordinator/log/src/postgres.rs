@@ -49,7 +49,7 @@ use uuid::Uuid;
 
 use self::borrowing::BorrowingWriter;
 pub use self::connections::address::{AddressError, connect_options};
-use self::connections::answer::{SessionError, watch};
+use self::connections::answer::SessionError;
 use self::connections::control::Control;
 pub use self::connections::credentials::Credentials;
 use self::connections::locks::Exclusive;
@@ -61,11 +61,12 @@ pub(super) use self::migration::{Inspected, inspect, make_member};
 pub use self::migration::{migrate, migrate_as_member};
 pub use self::options::PostgresLogOptions;
 use super::notes::{NoteChanges, Notes};
+use super::row::Row;
 pub use super::schema::Migrated;
 use super::{
     Access, AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, DecisionWriter, FinishUpdate,
     HeuristicRecord, Hold, ListPage, LogProbe, LogStatus, LogView, NumberedCommit, Proposal, Release,
-    StoredHeuristic, StoredTransaction, UndecidedRecord,
+    StoredHeuristic, StoredTransaction, UndecidedRecord, listing, whole_gids,
 };
 
 /// The decision log in PostgreSQL.
@@ -155,6 +156,11 @@ fn uuids<'a>(gids: impl IntoIterator<Item = &'a Gid>) -> Vec<Uuid> {
     gids.into_iter().map(|gid| *gid.as_uuid()).collect()
 }
 
+/// Incarnations in the database's type.
+fn incarnation_uuids(incarnations: &[Incarnation]) -> Vec<Uuid> {
+    incarnations.iter().map(|incarnation| *incarnation.as_uuid()).collect()
+}
+
 #[async_trait]
 impl DecisionLog for PostgresLog {
     fn kind(&self) -> &'static str {
@@ -186,9 +192,7 @@ impl DecisionLog for PostgresLog {
                 Box::pin(async move {
                     let era = session.era.ok_or(SessionError::Outdated)?;
                     session.begin_forced().await?;
-                    let statement = sqlx::query(sql::START).bind(incarnation).bind(address);
-                    let statement = statement.execute(&mut session.connection);
-                    watch(session.limit, statement).await?;
+                    session.run(sqlx::query(sql::START).bind(incarnation).bind(address)).await?;
                     session.execute("COMMIT").await?;
                     let incarnation = Incarnation::from_uuid(incarnation);
                     if !server.ledger.started(incarnation, era) {
@@ -219,9 +223,7 @@ impl DecisionLog for PostgresLog {
             .run(move |session| {
                 Box::pin(async move {
                     session.begin_exclusive(Exclusive::Incarnations).await?;
-                    let statement = sqlx::query(sql::END).bind(*incarnation.as_uuid());
-                    let statement = statement.execute(&mut session.connection);
-                    watch(session.limit, statement).await?;
+                    session.run(sqlx::query(sql::END).bind(*incarnation.as_uuid())).await?;
                     // If another process had ended it before, this makes sure that its write is durable.
                     session.barrier().await?;
                     session.execute("COMMIT").await?;
@@ -263,16 +265,8 @@ impl DecisionLog for PostgresLog {
 
     async fn unrecovered_incarnations(&self) -> Result<Vec<Incarnation>, DecisionLogError> {
         let _turn = self.forced.turn().await;
-        self.forced
-            .run(move |session| {
-                Box::pin(async move {
-                    let statement = sqlx::query_scalar::<_, Uuid>(sql::UNRECOVERED);
-                    let statement = statement.fetch_all(&mut session.connection);
-                    let found = watch(session.limit, statement).await?;
-                    Ok(found.into_iter().map(Incarnation::from_uuid).collect())
-                })
-            })
-            .await
+        let found = self.forced.values(sqlx::query(sql::UNRECOVERED)).await?;
+        Ok(found.into_iter().map(Incarnation::from_uuid).collect())
     }
 
     async fn unfinished_commits(
@@ -292,9 +286,7 @@ impl DecisionLog for PostgresLog {
         self.lazy
             .run(move |session| {
                 Box::pin(async move {
-                    let statement = sqlx::query(sql::MARK_RECOVERED).bind(*incarnation.as_uuid());
-                    let statement = statement.execute(&mut session.connection);
-                    watch(session.limit, statement).await?;
+                    session.run(sqlx::query(sql::MARK_RECOVERED).bind(*incarnation.as_uuid())).await?;
                     operators::undecided::delete_of_the_dead(session).await
                 })
             })
@@ -322,9 +314,8 @@ impl DecisionLog for PostgresLog {
                         .bind(mark)
                         .bind(added_gids)
                         .bind(owners)
-                        .bind(uuids(&removed))
-                        .execute(&mut session.connection);
-                    watch(session.limit, statement).await?;
+                        .bind(uuids(&removed));
+                    session.run(statement).await?;
                     if is_forced {
                         session.barrier().await?;
                     }
@@ -348,13 +339,14 @@ impl DecisionLog for PostgresLog {
         add: &[UndecidedRecord],
         remove: &[Gid],
     ) -> Result<(), DecisionLogError> {
-        let update = operators::undecided::Update::new(add, remove);
-        self.lazy.run(move |session| Box::pin(update.write(session))).await
+        let statement = operators::undecided::update(add, remove);
+        self.lazy
+            .run(move |session| Box::pin(async move { Ok(session.run(statement).await.map(drop)?) }))
+            .await
     }
 
     async fn heuristics(&self, gids: &[Gid]) -> Result<Vec<HeuristicRecord>, DecisionLogError> {
-        let gids = uuids(gids);
-        self.lazy.run(move |session| Box::pin(session.heuristics_of(gids))).await
+        self.lazy.read(sqlx::query(sql::HEURISTICS_OF).bind(uuids(gids)), Row::heuristic).await
     }
 
     async fn record_heuristics(&self, heuristics: &[HeuristicRecord]) -> Result<(), DecisionLogError> {
@@ -373,17 +365,12 @@ impl DecisionLog for PostgresLog {
                 Box::pin(async move {
                     // Looks for commits without an incarnation row before the lock, because this scans all rows up to
                     // the new floor. No such commit can be added meanwhile, since the fence needs the row.
-                    let statement =
-                        sqlx::query_scalar::<_, bool>(sql::HAS_UNOWNED_COMMIT).bind(*to.as_uuid());
-                    let statement = statement.fetch_one(&mut session.connection);
-                    let barred = watch(session.limit, statement).await?;
+                    let statement = sqlx::query(sql::HAS_UNOWNED_COMMIT).bind(*to.as_uuid());
+                    let barred = session.value::<bool>(statement).await?;
                     session.begin_exclusive(Exclusive::State).await?;
-                    let statement = sqlx::query(sql::RAISE_FLOOR).bind(*to.as_uuid()).bind(barred);
-                    let statement = statement.execute(&mut session.connection);
-                    watch(session.limit, statement).await?;
-                    let statement = sqlx::query_scalar::<_, Uuid>("SELECT floor FROM pactum.log_state");
-                    let statement = statement.fetch_optional(&mut session.connection);
-                    let floor = watch(session.limit, statement).await?;
+                    session.run(sqlx::query(sql::RAISE_FLOOR).bind(*to.as_uuid()).bind(barred)).await?;
+                    let floor =
+                        session.values(sqlx::query("SELECT floor FROM pactum.log_state")).await?.pop();
                     // If another process had raised it before, this makes sure that its write is durable.
                     session.barrier().await?;
                     session.execute("COMMIT").await?;
@@ -399,10 +386,8 @@ impl DecisionLog for PostgresLog {
         self.forced
             .run(move |session| {
                 Box::pin(async move {
-                    let statement =
-                        sqlx::query_scalar::<_, i64>(sql::DELETE_BELOW_FLOOR).bind(i64::from(limit));
-                    let statement = statement.fetch_one(&mut session.connection);
-                    let deleted = watch(session.limit, statement).await?;
+                    let statement = sqlx::query(sql::DELETE_BELOW_FLOOR).bind(i64::from(limit));
+                    let deleted = session.value::<i64>(statement).await?;
                     operators::undecided::delete_of_the_dead(session).await?;
                     Ok(deleted.unsigned_abs())
                 })
@@ -412,21 +397,13 @@ impl DecisionLog for PostgresLog {
 
     async fn newest_older_than(&self, age: Duration) -> Result<Option<Gid>, DecisionLogError> {
         let _turn = self.forced.turn().await;
-        self.forced
-            .run(move |session| {
-                Box::pin(async move {
-                    let statement = sqlx::query_scalar::<_, Uuid>(sql::NEWEST_OLDER_THAN);
-                    let statement = statement.bind(age.as_secs_f64()).fetch_optional(&mut session.connection);
-                    let found = watch(session.limit, statement).await?;
-                    Ok(found.map(Gid::from_uuid))
-                })
-            })
-            .await
+        let found = self.forced.values(sqlx::query(sql::NEWEST_OLDER_THAN).bind(age.as_secs_f64())).await?;
+        Ok(found.into_iter().next().map(Gid::from_uuid))
     }
 
     async fn list(&self, page: &ListPage) -> Result<Vec<StoredTransaction>, DecisionLogError> {
         let page = page.clone();
-        self.listings.run(move |session| Box::pin(operators::listing::list(session, page))).await
+        self.listings.run(move |session| Box::pin(listing::list(session, page))).await
     }
 
     async fn status(&self) -> Result<LogStatus, DecisionLogError> {
@@ -479,7 +456,7 @@ impl DecisionLog for PostgresLog {
         if self.server.ledger.unrecorded().is_some() {
             return Ok(incarnations.iter().map(|id| (*id, History::Doubted)).collect());
         }
-        let asked: Vec<Uuid> = incarnations.iter().map(|incarnation| *incarnation.as_uuid()).collect();
+        let asked = incarnation_uuids(incarnations);
         self.forced.run(move |session| Box::pin(session.histories(asked))).await
     }
 
@@ -490,17 +467,8 @@ impl DecisionLog for PostgresLog {
         if self.server.ledger.unrecorded().is_some() {
             return Ok(incarnations.iter().copied().collect());
         }
-        let asked: Vec<Uuid> = incarnations.iter().map(|incarnation| *incarnation.as_uuid()).collect();
-        self.forced
-            .run(move |session| {
-                Box::pin(async move {
-                    let statement = sqlx::query_scalar::<_, Uuid>(sql::DOUBTED_OF).bind(asked);
-                    let statement = statement.fetch_all(&mut session.connection);
-                    let found = watch(session.limit, statement).await?;
-                    Ok(found.into_iter().map(Incarnation::from_uuid).collect())
-                })
-            })
-            .await
+        let statement = sqlx::query(sql::DOUBTED_OF).bind(incarnation_uuids(incarnations));
+        Ok(self.forced.values(statement).await?.into_iter().map(Incarnation::from_uuid).collect())
     }
 
     async fn list_heuristics(
@@ -508,7 +476,9 @@ impl DecisionLog for PostgresLog {
         before: Option<Gid>,
         limit: u32,
     ) -> Result<Vec<StoredHeuristic>, DecisionLogError> {
-        self.listings.run(move |session| Box::pin(session.list_heuristics(before, limit))).await
+        let before = before.map(|gid| *gid.as_uuid());
+        let statement = sqlx::query(sql::LIST_HEURISTICS).bind(before).bind(i64::from(limit) + 1);
+        Ok(whole_gids(self.listings.read(statement, Row::stored_heuristic).await?, limit))
     }
 
     async fn forget_heuristics(&self, gid: Gid) -> Result<u64, DecisionLogError> {

@@ -22,13 +22,11 @@ mod doubt;
 mod file;
 mod generation;
 mod heartbeat;
-mod heuristics;
 mod listing;
 mod moving;
 mod notes;
 mod rows;
 mod sql;
-mod undecided;
 mod values;
 mod writer;
 
@@ -41,23 +39,23 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Gid, Incarnation};
-use pactum_core::outcome::{DecisionRecord, LookUpResult};
+use pactum_core::outcome::LookUpResult;
 use pactum_core::proof::History;
 use sqlx::Connection as _;
-use sqlx::sqlite::SqliteConnection;
+use sqlx::sqlite::{SqliteConnection, SqliteRow};
 use uuid::Uuid;
 
 use self::file::{connect, lock, run_migrations};
-use self::rows::get;
-use self::values::{database, gids_text, json, millis, now};
+use self::values::{Statement, database, gids_text, heuristics_text, json, millis, now, undecided_text};
 use self::writer::SqliteWriter;
 use super::notes::{NoteChanges, Notes};
 pub use super::schema::Migrated;
 use super::{
-    Access, AuditDraft, AuditEntry, AuditPage, DecisionLog, DecisionLogError, DecisionWriter, FinishUpdate,
-    HeuristicRecord, Hold, ListPage, LogProbe, LogStatus, LogView, NumberedCommit, Release, StoredHeuristic,
-    StoredTransaction, UndecidedRecord, codec,
+    Access, AuditDraft, AuditEntry, AuditPage, CLEARED_MAX, DecisionLog, DecisionLogError, DecisionWriter,
+    FinishUpdate, HeuristicRecord, Hold, ListPage, LogProbe, LogStatus, LogView, NumberedCommit, Release,
+    StoredHeuristic, StoredTransaction, UNDECIDED_KEPT, UndecidedRecord, codec, whole_gids,
 };
+use crate::row::{self, Row};
 use crate::task::{self, Answer, Work};
 
 /// The decision log in a SQLite file.
@@ -65,7 +63,8 @@ use crate::task::{self, Answer, Work};
 pub struct SqliteLog {
     cluster: Cluster,
     inner: Arc<Inner>,
-    /// Set if the log went back in time, and this is not recorded since it was opened for reading only.
+    /// Why the log seems to have gone back in time. It is kept here if the file is open only for reading, so that the
+    /// doubt cannot be stored.
     unrecorded: Option<String>,
 }
 
@@ -79,7 +78,7 @@ struct Inner {
     /// The incarnations that this process started.
     own: Mutex<BTreeSet<Incarnation>>,
     generation_advanced: Mutex<Instant>,
-    /// Closed by a hold.
+    /// Batches of decisions wait at this lock while the log is held.
     gate: tokio::sync::RwLock<()>,
     /// Never read: closing the file releases the lock.
     _lock: File,
@@ -99,7 +98,8 @@ fn migrate_boxed(path: &Path) -> BoxFuture<'_, Result<Migrated, DecisionLogError
         let _lock = lock(path)?;
         let mut connection = connect(path).await?;
         let migrated = run_migrations(&mut connection).await?;
-        // Already applied steps do not prove that the disk accepts writes or that the tables still exist.
+        // If no migration was needed, nothing has shown yet that the disk accepts writes and that the tables still
+        // exist.
         writer::try_write(&mut connection).await?;
         connection.close().await.map_err(database)?;
         Ok(migrated)
@@ -188,6 +188,40 @@ impl Inner {
         task::run(work, |work| Box::pin(Arc::clone(self).with_connection(work))).await
     }
 
+    /// Runs one statement, and converts each of its rows with `read`.
+    async fn read<T: Send + 'static>(
+        self: &Arc<Self>,
+        statement: Statement,
+        read: fn(&SqliteRow) -> Result<T, DecisionLogError>,
+    ) -> Result<Vec<T>, DecisionLogError> {
+        self.run(move |connection| {
+            Box::pin(async move {
+                statement.fetch_all(connection).await.map_err(database)?.iter().map(read).collect()
+            })
+        })
+        .await
+    }
+
+    /// Runs statements in order, each in a transaction of its own. Returns how many rows the last one has changed.
+    async fn execute(self: &Arc<Self>, statements: Vec<Statement>) -> Result<u64, DecisionLogError> {
+        self.run(move |connection| Box::pin(execute(connection, statements))).await
+    }
+
+    /// Runs statements in order, all in one transaction.
+    async fn execute_atomically(
+        self: &Arc<Self>,
+        statements: Vec<Statement>,
+    ) -> Result<(), DecisionLogError> {
+        self.run(move |connection| {
+            Box::pin(async move {
+                let mut tx = connection.begin_with("BEGIN IMMEDIATE").await.map_err(database)?;
+                execute(&mut tx, statements).await?;
+                tx.commit().await.map_err(database)
+            })
+        })
+        .await
+    }
+
     async fn with_connection(self: Arc<Self>, work: Work<SqliteConnection>) -> Answer {
         let mut slot = self.connection.lock().await;
         // The slot stays empty during the work, so that a panic drops the connection too.
@@ -212,6 +246,22 @@ impl Inner {
     }
 }
 
+async fn execute(
+    connection: &mut SqliteConnection,
+    statements: Vec<Statement>,
+) -> Result<u64, DecisionLogError> {
+    let mut changed = 0;
+    for statement in statements {
+        changed = statement.execute(&mut *connection).await.map_err(database)?.rows_affected();
+    }
+    Ok(changed)
+}
+
+/// The statement that deletes old prepare records of coordinators that have ended.
+fn delete_undecided_of_the_dead() -> Statement {
+    sqlx::query(sql::DELETE_UNDECIDED_OF_THE_DEAD).bind(now().saturating_sub(millis(UNDECIDED_KEPT)))
+}
+
 #[async_trait]
 impl DecisionLog for SqliteLog {
     fn kind(&self) -> &'static str {
@@ -226,16 +276,9 @@ impl DecisionLog for SqliteLog {
         let incarnation = Incarnation::from_uuid(Uuid::now_v7());
         let address = address.replace('\0', "");
         self.inner.own.lock().unwrap_or_else(PoisonError::into_inner).insert(incarnation);
-        self.inner
-            .run(move |connection| {
-                Box::pin(async move {
-                    let statement =
-                        sqlx::query(sql::START).bind(incarnation.to_string()).bind(address).bind(now());
-                    statement.execute(connection).await.map_err(database)?;
-                    Ok(incarnation)
-                })
-            })
-            .await
+        let start = sqlx::query(sql::START).bind(incarnation.to_string()).bind(address).bind(now());
+        self.inner.execute(vec![start]).await?;
+        Ok(incarnation)
     }
 
     async fn heartbeat(&self, incarnation: Incarnation) -> Result<LogView, DecisionLogError> {
@@ -244,15 +287,9 @@ impl DecisionLog for SqliteLog {
     }
 
     async fn end_incarnation(&self, incarnation: Incarnation) -> Result<(), DecisionLogError> {
-        self.inner
-            .run(move |connection| {
-                Box::pin(async move {
-                    let statement = sqlx::query(sql::END).bind(incarnation.to_string()).bind(now());
-                    statement.execute(connection).await.map_err(database)?;
-                    Ok(())
-                })
-            })
-            .await
+        // The time is read when the connection is free, so that ends and doubts are stored in the order of their times.
+        let end = sqlx::query(sql::END).bind(incarnation.to_string());
+        self.inner.run(move |connection| Box::pin(execute(connection, vec![end.bind(now())]))).await.map(drop)
     }
 
     async fn hold<'a>(&'a self) -> Result<Box<dyn Hold + 'a>, DecisionLogError> {
@@ -272,36 +309,16 @@ impl DecisionLog for SqliteLog {
                 Box::pin(async move {
                     let statement = sqlx::query(sql::READ).bind(gids_text(&asked)).bind("").bind("[]");
                     let found = statement.fetch_all(connection).await.map_err(database)?;
-                    let floor = rows::gid(found.first().ok_or_else(rows::no_state)?, "floor")?;
-                    let mut records: BTreeMap<Gid, Option<DecisionRecord>> = BTreeMap::new();
-                    for row in &found {
-                        if get::<Option<String>>(row, "gid")?.is_some() {
-                            let gid = rows::gid(row, "gid")?;
-                            records.insert(gid, codec::or_unknown(gid, rows::decision(row)));
-                        }
-                    }
-                    let result = |gid: &Gid| match records.get(gid) {
-                        _ if *gid <= floor => LookUpResult::Forgotten,
-                        Some(Some(record)) => LookUpResult::Stands(Box::new(record.clone())),
-                        Some(None) => LookUpResult::Unknown,
-                        None => LookUpResult::NoRecord,
-                    };
-                    Ok(asked.iter().map(result).collect())
+                    let floor = found.first().ok_or_else(rows::no_state)?.gid("floor")?;
+                    let records = row::records(&found)?;
+                    Ok(asked.iter().map(|gid| row::look_up(&records, floor, *gid)).collect())
                 })
             })
             .await
     }
 
     async fn unrecovered_incarnations(&self) -> Result<Vec<Incarnation>, DecisionLogError> {
-        self.inner
-            .run(move |connection| {
-                Box::pin(async move {
-                    let statement = sqlx::query_scalar::<_, String>(sql::UNRECOVERED);
-                    let found = statement.fetch_all(connection).await.map_err(database)?;
-                    found.iter().map(|id| id.parse().map_err(rows::unreadable)).collect()
-                })
-            })
-            .await
+        self.inner.read(sqlx::query(sql::UNRECOVERED), |row| row.incarnation("id")).await
     }
 
     async fn unfinished_commits(
@@ -311,31 +328,14 @@ impl DecisionLog for SqliteLog {
         limit: u32,
     ) -> Result<Vec<NumberedCommit>, DecisionLogError> {
         let after = i64::try_from(after.unwrap_or(0)).unwrap_or(i64::MAX);
-        self.inner
-            .run(move |connection| {
-                Box::pin(async move {
-                    let statement = sqlx::query(sql::UNFINISHED)
-                        .bind(incarnation.to_string())
-                        .bind(after)
-                        .bind(i64::from(limit));
-                    let found = statement.fetch_all(connection).await.map_err(database)?;
-                    found.iter().map(rows::commit).collect()
-                })
-            })
-            .await
+        let page =
+            sqlx::query(sql::UNFINISHED).bind(incarnation.to_string()).bind(after).bind(i64::from(limit));
+        self.inner.read(page, Row::commit).await
     }
 
     async fn mark_recovered(&self, incarnation: Incarnation) -> Result<(), DecisionLogError> {
-        self.inner
-            .run(move |connection| {
-                Box::pin(async move {
-                    let statement =
-                        sqlx::query(sql::MARK_RECOVERED).bind(incarnation.to_string()).bind(now());
-                    statement.execute(&mut *connection).await.map_err(database)?;
-                    undecided::delete_of_the_dead(connection).await
-                })
-            })
-            .await
+        let mark = sqlx::query(sql::MARK_RECOVERED).bind(incarnation.to_string()).bind(now());
+        self.inner.execute(vec![mark, delete_undecided_of_the_dead()]).await.map(drop)
     }
 
     async fn record_finished(&self, update: &FinishUpdate) -> Result<(), DecisionLogError> {
@@ -343,21 +343,12 @@ impl DecisionLog for SqliteLog {
         let mark = i64::try_from(mark).unwrap_or(i64::MAX);
         let added: Vec<(String, String)> =
             update.add_stragglers.iter().map(|id| (id.gid.to_string(), id.incarnation.to_string())).collect();
-        let (added, removed) = (json(&added), gids_text(&update.remove_stragglers));
-        self.inner
-            .run(move |connection| {
-                Box::pin(async move {
-                    let mut tx = connection.begin_with("BEGIN IMMEDIATE").await.map_err(database)?;
-                    let statement = sqlx::query(sql::MARK).bind(marked.to_string()).bind(mark);
-                    statement.execute(&mut *tx).await.map_err(database)?;
-                    let statement = sqlx::query(sql::LIST_STRAGGLERS).bind(added);
-                    statement.execute(&mut *tx).await.map_err(database)?;
-                    let statement = sqlx::query(sql::UNLIST_STRAGGLERS).bind(removed);
-                    statement.execute(&mut *tx).await.map_err(database)?;
-                    tx.commit().await.map_err(database)
-                })
-            })
-            .await
+        let statements = vec![
+            sqlx::query(sql::MARK).bind(marked.to_string()).bind(mark),
+            sqlx::query(sql::LIST_STRAGGLERS).bind(json(&added)),
+            sqlx::query(sql::UNLIST_STRAGGLERS).bind(gids_text(&update.remove_stragglers)),
+        ];
+        self.inner.execute_atomically(statements).await
     }
 
     async fn notes(&self) -> Result<Option<Notes>, DecisionLogError> {
@@ -374,18 +365,18 @@ impl DecisionLog for SqliteLog {
         add: &[UndecidedRecord],
         remove: &[Gid],
     ) -> Result<(), DecisionLogError> {
-        let (added, removed) = (undecided::text(add), gids_text(remove));
-        self.inner.run(move |connection| Box::pin(undecided::update(connection, added, removed))).await
+        let add = sqlx::query(sql::KEEP_UNDECIDED).bind(undecided_text(add)).bind(codec::FORMAT);
+        let remove = sqlx::query(sql::DROP_UNDECIDED).bind(gids_text(remove));
+        self.inner.execute_atomically(vec![add, remove]).await
     }
 
     async fn heuristics(&self, gids: &[Gid]) -> Result<Vec<HeuristicRecord>, DecisionLogError> {
-        let gids = gids_text(gids);
-        self.inner.run(move |connection| Box::pin(heuristics::of(connection, gids))).await
+        self.inner.read(sqlx::query(sql::HEURISTICS_OF).bind(gids_text(gids)), Row::heuristic).await
     }
 
     async fn record_heuristics(&self, heuristics: &[HeuristicRecord]) -> Result<(), DecisionLogError> {
-        let rows = heuristics::text(heuristics);
-        self.inner.run(move |connection| Box::pin(heuristics::record(connection, rows))).await
+        let record = sqlx::query(sql::RECORD_HEURISTICS).bind(heuristics_text(heuristics)).bind(now());
+        self.inner.execute(vec![record]).await.map(drop)
     }
 
     async fn raise_floor(&self, to: Gid) -> Result<Gid, DecisionLogError> {
@@ -395,45 +386,32 @@ impl DecisionLog for SqliteLog {
                     let statement = sqlx::query(sql::RAISE_FLOOR).bind(to.to_string());
                     statement.execute(&mut *connection).await.map_err(database)?;
                     let row = sqlx::query("SELECT floor FROM log_state").fetch_one(connection).await;
-                    rows::gid(&row.map_err(database)?, "floor")
+                    row.map_err(database)?.gid("floor")
                 })
             })
             .await
     }
 
     async fn delete_below_floor(&self, limit: u32) -> Result<u64, DecisionLogError> {
-        self.inner
-            .run(move |connection| {
-                Box::pin(async move {
-                    let statement = sqlx::query(sql::DELETE_UNDECIDED_BELOW_FLOOR).bind(i64::from(limit));
-                    statement.execute(&mut *connection).await.map_err(database)?;
-                    undecided::delete_of_the_dead(connection).await?;
-                    let statement = sqlx::query(sql::DELETE_EMPTY_STRAGGLERS);
-                    statement.execute(&mut *connection).await.map_err(database)?;
-                    let statement = sqlx::query(sql::DELETE_BELOW_FLOOR).bind(i64::from(limit));
-                    Ok(statement.execute(connection).await.map_err(database)?.rows_affected())
-                })
-            })
-            .await
+        let statements = vec![
+            sqlx::query(sql::DELETE_UNDECIDED_BELOW_FLOOR).bind(i64::from(limit)),
+            delete_undecided_of_the_dead(),
+            sqlx::query(sql::DELETE_EMPTY_STRAGGLERS),
+            sqlx::query(sql::DELETE_BELOW_FLOOR).bind(i64::from(limit)),
+        ];
+        self.inner.execute(statements).await
     }
 
     async fn newest_older_than(&self, age: Duration) -> Result<Option<Gid>, DecisionLogError> {
-        self.inner
-            .run(move |connection| {
-                Box::pin(async move {
-                    let old = now().saturating_sub(millis(age));
-                    let newest = Gid::last_of(u64::try_from(old).unwrap_or(0)).to_string();
-                    let statement = sqlx::query(sql::NEWEST_OLDER_THAN).bind(old).bind(newest);
-                    let found = statement.fetch_optional(connection).await.map_err(database)?;
-                    found.map(|row| rows::gid(&row, "gid")).transpose()
-                })
-            })
-            .await
+        let old = now().saturating_sub(millis(age));
+        let newest = Gid::last_of(u64::try_from(old).unwrap_or(0)).to_string();
+        let statement = sqlx::query(sql::NEWEST_OLDER_THAN).bind(old).bind(newest);
+        Ok(self.inner.read(statement, |row| row.gid("gid")).await?.pop())
     }
 
     async fn list(&self, page: &ListPage) -> Result<Vec<StoredTransaction>, DecisionLogError> {
         let page = page.clone();
-        self.inner.run(move |connection| Box::pin(listing::list(connection, page))).await
+        self.inner.run(move |connection| Box::pin(crate::listing::list(connection, page))).await
     }
 
     async fn status(&self) -> Result<LogStatus, DecisionLogError> {
@@ -493,8 +471,8 @@ impl DecisionLog for SqliteLog {
             return Ok(incarnations.iter().copied().collect());
         }
         let asked: Vec<String> = incarnations.iter().map(Incarnation::to_string).collect();
-        let asked = json(&asked);
-        self.inner.run(move |connection| Box::pin(doubt::doubted_of(connection, asked))).await
+        let statement = sqlx::query(sql::DOUBTED_OF).bind(json(&asked));
+        Ok(self.inner.read(statement, |row| row.incarnation("id")).await?.into_iter().collect())
     }
 
     async fn list_heuristics(
@@ -502,15 +480,18 @@ impl DecisionLog for SqliteLog {
         before: Option<Gid>,
         limit: u32,
     ) -> Result<Vec<StoredHeuristic>, DecisionLogError> {
-        self.inner.run(move |connection| Box::pin(heuristics::list(connection, before, limit))).await
+        let before = before.map(|gid| gid.to_string());
+        let statement = sqlx::query(sql::LIST_HEURISTICS).bind(before).bind(i64::from(limit) + 1);
+        Ok(whole_gids(self.inner.read(statement, Row::stored_heuristic).await?, limit))
     }
 
     async fn forget_heuristics(&self, gid: Gid) -> Result<u64, DecisionLogError> {
-        self.inner.run(move |connection| Box::pin(heuristics::forget(connection, gid))).await
+        self.inner.execute(vec![sqlx::query(sql::FORGET_HEURISTICS).bind(gid.to_string())]).await
     }
 
     async fn clear_agreeing_heuristics(&self) -> Result<Vec<HeuristicRecord>, DecisionLogError> {
-        self.inner.run(|connection| Box::pin(heuristics::clear_agreeing(connection))).await
+        let statement = sqlx::query(sql::CLEAR_AGREEING_HEURISTICS).bind(i64::from(CLEARED_MAX));
+        self.inner.read(statement, Row::heuristic).await
     }
 
     async fn append_audit(&self, draft: &AuditDraft) -> Result<AuditEntry, DecisionLogError> {
@@ -519,10 +500,10 @@ impl DecisionLog for SqliteLog {
     }
 
     async fn audit(&self, page: AuditPage, limit: u32) -> Result<Vec<AuditEntry>, DecisionLogError> {
-        self.inner.run(move |connection| Box::pin(audit::page(connection, page, limit))).await
+        self.inner.read(audit::page(page, limit), Row::audit_entry).await
     }
 
     async fn unended_audits(&self) -> Result<Vec<AuditEntry>, DecisionLogError> {
-        self.inner.run(|connection| Box::pin(audit::unended(connection))).await
+        self.inner.read(audit::unended(), Row::audit_entry).await
     }
 }

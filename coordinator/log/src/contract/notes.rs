@@ -1,12 +1,13 @@
-//! The claim about notes.
+//! The part of the contract suite that tests notes, the small values that coordinators share through the log.
 
 use super::Log;
 use crate::notes::NoteChanges;
 
-/// A log that keeps no notes passes.
+/// Checks that a later write replaces a note, and that a removed note is listed with empty content. Notes are optional, so a
+/// log that does not keep them passes.
 ///
 /// # Panics
-/// If the claim does not hold.
+/// If the log lists other notes than those that were written last.
 pub async fn the_last_write_of_a_note_wins_and_a_removal_is_listed(log: Log) {
     let write = async |changes: &[(&str, &str)]| {
         let changes: NoteChanges =

@@ -1,6 +1,8 @@
-//! The writer of a log on one server. It borrows a forced connection (`connections/control.rs`) for each batch and each check.
+//! The writer of a log on one server. The writer owns no connection: for each batch and each health check, it borrows one
+//! from the pool whose commits are durable (`connections/control.rs`).
 //!
-//! So an idle coordinator needs only one forced connection. At a full server, the lanes and recovery take turns on it.
+//! So an idle coordinator needs only one such connection. If the server accepts no more connections, the writers and recovery
+//! take turns on those that are open.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,17 +20,18 @@ use crate::{DecisionLogError, DecisionWriter, Proposal, WriterProblem};
 
 const TOO_MANY_CONNECTIONS: &str = "53300";
 
-/// The writer of one lane.
+/// Writes one batch of decisions at a time, each on a borrowed connection.
 #[derive(Debug)]
 pub(super) struct BorrowingWriter {
     forced: Arc<Control>,
-    /// `None` once the writer is spent.
+    /// The writer's state between two batches. `None` after a failure, when the writer must be replaced.
     detached: Option<Detached>,
     problem: Option<WriterProblem>,
 }
 
 impl BorrowingWriter {
-    /// Tries a write. It uses a new connection if the server has room, since only that checks the server's settings again.
+    /// Opens a writer, and tests that the log accepts writes. The test uses a new connection if the server has room for one,
+    /// because the server's settings are checked only when a connection is opened.
     pub(super) async fn open(server: &Arc<Server>, forced: &Arc<Control>) -> Result<Self, DecisionLogError> {
         let needs_check =
             || server.is_short.load(Ordering::Relaxed) || server.is_pooled.load(Ordering::Relaxed);

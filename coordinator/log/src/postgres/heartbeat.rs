@@ -8,7 +8,7 @@ use pactum_core::id::{Gid, Incarnation};
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
-use super::connections::answer::{SessionError, watch};
+use super::connections::answer::SessionError;
 use super::connections::session::{Server, Session};
 use super::history::doubt;
 use super::rows::get;
@@ -81,9 +81,7 @@ pub(super) async fn beat(
 
 async fn read_beat(session: &mut Session, incarnation: Incarnation) -> Result<Vec<PgRow>, DecisionLogError> {
     let sql = if session.reads_only { sql::VIEW } else { sql::HEARTBEAT };
-    let statement = sqlx::query(sql).bind(*incarnation.as_uuid()).bind(&session.mark);
-    let statement = statement.fetch_all(&mut session.connection);
-    let found = watch(session.limit, statement).await?;
+    let found = session.rows(sqlx::query(sql).bind(*incarnation.as_uuid()).bind(&session.mark)).await?;
     if !get::<bool>(found.first().ok_or_else(rows::no_state)?, "own_session")? {
         return Err(SessionError::Replaced.into());
     }

@@ -169,11 +169,8 @@ pub(super) async fn standings(
 ) -> Result<Vec<Standing>, DecisionLogError> {
     let gids = uuids(ids.iter().map(|id| &id.gid));
     let owners: Vec<_> = ids.iter().map(|id| *id.incarnation.as_uuid()).collect();
-    let found = control.run(move |session| {
-        let statement = sqlx::query_scalar::<_, Option<bool>>(STANDINGS).bind(gids).bind(owners);
-        Box::pin(async { Ok(watch(session.limit, statement.fetch_all(&mut session.connection)).await?) })
-    });
-    let standing = |has_commit| match has_commit {
+    let found = control.values(sqlx::query(STANDINGS).bind(gids).bind(owners));
+    let standing = |has_commit: Option<bool>| match has_commit {
         Some(true) => Standing::Committed,
         Some(false) => Standing::NotCommitted,
         None => Standing::Unclear,

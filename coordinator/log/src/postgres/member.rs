@@ -72,7 +72,8 @@ WITH member AS (SELECT FROM pactum.log_state WHERE servers IS NOT NULL), fence A
 SELECT EXISTS (SELECT FROM member)";
 
 /// `$1` incarnation. Whether it has ended here, and whether this server votes on it.
-const STANDING: &str = "SELECT ended_at IS NOT NULL, NOT doubted FROM pactum.incarnations WHERE id = $1";
+const STANDING: &str =
+    "SELECT ended_at IS NOT NULL AS ended, NOT doubted AS votes FROM pactum.incarnations WHERE id = $1";
 
 /// `$1` gids.
 const STRAGGLERS: &str = "SELECT gid FROM pactum.stragglers WHERE gid = ANY ($1)";
@@ -126,8 +127,7 @@ impl PostgresLog {
                         .bind(servers)
                         .bind(audit_from.cast_signed())
                         .bind(is_old);
-                    let statement = statement.execute(&mut session.connection);
-                    watch(session.limit, statement).await?;
+                    session.run(statement).await?;
                     session.execute("COMMIT").await?;
                     session.identify(&ledger.ledger).await?;
                     Ok(())
@@ -150,10 +150,8 @@ impl PostgresLog {
                 Box::pin(async move {
                     let era: Era = session.era.ok_or(SessionError::Outdated)?;
                     session.begin_forced().await?;
-                    let statement = sqlx::query_scalar::<_, bool>(START);
-                    let statement = statement.bind(*incarnation.as_uuid()).bind(address);
-                    let statement = statement.fetch_one(&mut session.connection);
-                    let is_member = watch(session.limit, statement).await?;
+                    let statement = sqlx::query(START).bind(*incarnation.as_uuid()).bind(address);
+                    let is_member = session.value::<bool>(statement).await?;
                     session.execute("COMMIT").await?;
                     if is_member && !server.ledger.started(incarnation, era) {
                         return Err(SessionError::Outdated.into());
@@ -186,9 +184,7 @@ impl PostgresLog {
             .run(move |session| {
                 Box::pin(async move {
                     for sql in [sql::HAS_UNOWNED_COMMIT, sql::HAS_UNFINISHED_COMMIT] {
-                        let statement = sqlx::query_scalar::<_, bool>(sql).bind(*to.as_uuid());
-                        let statement = statement.fetch_one(&mut session.connection);
-                        if watch(session.limit, statement).await? {
+                        if session.value::<bool>(sqlx::query(sql).bind(*to.as_uuid())).await? {
                             return Ok(true);
                         }
                     }
@@ -242,17 +238,10 @@ impl PostgresLog {
         limit: u32,
     ) -> Result<Left, DecisionLogError> {
         // First, since nothing is added after the end.
-        let (ended, votes) = self
-            .forced
-            .run(move |session| {
-                Box::pin(async move {
-                    let statement = sqlx::query_as::<_, (bool, bool)>(STANDING).bind(*incarnation.as_uuid());
-                    let statement = statement.fetch_optional(&mut session.connection);
-                    let standing = watch(session.limit, statement).await?;
-                    Ok(standing.unwrap_or_default())
-                })
-            })
-            .await?;
+        let standing = sqlx::query(STANDING).bind(*incarnation.as_uuid());
+        let mut standing =
+            self.forced.read(standing, |row| Ok((get(row, "ended")?, get(row, "votes")?))).await?;
+        let (ended, votes) = standing.pop().unwrap_or_default();
         let commits = self.unfinished_commits(incarnation, after, limit).await?;
         let gids: Vec<Gid> = commits.iter().map(|commit| commit.record.id.gid).collect();
         let stragglers = if gids.is_empty() { BTreeSet::new() } else { self.stragglers_of(gids).await? };
@@ -261,16 +250,8 @@ impl PostgresLog {
 
     /// Which of these are listed as stragglers.
     async fn stragglers_of(&self, gids: Vec<Gid>) -> Result<BTreeSet<Gid>, DecisionLogError> {
-        self.forced
-            .run(move |session| {
-                Box::pin(async move {
-                    let statement = sqlx::query_scalar::<_, uuid::Uuid>(STRAGGLERS).bind(uuids(&gids));
-                    let statement = statement.fetch_all(&mut session.connection);
-                    let found = watch(session.limit, statement).await?;
-                    Ok(found.into_iter().map(Gid::from_uuid).collect())
-                })
-            })
-            .await
+        let found = self.forced.values(sqlx::query(STRAGGLERS).bind(uuids(&gids))).await?;
+        Ok(found.into_iter().map(Gid::from_uuid).collect())
     }
 
     /// Opens a connection that inserts commits.

@@ -9,7 +9,7 @@ use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _};
 use sqlx_core::migrate::{Migrate as _, MigrateError, Migrator};
 
-use super::connections::answer::{SessionError, watch};
+use super::connections::answer::SessionError;
 use super::connections::pooler;
 use super::connections::session::{Commits, Session};
 use super::history::moving;
@@ -117,8 +117,7 @@ pub(crate) struct Inspected {
 pub(crate) async fn inspect(options: &PostgresLogOptions) -> Result<Inspected, DecisionLogError> {
     let (mut session, _) = checked_session(options).await?;
     let is_member = schema::is_member(&applied(&mut session.connection).await.map_err(not_ready_if_denied)?);
-    let statement = sqlx::query_scalar(sql::DATABASE).fetch_one(&mut session.connection);
-    Ok(Inspected { is_member, database: watch(session.limit, statement).await? })
+    Ok(Inspected { is_member, database: session.value(sqlx::query(sql::DATABASE)).await? })
 }
 
 /// Makes a used log one of several servers, so that no coordinator can use it alone any more.

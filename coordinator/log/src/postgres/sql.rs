@@ -276,7 +276,7 @@ WHERE gid = ANY ($1) ORDER BY gid, branch";
 /// backwards. With a join the server might read all decisions in that order.
 pub(super) const LIST_HEURISTICS: &str = "\
 SELECT h.gid, h.branch, h.incarnation, h.resource, h.instance, h.marker, h.outcome,
-       (extract(epoch FROM h.recorded_at) * 1000000)::int8 AS recorded_micros,
+       (extract(epoch FROM h.recorded_at) * 1000000)::int8 AS recorded_at,
        (SELECT d.decision FROM pactum.decisions d
         WHERE d.gid = h.gid AND d.reason_kind IS DISTINCT FROM 'promise') AS decision
 FROM pactum.heuristics h
@@ -452,8 +452,8 @@ pub(super) const STATUS: &str = concat!(
     "\
 SELECT s.floor, s.switches, s.absent_doubted, i.id, i.address, i.ended_at IS NULL AS live,
        i.recovered_at IS NOT NULL AS recovered, i.doubted,
-       (extract(epoch FROM i.started_at) * 1000000)::int8 AS started_micros,
-       (extract(epoch FROM i.ended_at) * 1000000)::int8 AS ended_micros,
+       (extract(epoch FROM i.started_at) * 1000000)::int8 AS started_at,
+       (extract(epoch FROM i.ended_at) * 1000000)::int8 AS run_ended_at,
        ",
     replication_columns!(),
     "
@@ -467,7 +467,7 @@ pub(super) const CLOCK: &str = "SELECT (extract(epoch FROM clock_timestamp()) * 
 
 /// `$1` limit.
 pub(super) const EVENTS: &str = "\
-SELECT (extract(epoch FROM at) * 1000000)::int8 AS micros, kind, incarnation, who, detail
+SELECT (extract(epoch FROM at) * 1000000)::int8 AS at, kind, incarnation, who, detail
 FROM pactum.events ORDER BY id DESC LIMIT $1";
 
 /// `$1` the value for `synchronous_commit`, `$2` the session's mark. If the mark differs, this returns no row and

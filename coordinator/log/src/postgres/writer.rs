@@ -16,16 +16,15 @@
 //!   compares the session's mark. Behind a pooler the session's settings may belong to another client (`connections/session.rs`).
 
 use std::borrow::Borrow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use async_trait::async_trait;
-use pactum_core::id::{Gid, Incarnation, TransactionId};
-use pactum_core::outcome::{Decision, DecisionRecord, ProposalResult};
+use pactum_core::id::{Gid, Incarnation};
+use pactum_core::outcome::{Decision, ProposalResult};
 use pactum_timers::log::TRY_WRITE_PERIOD;
-use sqlx::Row as _;
 use uuid::Uuid;
 
 use super::connections::answer::{SessionError, watch};
@@ -33,8 +32,9 @@ use super::connections::session::{Commits, Server, Session};
 use super::history::ledger::{Era, Written};
 use super::rows::get;
 use super::{rows, sql};
-use crate::batch::rounds;
-use crate::codec::{self, DecisionColumns, FORMAT};
+use crate::batch::{Found, rounds};
+use crate::codec::{DecisionColumns, FORMAT};
+use crate::row::{self, Row as _};
 use crate::{DecisionLogError, DecisionWriter, Proposal, WriterProblem};
 
 /// `$1` this incarnation, `$2` to `$9` the columns, `$10` the format, `$11` the owners of the aborts, without
@@ -138,16 +138,6 @@ impl Detached {
 struct Answers {
     results: Vec<ProposalResult>,
     spent: bool,
-}
-
-/// The state that was read for proposals that were not inserted.
-struct Found {
-    floor: Gid,
-    live: bool,
-    /// Owners in doubt.
-    doubted: BTreeSet<Uuid>,
-    /// `None` for a record that cannot be read.
-    records: BTreeMap<Gid, Option<DecisionRecord>>,
 }
 
 impl PostgresWriter {
@@ -312,8 +302,7 @@ impl PostgresWriter {
     ) -> Result<Found, DecisionLogError> {
         let statement =
             sqlx::query(READ).bind(gids).bind(*incarnation.as_uuid()).bind(owners).bind(&self.session.mark);
-        let statement = statement.fetch_all(&mut self.session.connection);
-        let rows = watch(self.session.limit, statement).await?;
+        let rows = self.session.rows(statement).await?;
         let Some(first) = rows.first() else {
             return Err(rows::no_state());
         };
@@ -322,44 +311,12 @@ impl PostgresWriter {
             return Err(SessionError::Replaced.into());
         }
         self.session.make_known_durable().await?;
-        let mut found = Found {
-            floor: Gid::from_uuid(first.try_get("floor").map_err(SessionError::from)?),
-            live: first.try_get("live").map_err(SessionError::from)?,
-            doubted: first
-                .try_get::<Vec<Uuid>, _>("doubted")
-                .map_err(SessionError::from)?
-                .into_iter()
-                .collect(),
-            records: BTreeMap::new(),
-        };
-        for row in &rows {
-            let Some(gid) = row.try_get::<Option<Uuid>, _>("gid").map_err(SessionError::from)? else {
-                continue;
-            };
-            let gid = Gid::from_uuid(gid);
-            found.records.insert(gid, codec::or_unknown(gid, rows::decision(row)));
-        }
-        Ok(found)
-    }
-}
-
-impl Found {
-    fn result(&self, proposal: &Proposal) -> ProposalResult {
-        let TransactionId { incarnation, gid } = proposal.record.id;
-        // Below the floor the answer is always *forgotten*, even if the row is not deleted yet.
-        if gid <= self.floor {
-            return ProposalResult::Forgotten;
-        }
-        match (self.records.get(&gid), proposal.record.decision) {
-            (Some(Some(record)), _) => ProposalResult::Lost(Box::new(record.clone())),
-            (None, Decision::Commit) if !self.live => ProposalResult::Fenced,
-            (None, Decision::Abort) if self.doubted.contains(incarnation.as_uuid()) => {
-                ProposalResult::Doubted
-            }
-            // The row cannot be read. Or there is none, although the insert conflicted: it was deleted since, or its
-            // writer failed. The next attempt will find out.
-            (Some(None) | None, _) => ProposalResult::Unknown,
-        }
+        Ok(Found {
+            floor: first.gid("floor")?,
+            live: get(first, "live")?,
+            doubted: get::<Vec<Uuid>>(first, "doubted")?.into_iter().map(Incarnation::from_uuid).collect(),
+            records: row::records(&rows)?,
+        })
     }
 }
 

@@ -1,19 +1,19 @@
 //! Doubts about a log file that went back in time, and how they are lifted.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, SystemTime};
+use std::collections::BTreeMap;
 
 use pactum_core::id::{Cluster, Incarnation};
 use pactum_core::proof::History;
 use sqlx::sqlite::SqliteConnection;
 use sqlx::{Connection as _, Sqlite, Transaction};
 
-use super::rows::{self, get};
+use super::rows::{self, at};
 use super::sql;
 use super::values::{database, now};
 use crate::history::Stored;
+use crate::row::{self, Row};
 use crate::status::EVENTS_MAX;
-use crate::{DecisionLogError, IncarnationStatus, LogEvent, LogEventKind, LogStatus, Release, codec};
+use crate::{DecisionLogError, LogEventKind, LogStatus, Release, codec};
 
 pub(super) async fn note(
     tx: &mut Transaction<'_, Sqlite>,
@@ -67,31 +67,20 @@ pub(super) async fn release(
     reason: String,
 ) -> Result<u64, DecisionLogError> {
     let mut tx = connection.begin_with("BEGIN IMMEDIATE").await.map_err(database)?;
-    let (released, of) = match which {
+    let (release, of) = match which {
         Release::One(incarnation) => {
-            let statement = sqlx::query(sql::RELEASE_ONE).bind(incarnation.to_string());
-            (statement.execute(&mut *tx).await.map_err(database)?, Some(incarnation))
+            (sqlx::query(sql::RELEASE_ONE).bind(incarnation.to_string()), Some(incarnation))
         }
         Release::All => {
             sqlx::query(sql::RELEASE_ABSENT).execute(&mut *tx).await.map_err(database)?;
-            (sqlx::query(sql::RELEASE_ALL).execute(&mut *tx).await.map_err(database)?, None)
+            (sqlx::query(sql::RELEASE_ALL), None)
         }
     };
+    let released = release.execute(&mut *tx).await.map_err(database)?.rows_affected();
     note(&mut tx, LogEventKind::Released, of, &reason).await?;
     tx.commit().await.map_err(database)?;
-    let released = released.rows_affected();
     tracing::warn!(released, reason, "an operator lifted doubts");
     Ok(released)
-}
-
-/// Which of these incarnations are in doubt. Those without a row are if `absent_doubted` is set.
-pub(super) async fn doubted_of(
-    connection: &mut SqliteConnection,
-    asked: String,
-) -> Result<BTreeSet<Incarnation>, DecisionLogError> {
-    let statement = sqlx::query_scalar::<_, String>(sql::DOUBTED_OF).bind(asked);
-    let found = statement.fetch_all(connection).await.map_err(database)?;
-    found.iter().map(|id| id.parse().map_err(rows::unreadable)).collect()
 }
 
 pub(super) async fn histories(
@@ -118,44 +107,8 @@ pub(super) async fn status(
 ) -> Result<LogStatus, DecisionLogError> {
     let found = sqlx::query(sql::STATUS).fetch_all(&mut *connection).await.map_err(database)?;
     let first = found.first().ok_or_else(rows::no_state)?;
-    let mut status = LogStatus {
-        kind: "sqlite",
-        cluster,
-        floor: rows::gid(first, "floor")?,
-        server: None,
-        switches: get::<i64>(first, "switches")?.unsigned_abs(),
-        absent_doubted: get(first, "absent_doubted")?,
-        replication: None,
-        incarnations: Vec::new(),
-        events: Vec::new(),
-    };
-    for row in &found {
-        let Some(id) = get::<Option<String>>(row, "id")? else { continue };
-        status.incarnations.push(IncarnationStatus {
-            incarnation: id.parse().map_err(rows::unreadable)?,
-            address: get(row, "address")?,
-            started_at: at(get(row, "started_at")?),
-            ended_at: get::<Option<i64>>(row, "run_ended_at")?.map(at),
-            live: get(row, "live")?,
-            recovered: get(row, "recovered")?,
-            doubted: get(row, "doubted")?,
-        });
-    }
     let statement = sqlx::query(sql::EVENTS).bind(i64::from(EVENTS_MAX));
-    for row in &statement.fetch_all(connection).await.map_err(database)? {
-        let incarnation: Option<String> = get(row, "incarnation")?;
-        status.events.push(LogEvent {
-            at: at(get(row, "at")?),
-            kind: codec::read_event_kind(&get::<String>(row, "kind")?)?,
-            incarnation: incarnation.map(|id| id.parse().map_err(rows::unreadable)).transpose()?,
-            who: "this machine".into(),
-            detail: get(row, "detail")?,
-        });
-    }
-    Ok(status)
-}
-
-/// Converts milliseconds since 1970.
-fn at(millis: i64) -> SystemTime {
-    SystemTime::UNIX_EPOCH + Duration::from_millis(u64::try_from(millis).unwrap_or(0))
+    let events = statement.fetch_all(connection).await.map_err(database)?;
+    let events = events.iter().map(Row::event).collect::<Result<_, _>>()?;
+    Ok(LogStatus { events, ..row::status("sqlite", cluster, first, &found)? })
 }

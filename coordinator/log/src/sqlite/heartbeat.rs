@@ -7,9 +7,9 @@ use pactum_core::id::{Gid, Incarnation};
 use pactum_timers::log::GENERATION_PERIOD;
 use sqlx::sqlite::SqliteConnection;
 
-use super::rows::get;
 use super::values::database;
-use super::{Inner, doubt, generation, rows, sql};
+use super::{Inner, doubt, generation, sql};
+use crate::row::Row;
 use crate::{DecisionLogError, IncarnationView, LogView};
 
 /// See [`DecisionLog::heartbeat`](super::DecisionLog::heartbeat).
@@ -36,12 +36,11 @@ pub(super) async fn beat(
         clock: SystemTime::now(),
     };
     for row in &found {
-        view.floor = rows::gid(row, "floor")?;
-        view.doubted = get::<i64>(row, "doubted")?.unsigned_abs();
-        let Some(id) = get::<Option<String>>(row, "id")? else { continue };
-        let id: Incarnation = id.parse().map_err(rows::unreadable)?;
+        view.floor = row.gid("floor")?;
+        view.doubted = row.value::<i64>("doubted")?.unsigned_abs();
+        let Some(id) = row.optional("id", Row::incarnation)? else { continue };
         view.live |= id == incarnation;
-        let (beats, address) = (beats.get(&id).copied().unwrap_or(0), get(row, "address")?);
+        let (beats, address) = (beats.get(&id).copied().unwrap_or(0), row.value("address")?);
         view.incarnations.push(IncarnationView { incarnation: id, beats, address });
     }
     Ok(view)

@@ -1,19 +1,23 @@
 //! Pages of the log for operators. They work as in PostgreSQL; `postgres/operators/listing.rs` has the reasons.
 
+use async_trait::async_trait;
+use pactum_core::id::Gid;
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
 
+use super::sql;
 use super::values::{database, gids_text};
-use super::{heuristics, rows};
-use crate::{DecisionLogError, ListPage, PageFilter, StoredTransaction, page_filter};
+use crate::DecisionLogError;
+use crate::listing::{PageFilter, Pages};
 
-/// `?1` only gids below this one, `?4` only this gid. Written as ranges, since an OR would prevent the use of the key.
+/// The condition that a gid is below `?1` and equals `?4`, where these are given. It is written as ranges, since an OR
+/// would prevent the use of the key.
 macro_rules! range {
     ($gid:literal) => {
         concat!($gid, " < coalesce(?1, 'g') AND ", $gid, " BETWEEN coalesce(?4, '') AND coalesce(?4, 'g')")
     };
 }
 
-/// `?2` part of the gid in hexadecimal digits.
+/// The condition that the gid's hexadecimal digits start or end with `?2`.
 macro_rules! part {
     ($gid:literal) => {
         concat!(
@@ -36,7 +40,7 @@ macro_rules! decided {
     };
 }
 
-/// `?3` limit.
+/// Lists at most `?3` decisions that pass the conditions above.
 const DECIDED: &str = concat!(
     decided!(),
     "FROM decisions AS d LEFT JOIN incarnations AS i ON i.id = d.incarnation WHERE ",
@@ -105,50 +109,29 @@ FROM undecided AS u WHERE ",
 ORDER BY u.gid DESC LIMIT ?3"
 );
 
-pub(super) async fn list(
-    connection: &mut SqliteConnection,
-    page: ListPage,
-) -> Result<Vec<StoredTransaction>, DecisionLogError> {
-    let Some(filter) = page_filter(&page) else {
-        return Ok(Vec::new());
-    };
-    let limit = page.limit as usize;
-    let mut found = if page.unfinished_only {
-        let near = fetch(connection, UNFINISHED_NEAR, &filter, limit, rows::stored).await?;
-        if near.len() == limit || filter.exact.is_some() {
-            near
-        } else {
-            fetch(connection, UNFINISHED, &filter, limit, rows::stored).await?
-        }
-    } else {
-        fetch(connection, DECIDED, &filter, limit, rows::stored).await?
-    };
-    found.extend(fetch(connection, UNDECIDED, &filter, limit, rows::undecided).await?);
-    found.sort_by_key(|stored| std::cmp::Reverse(stored.id.gid));
-    found.truncate(limit);
-    let gids = gids_text(found.iter().map(|stored| &stored.id.gid));
-    for heuristic in heuristics::of(connection, gids).await? {
-        for stored in found.iter_mut().filter(|stored| stored.id.gid == heuristic.id.gid) {
-            stored.heuristics.push(heuristic.clone());
-        }
-    }
-    Ok(found)
-}
+#[async_trait]
+impl Pages for SqliteConnection {
+    type Row = SqliteRow;
 
-/// Runs one of the statements above.
-async fn fetch(
-    connection: &mut SqliteConnection,
-    sql: &'static str,
-    filter: &PageFilter,
-    limit: usize,
-    read: fn(&SqliteRow) -> Result<StoredTransaction, DecisionLogError>,
-) -> Result<Vec<StoredTransaction>, DecisionLogError> {
-    let statement = sqlx::query(sql)
-        .bind(filter.before.map(|gid| gid.to_string()))
-        .bind(&filter.part)
-        .bind(i64::try_from(limit).unwrap_or(i64::MAX))
-        .bind(filter.exact.map(|gid| gid.to_string()));
-    statement.fetch_all(connection).await.map_err(database)?.iter().map(read).collect()
+    const DECIDED: &'static str = DECIDED;
+    const UNFINISHED_NEAR: &'static str = UNFINISHED_NEAR;
+    const UNFINISHED: &'static str = UNFINISHED;
+    const UNDECIDED: &'static str = UNDECIDED;
+
+    async fn page(
+        &mut self,
+        sql: &'static str,
+        filter: &PageFilter,
+        limit: u32,
+    ) -> Result<Vec<SqliteRow>, DecisionLogError> {
+        let [before, exact] = [filter.before, filter.exact].map(|gid| gid.map(|gid| gid.to_string()));
+        let statement = sqlx::query(sql).bind(before).bind(&filter.part).bind(i64::from(limit)).bind(exact);
+        statement.fetch_all(self).await.map_err(database)
+    }
+
+    async fn heuristics_of(&mut self, gids: &[Gid]) -> Result<Vec<SqliteRow>, DecisionLogError> {
+        sqlx::query(sql::HEURISTICS_OF).bind(gids_text(gids)).fetch_all(self).await.map_err(database)
+    }
 }
 
 #[cfg(test)]

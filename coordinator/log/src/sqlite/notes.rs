@@ -1,4 +1,4 @@
-//! The table of [notes](crate::notes), by which what operators must see survives a restart.
+//! Stores [notes](crate::notes) in SQLite, so that the problems that operators must see survive a restart of the coordinator.
 
 use std::time::Duration;
 
@@ -13,20 +13,20 @@ const TABLE: &str = crate::schema::migration!("sqlite/notes.sql");
 
 const HAS_TABLE: &str = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'notes')";
 
-/// `?1` the time.
+/// Reads all notes with their age in milliseconds. `?1` the current time.
 const READ: &str = "SELECT name, content, max(?1 - written_at, 0) FROM notes";
 
-/// `?1` name, `?2` content, `?3` the time.
+/// Writes one note. `?1` its name, `?2` its content, `?3` the current time.
 const WRITE: &str = "INSERT OR REPLACE INTO notes VALUES (?1, ?2, ?3)";
 
-/// `?1` the time before which a note must have been removed.
+/// Deletes the rows of notes that were removed before the time `?1`.
 const EXPIRE: &str = "DELETE FROM notes WHERE length(content) = 0 AND written_at < ?1";
 
 pub(super) async fn create(connection: &mut SqliteConnection) -> Result<(), DecisionLogError> {
     sqlx::raw_sql(TABLE).execute(connection).await.map(drop).map_err(database)
 }
 
-/// `None` if an older file is opened only for reading.
+/// Reads all notes. Returns `None` if the table is missing, which happens when a file of an older version is opened read-only.
 pub(super) async fn read(connection: &mut SqliteConnection) -> Result<Option<Notes>, DecisionLogError> {
     if !sqlx::query_scalar(HAS_TABLE).fetch_one(&mut *connection).await.map_err(database)? {
         return Ok(None);

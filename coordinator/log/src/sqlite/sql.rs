@@ -58,7 +58,7 @@ WITH RECURSIVE owners (incarnation) AS (
     SELECT (SELECT min(d.incarnation) FROM decisions AS d WHERE d.number > 0 AND d.incarnation > o.incarnation)
     FROM owners AS o WHERE o.incarnation IS NOT NULL
 )
-SELECT i.id FROM incarnations AS i
+SELECT i.id AS id FROM incarnations AS i
 WHERE i.ended_at IS NOT NULL
   AND (i.recovered_at IS NULL
        OR EXISTS (SELECT 1 FROM stragglers AS t JOIN decisions AS d ON d.gid = t.gid WHERE t.incarnation = i.id))
@@ -192,7 +192,8 @@ FROM log_state AS s LEFT JOIN incarnations AS i
 ORDER BY i.started_at, i.id";
 
 /// `?1` limit.
-pub(super) const EVENTS: &str = "SELECT at, kind, incarnation, detail FROM events ORDER BY id DESC LIMIT ?1";
+pub(super) const EVENTS: &str =
+    "SELECT at, kind, incarnation, 'this machine' AS who, detail FROM events ORDER BY id DESC LIMIT ?1";
 
 /// `?1` gids.
 pub(super) const HEURISTICS_OF: &str = "\
@@ -218,7 +219,7 @@ RETURNING gid, branch, incarnation, resource, instance, marker, outcome";
 
 /// `?1` incarnations.
 pub(super) const DOUBTED_OF: &str = "\
-SELECT w.value FROM log_state AS s, json_each(?1) AS w LEFT JOIN incarnations AS i ON i.id = w.value
+SELECT w.value AS id FROM log_state AS s, json_each(?1) AS w LEFT JOIN incarnations AS i ON i.id = w.value
 WHERE coalesce(i.doubted, s.absent_doubted)";
 
 /// `?1` incarnations.

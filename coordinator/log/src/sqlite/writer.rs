@@ -3,22 +3,23 @@
 //! There is only one connection, so no other statement runs at the same time. The fence and the floor are plain
 //! conditions, and existing records can be read afterwards.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Instant;
 
 use async_trait::async_trait;
-use pactum_core::id::{Gid, Incarnation, TransactionId};
-use pactum_core::outcome::{Decision, DecisionRecord, ProposalResult};
+use pactum_core::id::{Gid, Incarnation};
+use pactum_core::outcome::ProposalResult;
 use pactum_timers::log::TRY_WRITE_PERIOD;
 use sqlx::sqlite::SqliteConnection;
 
-use super::rows::{self, get};
+use super::rows;
 use super::values::{database, gids_text, json, now};
 use super::{Inner, sql};
-use crate::batch::rounds;
+use crate::batch::{Found, rounds};
 use crate::codec::{DecisionColumns, FORMAT};
+use crate::row::Row as _;
 use crate::{DecisionLogError, DecisionWriter, Proposal, WriterProblem};
 
 /// The writer of one lane. Lanes share the log's connection.
@@ -36,7 +37,7 @@ impl SqliteWriter {
         Self { inner, spent: false, written: Instant::now(), problem: None }
     }
 
-    /// Stores why this writer is spent. All writers use the same file, so the others will fail too.
+    /// Stores the error that has made this writer unusable. All writers use the same file, so the others will fail too.
     fn failed(&mut self, error: &DecisionLogError) {
         let text = error.source().map_or_else(|| error.to_string(), ToString::to_string);
         self.problem = Some(WriterProblem { text, refuses_writes: true });
@@ -47,33 +48,6 @@ impl SqliteWriter {
 pub(super) async fn try_write(connection: &mut SqliteConnection) -> Result<(), DecisionLogError> {
     sqlx::raw_sql(sql::TRY_WRITE).execute(connection).await.map_err(database)?;
     Ok(())
-}
-
-/// The state that was read for proposals that were not inserted.
-struct Found {
-    floor: Gid,
-    live: bool,
-    /// Owners in doubt.
-    doubted: BTreeSet<String>,
-    records: BTreeMap<Gid, Option<DecisionRecord>>,
-}
-
-impl Found {
-    fn result(&self, id: TransactionId, decision: Decision) -> ProposalResult {
-        let gid = id.gid;
-        if gid <= self.floor {
-            return ProposalResult::Forgotten;
-        }
-        match (self.records.get(&gid), decision) {
-            (Some(Some(record)), _) => ProposalResult::Lost(Box::new(record.clone())),
-            (None, Decision::Commit) if !self.live => ProposalResult::Fenced,
-            (None, Decision::Abort) if self.doubted.contains(&id.incarnation.to_string()) => {
-                ProposalResult::Doubted
-            }
-            // The record cannot be read, or was deleted since.
-            (Some(None) | None, _) => ProposalResult::Unknown,
-        }
-    }
 }
 
 /// A row as an element of the JSON array.
@@ -116,20 +90,14 @@ async fn read(
     let statement = sqlx::query(sql::READ).bind(gids).bind(incarnation.to_string()).bind(owners);
     let found = statement.fetch_all(connection).await.map_err(database)?;
     let first = found.first().ok_or_else(rows::no_state)?;
-    let (floor, live) = (rows::gid(first, "floor")?, get::<bool>(first, "live")?);
-    let doubted = serde_json::from_str(&get::<String>(first, "doubted")?)
+    let doubted: Vec<String> = serde_json::from_str(&first.value::<String>("doubted")?)
         .map_err(|error| DecisionLogError::Database(Box::new(error)))?;
-    let mut records = BTreeMap::new();
-    for row in &found {
-        if get::<Option<String>>(row, "gid")?.is_some() {
-            let (gid, record) = (rows::gid(row, "gid")?, rows::decision(row));
-            if let Err(error) = &record {
-                tracing::error!(%gid, %error, "a record in the decision log cannot be read");
-            }
-            records.insert(gid, record.ok());
-        }
-    }
-    Ok(Found { floor, live, doubted, records })
+    Ok(Found {
+        floor: first.gid("floor")?,
+        live: first.value("live")?,
+        doubted: doubted.iter().map(|id| id.parse().map_err(rows::unreadable)).collect::<Result<_, _>>()?,
+        records: crate::row::records(&found)?,
+    })
 }
 
 #[async_trait]
@@ -169,10 +137,9 @@ impl DecisionWriter for SqliteWriter {
                 found.inspect_err(|error| tracing::warn!(%error, "existing records could not be read")).ok()
             };
             for (place, (proposal, _)) in places.into_iter().zip(&written) {
-                let (id, decision) = (proposal.record.id, proposal.record.decision);
                 results[place] = match &found {
-                    _ if won.contains(&id.gid) => ProposalResult::Won,
-                    Some(found) => found.result(id, decision),
+                    _ if won.contains(&proposal.record.id.gid) => ProposalResult::Won,
+                    Some(found) => found.result(proposal),
                     None => ProposalResult::Unknown,
                 };
             }

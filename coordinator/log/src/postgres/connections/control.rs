@@ -16,13 +16,15 @@ use std::time::Instant;
 
 use futures::future::BoxFuture;
 use pactum_timers::log::{CONNECT_AGAIN, IDLE_ANSWER, TRUSTED_IDLE_MAX, TURN_WAIT_MAX, UNUSED_MAX};
-use sqlx::Connection as _;
+use sqlx::postgres::PgRow;
+use sqlx::{Connection as _, Postgres};
 use tokio::sync::{MutexGuard, Notify, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
 use super::answer::SessionError;
-use super::session::{Commits, Server, Session};
+use super::session::{Commits, Server, Session, Statement};
 use crate::DecisionLogError;
+use crate::row::Value;
 use crate::task::{self, Answer, Work};
 
 /// The most connections of one kind. Heartbeats, look-ups and end records are short, so this only limits the load on a
@@ -70,6 +72,26 @@ impl Control {
         W: for<'a> FnOnce(&'a mut Session) -> BoxFuture<'a, Result<T, DecisionLogError>> + Send + 'static,
     {
         task::run(work, |work| Box::pin(Arc::clone(self).with_connection(work))).await
+    }
+
+    /// Runs one statement, and converts each of its rows with `read`.
+    pub(crate) async fn read<T: Send + 'static>(
+        self: &Arc<Self>,
+        statement: Statement,
+        read: fn(&PgRow) -> Result<T, DecisionLogError>,
+    ) -> Result<Vec<T>, DecisionLogError> {
+        self.run(move |session| {
+            Box::pin(async move { session.rows(statement).await?.iter().map(read).collect() })
+        })
+        .await
+    }
+
+    /// Runs one statement, and returns the first column of each row.
+    pub(crate) async fn values<T: Value<Postgres> + Send + 'static>(
+        self: &Arc<Self>,
+        statement: Statement,
+    ) -> Result<Vec<T>, DecisionLogError> {
+        self.run(move |session| Box::pin(async move { Ok(session.values(statement).await?) })).await
     }
 
     async fn with_connection(self: Arc<Self>, work: Work<Session>) -> Answer {

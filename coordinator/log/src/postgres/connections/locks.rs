@@ -95,8 +95,7 @@ impl Session {
     pub(crate) async fn lock_if_possible(&mut self, attempt: &'static str) -> Result<(), SessionError> {
         let began = Instant::now();
         loop {
-            let statement = sqlx::query_scalar::<_, bool>(attempt).fetch_one(&mut self.connection);
-            if watch(self.limit, statement).await? || began.elapsed() >= LOCK_PATIENCE.get() {
+            if self.value::<bool>(sqlx::query(attempt)).await? || began.elapsed() >= LOCK_PATIENCE.get() {
                 return Ok(());
             }
             sleep(LOOK_AGAIN).await;

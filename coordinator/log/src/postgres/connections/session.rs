@@ -18,14 +18,15 @@ use std::time::Duration;
 use pactum_guards::durability::{POSTGRES_CURE, Protection};
 use pactum_guards::{is_declared_durable, notices, rights};
 use pactum_timers::log::{CONNECT_LIMIT_MAX, CONNECT_LIMIT_MIN};
-use sqlx::postgres::{PgConnectOptions, PgConnection};
-use sqlx::{AssertSqlSafe, ConnectOptions as _, Row as _};
+use sqlx::postgres::{PgArguments, PgConnectOptions, PgConnection, PgRow};
+use sqlx::{AssertSqlSafe, ConnectOptions as _, Postgres, Row as _};
 
 use super::answer::{SessionError, watch};
 use super::hosts::Hosts;
 use super::pooler;
 use crate::postgres::history::ledger::{Era, Ledger};
 use crate::postgres::sql;
+use crate::row::Value;
 use crate::{DecisionLogError, standbys_required};
 
 /// The oldest supported server. 14 is the first with `idle_session_timeout`, and was the oldest maintained version when
@@ -34,6 +35,9 @@ const VERSION_MIN: i32 = 140_000;
 
 /// The setting that is named when a standby is refused.
 pub(crate) const STANDBY: &str = "pg_is_in_recovery";
+
+/// A statement with its arguments.
+pub(crate) type Statement = sqlx::query::Query<'static, Postgres, PgArguments>;
 
 /// How the commits of a connection behave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,6 +199,37 @@ impl Session {
     pub(crate) async fn execute(&mut self, sql: &'static str) -> Result<(), SessionError> {
         let statement = sqlx::raw_sql(sql).execute(&mut self.connection);
         watch(self.limit, statement).await.map(drop)
+    }
+
+    /// Runs a statement, and returns how many rows it has found or changed.
+    pub(crate) async fn run(&mut self, statement: Statement) -> Result<u64, SessionError> {
+        Ok(watch(self.limit, statement.execute(&mut self.connection)).await?.rows_affected())
+    }
+
+    /// Runs a statement, and returns all its rows.
+    pub(crate) async fn rows(&mut self, statement: Statement) -> Result<Vec<PgRow>, SessionError> {
+        watch(self.limit, statement.fetch_all(&mut self.connection)).await
+    }
+
+    /// Runs a statement that always returns one row.
+    pub(crate) async fn row(&mut self, statement: Statement) -> Result<PgRow, SessionError> {
+        watch(self.limit, statement.fetch_one(&mut self.connection)).await
+    }
+
+    /// Runs a statement, and returns the first column of each row.
+    pub(crate) async fn values<T: Value<Postgres>>(
+        &mut self,
+        statement: Statement,
+    ) -> Result<Vec<T>, SessionError> {
+        self.rows(statement).await?.iter().map(|row| Ok(row.try_get(0)?)).collect()
+    }
+
+    /// Runs a statement that always returns one value.
+    pub(crate) async fn value<T: Value<Postgres>>(
+        &mut self,
+        statement: Statement,
+    ) -> Result<T, SessionError> {
+        Ok(self.row(statement).await?.try_get(0)?)
     }
 
     /// Makes a forced write. When it returns, everything that was visible before is as durable as this process's own

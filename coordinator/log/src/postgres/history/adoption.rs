@@ -20,8 +20,6 @@
 //! The timeline is read from the name of the current WAL file. `pg_control_checkpoint` would show the one of the last
 //! checkpoint, which may be older than a promotion. Neither needs special rights.
 
-use sqlx::Row as _;
-
 use super::ledger::{Era, Ledger, Observation, Verdict};
 use super::moving::{self, Place};
 use crate::postgres::connections::answer::{SessionError, watch};
@@ -72,8 +70,7 @@ impl Session {
 
     /// The server's identity. Works without the log's schema.
     pub(crate) async fn server(&mut self) -> Result<ServerIdentity, DecisionLogError> {
-        let statement = sqlx::query(sql::SERVER).fetch_one(&mut self.connection);
-        let row = watch(self.limit, statement).await?;
+        let row = self.row(sqlx::query(sql::SERVER)).await?;
         identity(get(&row, "system")?, get(&row, "timeline")?)
     }
 
@@ -83,7 +80,7 @@ impl Session {
         if !get::<bool>(&row, "own_session")? {
             return Err(SessionError::Replaced.into());
         }
-        let stored: Option<i64> = row.try_get("stored_system").map_err(SessionError::from)?;
+        let stored: Option<i64> = get(&row, "stored_system")?;
         Ok(Observation {
             server: identity(get(&row, "system")?, get(&row, "timeline")?)?,
             position: get::<i64>(&row, "position")?.unsigned_abs(),
@@ -129,8 +126,7 @@ impl Session {
     /// Stores the server's identity in a log that has none. Call it inside a transaction that holds the lock.
     pub(crate) async fn introduce(&mut self, seen: &Observation) -> Result<(), DecisionLogError> {
         let (system, timeline) = (seen.server.system.cast_signed(), i64::from(seen.server.timeline));
-        let statement = sqlx::query(sql::INTRODUCE).bind(system).bind(timeline).bind(&seen.objects);
-        watch(self.limit, statement.execute(&mut self.connection)).await?;
+        self.run(sqlx::query(sql::INTRODUCE).bind(system).bind(timeline).bind(&seen.objects)).await?;
         Ok(())
     }
 
@@ -145,12 +141,10 @@ impl Session {
             .bind(seen.map(|seen| seen.server.system.cast_signed()))
             .bind(seen.map(|seen| i64::from(seen.server.timeline)))
             .bind(switches_min.cast_signed())
-            .bind(seen.map(|seen| seen.objects.as_str()))
-            .execute(&mut self.connection);
-        watch(self.limit, statement).await?;
+            .bind(seen.map(|seen| seen.objects.as_str()));
+        self.run(statement).await?;
         let statement = if self.is_member { sql::DOUBT_EVERYONE } else { sql::DOUBT };
-        let statement = sqlx::query(statement).execute(&mut self.connection);
-        let doubted = watch(self.limit, statement).await?.rows_affected();
+        let doubted = self.run(sqlx::query(statement)).await?;
         let told = format!("{why}; {doubted} incarnations had not ended");
         self.note(LogEventKind::Doubted, None, &told).await?;
         Ok(doubted)

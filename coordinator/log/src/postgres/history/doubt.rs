@@ -2,7 +2,7 @@
 //! log's status.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Instant, SystemTime};
 
 use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
 use pactum_core::proof::History;
@@ -13,12 +13,12 @@ use crate::history::Stored;
 use crate::postgres::connections::answer::{SessionError, watch};
 use crate::postgres::connections::locks::Exclusive;
 use crate::postgres::connections::session::Session;
-use crate::postgres::rows::{self, get};
+use crate::postgres::rows::{self, at, get};
 use crate::postgres::{sql, uuids};
+use crate::row::{self, Row};
 use crate::status::EVENTS_MAX;
 use crate::{
-    DecisionLogError, IncarnationStatus, LogEvent, LogEventKind, LogProbe, LogStatus, Release, Replication,
-    codec, standbys_required,
+    DecisionLogError, LogEventKind, LogProbe, LogStatus, Release, Replication, codec, standbys_required,
 };
 
 /// The most gids that one line of the program's log names.
@@ -35,9 +35,8 @@ impl Session {
         let statement = sqlx::query(sql::NOTE)
             .bind(kind.name())
             .bind(incarnation.map(|incarnation| *incarnation.as_uuid()))
-            .bind(detail.replace('\0', ""))
-            .execute(&mut self.connection);
-        watch(self.limit, statement).await.map(drop)
+            .bind(detail.replace('\0', ""));
+        self.run(statement).await.map(drop)
     }
 
     /// Lifts the doubt of one of this process's incarnations, if the log still has everything that was acknowledged to
@@ -51,9 +50,7 @@ impl Session {
     ) -> Result<(), DecisionLogError> {
         let era = self.era.ok_or(SessionError::Outdated)?;
         let Some(witnesses) = ledger.witnesses(incarnation, era) else { return Ok(()) };
-        let statement = sqlx::query_scalar::<_, Uuid>(sql::MISSING).bind(uuids(&witnesses));
-        let statement = statement.fetch_all(&mut self.connection);
-        let missing = watch(self.limit, statement).await?;
+        let missing = self.values::<Uuid>(sqlx::query(sql::MISSING).bind(uuids(&witnesses))).await?;
         if !missing.is_empty() {
             let named: Vec<String> =
                 missing.iter().take(NAMED_MAX).map(|gid| Gid::from_uuid(*gid).to_string()).collect();
@@ -72,8 +69,7 @@ impl Session {
             return Ok(());
         }
         self.begin_exclusive(Exclusive::Incarnations).await?;
-        let statement = sqlx::query(sql::VOUCH).bind(*incarnation.as_uuid()).execute(&mut self.connection);
-        let vouched = watch(self.limit, statement).await?.rows_affected();
+        let vouched = self.run(sqlx::query(sql::VOUCH).bind(*incarnation.as_uuid())).await?;
         if vouched > 0 {
             let count = witnesses.len();
             let detail = format!("all {count} witnesses of acknowledged decisions are in the log");
@@ -101,8 +97,7 @@ impl Session {
                 (sqlx::query(sql::RELEASE_ALL), None)
             }
         };
-        let statement = statement.execute(&mut self.connection);
-        let released = watch(self.limit, statement).await?.rows_affected();
+        let released = self.run(statement).await?;
         self.note(LogEventKind::Released, of, reason).await?;
         self.execute("COMMIT").await?;
         tracing::warn!(released, reason, "an operator lifted doubts");
@@ -155,18 +150,13 @@ impl Session {
         let missed = self.missed(told).await?;
         if !missed.is_empty() {
             let owners: BTreeSet<Uuid> = missed.iter().map(|(id, _)| *id.incarnation.as_uuid()).collect();
-            let statement = sqlx::query_scalar::<_, bool>(sql::IS_IN_DOUBT);
-            let statement =
-                statement.bind(owners.into_iter().collect::<Vec<_>>()).fetch_one(&mut self.connection);
-            if !watch(self.limit, statement).await? {
+            if !self.value::<bool>(sqlx::query(sql::IS_IN_DOUBT).bind(Vec::from_iter(owners))).await? {
                 let count = missed.len();
                 let why = format!("{by} knows of {count} committed transactions that are missing in the log");
                 self.doubt(None, 0, &why).await?;
             }
             for (id, is_aborted) in &missed {
-                let statement = sqlx::query(sql::DOUBT_OWNER).bind(*id.incarnation.as_uuid());
-                let statement = statement.execute(&mut self.connection);
-                watch(self.limit, statement).await?;
+                self.run(sqlx::query(sql::DOUBT_OWNER).bind(*id.incarnation.as_uuid())).await?;
                 let gid = id.gid;
                 let detail = if *is_aborted {
                     tracing::error!(
@@ -215,8 +205,7 @@ impl Session {
         self.barrier().await?;
         let write = Some(begun.elapsed());
         let (before, asked) = (SystemTime::now(), Instant::now());
-        let statement = sqlx::query(sql::CLOCK).fetch_one(&mut self.connection);
-        let row = watch(self.limit, statement).await?;
+        let row = self.row(sqlx::query(sql::CLOCK)).await?;
         let here = before + asked.elapsed() / 2;
         let here = here.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros();
         let there: i64 = get(&row, "micros")?;
@@ -225,43 +214,15 @@ impl Session {
     }
 
     pub(crate) async fn status(&mut self, cluster: Cluster) -> Result<LogStatus, DecisionLogError> {
-        let statement = sqlx::query(sql::STATUS).fetch_all(&mut self.connection);
-        let found = watch(self.limit, statement).await?;
+        let found = self.rows(sqlx::query(sql::STATUS)).await?;
         let first = found.first().ok_or_else(rows::no_state)?;
-        let mut status = LogStatus {
-            kind: "postgres",
-            cluster,
-            floor: Gid::from_uuid(get(first, "floor")?),
+        let events = self.rows(sqlx::query(sql::EVENTS).bind(i64::from(EVENTS_MAX))).await?;
+        Ok(LogStatus {
             server: self.era.map(|era| era.server),
-            switches: get::<i64>(first, "switches")?.unsigned_abs(),
-            absent_doubted: get(first, "absent_doubted")?,
             replication: Some(replication(first)?),
-            incarnations: Vec::new(),
-            events: Vec::new(),
-        };
-        for row in &found {
-            let Some(id) = get::<Option<Uuid>>(row, "id")? else { continue };
-            status.incarnations.push(IncarnationStatus {
-                incarnation: Incarnation::from_uuid(id),
-                address: get(row, "address")?,
-                started_at: at(get(row, "started_micros")?),
-                ended_at: get::<Option<i64>>(row, "ended_micros")?.map(at),
-                live: get(row, "live")?,
-                recovered: get(row, "recovered")?,
-                doubted: get(row, "doubted")?,
-            });
-        }
-        let statement = sqlx::query(sql::EVENTS).bind(i64::from(EVENTS_MAX)).fetch_all(&mut self.connection);
-        for row in &watch(self.limit, statement).await? {
-            status.events.push(LogEvent {
-                at: at(get(row, "micros")?),
-                kind: codec::read_event_kind(&get::<String>(row, "kind")?)?,
-                incarnation: get::<Option<Uuid>>(row, "incarnation")?.map(Incarnation::from_uuid),
-                who: get(row, "who")?,
-                detail: get(row, "detail")?,
-            });
-        }
-        Ok(status)
+            events: events.iter().map(Row::event).collect::<Result<_, _>>()?,
+            ..row::status("postgres", cluster, first, &found)?
+        })
     }
 }
 
@@ -274,9 +235,4 @@ pub(crate) fn replication(row: &sqlx::postgres::PgRow) -> Result<Replication, De
         confirmed: u32::try_from(get::<i64>(row, "standbys_confirmed")?).unwrap_or(u32::MAX),
         visible: get::<i64>(row, "standbys_hidden")? == 0,
     })
-}
-
-/// Converts microseconds since 1970.
-fn at(micros: i64) -> SystemTime {
-    SystemTime::UNIX_EPOCH + Duration::from_micros(micros.unsigned_abs())
 }

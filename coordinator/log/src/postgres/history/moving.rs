@@ -7,7 +7,7 @@ use pactum_core::id::Cluster;
 use pactum_guards::publications::{self, Schema};
 use sqlx::{AssertSqlSafe, PgConnection};
 
-use crate::postgres::connections::answer::{SessionError, watch};
+use crate::postgres::connections::answer::SessionError;
 use crate::postgres::connections::locks::Exclusive;
 use crate::postgres::connections::session::Session;
 use crate::postgres::rows::get;
@@ -85,8 +85,7 @@ pub(crate) async fn prepare(connection: &mut PgConnection) -> Result<(), Decisio
 impl Session {
     /// Needs the table.
     pub(crate) async fn place(&mut self) -> Result<Place, DecisionLogError> {
-        let statement = sqlx::query(COMPARE).bind(&self.address).fetch_one(&mut self.connection);
-        let row = watch(self.limit, statement).await?;
+        let row = self.row(sqlx::query(COMPARE).bind(&self.address)).await?;
         Ok(match get::<Option<String>>(&row, "moved_from")? {
             Some(known) => Place::Moved(copy::moved(&known, &self.address)),
             None if get(&row, "is_listed")? => Place::Listed,
@@ -96,8 +95,7 @@ impl Session {
 
     /// Adds this connection's address. A log that takes no writes can still be read.
     pub(crate) async fn list_address(&mut self) -> Result<(), SessionError> {
-        let statement = sqlx::query(LIST).bind(&self.address).execute(&mut self.connection);
-        match watch(self.limit, statement).await {
+        match self.run(sqlx::query(LIST).bind(&self.address)).await {
             Err(error) if !error.refuses_writes() => Err(error),
             Ok(_) | Err(_) => Ok(()),
         }
@@ -112,8 +110,7 @@ impl Session {
         }
         let cluster = copy::new_cluster();
         self.execute(LEAVE_TO_THE_ORIGINAL).await?;
-        let statement = sqlx::query(RENAME).bind(cluster.as_str()).execute(&mut self.connection);
-        watch(self.limit, statement).await?;
+        self.run(sqlx::query(RENAME).bind(cluster.as_str())).await?;
         self.note(LogEventKind::Released, None, &copy::forked(from, &cluster, reason)).await?;
         self.execute("COMMIT").await?;
         Ok(cluster)

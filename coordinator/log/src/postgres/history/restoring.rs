@@ -87,12 +87,8 @@ pub async fn settle_restored(
     let reason = "its databases were restored to the same moment";
     let (name, reason, unfinished) = match purpose {
         Restored::Replacement => {
-            let statement = sqlx::query_scalar::<_, Uuid>(KEEP_OTHER_BRANCHES).bind(resources);
-            (
-                cluster.clone(),
-                reason.to_owned(),
-                watch(session.limit, statement.fetch_all(&mut session.connection)).await?,
-            )
+            let unfinished = session.values::<Uuid>(sqlx::query(KEEP_OTHER_BRANCHES).bind(resources)).await?;
+            (cluster.clone(), reason.to_owned(), unfinished)
         }
         Restored::Copy => {
             let name = copy::new_cluster();
@@ -100,11 +96,8 @@ pub async fn settle_restored(
         }
     };
     session.execute(LEAVE_TO_THE_ORIGINAL).await?;
-    for statement in
-        [sqlx::query(LIST_AS_UNFINISHED).bind(unfinished), sqlx::query(RENAME).bind(name.as_str())]
-    {
-        watch(session.limit, statement.execute(&mut session.connection)).await?;
-    }
+    session.run(sqlx::query(LIST_AS_UNFINISHED).bind(unfinished)).await?;
+    session.run(sqlx::query(RENAME).bind(name.as_str())).await?;
     session.note(LogEventKind::Released, None, &reason).await?;
     session.execute("COMMIT").await?;
     Ok(name)

@@ -3,15 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
 use crate::postgres::PostgresLog;
-use crate::postgres::connections::answer::watch;
+use crate::postgres::rows::get;
 use crate::{AuditEntry, DecisionLogError, StoredHeuristic};
 
 const RELEASES: &str = "\
-SELECT incarnation, detail, who, (extract(epoch FROM at) * 1000000)::int8 FROM pactum.events WHERE kind = 'released'
-ORDER BY id";
+SELECT incarnation, detail, who, (extract(epoch FROM at) * 1000000)::int8 AS micros FROM pactum.events
+WHERE kind = 'released' ORDER BY id";
 
 /// `$1` incarnation, `$2` reason, `$3` who, `$4` time.
 const KEEP_RELEASE: &str = "\
@@ -23,20 +24,6 @@ VALUES ('released', $1, $2, $3, timestamptz 'epoch' + $4::int8 * interval '1 mic
 pub(crate) type Releases = BTreeMap<(Option<Uuid>, String), (String, i64)>;
 
 impl PostgresLog {
-    /// Which of these beginnings have an end here.
-    pub(crate) async fn ended_audits(&self, numbers: Vec<u64>) -> Result<Vec<u64>, DecisionLogError> {
-        self.listings.run(move |session| Box::pin(session.ended_audits(numbers))).await
-    }
-
-    /// A digest of each part of the audit, by the part's number.
-    pub(crate) async fn audit_digests(&self) -> Result<BTreeMap<i64, Vec<u8>>, DecisionLogError> {
-        self.listings.run(|session| Box::pin(session.audit_digests())).await
-    }
-
-    pub(crate) async fn audit_part(&self, part: i64) -> Result<Vec<AuditEntry>, DecisionLogError> {
-        self.listings.run(move |session| Box::pin(session.audit_part(part))).await
-    }
-
     /// The entries are sorted by their numbers.
     pub(crate) async fn keep_audit(&self, entries: Vec<AuditEntry>) -> Result<(), DecisionLogError> {
         self.forced.run(move |session| Box::pin(async move { session.keep_audit(&entries).await })).await
@@ -47,15 +34,10 @@ impl PostgresLog {
     }
 
     pub(crate) async fn releases(&self) -> Result<Releases, DecisionLogError> {
-        self.listings
-            .run(|session| {
-                Box::pin(async move {
-                    let statement = sqlx::query_as::<_, (Option<Uuid>, String, String, i64)>(RELEASES);
-                    let found = watch(session.limit, statement.fetch_all(&mut session.connection)).await?;
-                    Ok(found.into_iter().map(|(of, reason, who, at)| ((of, reason), (who, at))).collect())
-                })
-            })
-            .await
+        let release = |row: &PgRow| {
+            Ok(((get(row, "incarnation")?, get(row, "detail")?), (get(row, "who")?, get(row, "micros")?)))
+        };
+        Ok(self.listings.read(sqlx::query(RELEASES), release).await?.into_iter().collect())
     }
 
     pub(crate) async fn keep_releases(&self, releases: Releases) -> Result<(), DecisionLogError> {
@@ -65,7 +47,7 @@ impl PostgresLog {
                     session.begin_forced().await?;
                     for ((of, reason), (who, at)) in releases {
                         let statement = sqlx::query(KEEP_RELEASE).bind(of).bind(reason).bind(who).bind(at);
-                        watch(session.limit, statement.execute(&mut session.connection)).await?;
+                        session.run(statement).await?;
                     }
                     Ok(session.execute("COMMIT").await?)
                 })

@@ -10,10 +10,11 @@ use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
 use crate::codec::DecisionColumns;
-use crate::postgres::connections::answer::{SessionError, watch};
-use crate::postgres::connections::session::Session;
+use crate::postgres::connections::answer::SessionError;
+use crate::postgres::connections::session::{Session, Statement};
 use crate::postgres::rows::{self, get};
-use crate::postgres::{PostgresLog, uuids};
+use crate::postgres::{PostgresLog, incarnation_uuids, uuids};
+use crate::row::Row as _;
 use crate::{DecisionLogError, LogEventKind};
 
 /// Who a server is, by the row `s` of `log_state`. It is another one after it went back in time, or was replaced. A log
@@ -158,7 +159,7 @@ impl StoredCommit {
         Ok(Self {
             gid: Gid::from_uuid(get(row, "gid")?),
             ballot: get(row, "ballot")?,
-            columns: rows::columns(row)?,
+            columns: row.decision_columns()?,
             decided_micros: get(row, "decided_micros")?,
             is_straggler: get(row, "is_straggler")?,
             is_marked: get(row, "is_marked")?,
@@ -177,12 +178,7 @@ impl PostgresLog {
         server: String,
         which: Vec<Incarnation>,
     ) -> Result<(), DecisionLogError> {
-        self.change(server, move |session| {
-            Box::pin(
-                async move { session.run(sqlx::query(END_ALL).bind(incarnations(&which))).await.map(drop) },
-            )
-        })
-        .await
+        self.change_by(server, sqlx::query(END_ALL).bind(incarnation_uuids(&which))).await.map(drop)
     }
 
     /// Binds this server's vote to all servers of the log. Returns whether it has one on each coordinator, and knows the
@@ -194,13 +190,8 @@ impl PostgresLog {
         voters: Vec<String>,
         all: Vec<String>,
     ) -> Result<bool, DecisionLogError> {
-        self.change(server, move |session| {
-            Box::pin(async move {
-                let statement = sqlx::query(BIND).bind(incarnations(&which)).bind(voters).bind(all);
-                Ok(session.run(statement).await? == which.len() as u64)
-            })
-        })
-        .await
+        let statement = sqlx::query(BIND).bind(incarnation_uuids(&which)).bind(voters).bind(all);
+        Ok(self.change_by(server, statement).await? == which.len() as u64)
     }
 
     /// From now on this server votes on these coordinators.
@@ -210,12 +201,7 @@ impl PostgresLog {
         which: Vec<Incarnation>,
         all: Vec<String>,
     ) -> Result<(), DecisionLogError> {
-        self.change(server, move |session| {
-            Box::pin(async move {
-                session.run(sqlx::query(VOTE).bind(incarnations(&which)).bind(all)).await.map(drop)
-            })
-        })
-        .await
+        self.change_by(server, sqlx::query(VOTE).bind(incarnation_uuids(&which)).bind(all)).await.map(drop)
     }
 
     /// Binds this server's vote on a coordinator in doubt to all servers of the log, whatever it was bound to before.
@@ -225,12 +211,7 @@ impl PostgresLog {
         which: Incarnation,
         all: Vec<String>,
     ) -> Result<(), DecisionLogError> {
-        self.change(server, move |session| {
-            Box::pin(async move {
-                session.run(sqlx::query(BIND_ANEW).bind(*which.as_uuid()).bind(all)).await.map(drop)
-            })
-        })
-        .await
+        self.change_by(server, sqlx::query(BIND_ANEW).bind(*which.as_uuid()).bind(all)).await.map(drop)
     }
 
     /// As [`vote_again`](Self::vote_again), because an operator says so.
@@ -243,7 +224,7 @@ impl PostgresLog {
     ) -> Result<(), DecisionLogError> {
         self.change(server, move |session| {
             Box::pin(async move {
-                session.run(sqlx::query(VOTE).bind(incarnations(&[which])).bind(all)).await?;
+                session.run(sqlx::query(VOTE).bind(incarnation_uuids(&[which])).bind(all)).await?;
                 Ok(session.note(LogEventKind::Released, Some(which), &reason).await?)
             })
         })
@@ -257,17 +238,8 @@ impl PostgresLog {
         after: i64,
         limit: u32,
     ) -> Result<Vec<StoredCommit>, DecisionLogError> {
-        self.listings
-            .run(move |session| {
-                Box::pin(async move {
-                    let statement =
-                        sqlx::query(COMMITS).bind(*incarnation.as_uuid()).bind(after).bind(i64::from(limit));
-                    let statement = statement.fetch_all(&mut session.connection);
-                    let found = watch(session.limit, statement).await?;
-                    found.iter().map(StoredCommit::read).collect()
-                })
-            })
-            .await
+        let statement = sqlx::query(COMMITS).bind(*incarnation.as_uuid()).bind(after).bind(i64::from(limit));
+        self.listings.read(statement, StoredCommit::read).await
     }
 
     /// The aborts of these coordinators in the next part of the log, and the end of that part unless it is the last.
@@ -279,16 +251,12 @@ impl PostgresLog {
         self.listings
             .run(move |session| {
                 Box::pin(async move {
-                    let statement = sqlx::query_scalar::<_, Uuid>(PART_END).bind(*after.as_uuid());
-                    let statement = statement.fetch_optional(&mut session.connection);
-                    let end = watch(session.limit, statement).await?;
-                    let statement = sqlx::query(ABORTS)
-                        .bind(incarnations(&which))
-                        .bind(*after.as_uuid())
-                        .bind(end.unwrap_or(Uuid::max()))
-                        .fetch_all(&mut session.connection);
+                    let end =
+                        session.values::<Uuid>(sqlx::query(PART_END).bind(*after.as_uuid())).await?.pop();
+                    let statement =
+                        sqlx::query(ABORTS).bind(incarnation_uuids(&which)).bind(*after.as_uuid());
                     let mut aborts: BTreeMap<Incarnation, Vec<StoredCommit>> = BTreeMap::new();
-                    for row in &watch(session.limit, statement).await? {
+                    for row in &session.rows(statement.bind(end.unwrap_or(Uuid::max()))).await? {
                         let owner = Incarnation::from_uuid(get(row, "incarnation")?);
                         aborts.entry(owner).or_default().push(StoredCommit::read(row)?);
                     }
@@ -323,7 +291,7 @@ impl PostgresLog {
                     .bind(of().map(|columns| columns.reason_message.as_deref()).collect::<Vec<_>>());
                 session.run(statement).await?;
                 let statement = sqlx::query(LIST).bind(*incarnation.as_uuid()).bind(uuids(&stragglers));
-                session.run(statement).await.map(drop)
+                Ok(session.run(statement).await.map(drop)?)
             })
         })
         .await
@@ -334,16 +302,13 @@ impl PostgresLog {
         &self,
         incarnation: Incarnation,
     ) -> Result<BTreeSet<Gid>, DecisionLogError> {
-        self.forced
-            .run(move |session| {
-                Box::pin(async move {
-                    let statement = sqlx::query_scalar::<_, Uuid>(STRAGGLERS_OF).bind(*incarnation.as_uuid());
-                    let statement = statement.fetch_all(&mut session.connection);
-                    let found = watch(session.limit, statement).await?;
-                    Ok(found.into_iter().map(Gid::from_uuid).collect())
-                })
-            })
-            .await
+        let found = self.forced.values(sqlx::query(STRAGGLERS_OF).bind(*incarnation.as_uuid())).await?;
+        Ok(found.into_iter().map(Gid::from_uuid).collect())
+    }
+
+    /// Makes a [`change`](Self::change) of one statement. Returns how many rows the statement has changed.
+    async fn change_by(&self, server: String, statement: Statement) -> Result<u64, DecisionLogError> {
+        self.change(server, move |session| Box::pin(async move { Ok(session.run(statement).await?) })).await
     }
 
     /// Changes something on this server, if it still is the one that was meant. Durable on return. The rows of coordinators
@@ -376,8 +341,7 @@ impl PostgresLog {
 
 impl Session {
     async fn history(&mut self) -> Result<History, DecisionLogError> {
-        let statement = sqlx::query(HISTORY).fetch_all(&mut self.connection);
-        let found = watch(self.limit, statement).await?;
+        let found = self.rows(sqlx::query(HISTORY)).await?;
         let first = found.first().ok_or_else(rows::no_state)?;
         let mut history = History {
             identity: get(first, "identity")?,
@@ -397,17 +361,4 @@ impl Session {
         }
         Ok(history)
     }
-
-    /// Returns how many rows it has found or changed.
-    async fn run(
-        &mut self,
-        statement: sqlx::query::Query<'_, sqlx::Postgres, sqlx::postgres::PgArguments>,
-    ) -> Result<u64, DecisionLogError> {
-        let statement = statement.execute(&mut self.connection);
-        Ok(watch(self.limit, statement).await?.rows_affected())
-    }
-}
-
-fn incarnations(which: &[Incarnation]) -> Vec<Uuid> {
-    which.iter().map(|incarnation| *incarnation.as_uuid()).collect()
 }

@@ -11,12 +11,13 @@ use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
 use super::healing::identity;
-use crate::codec::{DecisionColumns, FORMAT};
-use crate::postgres::connections::answer::{SessionError, watch};
+use crate::codec::{self, DecisionColumns, FORMAT};
+use crate::postgres::connections::answer::SessionError;
 use crate::postgres::connections::locks::Exclusive;
 use crate::postgres::connections::session::Session;
-use crate::postgres::rows::{self, get};
+use crate::postgres::rows::get;
 use crate::postgres::writer::PostgresWriter;
+use crate::row::Row;
 use crate::{DecisionLogError, Proposal};
 
 /// What one server says about a transaction.
@@ -194,9 +195,7 @@ impl Session {
         let gids: Vec<Uuid> = asked.iter().map(|(gid, _)| *gid.as_uuid()).collect();
         let owners: Vec<Option<Uuid>> =
             asked.iter().map(|(_, owner)| owner.map(|owner| *owner.as_uuid())).collect();
-        let statement =
-            sqlx::query(READ).bind(gids).bind(owners).bind(&self.mark).fetch_all(&mut self.connection);
-        let found = watch(self.limit, statement).await?;
+        let found = self.rows(sqlx::query(READ).bind(gids).bind(owners).bind(&self.mark)).await?;
         if found.len() != asked.len() {
             return Err(SessionError::Incomplete.into());
         }
@@ -224,9 +223,8 @@ impl Session {
             .bind(distinct(ids()))
             .bind(self.forced)
             .bind(&self.mark)
-            .bind(asked.iter().map(|(_, ballot)| ballot.cast_signed()).collect::<Vec<i64>>())
-            .fetch_all(&mut self.connection);
-        let promised = watch(self.limit, statement).await?;
+            .bind(asked.iter().map(|(_, ballot)| ballot.cast_signed()).collect::<Vec<i64>>());
+        let promised = self.rows(statement).await?;
         let mut done = BTreeMap::new();
         for row in &promised {
             done.insert(get::<Uuid>(row, "gid")?, row);
@@ -252,7 +250,7 @@ impl Session {
         let texts = |of: fn(&DecisionColumns) -> Option<&str>| -> Vec<Option<&str>> {
             columns.iter().map(of).collect()
         };
-        let statement = sqlx::query_scalar::<_, Uuid>(ACCEPT)
+        let statement = sqlx::query(ACCEPT)
             .bind(ids().map(|id| *id.gid.as_uuid()).collect::<Vec<Uuid>>())
             .bind(ids().map(|id| *id.incarnation.as_uuid()).collect::<Vec<Uuid>>())
             .bind(distinct(ids()))
@@ -266,9 +264,8 @@ impl Session {
             .bind(texts(|c| c.branches.as_deref()))
             .bind(texts(|c| Some(&c.details)))
             .bind(FORMAT)
-            .bind(records.iter().map(|chosen| &*chosen.promisers).collect::<Vec<&str>>())
-            .fetch_all(&mut self.connection);
-        let mut accepted = watch(self.limit, statement).await?;
+            .bind(records.iter().map(|chosen| &*chosen.promisers).collect::<Vec<&str>>());
+        let mut accepted = self.values::<Uuid>(statement).await?;
         accepted.sort_unstable();
         let done: BTreeMap<_, _> =
             records.iter().map(|chosen| (chosen.proposal.record.id.gid, chosen)).collect();
@@ -303,8 +300,7 @@ impl Session {
     /// Ends an incarnation, even if its start has not reached this server.
     pub(crate) async fn end_for_ever(&mut self, incarnation: Incarnation) -> Result<(), DecisionLogError> {
         self.begin_exclusive(Exclusive::Incarnations).await?;
-        let statement = sqlx::query(END).bind(*incarnation.as_uuid()).execute(&mut self.connection);
-        watch(self.limit, statement).await?;
+        self.run(sqlx::query(END).bind(*incarnation.as_uuid())).await?;
         Ok(self.execute("COMMIT").await?)
     }
 }
@@ -368,17 +364,11 @@ fn vote(row: &PgRow) -> Result<Option<Vote>, DecisionLogError> {
 /// The ballot and the record of a row, if it has one. The outer `None` stands for a record that cannot be read.
 #[expect(clippy::option_option, reason = "a record that cannot be read is not a missing one")]
 fn holds(row: &PgRow) -> Result<Option<Option<(u64, Proposal)>>, DecisionLogError> {
-    let Some(gid) = get::<Option<Uuid>>(row, "gid")? else { return Ok(Some(None)) };
+    let Some(gid) = row.optional("gid", Row::gid)? else { return Ok(Some(None)) };
     if get::<Option<String>>(row, "reason_kind")?.as_deref() == Some("promise") {
         return Ok(Some(None));
     }
-    let record = match rows::decision(row) {
-        Ok(record) => record,
-        Err(error) => {
-            tracing::error!(%gid, %error, "a record in the decision log cannot be read");
-            return Ok(None);
-        }
-    };
+    let Some(record) = codec::or_unknown(gid, row.decision()) else { return Ok(None) };
     let number = get::<i64>(row, "number")?.unsigned_abs();
     Ok(Some(Some((get::<i64>(row, "ballot")?.unsigned_abs(), Proposal { record, number }))))
 }

@@ -9,20 +9,20 @@
 
 use std::collections::BTreeMap;
 
-use pactum_core::id::Incarnation;
 use sqlx::postgres::PgRow;
-use uuid::Uuid;
 
-use crate::audit::{AuditColumns, UNENDED_MAX};
-use crate::postgres::connections::answer::watch;
-use crate::postgres::connections::session::Session;
+use crate::audit::{UNENDED_MAX, texts};
+use crate::postgres::PostgresLog;
+use crate::postgres::connections::session::{Session, Statement};
 use crate::postgres::rows::get;
+use crate::row::Row;
 use crate::{AuditDraft, AuditEntry, AuditHash, AuditPage, DecisionLogError};
 
-/// Waits for other writers.
+/// Waits until no other transaction adds entries to the audit.
 const LOCK: &str = "SELECT pg_advisory_xact_lock(hashtextextended('pactum-audit', 0))";
 
-/// The lock of version 0.2.0, whose writers should not lose a race. An application may use this small number too.
+/// Tries the lock that version 0.2.0 takes, so that a writer of that version does not race with this one. The writer
+/// gives up on this lock after a while, because an application may use the same small number for a lock of its own.
 const TRY_RELEASED_LOCK: &str = "SELECT pg_try_advisory_xact_lock('pactum.audit'::regclass::oid::int8)";
 
 /// The last entry, if there is one, and the time. This is a separate statement, so that its snapshot is taken after the
@@ -33,10 +33,10 @@ FROM (SELECT) AS always LEFT JOIN LATERAL (
     SELECT number, hash FROM pactum.audit ORDER BY number DESC LIMIT 1
 ) a ON true";
 
-/// The number before the first entry on this server, if it is one of several.
+/// Reads the number after which this server's own entries start, if it is one of several servers.
 const FROM: &str = "SELECT audit_from FROM pactum.log_state";
 
-/// `$1` numbers of beginnings. Returns those of which this server, one of several, has the end.
+/// `$1` holds the numbers of entries that begin acts. Returns those for which this server also has the act's end.
 const ENDED: &str = "\
 SELECT begun FROM pactum.audit WHERE begun = ANY ($1) UNION SELECT begun FROM pactum.audit_copies WHERE begun = ANY ($1)";
 
@@ -59,14 +59,14 @@ const ADD_COPY: &str = concat!(
     " WHERE NOT EXISTS (SELECT FROM pactum.audit a WHERE a.number = $1 AND a.hash = $16) ON CONFLICT DO NOTHING"
 );
 
-/// The entries of a log on one server.
+/// The table of entries, for a log on one server.
 macro_rules! own {
     () => {
         "pactum.audit"
     };
 }
 
-/// The entries on one of several servers.
+/// The server's own entries and its copies of the others' entries, for a log on several servers.
 macro_rules! with_copies {
     () => {
         "(SELECT * FROM pactum.audit UNION ALL SELECT * FROM pactum.audit_copies)"
@@ -76,7 +76,7 @@ macro_rules! with_copies {
 macro_rules! select {
     ($entries:ident, $($rest:expr),+) => {
         concat!(
-            "SELECT a.number, (extract(epoch FROM a.at) * 1000000)::int8 AS micros, a.kind, a.begun, a.who,
+            "SELECT a.number, (extract(epoch FROM a.at) * 1000000)::int8 AS at, a.kind, a.begun, a.who,
        a.origin, a.act, a.target, a.reason, a.plan, a.state_before, a.state_after, a.result, a.incarnation,
        a.previous, a.hash
 FROM ",
@@ -87,17 +87,17 @@ FROM ",
     };
 }
 
-/// A statement without and with the copies.
+/// Makes two versions of a SELECT: one reads only the server's own entries, the other also reads the copies.
 macro_rules! both {
     ($rest:literal) => {
         [select!(own, $rest), select!(with_copies, $rest)]
     };
 }
 
-/// `$1` after this number, `$2` limit.
+/// Reads at most `$2` entries whose number is above `$1`, oldest first.
 const AFTER: [&str; 2] = both!("WHERE a.number > $1 ORDER BY a.number LIMIT $2");
 
-/// `$1` before this number, `$2` limit.
+/// Reads at most `$2` entries whose number is below `$1`, newest first.
 const BEFORE: [&str; 2] = both!("WHERE a.number < $1 ORDER BY a.number DESC LIMIT $2");
 
 macro_rules! unended {
@@ -115,21 +115,22 @@ ORDER BY a.number LIMIT $1"
     };
 }
 
-/// `$1` limit. An end has a higher number than its beginning. If an earlier entry refers to this number, the log went
-/// back in time and assigned the number again. Among several servers, the end may be in a chain with lower numbers.
+/// Reads at most `$1` entries that begin an act which has no end. On one server, only an end with a higher number
+/// counts: an earlier one means that the log went back in time and assigned the number again. On several servers, the
+/// end may be in another server's chain, whose numbers are lower.
 const UNENDED: [&str; 2] = [unended!(own, "e.number > a.number"), unended!(with_copies, "true")];
 
 const HAS_COPIES: &str = "SELECT to_regclass('pactum.audit_copies') IS NOT NULL";
 
-/// So many numbers are one *part* of the audit. Servers are compared part by part.
+/// A *part* of the audit is a range of this many entry numbers. Servers compare their audits part by part.
 const PART: i64 = 100;
 
-/// `$1` the size of a part. A digest of each part.
+/// Computes a digest of each part. `$1` is the size of a part.
 const DIGESTS: &str = "\
-SELECT a.number / $1, sha256(string_agg(a.hash, ''::bytea ORDER BY a.number, a.hash))
+SELECT a.number / $1 AS part, sha256(string_agg(a.hash, ''::bytea ORDER BY a.number, a.hash)) AS digest
 FROM (SELECT number, hash FROM pactum.audit UNION SELECT number, hash FROM pactum.audit_copies) a GROUP BY 1";
 
-/// `$1` the first number of a part, `$2` its size.
+/// Reads the entries of one part. `$1` is its first number, and `$2` its size.
 const OF_PART: &str = select!(with_copies, "WHERE a.number >= $1 AND a.number < $1 + $2 ORDER BY a.number");
 
 impl Session {
@@ -141,7 +142,7 @@ impl Session {
         Ok(entry)
     }
 
-    /// The same as a part of the caller's transaction.
+    /// Adds an entry inside a transaction that the caller has begun and will commit.
     pub(crate) async fn append_in_transaction(
         &mut self,
         draft: AuditDraft,
@@ -152,8 +153,9 @@ impl Session {
         Ok(entry)
     }
 
-    /// Stores those of these entries that one of several servers lacks. They are sorted by their numbers. Entries that it
-    /// has lost from its own chain go back there, so that it does not give their numbers again.
+    /// Stores the entries that this server lacks; `entries` must be sorted by number. An entry that continues the
+    /// server's own chain was lost from that chain and goes back into it, so that its number is not assigned again. All
+    /// others become copies.
     pub(crate) async fn keep_audit(&mut self, entries: &[AuditEntry]) -> Result<(), DecisionLogError> {
         self.begin_forced().await?;
         let (mut last, _) = self.lock_audit().await?;
@@ -168,17 +170,15 @@ impl Session {
         Ok(self.execute("COMMIT").await?)
     }
 
-    /// Lets this transaction add entries. Returns the number and hash that the next one follows, and the time.
+    /// Takes the audit's lock. Returns the number and hash that the next entry follows, and the server's time.
     async fn lock_audit(&mut self) -> Result<(Option<(u64, AuditHash)>, i64), DecisionLogError> {
         self.execute(LOCK).await?;
         self.lock_if_possible(TRY_RELEASED_LOCK).await?;
-        let statement = sqlx::query(LAST).fetch_one(&mut self.connection);
-        let row = watch(self.limit, statement).await?;
+        let row = self.row(sqlx::query(LAST)).await?;
         let last = match get::<Option<i64>>(&row, "number")? {
             Some(number) => Some((number.unsigned_abs(), hash_of(get(&row, "hash")?)?)),
             None if self.is_member => {
-                let statement = sqlx::query_scalar::<_, i64>(FROM).fetch_one(&mut self.connection);
-                let from = watch(self.limit, statement).await?;
+                let from = self.value::<i64>(sqlx::query(FROM)).await?;
                 Some((from.unsigned_abs(), AuditHash::default()))
             }
             None => None,
@@ -192,47 +192,28 @@ impl Session {
             .bind(entry.number.cast_signed())
             .bind(entry.at_microseconds)
             .bind(draft.kind.name())
-            .bind(draft.begun.map(u64::cast_signed))
-            .bind(&draft.who)
-            .bind(&draft.origin)
-            .bind(&draft.act)
-            .bind(&draft.target)
-            .bind(&draft.reason)
-            .bind(&draft.plan)
-            .bind(&draft.before)
-            .bind(&draft.after)
-            .bind(&draft.result)
+            .bind(draft.begun.map(u64::cast_signed));
+        let statement = texts(draft)
+            .into_iter()
+            .fold(statement, Statement::bind)
             .bind(draft.incarnation.map(|incarnation| *incarnation.as_uuid()))
             .bind(&entry.previous.0[..])
-            .bind(&entry.hash.0[..])
-            .execute(&mut self.connection);
-        watch(self.limit, statement).await?;
+            .bind(&entry.hash.0[..]);
+        self.run(statement).await?;
         Ok(())
     }
 
-    /// Chooses the statement that includes the copies, if there are any. A log that is only read may lack their table.
+    /// Chooses the statement that also reads the copies, if this server is one of several. A log that was opened only
+    /// for reading may be too old to have the table of copies.
     async fn over_all(
         &mut self,
         [own, with_copies]: [&'static str; 2],
     ) -> Result<&'static str, DecisionLogError> {
         let mut has_copies = self.is_member;
         if self.is_member && self.reads_only {
-            let statement = sqlx::query_scalar(HAS_COPIES).fetch_one(&mut self.connection);
-            has_copies = watch(self.limit, statement).await?;
+            has_copies = self.value(sqlx::query(HAS_COPIES)).await?;
         }
         Ok(if has_copies { with_copies } else { own })
-    }
-
-    /// A digest of each part of the audit, by the part's number.
-    pub(crate) async fn audit_digests(&mut self) -> Result<BTreeMap<i64, Vec<u8>>, DecisionLogError> {
-        let statement =
-            sqlx::query_as::<_, (i64, Vec<u8>)>(DIGESTS).bind(PART).fetch_all(&mut self.connection);
-        Ok(watch(self.limit, statement).await?.into_iter().collect())
-    }
-
-    pub(crate) async fn audit_part(&mut self, part: i64) -> Result<Vec<AuditEntry>, DecisionLogError> {
-        let statement = sqlx::query(OF_PART).bind(part * PART).bind(PART).fetch_all(&mut self.connection);
-        watch(self.limit, statement).await?.iter().map(entry).collect()
     }
 
     /// Reads a page of the audit.
@@ -241,34 +222,41 @@ impl Session {
         page: AuditPage,
         limit: u32,
     ) -> Result<Vec<AuditEntry>, DecisionLogError> {
-        let (sql, number) = match page {
-            AuditPage::After(number) => (AFTER, number),
-            AuditPage::Before(number) => (BEFORE, number.unwrap_or(u64::MAX)),
-        };
-        // The column cannot hold greater numbers, so no entry has one.
-        let number = i64::try_from(number).unwrap_or(i64::MAX);
+        let (sql, number) = page.choose(AFTER, BEFORE);
         let sql = self.over_all(sql).await?;
-        let statement = sqlx::query(sql).bind(number).bind(i64::from(limit)).fetch_all(&mut self.connection);
-        watch(self.limit, statement).await?.iter().map(entry).collect()
-    }
-
-    /// Which of these beginnings have an end here.
-    pub(crate) async fn ended_audits(&mut self, numbers: Vec<u64>) -> Result<Vec<u64>, DecisionLogError> {
-        let numbers: Vec<i64> = numbers.into_iter().map(u64::cast_signed).collect();
-        let statement = sqlx::query_scalar::<_, i64>(ENDED).bind(numbers).fetch_all(&mut self.connection);
-        let ended = watch(self.limit, statement).await?;
-        Ok(ended.into_iter().map(i64::unsigned_abs).collect())
+        let statement = sqlx::query(sql).bind(number).bind(i64::from(limit));
+        self.rows(statement).await?.iter().map(Row::audit_entry).collect()
     }
 
     /// Reads acts without an end whose coordinator has ended.
     pub(crate) async fn unended_audits(&mut self) -> Result<Vec<AuditEntry>, DecisionLogError> {
         let sql = self.over_all(UNENDED).await?;
-        let statement = sqlx::query(sql).bind(i64::from(UNENDED_MAX)).fetch_all(&mut self.connection);
-        let found = watch(self.limit, statement).await?;
+        let found = self.rows(sqlx::query(sql).bind(i64::from(UNENDED_MAX))).await?;
         if !found.is_empty() {
             self.make_known_durable().await?;
         }
-        found.iter().map(entry).collect()
+        found.iter().map(Row::audit_entry).collect()
+    }
+}
+
+/// What a log on several servers reads from each server, to compare their audits.
+impl PostgresLog {
+    /// A digest of each part of the audit, by the part's number.
+    pub(crate) async fn audit_digests(&self) -> Result<BTreeMap<i64, Vec<u8>>, DecisionLogError> {
+        let digest = |row: &PgRow| Ok((get(row, "part")?, get(row, "digest")?));
+        Ok(self.listings.read(sqlx::query(DIGESTS).bind(PART), digest).await?.into_iter().collect())
+    }
+
+    /// The entries in one part of the audit.
+    pub(crate) async fn audit_part(&self, part: i64) -> Result<Vec<AuditEntry>, DecisionLogError> {
+        self.listings.read(sqlx::query(OF_PART).bind(part * PART).bind(PART), Row::audit_entry).await
+    }
+
+    /// Takes the numbers of entries that begin acts, and returns those for which this server has the act's end.
+    pub(crate) async fn ended_audits(&self, numbers: Vec<u64>) -> Result<Vec<u64>, DecisionLogError> {
+        let numbers: Vec<i64> = numbers.into_iter().map(u64::cast_signed).collect();
+        let ended = self.listings.values(sqlx::query(ENDED).bind(numbers)).await?;
+        Ok(ended.into_iter().map(i64::unsigned_abs).collect())
     }
 }
 
@@ -279,30 +267,4 @@ fn hash_of(bytes: Vec<u8>) -> Result<AuditHash, DecisionLogError> {
         problem: format!("its hash has {length} bytes"),
     };
     bytes.try_into().map(AuditHash).map_err(unreadable)
-}
-
-/// A row of `pactum.audit`.
-fn entry(row: &PgRow) -> Result<AuditEntry, DecisionLogError> {
-    let text = |name| get::<String>(row, name);
-    AuditColumns {
-        number: get(row, "number")?,
-        at_microseconds: get(row, "micros")?,
-        kind: text("kind")?,
-        begun: get(row, "begun")?,
-        texts: [
-            text("who")?,
-            text("origin")?,
-            text("act")?,
-            text("target")?,
-            text("reason")?,
-            text("plan")?,
-            text("state_before")?,
-            text("state_after")?,
-            text("result")?,
-        ],
-        incarnation: get::<Option<Uuid>>(row, "incarnation")?.map(Incarnation::from_uuid),
-        previous: get(row, "previous")?,
-        hash: get(row, "hash")?,
-    }
-    .entry()
 }

@@ -8,14 +8,17 @@
 //! Each sub-select with a LIMIT or OFFSET is an optimization fence. Without it the server would misjudge these
 //! conditions and join all rows.
 
+use async_trait::async_trait;
+use pactum_core::id::Gid;
 use sqlx::postgres::PgRow;
 
-use crate::postgres::connections::answer::watch;
+use crate::DecisionLogError;
+use crate::listing::{PageFilter, Pages};
 use crate::postgres::connections::session::Session;
-use crate::postgres::{rows, uuids};
-use crate::{DecisionLogError, ListPage, PageFilter, StoredTransaction, page_filter};
+use crate::postgres::{sql, uuids};
 
-/// `$1` only gids below this one, `$4` only this gid. Written as ranges, since an OR would prevent the use of the key.
+/// The condition that a gid is below `$1` and equals `$4`, where these are given. It is written as ranges, since an OR
+/// would prevent the use of the key.
 macro_rules! range {
     ($gid:literal) => {
         concat!(
@@ -28,7 +31,7 @@ macro_rules! range {
     };
 }
 
-/// `$2` part of the gid in hexadecimal digits.
+/// The condition that the gid's hexadecimal digits start or end with `$2`.
 macro_rules! part {
     ($gid:literal) => {
         concat!(
@@ -45,7 +48,7 @@ macro_rules! part {
 macro_rules! decided {
     () => {
         "SELECT d.gid, d.incarnation, d.number, d.decision, d.reason_kind, d.reason_message, d.branches,
-       d.details, d.format, (extract(epoch FROM d.decided_at) * 1000000)::int8 AS decided_micros,
+       d.details, d.format, (extract(epoch FROM d.decided_at) * 1000000)::int8 AS decided_at,
        (d.number = 0 OR d.number <= coalesce(p.finished_through, 0) OR i.recovered_at IS NOT NULL)
            AND NOT EXISTS (SELECT FROM pactum.stragglers t WHERE t.gid = d.gid) AS finished "
     };
@@ -59,7 +62,8 @@ LEFT JOIN pactum.progress p ON p.incarnation = d.incarnation "
     };
 }
 
-/// `$1`, `$2` and `$4` as above, `$3` limit. A promise (`member/votes.rs`) is no decision.
+/// Lists at most `$3` decisions that pass the conditions above. It leaves out promises (`member/votes.rs`), which are
+/// in the same table.
 const DECIDED: &str = concat!(
     decided!(),
     "FROM pactum.decisions d",
@@ -84,8 +88,8 @@ const UNFINISHED_NEAR: &str = concat!(
     ") d WHERE NOT d.finished ORDER BY d.gid DESC LIMIT $3"
 );
 
-/// As [`DECIDED`], but all unfinished ones. An owner without a row counts as ended, with nothing finished. The index is
-/// searched for the next owner repeatedly, to avoid reading all commits.
+/// As [`DECIDED`], but for all unfinished commits. An owner without a row counts as ended, with nothing finished. The
+/// index is searched for the next owner repeatedly, to avoid reading all commits.
 const UNFINISHED: &str = concat!(
     "\
 WITH RECURSIVE owners AS (
@@ -140,52 +144,28 @@ FROM pactum.undecided u WHERE ",
 ORDER BY u.gid DESC LIMIT $3"
 );
 
-pub(crate) async fn list(
-    session: &mut Session,
-    page: ListPage,
-) -> Result<Vec<StoredTransaction>, DecisionLogError> {
-    let Some(filter) = page_filter(&page) else {
-        return Ok(Vec::new());
-    };
-    let limit = page.limit as usize;
-    let mut found = if page.unfinished_only {
-        let near = fetch(session, UNFINISHED_NEAR, &filter, limit, rows::stored).await?;
-        // A full page needs no further search. A single gid is always found by the first query.
-        if near.len() == limit || filter.exact.is_some() {
-            near
-        } else {
-            fetch(session, UNFINISHED, &filter, limit, rows::stored).await?
-        }
-    } else {
-        fetch(session, DECIDED, &filter, limit, rows::stored).await?
-    };
-    found.extend(fetch(session, UNDECIDED, &filter, limit, rows::undecided).await?);
-    found.sort_by_key(|stored| std::cmp::Reverse(stored.id.gid));
-    found.truncate(limit);
-    let gids = uuids(found.iter().map(|stored| &stored.id.gid));
-    for heuristic in session.heuristics_of(gids).await? {
-        for stored in found.iter_mut().filter(|stored| stored.id.gid == heuristic.id.gid) {
-            stored.heuristics.push(heuristic.clone());
-        }
-    }
-    Ok(found)
-}
+#[async_trait]
+impl Pages for Session {
+    type Row = PgRow;
 
-/// Runs one of the statements above.
-async fn fetch(
-    session: &mut Session,
-    sql: &'static str,
-    filter: &PageFilter,
-    limit: usize,
-    read: fn(&PgRow) -> Result<StoredTransaction, DecisionLogError>,
-) -> Result<Vec<StoredTransaction>, DecisionLogError> {
-    let statement = sqlx::query(sql)
-        .bind(filter.before)
-        .bind(&filter.part)
-        .bind(i64::try_from(limit).unwrap_or(i64::MAX))
-        .bind(filter.exact)
-        .fetch_all(&mut session.connection);
-    watch(session.limit, statement).await?.iter().map(read).collect()
+    const DECIDED: &'static str = DECIDED;
+    const UNFINISHED_NEAR: &'static str = UNFINISHED_NEAR;
+    const UNFINISHED: &'static str = UNFINISHED;
+    const UNDECIDED: &'static str = UNDECIDED;
+
+    async fn page(
+        &mut self,
+        sql: &'static str,
+        filter: &PageFilter,
+        limit: u32,
+    ) -> Result<Vec<PgRow>, DecisionLogError> {
+        let statement = sqlx::query(sql).bind(filter.before).bind(&filter.part).bind(i64::from(limit));
+        Ok(self.rows(statement.bind(filter.exact)).await?)
+    }
+
+    async fn heuristics_of(&mut self, gids: &[Gid]) -> Result<Vec<PgRow>, DecisionLogError> {
+        Ok(self.rows(sqlx::query(sql::HEURISTICS_OF).bind(uuids(gids))).await?)
+    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The table of [notes](crate::notes). A log works without it, as with a role that may not create it.
+//! Stores [notes](crate::notes) in PostgreSQL. The table is optional, because the log's role may lack the right to create it.
 
 use std::time::Duration;
 
@@ -11,14 +11,15 @@ use crate::postgres::connections::session::Session;
 
 const TABLE: &str = crate::schema::migration!("postgres/notes.sql");
 
-/// A query for a missing table would leave an error in the server's log each time.
+/// Whether the table exists and this role may use it. Asking first avoids an error in the server's log at each read and write.
 const IS_USABLE: &str = "\
 SELECT coalesce(bool_and(has_table_privilege(to_regclass('pactum.notes'), needed)), false)
 FROM unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) AS needed";
 
 const READ: &str = "SELECT name, content, extract(epoch FROM now() - written_at)::float8 FROM pactum.notes";
 
-/// `$1` names, in their order, so that two writers cannot deadlock; `$2` contents; `$3` for how many seconds removed notes are kept.
+/// Writes notes, and deletes those that were removed long ago. `$1` the names, sorted so that two writers cannot deadlock;
+/// `$2` the contents; `$3` for how many seconds a removed note is kept.
 const WRITE: &str = "\
 WITH expired AS (
     DELETE FROM pactum.notes WHERE name IN (
@@ -28,7 +29,7 @@ WITH expired AS (
 INSERT INTO pactum.notes SELECT name, content, now() FROM unnest($1::text[], $2::bytea[]) AS changed (name, content)
 ON CONFLICT (name) DO UPDATE SET content = excluded.content, written_at = excluded.written_at";
 
-/// Makes the table if it is missing and this role may.
+/// Creates the table if it is missing. If the server refuses, logs a warning, and the log works without notes.
 pub(crate) async fn create(connection: &mut PgConnection) -> Result<(), DecisionLogError> {
     match sqlx::raw_sql(TABLE).execute(connection).await {
         Err(sqlx::Error::Database(error)) => {
@@ -60,13 +61,12 @@ impl Session {
     pub(crate) async fn write_notes(&mut self, changes: NoteChanges) -> Result<(), DecisionLogError> {
         if self.can_use_notes().await? {
             let (names, contents): (Vec<String>, Vec<Vec<u8>>) = changes.into_iter().unzip();
-            let statement = sqlx::query(WRITE).bind(names).bind(contents).bind(REMOVED_KEPT.as_secs_f64());
-            watch(self.limit, statement.execute(&mut self.connection)).await?;
+            self.run(sqlx::query(WRITE).bind(names).bind(contents).bind(REMOVED_KEPT.as_secs_f64())).await?;
         }
         Ok(())
     }
 
     async fn can_use_notes(&mut self) -> Result<bool, SessionError> {
-        watch(self.limit, sqlx::query_scalar(IS_USABLE).fetch_one(&mut self.connection)).await
+        self.value(sqlx::query(IS_USABLE)).await
     }
 }

@@ -7,59 +7,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use pactum_core::id::Gid;
 use uuid::Uuid;
 
-use crate::postgres::connections::answer::watch;
-use crate::postgres::connections::session::Session;
+use crate::postgres::connections::session::{Session, Statement};
 use crate::postgres::{sql, uuids};
 use crate::{DecisionLogError, UNDECIDED_KEPT, UndecidedRecord, codec};
 
-/// The columns of the records that are added, and the gids of those that are removed.
-pub(crate) struct Update {
-    gids: Vec<Uuid>,
-    owners: Vec<Uuid>,
-    branches: Vec<String>,
-    details: Vec<String>,
-    ages: Vec<f64>,
-    removed: Vec<Uuid>,
-}
+/// The statement that adds and removes prepare records. A record that is in both lists is not added.
+pub(crate) fn update(add: &[UndecidedRecord], remove: &[Gid]) -> Statement {
+    let removed: BTreeSet<Gid> = remove.iter().copied().collect();
+    // Keeps the last record of each gid: one statement cannot change a row twice.
+    let added = add.iter().filter(|record| !removed.contains(&record.id.gid));
+    let added: BTreeMap<Gid, &UndecidedRecord> = added.map(|record| (record.id.gid, record)).collect();
 
-impl Update {
-    /// A record that is also removed is not added.
-    pub(crate) fn new(add: &[UndecidedRecord], remove: &[Gid]) -> Self {
-        let removed: BTreeSet<Gid> = remove.iter().copied().collect();
-        // Keeps the last record of each gid: one statement cannot change a row twice.
-        let added = add.iter().filter(|record| !removed.contains(&record.id.gid));
-        let added: BTreeMap<Gid, &UndecidedRecord> = added.map(|record| (record.id.gid, record)).collect();
-        let of = || added.values();
-        Self {
-            gids: uuids(added.keys()),
-            owners: of().map(|record| *record.id.incarnation.as_uuid()).collect(),
-            branches: of().map(|record| codec::undecided_branches_text(&record.branches)).collect(),
-            details: of().map(|record| codec::details_text(&record.details)).collect(),
-            ages: of().map(|record| record.age.as_secs_f64()).collect(),
-            removed: uuids(&removed),
-        }
-    }
-
-    /// Writes them in one statement.
-    pub(crate) async fn write(self, session: &mut Session) -> Result<(), DecisionLogError> {
-        let statement = sqlx::query(sql::RECORD_UNDECIDED)
-            .bind(self.gids)
-            .bind(self.owners)
-            .bind(self.branches)
-            .bind(self.details)
-            .bind(self.ages)
-            .bind(codec::FORMAT)
-            .bind(self.removed)
-            .execute(&mut session.connection);
-        watch(session.limit, statement).await?;
-        Ok(())
-    }
+    let of = || added.values();
+    sqlx::query(sql::RECORD_UNDECIDED)
+        .bind(uuids(added.keys()))
+        .bind(of().map(|record| *record.id.incarnation.as_uuid()).collect::<Vec<Uuid>>())
+        .bind(of().map(|record| codec::undecided_branches_text(&record.branches)).collect::<Vec<String>>())
+        .bind(of().map(|record| codec::details_text(&record.details)).collect::<Vec<String>>())
+        .bind(of().map(|record| record.age.as_secs_f64()).collect::<Vec<f64>>())
+        .bind(codec::FORMAT)
+        .bind(uuids(&removed))
 }
 
 /// Deletes old prepare records of coordinators that have ended.
 pub(crate) async fn delete_of_the_dead(session: &mut Session) -> Result<(), DecisionLogError> {
-    let statement = sqlx::query(sql::DELETE_UNDECIDED_OF_THE_DEAD).bind(UNDECIDED_KEPT.as_secs_f64());
-    let statement = statement.execute(&mut session.connection);
-    watch(session.limit, statement).await?;
+    session.run(sqlx::query(sql::DELETE_UNDECIDED_OF_THE_DEAD).bind(UNDECIDED_KEPT.as_secs_f64())).await?;
     Ok(())
 }

@@ -3,7 +3,7 @@
 use sqlx::{Connection as _, Row as _};
 use tempfile::TempDir;
 
-use super::super::{file, sql};
+use super::super::file;
 use super::*;
 
 /// SCAN reads a whole table, SEARCH a range of a key. Only small tables may be scanned: the marks of incarnations, and

@@ -1,14 +1,14 @@
 //! How many rows a page reads, as counted by the server.
 
-use pactum_core::id::{Gid, Incarnation};
+use pactum_core::id::Incarnation;
 use pactum_postgres_server::PostgresServer;
 use sqlx::{AssertSqlSafe, Row as _};
 use uuid::Uuid;
 
 use super::*;
-use crate::DecisionLog as _;
 use crate::postgres::connections::answer::SessionError;
-use crate::postgres::{PostgresLog, PostgresLogOptions, sql};
+use crate::postgres::{PostgresLog, PostgresLogOptions};
+use crate::{DecisionLog as _, ListPage};
 
 /// The finished commits are newer than all unfinished ones.
 const FINISHED: u32 = 40_000;
