@@ -4,6 +4,7 @@
 //! subcommand `bench-child`, which is [`child()`].
 //!
 //! * `options` has the arguments, and `benches` what each subcommand measures.
+//! * `driver` runs the rounds of each bench, and prints its result.
 //! * `harness` starts a coordinator and children, and finds out what they cost.
 //! * A `child` is a `load` or a `participant`.
 //! * `report` has the figures.
@@ -12,6 +13,7 @@
 
 mod benches;
 mod child;
+mod driver;
 mod harness;
 mod load;
 mod options;
@@ -20,6 +22,8 @@ mod report;
 
 use futures::future::BoxFuture;
 use pactum_terminal::{Exit, Failure, Output};
+
+use driver::Figures as _;
 
 pub use options::Bench;
 
@@ -47,12 +51,16 @@ fn measure(bench: Bench, output: &Output) -> BoxFuture<'_, Result<Exit, Failure>
         match bench {
             Bench::Commit(options) => benches::commit::run(&options, output).await,
             Bench::Transfer(options) => benches::transfer::run(&options, output).await,
-            Bench::Open(options) => benches::open::run(&options, output).await,
-            Bench::Overload(options) if options.neighbour => benches::neighbour::run(&options, output).await,
-            Bench::Overload(options) => benches::overload::run(&options, output).await,
-            Bench::Contention(options) => benches::contention::run(&options, output).await,
-            Bench::Blip(options) => benches::blip::run(&options, output).await,
-            Bench::Recover(options) => benches::recover::run(&options, output).await,
+            Bench::Open(options) => benches::open::measure_all(&options, output).await?.show(output),
+            Bench::Overload(options) if options.neighbour => {
+                benches::neighbour::measure_all(&options, output).await?.show(output)
+            }
+            Bench::Overload(options) => benches::overload::measure_all(&options, output).await?.show(output),
+            Bench::Contention(options) => {
+                benches::contention::measure_all(&options, output).await?.show(output)
+            }
+            Bench::Blip(options) => benches::blip::measure_all(&options, output).await?.show(output),
+            Bench::Recover(options) => benches::recover::measure_all(&options, output).await?.show(output),
             Bench::Floors(options) => benches::floors::run(&options, output).await,
         }
     })

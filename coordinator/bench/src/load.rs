@@ -15,9 +15,12 @@ pub(crate) mod worker;
 use pactum_sandbox::{Parent, report};
 use pactum_terminal::{Context as _, Failure};
 
+use self::hand_written::{HandWritten, OneDatabase};
+use self::nested::Nested;
+use self::submit::{Submitter, Transferring};
 use self::worker::{Length, drive};
 use crate::harness::wire::{Report, Run, UNCLEAR, Work};
-use crate::participant::bank::Script;
+use crate::participant::bank::{Script, pool};
 
 /// Carries out commands until stdin ends.
 pub(super) async fn run(parent: &mut Parent) -> Result<(), Failure> {
@@ -27,32 +30,32 @@ pub(super) async fn run(parent: &mut Parent) -> Result<(), Failure> {
         let scripts = Script::pair(statements);
         let time = Length { warm_up, measure, done_min };
         let measured = match work {
-            Work::Submit(work) => drive(submit::workers(&work, in_flight).await?, time).await,
+            Work::Submit(work) => drive(vec![Submitter::open(work).await?; in_flight], time).await,
             Work::UnarySubmit(work) => drive(submit::unary(&work, in_flight).await?, time).await,
             Work::Nothing { coordinator } => {
                 drive(submit::nothing(&coordinator, in_flight).await?, time).await
             }
             Work::Rows(work) => drive(rows::workers(&work, in_flight).await?, time).await,
-            Work::Transfer(work) => drive(submit::transfers(&work, in_flight).await?, time).await,
+            Work::Transfer(work) => drive(vec![Transferring::open(work).await?; in_flight], time).await,
             Work::HandWritten(work) => {
-                let pools = hand_written::Pools::open(&work).await?;
-                let measured = drive(pools.workers(in_flight, &scripts), time).await;
-                pools.close().await;
-                measured
-            }
-            Work::OneProcess(work) => {
-                let service = one_process::Service::open(&work).await?;
-                let measured = drive(service.workers(in_flight, &scripts), time).await;
+                let service = HandWritten::open(&work, scripts).await?;
+                let measured = drive(vec![service.clone(); in_flight], time).await;
                 service.close().await;
                 measured
             }
-            Work::Nested(work) => drive(nested::workers(&work, in_flight, &scripts).await?, time).await,
-            Work::OneDatabase(work) => {
-                drive(hand_written::in_one_database(&work, in_flight).await?, time).await
+            Work::OneProcess(work) => {
+                let service = one_process::Service::open(&work, scripts).await?;
+                let measured = drive(vec![service.clone(); in_flight], time).await;
+                service.pactum.shutdown().await;
+                measured
+            }
+            Work::Nested(work) => drive(vec![Nested::open(&work, scripts).await?; in_flight], time).await,
+            Work::OneDatabase { bank, connections } => {
+                drive(vec![OneDatabase(pool(&bank, connections).await?); in_flight], time).await
             }
             Work::OneBranch(work) => {
-                let (participant, workers) = one_branch::start(&work, in_flight).await?;
-                let measured = drive(workers, time).await;
+                let (participant, worker) = one_branch::start(&work).await?;
+                let measured = drive(vec![worker; in_flight], time).await;
                 participant.shutdown().await;
                 measured
             }

@@ -131,13 +131,15 @@ fn log_delay(text: &str) -> Result<Duration, String> {
 }
 
 fn long_run(text: &str) -> Result<Duration, String> {
-    let time = duration(text)?;
-    let bounds = Duration::from_millis(100)..=Duration::from_hours(1);
-    if bounds.contains(&time) { Ok(time) } else { Err("must be between 100ms and 1h".to_owned()) }
+    duration_within(text, "100ms", "1h")
 }
 
 fn measure(text: &str) -> Result<Duration, String> {
-    let measure = duration(text)?;
-    let bounds = Duration::from_millis(100)..=Duration::from_mins(1);
-    if bounds.contains(&measure) { Ok(measure) } else { Err("must be between 100ms and 1m".to_owned()) }
+    duration_within(text, "100ms", "1m")
+}
+
+/// Parses a duration that must be between `least` and `most`.
+fn duration_within(text: &str, least: &str, most: &str) -> Result<Duration, String> {
+    let (time, bounds) = (duration(text)?, duration(least)?..=duration(most)?);
+    if bounds.contains(&time) { Ok(time) } else { Err(format!("must be between {least} and {most}")) }
 }

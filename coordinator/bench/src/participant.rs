@@ -16,19 +16,11 @@ use crate::harness::wire::{IdleOrders, Report};
 /// Runs a participant that does nothing until its parent ends.
 pub(super) async fn idle(orders: IdleOrders, parent: &mut Parent) -> Result<(), Failure> {
     let name = ResourceName::new(&orders.resource).context(NOT_STARTED)?;
-    participate_as(orders.identity, Idle { name }, orders.coordinator, parent).await
+    participate(orders.identity, Idle { name }, orders.coordinator, parent).await
 }
 
 /// Attaches a participant with this resource, reports that it is ready, and serves until its parent ends.
 pub(super) async fn participate(
-    resource: impl Resource,
-    coordinator: String,
-    parent: &mut Parent,
-) -> Result<(), Failure> {
-    participate_as(None, resource, coordinator, parent).await
-}
-
-async fn participate_as(
     identity: Option<Identity>,
     resource: impl Resource,
     coordinator: String,

@@ -9,7 +9,6 @@ mod text;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pactum_terminal::Exit;
 use serde::Serialize;
 
 use self::conflicts::Conflicts;
@@ -19,7 +18,7 @@ use crate::harness::usage;
 use crate::harness::wire::RoundTrip;
 
 /// The first fields of every report.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Head {
     pub(super) bench: &'static str,
     pub(super) machine: String,
@@ -51,7 +50,7 @@ impl Head {
 }
 
 /// The report of a command that measures transactions.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Report {
     #[serde(flatten)]
     pub(super) head: Head,
@@ -79,7 +78,7 @@ pub(super) struct Report {
 }
 
 /// Figures of one kind of run: medians over the rounds.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Row {
     pub(super) kind: &'static str,
     pub(super) participants: u16,
@@ -135,25 +134,12 @@ pub(super) struct Ratio {
 
 impl Report {
     pub(super) fn new(bench: &'static str, log: LogKind, delay: Option<Duration>, rounds: u32) -> Self {
-        Self {
-            head: Head::new(bench, log, delay, rounds),
-            accounts: None,
-            round_trip: None,
-            runs: Vec::new(),
-            beside: Vec::new(),
-            ceiling_rows_per_second: None,
-            ratio_to_ceiling: None,
-            ratio_to_one_server: None,
-            ratio_to_safe: None,
-            ratio_one_process_to_safe: None,
-            ratio_to_unsafe: None,
-        }
+        Self { head: Head::new(bench, log, delay, rounds), ..Self::default() }
     }
 
-    /// The exit code: a report with errors is a failure.
-    pub(super) fn exit(&self) -> Exit {
-        let errors: u64 = self.runs.iter().chain(&self.beside).map(|row| row.errors).sum();
-        if errors == 0 { Exit::Ok } else { Exit::Failed }
+    /// The runs of transactions, and then those for comparison.
+    pub(super) fn rows(&self) -> impl Iterator<Item = &Row> {
+        self.runs.iter().chain(&self.beside)
     }
 }
 
@@ -161,7 +147,7 @@ impl Row {
     /// Combines the samples of one kind.
     pub(super) fn new(kind: &'static str, participants: u16, in_flight: u32, samples: &[Sample]) -> Self {
         let of = |figure: fn(&Sample) -> f64| Spread::of(samples.iter().map(figure));
-        let rate = of(|sample| sample.measured.per_second());
+        let rate = of(Sample::rate);
         let (p50, p99) = (of(|sample| sample.measured.p50_ms), of(|sample| sample.measured.p99_ms));
         let syncs: Vec<f64> = samples.iter().filter_map(|sample| sample.log_syncs_per_tx).collect();
         let mut cpu: BTreeMap<String, Vec<f64>> = BTreeMap::new();
@@ -182,7 +168,6 @@ impl Row {
             kind,
             participants,
             in_flight,
-            rows_per_statement: None,
             tx_per_second: round(rate.median),
             tx_per_second_range: [round(rate.min), round(rate.max)],
             p50_ms: round(p50.median),
@@ -190,18 +175,13 @@ impl Row {
             p99_ms: round(p99.median),
             p99_ms_range: [round(p99.min), round(p99.max)],
             p999_ms: round(of(|sample| sample.measured.p999_ms).median),
-            sql_round_trips_per_tx: None,
-            sql_bytes_per_tx: None,
-            messages_per_tx: None,
-            bytes_per_tx: None,
             log_syncs_per_tx: (!syncs.is_empty()).then(|| round(Spread::of(syncs).median)),
             cpu_seconds_per_1000_tx: medians(cpu),
             peak_memory_mib: medians(memory),
             resident_mib: samples.last().map(|sample| sample.resident.clone()).unwrap_or_default(),
-            compared: None,
-            conflicts: None,
             errors: samples.iter().map(|sample| sample.measured.errors).sum(),
             first_error: samples.iter().find_map(|sample| sample.measured.first_error.clone()),
+            ..Self::default()
         }
     }
 

@@ -15,27 +15,27 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pactum_sandbox::Signal;
-use pactum_terminal::table::{render, table};
-use pactum_terminal::{Exit, Failure, Output};
+use pactum_terminal::{Failure, Output};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::place::Place;
+use crate::driver::{Figures, table};
+use crate::harness::place::{Place, remove};
 use crate::harness::process::Process;
 use crate::harness::proxy::Wires;
 use crate::harness::run::System;
 use crate::harness::wire::{
     IdleOrders, Orders, Phase, PhaseMeasured, PhasedOrders, Report as Said, SubmitWork, Turn, per_second,
+    warm_up,
 };
 use crate::options::{Absence, Blip, LogKind, typed};
-use crate::participant::NOTHING;
 use crate::report::Head;
 use crate::report::sample::Spread;
 
 /// Resources of the load that is affected. The first one is gone for a while.
 const TOUCHING: [&str; 2] = ["idle-1", "idle-2"];
 const OTHERS: [&str; 2] = ["idle-2", "idle-3"];
-/// Time for the backlog to be processed. It still counts as *during*.
+/// How long the backlog may take to drain after the participant is back. This time belongs to the phase *during*.
 const CATCH_UP: Duration = Duration::from_millis(500);
 
 /// The report.
@@ -60,13 +60,14 @@ pub(crate) struct Row {
     touching_longest_commit_ms: Spread,
     touching_longest_abort_ms: Spread,
     pub(crate) touching_p50_before_ms: Spread,
-    /// By kind, over all rounds. A participant that is killed loses the work that it had not prepared.
+    /// How many affected transactions aborted in all rounds, by the kind of abort. A participant that is killed loses
+    /// the work that it had not prepared.
     touching_aborted: BTreeMap<String, u64>,
     pub(crate) others_per_second_before: Spread,
     pub(crate) others_per_second_during: Spread,
     others_p99_before_ms: Spread,
     others_p99_during_ms: Spread,
-    /// The ratio of *during* to *before*.
+    /// The p99 latency of the other load during the absence, divided by its p99 latency before.
     pub(crate) others_p99_ratio: Spread,
     pub(crate) others_throughput_ratio: Spread,
     others_aborted: BTreeMap<String, u64>,
@@ -84,14 +85,6 @@ struct Sample {
     others: Vec<PhaseMeasured>,
 }
 
-/// Runs the command.
-pub(crate) async fn run(options: &Blip, output: &Output) -> Result<Exit, Failure> {
-    let report = measure_all(options, output).await?;
-    report.show(output)?;
-    let errors: u64 = report.runs.iter().map(|row| row.errors).sum();
-    Ok(if errors == 0 { Exit::Ok } else { Exit::Failed })
-}
-
 /// Measures everything, and returns the report.
 pub(crate) async fn measure_all(options: &Blip, output: &Output) -> Result<Report, Failure> {
     let place = Place::make(LogKind::Postgres, options.repeated.log_delay).await?;
@@ -103,7 +96,7 @@ pub(crate) async fn measure_all(options: &Blip, output: &Output) -> Result<Repor
             samples.push(measure(options, *absence, &place).await?);
         }
     }
-    place.remove().await;
+    remove(place).await;
     let rows = options.absence.iter().zip(&samples);
     Ok(Report {
         head: Head::new("blip", LogKind::Postgres, options.repeated.log_delay, options.repeated.rounds),
@@ -114,20 +107,13 @@ pub(crate) async fn measure_all(options: &Blip, output: &Output) -> Result<Repor
 
 async fn measure(options: &Blip, absence: Absence, place: &Place) -> Result<Sample, Failure> {
     let mut system = System::start(place, 3, &mut Wires::direct()).await?;
-    let load = |name: &'static str, resources: [&str; 2]| {
-        let work = SubmitWork {
-            coordinator: system.coordinator.url()?,
-            identity: None,
-            resources: resources.map(str::to_owned).to_vec(),
-            operation: NOTHING.to_owned(),
-        };
-        let in_flight = usize::try_from(options.in_flight).unwrap_or(usize::MAX);
-        let orders = Orders::Phased(PhasedOrders { work, in_flight });
-        Ok::<_, Failure>(async move { Process::start(name, &orders).await })
-    };
-    let mut touching = load("the load that uses the absent participant", TOUCHING)?.await?;
-    let mut others = load("the other load", OTHERS)?.await?;
-    sleep(crate::harness::run::warm_up(options.measure)).await;
+    let [touching, others] = [TOUCHING, OTHERS].map(|resources| {
+        let work = SubmitWork { resources: resources.map(str::to_owned).to_vec(), ..system.work() };
+        Orders::Phased(PhasedOrders { work, in_flight: options.in_flight as usize })
+    });
+    let mut touching = Process::start("the load that uses the absent participant", &touching).await?;
+    let mut others = Process::start("the other load", &others).await?;
+    sleep(warm_up(options.measure)).await;
     begin([&mut touching, &mut others], Phase::Before).await?;
     sleep(options.measure).await;
     begin([&mut touching, &mut others], Phase::During).await?;
@@ -146,7 +132,7 @@ async fn measure(options: &Blip, absence: Absence, place: &Place) -> Result<Samp
     Ok(sample)
 }
 
-/// Makes the first participant absent for this long. Returns when it is back: attached again, if it is a new process.
+/// Pauses or kills the first participant for the time `gone`. Returns when it runs again and is attached.
 async fn be_gone(system: &mut System, absence: Absence, gone: Duration) -> Result<(), Failure> {
     let until = Instant::now() + gone;
     match absence {
@@ -160,11 +146,8 @@ async fn be_gone(system: &mut System, absence: Absence, gone: Duration) -> Resul
             let resource = participant.name().to_owned();
             participant.kill().await?;
             tokio::time::sleep_until(until).await;
-            let orders = IdleOrders {
-                resource: resource.clone(),
-                identity: None,
-                coordinator: system.coordinator.url()?,
-            };
+            let orders =
+                IdleOrders { resource: resource.clone(), identity: None, coordinator: system.url.clone() };
             system.participants.insert(0, Process::start(resource, &Orders::Idle(orders)).await?);
             Ok(())
         }
@@ -174,11 +157,8 @@ async fn be_gone(system: &mut System, absence: Absence, gone: Duration) -> Resul
 /// Returns when both loads are in this phase.
 async fn begin([one, other]: [&mut Process; 2], phase: Phase) -> Result<(), Failure> {
     tell(&[one, other], Turn::Phase(phase))?;
-    for load in [one, other] {
-        let said = load.hear().await?;
-        let Said::Began = said else { return Err(load.unexpected(&said)) };
-    }
-    Ok(())
+    one.expect(Said::Began).await?;
+    other.expect(Said::Began).await
 }
 
 fn tell(loads: &[&Process], turn: Turn) -> Result<(), Failure> {
@@ -217,7 +197,7 @@ fn aborted<'a>(phases: impl Iterator<Item = &'a PhaseMeasured>) -> BTreeMap<Stri
 
 impl Sample {
     fn longest(&self, of: fn(&PhaseMeasured) -> f64) -> f64 {
-        // Without the warm-up, in which connections may still be opened.
+        // The warm-up is skipped, because opening connections makes it slow.
         self.touching.iter().skip(1).map(of).fold(0.0, f64::max)
     }
 
@@ -258,41 +238,33 @@ impl Row {
     }
 }
 
-impl Report {
-    fn show(&self, output: &Output) -> Result<(), Failure> {
-        if !output.for_people() {
-            return output.document(self);
-        }
-        let header = [
-            "ABSENCE",
-            "ABSENT MS",
-            "DELAY MS",
-            "ABORTED",
-            "OTHERS P99 BEFORE",
-            "DURING",
-            "RATIO",
-            "OTHERS/S BEFORE",
-            "DURING",
-            "ERRORS",
-        ];
-        let mut rows = table(header);
-        for row in &self.runs {
-            rows.add_row([
-                row.absence.clone(),
-                format!("{:.0}", row.absent_ms.median),
-                format!(
-                    "{:.0} ({:.0}-{:.0})",
-                    row.touching_delay_ms.median, row.touching_delay_ms.min, row.touching_delay_ms.max
+impl Figures for Report {
+    fn text(&self) -> String {
+        let rows = table(self.runs.iter().map(|row| {
+            [
+                ("ABSENCE", row.absence.clone()),
+                ("ABSENT MS", format!("{:.0}", row.absent_ms.median)),
+                (
+                    "DELAY MS",
+                    format!(
+                        "{:.0} ({:.0}-{:.0})",
+                        row.touching_delay_ms.median, row.touching_delay_ms.min, row.touching_delay_ms.max
+                    ),
                 ),
-                row.touching_aborted.values().sum::<u64>().to_string(),
-                format!("{:.2}", row.others_p99_before_ms.median),
-                format!("{:.2}", row.others_p99_during_ms.median),
-                format!("{:.2}", row.others_p99_ratio.median),
-                format!("{:.0}", row.others_per_second_before.median),
-                format!("{:.0}", row.others_per_second_during.median),
-                row.errors.to_string(),
-            ]);
-        }
-        output.text(format_args!("{}\n\n{}", render(&rows), self.head.machine))
+                ("ABORTED", row.touching_aborted.values().sum::<u64>().to_string()),
+                ("OTHERS P99 BEFORE", format!("{:.2}", row.others_p99_before_ms.median)),
+                ("DURING", format!("{:.2}", row.others_p99_during_ms.median)),
+                ("RATIO", format!("{:.2}", row.others_p99_ratio.median)),
+                ("OTHERS/S BEFORE", format!("{:.0}", row.others_per_second_before.median)),
+                ("DURING", format!("{:.0}", row.others_per_second_during.median)),
+                ("ERRORS", row.errors.to_string()),
+            ]
+        }));
+
+        format!("{rows}\n\n{}", self.head.machine)
+    }
+
+    fn errors(&self) -> u64 {
+        self.runs.iter().map(|row| row.errors).sum()
     }
 }

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use pactum_terminal::{Exit, Failure, Output};
 
-use crate::harness::place::{Place, SampleRow};
+use crate::driver::{Figures as _, Order, turns};
+use crate::harness::place::{Place, remove};
 use crate::harness::process::Process;
 use crate::harness::proxy::Wires;
-use crate::harness::run::{Size, Watched, measure, measure_life, warm_up};
+use crate::harness::run::{Size, Watched, measure, measure_life};
 use crate::harness::wire::{Orders, RowsWork, Run, SubmitWork, Work};
 use crate::options::{Commit, Common, LogKind};
 use crate::report::chart;
@@ -49,9 +50,9 @@ pub(crate) async fn run(options: &Commit, output: &Output) -> Result<Exit, Failu
     chart::check(&options.common)?;
     let report = measure_all(options, output).await?;
     // Printed first, so that an error of the chart does not lose the result of minutes.
-    report.show(output)?;
+    let exit = report.show(output)?;
     chart::save(&report, &options.common)?;
-    Ok(report.exit())
+    Ok(exit)
 }
 
 /// Measures everything, and returns the report.
@@ -108,11 +109,8 @@ pub(crate) async fn measure_sizes(
         kinds.extend([best, SINGLE_ROW]);
     }
     let mut samples: Vec<Vec<Sample>> = kinds.iter().map(|_| Vec::new()).collect();
-    for round in 1..=rounds {
-        output.note(format_args!("round {round} of {rounds}"));
-        for (kind, samples) in kinds.iter().zip(&mut samples) {
-            samples.push(bench.take(*kind, false).await?);
-        }
+    for case in turns(rounds, kinds.len(), Order::Fixed, "", output) {
+        samples[case].push(bench.take(kinds[case], false).await?);
     }
     let counted = kinds.iter().map(|_| None).collect();
     Ok(Taken { bench, log, delay: options.log_delay, rounds, kinds, samples, counted })
@@ -146,10 +144,7 @@ impl Taken {
         let report = put_together(&self);
         let Bench { place, one, load, .. } = self.bench;
         load.stop().await?;
-        place.remove().await;
-        if let Some(one) = one {
-            one.remove().await;
-        }
+        remove((place, one)).await;
         Ok(report)
     }
 }
@@ -160,7 +155,8 @@ struct Bench {
     one: Option<Place>,
     load: Process,
     time: Duration,
-    row: Option<SampleRow>,
+    /// The columns `branches` and `details` of a commit, which the runs without a coordinator copy.
+    row: Option<(String, String)>,
 }
 
 impl Bench {
@@ -208,21 +204,9 @@ impl Bench {
     }
 
     async fn rows(&mut self, batch: usize, connections: usize, time: Duration) -> Result<Sample, Failure> {
-        let row = self.row.clone().ok_or_else(|| Failure::failed("the log has no row"))?;
-        let work = Work::Rows(RowsWork {
-            url: self.place.url(),
-            batch,
-            branches: row.branches,
-            details: row.details,
-        });
-        let run = Run {
-            work,
-            in_flight: connections,
-            warm_up: warm_up(time),
-            measure: time,
-            done_min: 1,
-            statements: None,
-        };
+        let (branches, details) = self.row.clone().ok_or_else(|| Failure::failed("the log has no row"))?;
+        let work = Work::Rows(RowsWork { url: self.place.url(), batch, branches, details });
+        let run = Run::new(work, connections, time, 1);
         let watched =
             Watched::default().process("load", self.load.pid()).family("log_postgres", self.place.pids());
         measure(&mut self.load, &run, &watched, &Wires::direct()).await
@@ -234,7 +218,7 @@ impl Bench {
         for connections in CONNECTIONS {
             for batch in BATCHES {
                 self.place.empty().await?;
-                let rate = self.rows(batch, connections, self.time / 4).await?.measured.per_second();
+                let rate = self.rows(batch, connections, self.time / 4).await?.rate();
                 if rate > best.0 {
                     best = (rate, Kind::Rows { batch, connections });
                 }
@@ -246,41 +230,28 @@ impl Bench {
 
 fn put_together(taken: &Taken) -> Report {
     let mut report = Report::new("commit", taken.log, taken.delay, taken.rounds);
-    let rate = |samples: &[Sample]| Spread::of(samples.iter().map(|sample| sample.measured.per_second()));
     let reference = taken.of(Kind::Submit { participants: REFERENCE.0, in_flight: REFERENCE.1 });
     for ((kind, samples), counted) in taken.kinds.iter().zip(&taken.samples).zip(&taken.counted) {
-        let counted = counted.as_ref();
+        let row = |name, participants, in_flight| {
+            Row::new(name, participants, in_flight, samples).counted(counted.as_ref())
+        };
+        let ratio = (!reference.is_empty()).then(|| ratios(reference, samples, Sample::rate).median);
         match *kind {
             Kind::Submit { participants, in_flight } => {
-                report.runs.push(Row::new("submit", participants, in_flight, samples).counted(counted));
+                report.runs.push(row("submit", participants, in_flight));
             }
-            Kind::Unary => {
-                let row = Row::new("unary-submit", REFERENCE.0, UNARY_IN_FLIGHT, samples);
-                report.runs.push(row.counted(counted));
-            }
+            Kind::Unary => report.runs.push(row("unary-submit", REFERENCE.0, UNARY_IN_FLIGHT)),
             Kind::OneServer => {
-                report
-                    .beside
-                    .push(Row::new("one-server", REFERENCE.0, REFERENCE.1, samples).counted(counted));
-                if !reference.is_empty() {
-                    let ratio = ratios(reference, samples, |sample| sample.measured.per_second());
-                    report.ratio_to_one_server = Some(ratio.median);
-                }
+                report.beside.push(row("one-server", REFERENCE.0, REFERENCE.1));
+                report.ratio_to_one_server = ratio;
             }
-            Kind::Nothing => {
-                report.beside.push(Row::new("unary-nothing", 0, UNARY_IN_FLIGHT, samples).counted(counted));
-            }
-            Kind::Rows { batch: 1, .. } => report.beside.push(Row::new("single-row-commit", 0, 1, samples)),
+            Kind::Nothing => report.beside.push(row("unary-nothing", 0, UNARY_IN_FLIGHT)),
+            Kind::Rows { batch: 1, .. } => report.beside.push(row("single-row-commit", 0, 1)),
             Kind::Rows { batch, connections } => {
-                let in_flight = u32::try_from(connections).unwrap_or(u32::MAX);
-                let mut row = Row::new("ceiling", 0, in_flight, samples);
-                row.rows_per_statement = Some(batch);
-                report.ceiling_rows_per_second = Some(rate(samples).median);
-                if !reference.is_empty() {
-                    let ratio = ratios(reference, samples, |sample| sample.measured.per_second());
-                    report.ratio_to_ceiling = Some(ratio.median);
-                }
-                report.beside.push(row);
+                let ceiling = row("ceiling", 0, u32::try_from(connections).unwrap_or(u32::MAX));
+                report.beside.push(Row { rows_per_statement: Some(batch), ..ceiling });
+                report.ceiling_rows_per_second = Some(Spread::of(samples.iter().map(Sample::rate)).median);
+                report.ratio_to_ceiling = ratio;
             }
         }
     }

@@ -1,36 +1,36 @@
 //! `pactum bench contention`: many transfers between few accounts in two databases, in any order. So they constantly wait
 //! for each other across the databases.
 //!
-//! It is measured twice: with deadlocks that are recognised, and with timeouts alone. In the second case each session hides
-//! which branch it belongs to.
+//! The load runs twice: once with deadlock detection, and once with timeouts alone. For the second run each session
+//! hides which branch it belongs to, so that no deadlock can be detected.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use pactum::resource::PostgresResource;
 use pactum::{Context, Outcome, Pactum};
-use pactum_terminal::table::{render, table};
-use pactum_terminal::{Context as _, Exit, Failure, Output};
+use pactum_terminal::{Context as _, Failure, Output};
 use serde::Serialize;
 use sqlx::error::DatabaseError;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout_at};
 
-use crate::harness::place::Place;
+use crate::driver::{Figures, table};
+use crate::harness::place::{Place, remove};
 use crate::options::{Contention, LogKind};
 use crate::participant::NOT_STARTED;
 use crate::participant::bank::{Bank, CONNECTIONS_MAX, Change, Transfers, UPDATE, audit, pool};
 use crate::report::Head;
 use crate::report::latencies::Latencies;
 
-/// A transfer that has failed is repeated after a random time up to this.
+/// The longest pause before a failed transfer is repeated. Each pause is random.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The SQLSTATE of a lock timeout.
 const LOCK_TIMEOUT: &str = "55P03";
 
 #[derive(Clone, Debug, Serialize)]
-struct Report {
+pub(crate) struct Report {
     #[serde(flatten)]
     head: Head,
     in_flight: u32,
@@ -56,8 +56,8 @@ struct Row {
     first_error: Option<String>,
 }
 
-/// Runs the command.
-pub(crate) async fn run(options: &Contention, output: &Output) -> Result<Exit, Failure> {
+/// Measures everything, and returns the report.
+pub(crate) async fn measure_all(options: &Contention, output: &Output) -> Result<Report, Failure> {
     let (log, banks) = tokio::try_join!(Place::make(LogKind::Postgres, None), async {
         Ok([Bank::open(options.in_flight).await?, Bank::open(options.in_flight).await?])
     })?;
@@ -69,16 +69,13 @@ pub(crate) async fn run(options: &Contention, output: &Output) -> Result<Exit, F
         audit(&banks).await?;
     }
     let [one, other] = banks;
-    tokio::join!(one.close(), other.close(), log.remove());
-    let report = Report {
+    tokio::join!(remove(one), remove(other), remove(log));
+    Ok(Report {
         head: Head::new("contention", LogKind::Postgres, None, None),
         in_flight: options.in_flight,
         accounts: options.accounts,
         runs,
-    };
-    report.show(output)?;
-    let errors: u64 = report.runs.iter().map(|row| row.errors).sum();
-    Ok(if errors == 0 { Exit::Ok } else { Exit::Failed })
+    })
 }
 
 async fn measure(
@@ -99,19 +96,19 @@ async fn measure(
         resources.push(resource);
     }
     let transfers = Transfers::new(0, 1).hot(Some(options.accounts));
-    let client = Arc::new(Client { pactum: pactum.clone(), resources, transfers, hidden });
+    let tally = Mutex::new((Row { kind, ..Row::default() }, Latencies::default()));
+    let client = Arc::new(Client { pactum: pactum.clone(), resources, transfers, hidden, tally });
     let began = Instant::now();
     let until = began + options.measure;
     let mut clients = JoinSet::new();
     for _ in 0..options.in_flight {
         clients.spawn(Arc::clone(&client).work(until));
     }
-    let (mut total, mut latencies) = (Row { kind, ..Row::default() }, Latencies::default());
     while let Some(done) = clients.join_next().await {
-        let (row, took) = done.context("a client panicked")?;
-        total.add(row);
-        latencies.add(&took);
+        done.context("a client panicked")?;
     }
+    let (mut total, latencies) =
+        std::mem::take(&mut *client.tally.lock().unwrap_or_else(PoisonError::into_inner));
     total.per_second = total.committed as f64 / began.elapsed().as_secs_f64();
     (total.p50_ms, total.p99_ms) = (latencies.quantile_ms(0.5), latencies.quantile_ms(0.99));
     drop(client);
@@ -124,8 +121,10 @@ struct Client {
     pactum: Pactum,
     resources: Vec<PostgresResource>,
     transfers: Transfers,
-    /// Whether sessions hide their branches.
+    /// Whether each session hides which branch it belongs to. That turns off deadlock detection.
     hidden: bool,
+    /// The counts of all clients, and the latencies of their commits.
+    tally: Mutex<(Row, Latencies)>,
 }
 
 /// How an attempt ended.
@@ -137,33 +136,36 @@ enum Attempt {
 }
 
 impl Client {
-    /// Makes one transfer after the other.
-    async fn work(self: Arc<Self>, until: Instant) -> (Row, Latencies) {
-        let (mut row, mut latencies) = (Row::default(), Latencies::default());
+    /// Makes one transfer after the other, and repeats each until it commits.
+    async fn work(self: Arc<Self>, until: Instant) {
         while Instant::now() < until {
             let (changes, began) = (self.transfers.draw_in_order(), Instant::now());
-            loop {
-                // What is under way at the end does not count. Its transaction is aborted.
-                let Ok(attempt) = timeout_at(until.into(), self.transfer(changes)).await else {
-                    return (row, latencies);
-                };
-                match attempt {
-                    Attempt::Committed => {
-                        row.committed += 1;
-                        latencies.record(began.elapsed());
-                        break;
-                    }
-                    Attempt::Deadlock => row.deadlocks += 1,
-                    Attempt::LockTimeout => row.lock_timeouts += 1,
-                    Attempt::Failed(error) => {
-                        row.errors += 1;
-                        row.first_error.get_or_insert(error);
-                    }
-                }
+            // An attempt that is under way at the end does not count. Its transaction is aborted.
+            while let Ok(attempt) = timeout_at(until.into(), self.transfer(changes)).await
+                && !self.count(attempt, began)
+            {
                 sleep(PAUSE_MAX.mul_f64(rand::random())).await;
             }
         }
-        (row, latencies)
+    }
+
+    /// Counts an attempt of the transfer that began at `began`. Returns whether the attempt has committed.
+    fn count(&self, attempt: Attempt, began: Instant) -> bool {
+        let (row, latencies) = &mut *self.tally.lock().unwrap_or_else(PoisonError::into_inner);
+        match attempt {
+            Attempt::Committed => {
+                row.committed += 1;
+                latencies.record(began.elapsed());
+                return true;
+            }
+            Attempt::Deadlock => row.deadlocks += 1,
+            Attempt::LockTimeout => row.lock_timeouts += 1,
+            Attempt::Failed(error) => {
+                row.errors += 1;
+                row.first_error.get_or_insert(error);
+            }
+        }
+        false
     }
 
     async fn transfer(&self, changes: [(usize, Change); 2]) -> Attempt {
@@ -212,43 +214,25 @@ impl Client {
     }
 }
 
-impl Row {
-    fn add(&mut self, other: Self) {
-        self.committed += other.committed;
-        self.deadlocks += other.deadlocks;
-        self.lock_timeouts += other.lock_timeouts;
-        self.errors += other.errors;
-        self.first_error = self.first_error.take().or(other.first_error);
-    }
-}
+impl Figures for Report {
+    fn text(&self) -> String {
+        let rows = table(self.runs.iter().map(|row| {
+            [
+                ("KIND", row.kind.to_owned()),
+                ("COMMITTED", row.committed.to_string()),
+                ("PER SECOND", format!("{:.1}", row.per_second)),
+                ("P50 MS", format!("{:.1}", row.p50_ms)),
+                ("P99 MS", format!("{:.1}", row.p99_ms)),
+                ("DEADLOCKS", row.deadlocks.to_string()),
+                ("LOCK TIMEOUTS", row.lock_timeouts.to_string()),
+                ("ERRORS", row.errors.to_string()),
+            ]
+        }));
 
-impl Report {
-    fn show(&self, output: &Output) -> Result<(), Failure> {
-        if !output.for_people() {
-            return output.document(self);
-        }
-        let mut rows = table([
-            "KIND",
-            "COMMITTED",
-            "PER SECOND",
-            "P50 MS",
-            "P99 MS",
-            "DEADLOCKS",
-            "LOCK TIMEOUTS",
-            "ERRORS",
-        ]);
-        for row in &self.runs {
-            rows.add_row([
-                row.kind.to_owned(),
-                row.committed.to_string(),
-                format!("{:.1}", row.per_second),
-                format!("{:.1}", row.p50_ms),
-                format!("{:.1}", row.p99_ms),
-                row.deadlocks.to_string(),
-                row.lock_timeouts.to_string(),
-                row.errors.to_string(),
-            ]);
-        }
-        output.text(format_args!("{}\n\n{}", render(&rows), self.head.machine))
+        format!("{rows}\n\n{}", self.head.machine)
+    }
+
+    fn errors(&self) -> u64 {
+        self.runs.iter().map(|row| row.errors).sum()
     }
 }

@@ -26,7 +26,7 @@ use crate::options::{Floors, Part, typed};
 use crate::report;
 
 /// The report.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 struct Report {
     bench: &'static str,
     machine: String,
@@ -66,16 +66,7 @@ pub(crate) async fn run(options: &Floors, output: &Output) -> Result<Exit, Failu
 
 /// Runs the requested measurements. If one fails, prints the error and continues with the others.
 async fn measure_all(options: &Floors, output: &Output) -> Report {
-    let mut report = Report {
-        bench: "floors",
-        machine: usage::machine(),
-        version: env!("CARGO_PKG_VERSION"),
-        floors: Vec::new(),
-        held: true,
-        goals_met: true,
-        failed: BTreeMap::new(),
-        reports: BTreeMap::new(),
-    };
+    let mut report = Report::new();
     for &part in Part::value_variants() {
         if !options.only.is_empty() && !options.only.contains(&part) {
             continue;
@@ -84,15 +75,10 @@ async fn measure_all(options: &Floors, output: &Output) -> Report {
         match Box::pin(measure(part, options, output)).await {
             Ok(judged) => {
                 for floor in &judged.floors {
-                    output.note(format_args!(
-                        "  {}: {} ({}), {}; goal ({}) {}",
-                        floor.name,
-                        plain(floor.value.median),
-                        floor.bound.text(),
-                        floor.words(),
-                        floor.goal.text(),
-                        floor.goal_words()
-                    ));
+                    let (name, value) = (&floor.name, plain(floor.value.median));
+                    let (guard, held, goal, met) =
+                        (floor.bound.text(), floor.words(), floor.goal.text(), floor.goal_words());
+                    output.note(format_args!("  {name}: {value} ({guard}), {held}; goal ({goal}) {met}"));
                 }
                 report.add(part, judged);
             }
@@ -122,7 +108,7 @@ async fn measure(part: Part, options: &Floors, output: &Output) -> Result<Judged
 /// Checks that a report has no errors and no empty round. Otherwise its figures are meaningless.
 fn sound(report: &report::Report) -> Result<(), Failure> {
     without_errors(report)?;
-    let empty = report.runs.iter().chain(&report.beside).find(|row| row.tx_per_second_range[0] <= 0.0);
+    let empty = report.rows().find(|row| row.tx_per_second_range[0] <= 0.0);
     let Some(row) = empty else { return Ok(()) };
     Err(unsound(
         format!("{} with {} in flight: nothing was done in a whole round", row.kind, row.in_flight),
@@ -132,7 +118,7 @@ fn sound(report: &report::Report) -> Result<(), Failure> {
 
 /// Checks that a report has no errors.
 fn without_errors(report: &report::Report) -> Result<(), Failure> {
-    let Some(row) = report.runs.iter().chain(&report.beside).find(|row| row.errors > 0) else {
+    let Some(row) = report.rows().find(|row| row.errors > 0) else {
         return Ok(());
     };
     let sentence = format!("{} with {} in flight: {} errors", row.kind, row.in_flight, row.errors);
@@ -149,6 +135,12 @@ fn unsound(sentence: String, error: Option<&str>) -> Failure {
 }
 
 impl Report {
+    /// A report without measurements.
+    fn new() -> Self {
+        let (machine, version) = (usage::machine(), env!("CARGO_PKG_VERSION"));
+        Self { bench: "floors", machine, version, held: true, goals_met: true, ..Self::default() }
+    }
+
     fn add(&mut self, part: Part, judged: Judged) {
         self.held &= judged.floors.iter().all(Floor::held);
         self.goals_met &= judged.floors.iter().all(Floor::goal_met);
@@ -216,19 +208,6 @@ mod tests {
     use crate::report::Row;
     use crate::report::sample::{Sample, Spread};
 
-    fn report() -> Report {
-        Report {
-            bench: "floors",
-            machine: String::new(),
-            version: "0",
-            floors: Vec::new(),
-            held: true,
-            goals_met: true,
-            failed: BTreeMap::new(),
-            reports: BTreeMap::new(),
-        }
-    }
-
     fn judged(value: f64) -> Judged {
         let floor = Floor::new("a ratio", Spread::of([value]), Bound::AtLeast(0.5)).goal(Bound::AtLeast(0.8));
         Judged::new(vec![floor], &()).expect("a null")
@@ -236,7 +215,7 @@ mod tests {
 
     #[test]
     fn one_floor_that_is_missed_fails_the_whole() {
-        let mut report = report();
+        let mut report = Report::new();
         report.add(Part::Commit, judged(0.6));
         assert!(report.held);
         assert_eq!(report.exit().expect("nothing failed"), Exit::Ok);
@@ -249,7 +228,7 @@ mod tests {
 
     #[test]
     fn a_missed_goal_is_shown_and_does_not_change_the_exit_code() {
-        let mut report = report();
+        let mut report = Report::new();
         report.add(Part::Commit, judged(0.8));
         assert!(report.goals_met);
         report.add(Part::Transfer, judged(0.6));
@@ -263,7 +242,7 @@ mod tests {
 
     #[test]
     fn a_measurement_that_fails_is_a_failure_and_no_missed_floor() {
-        let mut report = report();
+        let mut report = Report::new();
         report.add(Part::Commit, judged(0.6));
         report.fail(Part::Open, "no memory".to_owned());
         assert!(!report.held && report.floors.iter().all(Floor::held));

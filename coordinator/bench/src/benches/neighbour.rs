@@ -4,33 +4,28 @@
 //! the coordinator busy, and then beside the same one that sends a multiple of what the coordinator can do. Both have an
 //! identity of their own, so that the coordinator can tell them apart.
 
-use std::time::Duration;
-
-use pactum_terminal::table::{render, table};
-use pactum_terminal::{Exit, Failure, Output};
+use pactum_terminal::{Failure, Output};
 use serde::Serialize;
 
+use crate::driver::{Figures, Order, table, turns};
 use crate::harness::identity::{self, Identity};
-use crate::harness::place::Place;
+use crate::harness::place::{Place, remove};
 use crate::harness::process::Process;
 use crate::harness::proxy::Wires;
-use crate::harness::run::{System, warm_up};
-use crate::harness::wire::{
-    Amount, Flood, FloodMeasured, FloodOrders, Orders, Report as Said, SubmitWork, per_second,
-};
+use crate::harness::run::System;
+use crate::harness::wire::{Amount, FloodOrders, Orders, SubmitWork, per_second};
 use crate::options::{LogKind, Overload};
-use crate::participant::NOTHING;
 use crate::report::Head;
 use crate::report::sample::Spread;
 
-/// What the quiet application sends per second.
+/// How many transactions the quiet application sends per second.
 const QUIET: f64 = 100.0;
 
 const PARTICIPANTS: u16 = 2;
 
 /// The report.
 #[derive(Clone, Debug, Serialize)]
-struct Report {
+pub(crate) struct Report {
     #[serde(flatten)]
     head: Head,
     factor: f64,
@@ -39,7 +34,7 @@ struct Report {
     p99_ratio: Spread,
 }
 
-/// Figures of one round. Those without a prefix are the quiet application's.
+/// The figures of one round. They describe the quiet application, unless a field's name says otherwise.
 #[derive(Clone, Debug, Serialize)]
 struct Row {
     alone_p99_ms: f64,
@@ -53,58 +48,52 @@ struct Row {
     flood_shed_per_second: f64,
 }
 
-/// Runs the command.
-pub(crate) async fn run(options: &Overload, output: &Output) -> Result<Exit, Failure> {
+/// Measures everything, and returns the report.
+pub(crate) async fn measure_all(options: &Overload, output: &Output) -> Result<Report, Failure> {
     let place = Place::make(LogKind::Postgres, options.repeated.log_delay).await?;
     let mut runs = Vec::new();
-    for round in 1..=options.repeated.rounds {
-        output.note(format_args!("round {round} of {}", options.repeated.rounds));
+    for _ in turns(options.repeated.rounds, 1, Order::Fixed, "", output) {
         place.empty().await?;
         runs.push(measure(options, &place).await?);
     }
-    place.remove().await;
-    let report = Report {
+    remove(place).await;
+    Ok(Report {
         head: Head::new("neighbour", LogKind::Postgres, options.repeated.log_delay, options.repeated.rounds),
         factor: options.factor,
         p99_ratio: Spread::of(
             runs.iter().map(|row| row.beside_overload_p99_ms / row.beside_load_p99_ms.max(f64::MIN_POSITIVE)),
         ),
         runs,
-    };
-    report.show(output)?;
-    Ok(if report.runs.iter().all(|row| row.errors == 0) { Exit::Ok } else { Exit::Failed })
+    })
 }
 
 async fn measure(options: &Overload, place: &Place) -> Result<Row, Failure> {
-    let application = || vec!["--application".to_owned()];
-    let of = |number| vec!["--resource".to_owned(), format!("idle-{number}")];
-    let clients = [("flood", application()), ("quiet", application()), ("idle-1", of(1)), ("idle-2", of(2))];
-    let certificates = identity::create(&clients)?;
+    let certificates = identity::create(&[
+        ("flood", &["--application"]),
+        ("quiet", &["--application"]),
+        ("idle-1", &["--resource", "idle-1"]),
+        ("idle-2", &["--resource", "idle-2"]),
+    ])?;
     let system =
         System::start_with(place, PARTICIPANTS, &mut Wires::direct(), Some(certificates.path())).await?;
     let load = async |name: &str, applications: usize| {
-        let work = SubmitWork {
-            coordinator: system.url.clone(),
-            identity: Some(Identity::new(certificates.path(), name)),
-            resources: system.resources(),
-            operation: NOTHING.to_owned(),
-        };
+        let work = SubmitWork { identity: Some(Identity::new(certificates.path(), name)), ..system.work() };
         Process::start(name, &Orders::Flood(FloodOrders { work, applications })).await
     };
     let mut quiet = load("quiet", 1).await?;
-    let mut flood = load("flood", usize::try_from(options.applications).unwrap_or(usize::MAX)).await?;
+    let mut flood = load("flood", options.applications as usize).await?;
 
     let in_flight = options.in_flight.iter().copied().max().unwrap_or(1);
-    let most = Amount::InFlight(usize::try_from(in_flight).unwrap_or(usize::MAX));
-    order(&quiet, Amount::PerSecond(QUIET), options.measure)?;
-    let alone = heard(&mut quiet).await?;
-    order(&flood, most, options.measure)?;
-    order(&quiet, Amount::PerSecond(QUIET), options.measure)?;
-    let (beside_load, most) = (heard(&mut quiet).await?, heard(&mut flood).await?);
+    let most = Amount::InFlight(in_flight as usize);
+    quiet.flood(Amount::PerSecond(QUIET), options.measure)?;
+    let alone = quiet.flooded().await?;
+    flood.flood(most, options.measure)?;
+    quiet.flood(Amount::PerSecond(QUIET), options.measure)?;
+    let (beside_load, most) = (quiet.flooded().await?, flood.flooded().await?);
     let too_much = per_second(most.committed, most.seconds) * options.factor;
-    order(&flood, Amount::PerSecond(too_much), options.measure)?;
-    order(&quiet, Amount::PerSecond(QUIET), options.measure)?;
-    let (beside, flooded) = (heard(&mut quiet).await?, heard(&mut flood).await?);
+    flood.flood(Amount::PerSecond(too_much), options.measure)?;
+    quiet.flood(Amount::PerSecond(QUIET), options.measure)?;
+    let (beside, flooded) = (quiet.flooded().await?, flood.flooded().await?);
     quiet.stop().await?;
     flood.stop().await?;
     system.stop().await?;
@@ -122,50 +111,30 @@ async fn measure(options: &Overload, place: &Place) -> Result<Row, Failure> {
     })
 }
 
-fn order(load: &Process, amount: Amount, measure: Duration) -> Result<(), Failure> {
-    load.tell(&Flood { amount, warm_up: warm_up(measure), measure })
-}
+impl Figures for Report {
+    fn text(&self) -> String {
+        let rows = table((1..).zip(&self.runs).map(|(round, row)| {
+            [
+                ("ROUND", format!("{round}")),
+                ("ALONE P99 MS", format!("{:.1}", row.alone_p99_ms)),
+                ("BESIDE LOAD", format!("{:.1}", row.beside_load_p99_ms)),
+                ("BESIDE OVERLOAD", format!("{:.1}", row.beside_overload_p99_ms)),
+                ("COMMITTED", row.committed.to_string()),
+                ("SHED", row.shed.to_string()),
+                ("ERRORS", row.errors.to_string()),
+                ("OTHER OFFERED/S", format!("{:.0}", row.flood_offered_per_second)),
+                ("OTHER COMMITTED/S", format!("{:.0}", row.flood_committed_per_second)),
+                ("OTHER SHED/S", format!("{:.0}", row.flood_shed_per_second)),
+            ]
+        }));
+        let ratio = self.p99_ratio.median;
+        format!(
+            "{rows}\n\np99 latency beside an overload: {ratio:.2} times as long as beside an ordinary load\n{}",
+            self.head.machine
+        )
+    }
 
-async fn heard(load: &mut Process) -> Result<FloodMeasured, Failure> {
-    let said = load.hear().await?;
-    if let Said::Flooded(measured) = said { Ok(measured) } else { Err(load.unexpected(&said)) }
-}
-
-impl Report {
-    fn show(&self, output: &Output) -> Result<(), Failure> {
-        if !output.for_people() {
-            return output.document(self);
-        }
-        let mut rows = table([
-            "ROUND",
-            "ALONE P99 MS",
-            "BESIDE LOAD",
-            "BESIDE OVERLOAD",
-            "COMMITTED",
-            "SHED",
-            "ERRORS",
-            "OTHER OFFERED/S",
-            "OTHER COMMITTED/S",
-            "OTHER SHED/S",
-        ]);
-        for (round, row) in (1..).zip(&self.runs) {
-            rows.add_row([
-                format!("{round}"),
-                format!("{:.1}", row.alone_p99_ms),
-                format!("{:.1}", row.beside_load_p99_ms),
-                format!("{:.1}", row.beside_overload_p99_ms),
-                row.committed.to_string(),
-                row.shed.to_string(),
-                row.errors.to_string(),
-                format!("{:.0}", row.flood_offered_per_second),
-                format!("{:.0}", row.flood_committed_per_second),
-                format!("{:.0}", row.flood_shed_per_second),
-            ]);
-        }
-        let ratio = format!(
-            "p99 latency beside an overload: {:.2} times as long as beside an ordinary load",
-            self.p99_ratio.median
-        );
-        output.text(format_args!("{}\n\n{ratio}\n{}", render(&rows), self.head.machine))
+    fn errors(&self) -> u64 {
+        self.runs.iter().map(|row| row.errors).sum()
     }
 }

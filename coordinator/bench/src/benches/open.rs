@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
-use pactum_terminal::table::{render, table};
-use pactum_terminal::{Exit, Failure, Output};
+use pactum_terminal::{Failure, Output};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
+use crate::driver::{Figures, table};
 use crate::harness::metrics::Metrics;
-use crate::harness::place::Place;
+use crate::harness::place::{Place, remove};
 use crate::harness::process::Process;
 use crate::harness::usage;
 use crate::harness::wire::{CoordinatorOrders, Open as OpenMore, OpenerOrders, Orders, Report as Said};
@@ -64,13 +64,6 @@ pub(crate) struct Row {
     pub(crate) recorded: u64,
 }
 
-/// Runs the command.
-pub(crate) async fn run(options: &Open, output: &Output) -> Result<Exit, Failure> {
-    let report = measure_all(options, output).await?;
-    report.show(output)?;
-    Ok(Exit::Ok)
-}
-
 /// Measures everything, and returns the report.
 pub(crate) async fn measure_all(options: &Open, output: &Output) -> Result<Report, Failure> {
     let place = Place::make(LogKind::Postgres, None).await?;
@@ -80,7 +73,7 @@ pub(crate) async fn measure_all(options: &Open, output: &Output) -> Result<Repor
         place.empty().await?;
         runs.push(measure(options.transactions, *records, &place).await?);
     }
-    place.remove().await;
+    remove(place).await;
     Ok(Report {
         head: Head::new("open", LogKind::Postgres, None, None),
         bytes_per_transaction: runs.iter().map(|row| row.bytes_per_transaction).fold(0.0, f64::max),
@@ -173,33 +166,25 @@ async fn undecided(place: &Place) -> Result<u64, Failure> {
     place.count("SELECT count(*) FROM pactum.undecided").await
 }
 
-impl Report {
-    fn show(&self, output: &Output) -> Result<(), Failure> {
-        if !output.for_people() {
-            return output.document(self);
-        }
-        let mut rows = table([
-            "RECORDS",
-            "TRANSACTIONS",
-            "BYTES EACH",
-            "MIB BEFORE",
-            "MIB",
-            "PEAK MIB",
-            "OPENED/S",
-            "RECORDED",
-        ]);
-        for row in &self.runs {
-            rows.add_row([
-                row.records.clone(),
-                row.transactions.to_string(),
-                format!("{:.0}", row.bytes_per_transaction),
-                format!("{:.1}", row.resident_mib_before),
-                format!("{:.1}", row.resident_mib),
-                format!("{:.1}", row.peak_mib),
-                format!("{:.0}", row.opened_per_second),
-                row.recorded.to_string(),
-            ]);
-        }
-        output.text(format_args!("{}\n\n{}", render(&rows), self.head.machine))
+impl Figures for Report {
+    fn text(&self) -> String {
+        let rows = table(self.runs.iter().map(|row| {
+            [
+                ("RECORDS", row.records.clone()),
+                ("TRANSACTIONS", row.transactions.to_string()),
+                ("BYTES EACH", format!("{:.0}", row.bytes_per_transaction)),
+                ("MIB BEFORE", format!("{:.1}", row.resident_mib_before)),
+                ("MIB", format!("{:.1}", row.resident_mib)),
+                ("PEAK MIB", format!("{:.1}", row.peak_mib)),
+                ("OPENED/S", format!("{:.0}", row.opened_per_second)),
+                ("RECORDED", row.recorded.to_string()),
+            ]
+        }));
+
+        format!("{rows}\n\n{}", self.head.machine)
+    }
+
+    fn errors(&self) -> u64 {
+        self.errors
     }
 }

@@ -7,26 +7,21 @@
 //!
 //! Afterwards the commits in the log are counted: it must have every commit that was answered.
 
-use std::time::Duration;
-
-use pactum_terminal::table::{render, table};
-use pactum_terminal::{Exit, Failure, Output};
+use pactum_terminal::{Failure, Output};
 use serde::Serialize;
 
-use crate::harness::place::Place;
+use crate::driver::{Figures, Order, table, turns};
+use crate::harness::place::{Place, remove};
 use crate::harness::process::Process;
 use crate::harness::proxy::Wires;
-use crate::harness::run::{System, warm_up};
+use crate::harness::run::System;
 use crate::harness::usage;
-use crate::harness::wire::{
-    Amount, Flood, FloodMeasured, FloodOrders, Orders, Report as Said, SubmitWork, per_second,
-};
+use crate::harness::wire::{Amount, FloodMeasured, FloodOrders, Orders, per_second};
 use crate::options::{LogKind, Overload};
-use crate::participant::NOTHING;
 use crate::report::Head;
 use crate::report::sample::Spread;
 
-/// A rate counts as sustainable from this fraction of the best one.
+/// A rate counts as sustainable if it is at least this fraction of the best rate.
 const NEARLY: f64 = 0.95;
 const PARTICIPANTS: u16 = 2;
 
@@ -57,7 +52,7 @@ pub(crate) struct Report {
 /// Figures of one round.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Row {
-    /// In flight at the sustainable rate.
+    /// How many transactions are in flight at the sustainable rate.
     in_flight: u32,
     sustainable_per_second: f64,
     sustainable_p50_ms: f64,
@@ -69,10 +64,10 @@ pub(crate) struct Row {
     accepted_p99_ms: f64,
     shed_p99_ms: f64,
     p99_ratio: f64,
-    /// Of the coordinator, before the overload and after it.
+    /// The coordinator's peak memory before the overload. The next field is its peak after the overload.
     peak_memory_mib_before: f64,
     peak_memory_mib: f64,
-    /// Commits answered in the whole round, and commits in the log.
+    /// How many commits were answered in the whole round. The next field counts the commits in the log.
     committed: u64,
     committed_in_log: u64,
     unanswered: u64,
@@ -81,23 +76,15 @@ pub(crate) struct Row {
     first_error: Option<String>,
 }
 
-/// Runs the command.
-pub(crate) async fn run(options: &Overload, output: &Output) -> Result<Exit, Failure> {
-    let report = measure_all(options, output).await?;
-    report.show(output)?;
-    Ok(if report.errors == 0 && report.lost == 0 { Exit::Ok } else { Exit::Failed })
-}
-
 /// Measures everything, and returns the report.
 pub(crate) async fn measure_all(options: &Overload, output: &Output) -> Result<Report, Failure> {
     let place = Place::make(LogKind::Postgres, options.repeated.log_delay).await?;
     let mut runs = Vec::new();
-    for round in 1..=options.repeated.rounds {
-        output.note(format_args!("round {round} of {}", options.repeated.rounds));
+    for _ in turns(options.repeated.rounds, 1, Order::Fixed, "", output) {
         place.empty().await?;
         runs.push(measure(options, &place).await?);
     }
-    place.remove().await;
+    remove(place).await;
     let of = |figure: fn(&Row) -> f64| Spread::of(runs.iter().map(figure));
     Ok(Report {
         head: Head::new("overload", LogKind::Postgres, options.repeated.log_delay, options.repeated.rounds),
@@ -119,22 +106,17 @@ pub(crate) async fn measure_all(options: &Overload, output: &Output) -> Result<R
 
 async fn measure(options: &Overload, place: &Place) -> Result<Row, Failure> {
     let system = System::start(place, PARTICIPANTS, &mut Wires::direct()).await?;
-    let work = SubmitWork {
-        coordinator: system.coordinator.url()?,
-        identity: None,
-        resources: system.resources(),
-        operation: NOTHING.to_owned(),
-    };
-    let applications = usize::try_from(options.applications).unwrap_or(usize::MAX);
-    let orders = Orders::Flood(FloodOrders { work, applications });
+    let orders =
+        Orders::Flood(FloodOrders { work: system.work(), applications: options.applications as usize });
     let mut load = Process::start("load", &orders).await?;
 
     let mut closed = Vec::new();
     for &in_flight in &options.in_flight {
-        let amount = Amount::InFlight(usize::try_from(in_flight).unwrap_or(usize::MAX));
+        let amount = Amount::InFlight(in_flight as usize);
         let mut time = options.measure;
         loop {
-            let measured = flood(&mut load, amount, time).await?;
+            load.flood(amount, time)?;
+            let measured = load.flooded().await?;
             // On a slow machine all commits can fall outside the measured time.
             let is_too_short =
                 measured.committed == 0 && measured.committed_in_all > 0 && measured.errors == 0;
@@ -154,7 +136,8 @@ async fn measure(options: &Overload, place: &Place) -> Result<Row, Failure> {
     let (in_flight, sustained) = fewest.filter(|_| best > 0.0).ok_or_else(nothing)?;
     let sustainable = rate(sustained.committed, sustained);
 
-    let open = flood(&mut load, Amount::PerSecond(sustainable * options.factor), options.measure).await?;
+    load.flood(Amount::PerSecond(sustainable * options.factor), options.measure)?;
+    let open = load.flooded().await?;
     let after = peak(&system)?;
     load.stop().await?;
     system.stop().await?;
@@ -174,17 +157,11 @@ async fn measure(options: &Overload, place: &Place) -> Result<Row, Failure> {
         peak_memory_mib_before: before,
         peak_memory_mib: after,
         committed: all().map(|measured| measured.committed_in_all).sum(),
-        committed_in_log: commits(place).await?,
+        committed_in_log: place.count("SELECT count(*) FROM pactum.decisions WHERE number > 0").await?,
         unanswered: all().map(|measured| measured.unanswered).sum(),
         errors: all().map(|measured| measured.errors).sum(),
         first_error: all().find_map(|measured| measured.first_error.clone()),
     })
-}
-
-async fn flood(load: &mut Process, amount: Amount, measure: Duration) -> Result<FloodMeasured, Failure> {
-    load.tell(&Flood { amount, warm_up: warm_up(measure), measure })?;
-    let said = load.hear().await?;
-    if let Said::Flooded(measured) = said { Ok(measured) } else { Err(load.unexpected(&said)) }
 }
 
 fn rate(count: u64, measured: &FloodMeasured) -> f64 {
@@ -196,11 +173,6 @@ fn peak(system: &System) -> Result<f64, Failure> {
     usage::known(usage::peak_memory(system.coordinator.pid(), false)).map(usage::mib)
 }
 
-/// The number of commits in the log.
-async fn commits(place: &Place) -> Result<u64, Failure> {
-    place.count("SELECT count(*) FROM pactum.decisions WHERE number > 0").await
-}
-
 impl Row {
     /// See [`Report::lost`].
     fn lost(&self) -> u64 {
@@ -208,46 +180,32 @@ impl Row {
     }
 }
 
-impl Report {
-    fn show(&self, output: &Output) -> Result<(), Failure> {
-        if !output.for_people() {
-            return output.document(self);
-        }
-        let header = [
-            "ROUND",
-            "IN FLIGHT",
-            "SUSTAINED/S",
-            "P99 MS",
-            "OFFERED/S",
-            "ACCEPTED/S",
-            "SHED/S",
-            "P99 MS",
-            "RATIO",
-            "PEAK MIB",
-            "LOST",
-            "ERRORS",
-        ];
-        let mut rows = table(header);
-        for (round, row) in (1..).zip(&self.runs) {
-            rows.add_row([
-                format!("{round}"),
-                row.in_flight.to_string(),
-                format!("{:.0}", row.sustainable_per_second),
-                format!("{:.1}", row.sustainable_p99_ms),
-                format!("{:.0}", row.offered_per_second),
-                format!("{:.0}", row.accepted_per_second),
-                format!("{:.0}", row.shed_per_second),
-                format!("{:.1}", row.accepted_p99_ms),
-                format!("{:.2}", row.p99_ratio),
-                format!("{:.1}", row.peak_memory_mib),
-                row.lost().to_string(),
-                row.errors.to_string(),
-            ]);
-        }
-        let ratios = format!(
-            "accepted: {:.2} of the sustainable rate; p99 latency: {:.2} times as long",
-            self.accepted_ratio.median, self.p99_ratio.median
-        );
-        output.text(format_args!("{}\n\n{ratios}\n{}", render(&rows), self.head.machine))
+impl Figures for Report {
+    fn text(&self) -> String {
+        let rows = table((1..).zip(&self.runs).map(|(round, row)| {
+            [
+                ("ROUND", format!("{round}")),
+                ("IN FLIGHT", row.in_flight.to_string()),
+                ("SUSTAINED/S", format!("{:.0}", row.sustainable_per_second)),
+                ("P99 MS", format!("{:.1}", row.sustainable_p99_ms)),
+                ("OFFERED/S", format!("{:.0}", row.offered_per_second)),
+                ("ACCEPTED/S", format!("{:.0}", row.accepted_per_second)),
+                ("SHED/S", format!("{:.0}", row.shed_per_second)),
+                ("P99 MS", format!("{:.1}", row.accepted_p99_ms)),
+                ("RATIO", format!("{:.2}", row.p99_ratio)),
+                ("PEAK MIB", format!("{:.1}", row.peak_memory_mib)),
+                ("LOST", row.lost().to_string()),
+                ("ERRORS", row.errors.to_string()),
+            ]
+        }));
+        let (accepted, p99) = (self.accepted_ratio.median, self.p99_ratio.median);
+        format!(
+            "{rows}\n\naccepted: {accepted:.2} of the sustainable rate; p99 latency: {p99:.2} times as long\n{}",
+            self.head.machine
+        )
+    }
+
+    fn errors(&self) -> u64 {
+        self.errors + self.lost
     }
 }

@@ -15,19 +15,19 @@ mod unfinished;
 
 use std::time::Duration;
 
-use pactum_core::id::{BranchId, Incarnation, InstanceId};
-use pactum_terminal::table::{render, table};
-use pactum_terminal::{Exit, Failure, Output};
+use pactum_core::id::{Incarnation, InstanceId};
+use pactum_terminal::{Failure, Output};
 use serde::Serialize;
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use self::prepared::{BANKS, Banks};
 use self::unfinished::{Commit, Voted, branches_text, gids};
+use crate::driver::{Figures, Order, decimal, table, turns};
 use crate::harness::metrics::Metrics;
-use crate::harness::place::Place;
+use crate::harness::place::{Place, remove};
 use crate::harness::process::Process;
-use crate::harness::wire::{CoordinatorOrders, DatabaseOrders, IdleOrders, Orders};
+use crate::harness::wire::{DatabaseOrders, IdleOrders, Orders};
 use crate::options::{LogKind, Recover};
 use crate::report::Head;
 use crate::report::sample::Spread;
@@ -38,7 +38,7 @@ const FINISH_WITHIN: Duration = Duration::from_mins(5);
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(20);
 /// Counts the commits of ended incarnations whose last branch has ended.
 const RECOVERED: &str = "pactum_recovered_transactions_total";
-/// Participants of the first part.
+/// The resources of the commits whose branches do nothing.
 const IDLE: [&str; 2] = ["idle-1", "idle-2"];
 
 /// The report.
@@ -51,7 +51,7 @@ pub(crate) struct Report {
     pub(crate) errors: u64,
 }
 
-/// Figures of one part, over the rounds.
+/// The figures of one kind of recovery, over all rounds.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Row {
     /// `log`: commits whose branches do nothing. `prepared`: branches prepared with PREPARE TRANSACTION.
@@ -63,7 +63,8 @@ pub(crate) struct Row {
     pub(crate) seconds: Spread,
     pub(crate) transactions_per_second: f64,
     pub(crate) branches_per_second: f64,
-    /// The same until the log lists no commit as unfinished. End records are written lazily.
+    /// The time from when the coordinator is ready until the log lists no commit as unfinished. It is longer than
+    /// `seconds`, because end records are written lazily.
     recorded_seconds: Spread,
     /// The time that the coordinator's process takes to be ready.
     coordinator_start_seconds: Spread,
@@ -83,18 +84,11 @@ struct Recovered {
     recorded: Duration,
 }
 
-/// Runs the command.
-pub(crate) async fn run(options: &Recover, output: &Output) -> Result<Exit, Failure> {
-    let report = measure_all(options, output).await?;
-    report.show(output)?;
-    Ok(if report.errors == 0 { Exit::Ok } else { Exit::Failed })
-}
-
 /// Measures everything, and returns the report.
 pub(crate) async fn measure_all(options: &Recover, output: &Output) -> Result<Report, Failure> {
     let place = Place::make(LogKind::Postgres, options.repeated.log_delay).await?;
     // The first start creates the log's tables and the cluster name, which is part of the names of prepared branches.
-    coordinator(&place).await?.stop().await?;
+    Process::coordinator(place.url()).await?.stop().await?;
     let mut report = Report {
         head: Head::new("recover", LogKind::Postgres, options.repeated.log_delay, options.repeated.rounds),
         runs: Vec::new(),
@@ -106,28 +100,23 @@ pub(crate) async fn measure_all(options: &Recover, output: &Output) -> Result<Re
     if !options.log_only {
         report.runs.push(of_prepared(options, &place, output).await?);
     }
-    report.errors = unfinished::heuristics(&place.url()).await?;
-    place.remove().await;
+    report.errors = place.count("SELECT count(*) FROM pactum.heuristics").await?;
+    remove(place).await;
     Ok(report)
 }
 
-/// Commits whose branches do nothing.
+/// Measures the recovery of commits whose branches do nothing.
 async fn of_log(options: &Recover, place: &Place, output: &Output) -> Result<Row, Failure> {
     let mut all = Vec::new();
     let instance = InstanceId::from_uuid(Uuid::new_v4());
-    let voted = IDLE.iter().zip(1..).map(|(resource, branch)| Voted {
-        branch: BranchId::new(branch),
-        resource,
-        // As long as PostgreSQL's.
-        execution: "18446744073",
-        anchor: "7412345678901234567/00000001/0/1A2B3C4D",
-    });
-    let branches = branches_text(&voted.collect::<Vec<_>>(), instance)?;
-    for round in 1..=options.repeated.rounds {
-        output.note(format_args!(
-            "{} commits in the log, round {round} of {}",
-            options.commits, options.repeated.rounds
-        ));
+    // The evidence is as long as PostgreSQL's, so that the rows have a realistic size.
+    let (execution, anchor) = ("18446744073", "7412345678901234567/00000001/0/1A2B3C4D");
+    let voted = [(1, IDLE[0]), (2, IDLE[1])]
+        .map(|(branch, name)| Voted::new(branch, name, instance, execution, anchor));
+    let branches = branches_text(&voted)?;
+
+    let what = format!("{} commits in the log, ", options.commits);
+    for _ in turns(options.repeated.rounds, 1, Order::Fixed, &what, output) {
         place.empty().await?;
         let commit = |gid| Commit { gid, branches: branches.clone() };
         let commits: Vec<Commit> = gids(options.commits).into_iter().map(commit).collect();
@@ -140,40 +129,35 @@ async fn of_log(options: &Recover, place: &Place, output: &Output) -> Result<Row
     Ok(Row::new("log", options.commits, &all))
 }
 
-/// Branches prepared in two databases. The recovery alternates with a bare loop over an equal set.
+/// Measures the recovery of branches that are prepared in two databases. For comparison, a bare loop commits an equal
+/// set of branches in each round.
 async fn of_prepared(options: &Recover, place: &Place, output: &Output) -> Result<Row, Failure> {
     let banks = Banks::start(options.prepared, options.connections).await?;
     let cluster = unfinished::cluster(&place.url()).await?;
     let transactions = options.prepared / 2;
     let (mut all, mut bare) = (Vec::new(), Vec::new());
-    for round in 1..=options.repeated.rounds {
-        output.note(format_args!(
-            "{} prepared branches, round {round} of {}",
-            options.prepared, options.repeated.rounds
-        ));
-        // The second one finds the server's caches warmer, so the order alternates.
-        let turns = if round % 2 == 1 { [true, false] } else { [false, true] };
-        for is_bare in turns {
-            banks.empty().await?;
-            place.empty().await?;
-            let set = banks.prepare(&cluster, transactions).await?;
-            if is_bare {
-                bare.push(banks.bare_loop(&set).await?);
-            } else {
-                let participant = |place: usize, coordinator: String| {
-                    Orders::Keeper(DatabaseOrders {
-                        resource: BANKS[place].0.to_owned(),
-                        coordinator,
-                        database: banks.urls()[place].clone(),
-                        connections: options.connections,
-                    })
-                };
-                all.push(recover(place, set.incarnation(), &set.commits()?, participant).await?);
-            }
-            banks.check(transactions).await?;
+    let what = format!("{} prepared branches, ", options.prepared);
+    // The second case of a round finds the server's caches warmer, so the order alternates.
+    for case in turns(options.repeated.rounds, 2, Order::Alternating, &what, output) {
+        banks.empty().await?;
+        place.empty().await?;
+        let set = banks.prepare(&cluster, transactions).await?;
+        if case == 0 {
+            bare.push(banks.bare_loop(&set).await?);
+        } else {
+            let participant = |place: usize, coordinator: String| {
+                Orders::Keeper(DatabaseOrders {
+                    resource: BANKS[place].0.to_owned(),
+                    coordinator,
+                    database: banks.urls[place].clone(),
+                    connections: options.connections,
+                })
+            };
+            all.push(recover(place, set.id, &set.commits()?, participant).await?);
         }
+        banks.check(transactions).await?;
     }
-    banks.remove().await;
+    remove(banks).await;
     let mut row = Row::new("prepared", transactions, &all);
     row.connections_per_database = Some(options.connections);
     row.bare_loop_seconds = Some(Spread::of(bare.iter().map(Duration::as_secs_f64)));
@@ -193,7 +177,7 @@ async fn recover(
 ) -> Result<Recovered, Failure> {
     unfinished::leave(&place.url(), incarnation, commits).await?;
     let began = Instant::now();
-    let coordinator = coordinator(place).await?;
+    let coordinator = Process::coordinator(place.url()).await?;
     let start = began.elapsed();
     let ready = Instant::now();
     let url = coordinator.url()?;
@@ -211,11 +195,6 @@ async fn recover(
     participants.1.stop().await?;
     coordinator.stop().await?;
     Ok(Recovered { start, finished, recorded })
-}
-
-async fn coordinator(place: &Place) -> Result<Process, Failure> {
-    let orders = CoordinatorOrders { log: place.url(), prepare_record_after: None, identity: None };
-    Process::start("coordinator", &Orders::Coordinator(orders)).await
 }
 
 impl Row {
@@ -241,36 +220,26 @@ impl Row {
     }
 }
 
-impl Report {
-    fn show(&self, output: &Output) -> Result<(), Failure> {
-        if !output.for_people() {
-            return output.document(self);
-        }
-        let header = [
-            "WHAT",
-            "TRANSACTIONS",
-            "SECONDS",
-            "RANGE",
-            "BRANCHES/S",
-            "RECORDED S",
-            "START S",
-            "BARE LOOP S",
-            "RATIO",
-        ];
-        let mut rows = table(header);
-        for row in &self.runs {
-            rows.add_row([
-                row.kind.to_owned(),
-                row.transactions.to_string(),
-                format!("{:.2}", row.seconds.median),
-                format!("{:.2}-{:.2}", row.seconds.min, row.seconds.max),
-                format!("{:.0}", row.branches_per_second),
-                format!("{:.2}", row.recorded_seconds.median),
-                format!("{:.2}", row.coordinator_start_seconds.median),
-                row.bare_loop_seconds.map_or_else(|| "-".to_owned(), |bare| format!("{:.2}", bare.median)),
-                row.ratio_to_bare_loop.map_or_else(|| "-".to_owned(), |ratio| format!("{:.2}", ratio.median)),
-            ]);
-        }
-        output.text(format_args!("{}\n\n{}", render(&rows), self.head.machine))
+impl Figures for Report {
+    fn text(&self) -> String {
+        let rows = table(self.runs.iter().map(|row| {
+            [
+                ("WHAT", row.kind.to_owned()),
+                ("TRANSACTIONS", row.transactions.to_string()),
+                ("SECONDS", format!("{:.2}", row.seconds.median)),
+                ("RANGE", format!("{:.2}-{:.2}", row.seconds.min, row.seconds.max)),
+                ("BRANCHES/S", format!("{:.0}", row.branches_per_second)),
+                ("RECORDED S", format!("{:.2}", row.recorded_seconds.median)),
+                ("START S", format!("{:.2}", row.coordinator_start_seconds.median)),
+                ("BARE LOOP S", decimal(row.bare_loop_seconds.map(|bare| bare.median), 2)),
+                ("RATIO", decimal(row.ratio_to_bare_loop.map(|ratio| ratio.median), 2)),
+            ]
+        }));
+
+        format!("{rows}\n\n{}", self.head.machine)
+    }
+
+    fn errors(&self) -> u64 {
+        self.errors
     }
 }

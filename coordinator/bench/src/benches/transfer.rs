@@ -22,6 +22,7 @@ use pactum_terminal::{Exit, Failure, Output};
 pub(crate) use self::kind::Kind;
 pub(crate) use self::plan::{Case, Plan};
 use self::stand::Stand;
+use crate::driver::{Figures as _, Order, turns};
 use crate::harness::proxy::Wires;
 use crate::options::{LogKind, Transfer};
 use crate::report::chart;
@@ -37,9 +38,9 @@ pub(crate) async fn run(options: &Transfer, output: &Output) -> Result<Exit, Fai
     chart::check(&options.common)?;
     let Compared { report, .. } = measure_all(&plan, output).await?;
     // Printed first, so that an error of the chart does not lose the result of minutes.
-    report.show(output)?;
+    let exit = report.show(output)?;
     chart::save(&report, &options.common)?;
-    Ok(report.exit())
+    Ok(exit)
 }
 
 /// The report, and the samples that it is made of.
@@ -81,7 +82,7 @@ impl Compared {
             let row = if hot { row.with_conflicts(timed) } else { row };
             match kind.baseline(hot) {
                 Some(baseline) => {
-                    let ratio = self.ratio(*in_flight, [*kind, baseline], rate);
+                    let ratio = self.ratio(*in_flight, [*kind, baseline], Sample::rate);
                     self.report.runs.push(row.compared(baseline.name(), ratio));
                 }
                 None => self.report.beside.push(row),
@@ -91,16 +92,12 @@ impl Compared {
         let reference = sizes().find(|size| *size == REFERENCE).or(sizes().next()).unwrap_or(REFERENCE);
         let pairs =
             [[Kind::Pactum, Kind::Safe], [Kind::OneProcess, Kind::Safe], [Kind::Pactum, Kind::Unsafe]];
-        let ratios = pairs
-            .map(|kinds| Some(self.ratio(reference, kinds, rate).median).filter(|ratio| !ratio.is_nan()));
+        let ratios = pairs.map(|kinds| {
+            Some(self.ratio(reference, kinds, Sample::rate).median).filter(|ratio| !ratio.is_nan())
+        });
         let report = &mut self.report;
         [report.ratio_to_safe, report.ratio_one_process_to_safe, report.ratio_to_unsafe] = ratios;
     }
-}
-
-/// Transfers per second.
-pub(crate) fn rate(sample: &Sample) -> f64 {
-    sample.measured.per_second()
 }
 
 /// Measures everything, and returns the report. The money is counted after each measurement.
@@ -115,16 +112,9 @@ pub(crate) async fn measure_all(plan: &Plan, output: &Output) -> Result<Compared
         let case = Case { kind: Kind::ReadmeByHand, in_flight: 16, counted: false };
         stand.take(case, time, Wires::direct()).await?;
     }
-    for round in 1..=rounds {
-        output.note(format_args!("round {round} of {rounds}"));
-        let mut turns: Vec<&mut Taken> = all.iter_mut().collect();
-        // The order alternates, so that a drift of the machine affects all alike.
-        if round % 2 == 0 {
-            turns.reverse();
-        }
-        for taken in turns {
-            taken.timed.push(stand.take(taken.case, time, Wires::direct()).await?);
-        }
+    for turn in turns(rounds, all.len(), Order::Alternating, "", output) {
+        let sample = stand.take(all[turn].case, time, Wires::direct()).await?;
+        all[turn].timed.push(sample);
     }
     if plan.cases.iter().any(|case| case.counted) {
         output.note("counting messages and bytes");

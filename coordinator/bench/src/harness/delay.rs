@@ -5,11 +5,10 @@
 //! waits, because tokio's timer rounds up to whole milliseconds.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use pactum_sandbox::{Forwarder, Parent, host_and_port, report};
+use pactum_sandbox::{Forwarder, Parent, report};
 use pactum_terminal::{Context as _, Failure};
 use sqlx::Connection as _;
 use tokio::io::AsyncReadExt as _;
@@ -18,10 +17,10 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::runtime::Handle;
 
 use super::place::connect;
+use super::proxy::forward;
 use super::wire::{DelayOrders, Report, RoundTrip};
 use crate::report::sample::Spread;
 
-const NO_FORWARDER: &str = "cannot start a forwarder";
 /// The size of a read.
 const BUFFER_BYTES: usize = 16 * 1024;
 /// How many round trips are timed.
@@ -33,8 +32,7 @@ pub(crate) async fn run(orders: DelayOrders, parent: &mut Parent) -> Result<(), 
     let line = Line::start(orders.delay);
     let (mut forwarders, mut databases) = (Vec::new(), Vec::new());
     for url in &orders.databases {
-        let forwarder =
-            line.forward(host_and_port(url).parse().context(NO_FORWARDER)?).await.context(NO_FORWARDER)?;
+        let forwarder = line.forward(url).await?;
         databases.push(forwarder.url(url));
         forwarders.push(forwarder);
     }
@@ -91,19 +89,12 @@ impl Line {
         Self { delay, queue }
     }
 
-    async fn forward(&self, target: SocketAddr) -> io::Result<Forwarder> {
+    async fn forward(&self, url: &str) -> Result<Forwarder, Failure> {
         let line = self.clone();
-        Forwarder::start(move |client| {
-            let line = line.clone();
-            async move { drop(line.serve(client, target).await) }
-        })
-        .await
+        forward(url, move |client, server| line.clone().serve(client, server)).await
     }
 
-    async fn serve(&self, mut client: TcpStream, target: SocketAddr) -> io::Result<()> {
-        let server = TcpStream::connect(target).await?;
-        client.set_nodelay(true)?;
-        server.set_nodelay(true)?;
+    async fn serve(self, mut client: TcpStream, server: TcpStream) -> io::Result<()> {
         let ((mut from_client, mut to_client), (mut from_server, to_server)) =
             (client.split(), server.into_split());
         let there = async {
@@ -149,7 +140,7 @@ mod tests {
     /// A client and a server with the line between them.
     async fn ends(line: &Line) -> (TcpStream, TcpStream, Forwarder) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let forwarder = line.forward(listener.local_addr().unwrap()).await.unwrap();
+        let forwarder = line.forward(&listener.local_addr().unwrap().to_string()).await.unwrap();
         let client = TcpStream::connect(forwarder.address()).await.unwrap();
         (client, listener.accept().await.unwrap().0, forwarder)
     }

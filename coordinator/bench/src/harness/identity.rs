@@ -57,9 +57,9 @@ impl Identity {
 
 /// Makes a certificate for a coordinator, and one for each name with these options of `pactum ca client`. They are
 /// removed when this is dropped.
-pub(crate) fn create(clients: &[(&str, Vec<String>)]) -> Result<TempDir, Failure> {
+pub(crate) fn create(clients: &[(&str, &[&str])]) -> Result<TempDir, Failure> {
     let directory = tempfile::tempdir().context(NOT_MADE)?;
-    let ca = |arguments: &[String]| {
+    let ca = |arguments: &[&str]| {
         let mut command = std::process::Command::new(std::env::current_exe().context(NOT_MADE)?);
         command.args(["ca", "--quiet"]).args(arguments).arg("--dir").arg(directory.path());
         let made = command.output().context(NOT_MADE)?;
@@ -68,13 +68,10 @@ pub(crate) fn create(clients: &[(&str, Vec<String>)]) -> Result<TempDir, Failure
         }
         Err(Failure::failed(NOT_MADE).cause(String::from_utf8_lossy(&made.stderr).trim().to_owned()))
     };
-    ca(&["server".to_owned(), "127.0.0.1".to_owned()])?;
+    ca(&["server", "127.0.0.1"])?;
     let identities = directory.path().join("identities.toml").display().to_string();
     for (name, rights) in clients {
-        let mut arguments = vec!["client".to_owned(), (*name).to_owned()];
-        arguments.extend(rights.iter().cloned());
-        arguments.extend(["--identities".to_owned(), identities.clone()]);
-        ca(&arguments)?;
+        ca(&[&["client", *name], *rights, &["--identities", &identities]].concat())?;
     }
     Ok(directory)
 }

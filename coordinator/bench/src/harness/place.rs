@@ -7,7 +7,7 @@ use pactum_proto::error::ErrorCode;
 use pactum_sandbox::PostgresServer;
 use pactum_terminal::{Context as _, Failure};
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{ConnectOptions as _, Connection as _, PgConnection, Postgres, Row as _};
+use sqlx::{ConnectOptions as _, Connection as _, PgConnection, Postgres};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
@@ -31,15 +31,6 @@ pub(crate) enum Place {
     Sqlite(TempDir),
     /// Nothing to keep.
     Memory,
-}
-
-/// The text columns of a commit's row.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SampleRow {
-    /// The column `branches`.
-    pub(crate) branches: String,
-    /// The column `details`.
-    pub(crate) details: String,
 }
 
 impl Place {
@@ -119,29 +110,21 @@ impl Place {
         ask::<i64>(&server.superuser_url(), query).await.map(i64::unsigned_abs)
     }
 
-    /// The text columns of any commit's row.
-    pub(crate) async fn sample(&self) -> Result<Option<SampleRow>, Failure> {
+    /// The columns `branches` and `details` of any commit in the log.
+    pub(crate) async fn sample(&self) -> Result<Option<(String, String)>, Failure> {
         let [server, ..] = self.servers() else { return Ok(None) };
         let mut connection = connect(&server.superuser_url()).await?;
-        let row = sqlx::query("SELECT branches, details FROM pactum.decisions WHERE number > 0 LIMIT 1")
-            .fetch_optional(&mut connection)
-            .await
-            .context(NO_ANSWER)?;
+        let query = sqlx::query_as("SELECT branches, details FROM pactum.decisions WHERE number > 0 LIMIT 1");
+        let row = query.fetch_optional(&mut connection).await.context(NO_ANSWER)?;
         connection.close().await.context(NO_ANSWER)?;
-        let read = |row: &sqlx::postgres::PgRow| {
-            Ok::<_, sqlx::Error>(SampleRow {
-                branches: row.try_get("branches")?,
-                details: row.try_get("details")?,
-            })
-        };
-        row.as_ref().map(read).transpose().context(NO_ANSWER)
+        Ok(row)
     }
+}
 
-    /// Stops the server (which blocks) and removes its files.
-    pub(crate) async fn remove(self) {
-        // If the server does not stop, its watchdog stops it.
-        drop(tokio::task::spawn_blocking(move || drop(self)).await);
-    }
+/// Drops something that owns temporary servers or files. Stopping a server blocks, so this uses another thread.
+pub(crate) async fn remove(servers: impl Send + 'static) {
+    // If a server does not stop, its watchdog stops it.
+    drop(tokio::task::spawn_blocking(move || drop(servers)).await);
 }
 
 /// Deletes the decisions of the log in this database, if there is one.
@@ -169,12 +152,10 @@ async fn forces(server: &PostgresServer) -> Result<i64, Failure> {
         }
         sleep(LOOK_AGAIN_AFTER).await;
     }
-    let version: String = sqlx::query_scalar("SELECT current_setting('server_version_num')")
-        .fetch_one(&mut connection)
-        .await
-        .context(NO_ANSWER)?;
+    let version = sqlx::query_scalar("SELECT current_setting('server_version_num')::int");
+    let version: i32 = version.fetch_one(&mut connection).await.context(NO_ANSWER)?;
     // Since version 18 another view has this number.
-    let forces = if version.parse::<u32>().is_ok_and(|version| version >= 180_000) {
+    let forces = if version >= 180_000 {
         "SELECT sum(fsyncs)::bigint FROM pg_stat_io WHERE object = 'wal'"
     } else {
         "SELECT wal_sync FROM pg_stat_wal"

@@ -1,5 +1,6 @@
 //! A child process, as `pactum bench` controls it.
 
+use std::mem::discriminant;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use pactum_sandbox::{Child, Signal};
 use pactum_terminal::{Context as _, Failure};
 use serde::Serialize;
 
-use super::wire::{Orders, Report};
+use super::wire::{Amount, CoordinatorOrders, Flood, FloodMeasured, Orders, Report, warm_up};
 
 /// The hidden subcommand that a child runs: [`crate::child`].
 const SUBCOMMAND: &str = "bench-child";
@@ -35,6 +36,12 @@ impl Process {
         let Report::Ready { public, admin } = said else { return Err(process.unexpected(&said)) };
         (process.public, process.admin) = (public, admin);
         Ok(process)
+    }
+
+    /// Starts a coordinator with default settings on the log at this URL.
+    pub(crate) async fn coordinator(log: String) -> Result<Self, Failure> {
+        let orders = CoordinatorOrders { log, prepare_record_after: None, identity: None };
+        Self::start("coordinator", &Orders::Coordinator(orders)).await
     }
 
     /// Its name in messages.
@@ -78,6 +85,23 @@ impl Process {
             Some(report) => Ok(report),
             None => Err(Failure::failed(ended)),
         }
+    }
+
+    /// Waits for the child's next report, which must be of the same kind as `expected`.
+    pub(crate) async fn expect(&mut self, expected: Report) -> Result<(), Failure> {
+        let said = self.hear().await?;
+        if discriminant(&said) == discriminant(&expected) { Ok(()) } else { Err(self.unexpected(&said)) }
+    }
+
+    /// Tells a child that was started with [`Orders::Flood`] to send this load, after a warm-up.
+    pub(crate) fn flood(&self, amount: Amount, measure: Duration) -> Result<(), Failure> {
+        self.tell(&Flood { amount, warm_up: warm_up(measure), measure })
+    }
+
+    /// Waits for the results of [`flood`](Self::flood).
+    pub(crate) async fn flooded(&mut self) -> Result<FloodMeasured, Failure> {
+        let said = self.hear().await?;
+        if let Report::Flooded(measured) = said { Ok(measured) } else { Err(self.unexpected(&said)) }
     }
 
     /// The error for a report that was not expected.

@@ -7,10 +7,10 @@ mod postgres;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use futures::TryFutureExt as _;
 use pactum_sandbox::{Forwarder, host_and_port};
 use pactum_terminal::{Context as _, Failure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -51,7 +51,7 @@ impl Traffic {
 /// How processes reach each other: directly, or through forwarders that count.
 #[derive(Debug, Default)]
 pub(crate) struct Wires {
-    counts: Option<Arc<Counts>>,
+    counts: Option<Arc<Mutex<Counts>>>,
     forwarders: Vec<Forwarder>,
 }
 
@@ -66,8 +66,8 @@ impl Wires {
         Self { counts: Some(Arc::default()), forwarders: Vec::new() }
     }
 
-    /// The fewest transactions of a measurement. Counting needs more, because those that are open at its begin or end
-    /// are counted in part.
+    /// How many transactions a measurement needs at least. Counting traffic needs more, because the traffic of
+    /// transactions that are open at the start or the end is only partly counted.
     pub(crate) fn done_min(&self) -> u64 {
         if self.counts.is_some() { 100 } else { 60 }
     }
@@ -97,7 +97,8 @@ impl Wires {
     /// A forwarder has read data that it does not understand.
     pub(crate) fn traffic(&self, period: &Range<SystemTime>) -> Result<Option<Traffic>, Failure> {
         let Some(counts) = &self.counts else { return Ok(None) };
-        if counts.unclear.load(Ordering::SeqCst) {
+        let counts = lock(counts);
+        if counts.unclear {
             return Err(Failure::failed(
                 "cannot count the traffic: it does not follow the expected protocol",
             ));
@@ -107,12 +108,9 @@ impl Wires {
 
     async fn through(&mut self, url: String, kind: Kind) -> Result<String, Failure> {
         let Some(counts) = &self.counts else { return Ok(url) };
-        let target: SocketAddr =
-            host_and_port(&url).parse().context("only an address of this machine can have a forwarder")?;
         let counts = Arc::clone(counts);
         let forwarder =
-            Forwarder::start(move |client| forward(client, target, kind, Arc::clone(&counts))).await;
-        let forwarder = forwarder.context("cannot start a forwarder")?;
+            forward(&url, move |client, server| count(client, server, kind, Arc::clone(&counts))).await?;
         let new_url = forwarder.url(&url);
         self.forwarders.push(forwarder);
         Ok(new_url)
@@ -125,39 +123,28 @@ enum Kind {
     Grpc,
 }
 
+/// What all forwarders of a measurement have counted.
 #[derive(Debug, Default)]
 struct Counts {
-    sql_round_trips: AtomicU64,
-    sql_bytes: AtomicU64,
-    messages: AtomicU64,
-    bytes: AtomicU64,
-    unclear: AtomicBool,
+    total: Traffic,
+    /// Whether a forwarder has read data that it does not understand.
+    unclear: bool,
     /// The totals at earlier times, oldest first.
-    history: Mutex<Vec<(SystemTime, Traffic)>>,
+    history: Vec<(SystemTime, Traffic)>,
 }
 
 impl Counts {
-    fn total(&self) -> Traffic {
-        Traffic {
-            sql_round_trips: self.sql_round_trips.load(Ordering::SeqCst),
-            sql_bytes: self.sql_bytes.load(Ordering::SeqCst),
-            messages: self.messages.load(Ordering::SeqCst),
-            bytes: self.bytes.load(Ordering::SeqCst),
-        }
-    }
-
-    /// Adds the total to the history. Call it before the counts grow.
-    fn remember(&self, now: SystemTime) {
-        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
-        if history.last().is_none_or(|(last, _)| now >= *last + RESOLUTION) {
-            history.push((now, self.total()));
+    /// Adds the total to the history. Call it before the total grows.
+    fn remember(&mut self, now: SystemTime) {
+        if self.history.last().is_none_or(|(last, _)| now >= *last + RESOLUTION) {
+            self.history.push((now, self.total));
         }
     }
 
     fn during(&self, period: &Range<SystemTime>) -> Traffic {
-        let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
-        let total = self.total();
-        let at = |time| history.iter().find(|(noted, _)| *noted >= time).map_or(total, |(_, then)| *then);
+        let at = |time| {
+            self.history.iter().find(|(noted, _)| *noted >= time).map_or(self.total, |(_, then)| *then)
+        };
         at(period.end).since(at(period.start))
     }
 }
@@ -179,48 +166,71 @@ enum Side {
 }
 
 impl Conversation {
-    fn new(kind: Kind) -> Self {
-        match kind {
-            Kind::Postgres => Self::Postgres(postgres::Conversation::default()),
-            Kind::Grpc => Self::Grpc(grpc::Conversation::default()),
-        }
-    }
-
-    fn hear(&mut self, from: Side, bytes: &[u8], counts: &Counts) -> Result<(), Unclear> {
+    /// Reads data that one side has sent, and adds it to the counts.
+    fn hear(&mut self, from: Side, bytes: &[u8], counts: &mut Counts) {
+        counts.remember(SystemTime::now());
+        let total = &mut counts.total;
         let (heard, events, volume) = match (self, from) {
             (Self::Postgres(own), Side::Client) => {
                 own.client(bytes);
-                (Ok(0), &counts.sql_round_trips, &counts.sql_bytes)
+                (Ok(0), &mut total.sql_round_trips, &mut total.sql_bytes)
             }
             (Self::Postgres(own), Side::Server) => {
-                (own.server(bytes), &counts.sql_round_trips, &counts.sql_bytes)
+                (own.server(bytes), &mut total.sql_round_trips, &mut total.sql_bytes)
             }
-            (Self::Grpc(own), Side::Client) => (own.client(bytes), &counts.messages, &counts.bytes),
-            (Self::Grpc(own), Side::Server) => (own.server(bytes), &counts.messages, &counts.bytes),
+            (Self::Grpc(own), Side::Client) => (own.client(bytes), &mut total.messages, &mut total.bytes),
+            (Self::Grpc(own), Side::Server) => (own.server(bytes), &mut total.messages, &mut total.bytes),
         };
-        counts.remember(SystemTime::now());
-        events.fetch_add(heard?, Ordering::SeqCst);
-        volume.fetch_add(u64::try_from(bytes.len()).unwrap_or(u64::MAX), Ordering::SeqCst);
-        Ok(())
+
+        counts.unclear |= heard.is_err();
+        *events += heard.unwrap_or(0);
+        *volume += bytes.len() as u64;
     }
 }
 
-async fn forward(client: TcpStream, target: SocketAddr, kind: Kind, counts: Arc<Counts>) {
-    if let Err(error) = connect(client, target, kind, counts).await {
-        // Both processes see that their connection has ended.
-        tracing::debug!(%error, %target, "a forwarded connection ended");
-    }
+/// Starts a forwarder in front of the server at `url`. For each client it opens a connection to the server, and calls `serve`
+/// with both connections.
+pub(super) async fn forward<F>(
+    url: &str,
+    serve: impl Fn(TcpStream, TcpStream) -> F + Clone + Send + 'static,
+) -> Result<Forwarder, Failure>
+where
+    F: Future<Output = io::Result<()>> + Send + 'static,
+{
+    let target: SocketAddr =
+        host_and_port(url).parse().context("only an address of this machine can have a forwarder")?;
+    let started = Forwarder::start(move |client| {
+        let serve = serve.clone();
+        let served = async move {
+            let server = TcpStream::connect(target).await?;
+            client.set_nodelay(true)?;
+            server.set_nodelay(true)?;
+            serve(client, server).await
+        };
+        // After an error, both processes see that their connection has ended.
+        served.unwrap_or_else(move |error| tracing::debug!(%error, %target, "a forwarded connection ended"))
+    });
+    started.await.context("cannot start a forwarder")
 }
 
-async fn connect(client: TcpStream, target: SocketAddr, kind: Kind, counts: Arc<Counts>) -> io::Result<()> {
-    let server = TcpStream::connect(target).await?;
-    client.set_nodelay(true)?;
-    server.set_nodelay(true)?;
-    let conversation = Arc::new(Mutex::new(Conversation::new(kind)));
+async fn count(
+    client: TcpStream,
+    server: TcpStream,
+    kind: Kind,
+    counts: Arc<Mutex<Counts>>,
+) -> io::Result<()> {
+    let conversation = Mutex::new(match kind {
+        Kind::Postgres => Conversation::Postgres(postgres::Conversation::default()),
+        Kind::Grpc => Conversation::Grpc(grpc::Conversation::default()),
+    });
     let ((from_client, to_client), (from_server, to_server)) = (client.into_split(), server.into_split());
     let there = pump(from_client, to_server, Side::Client, &conversation, &counts);
     let back = pump(from_server, to_client, Side::Server, &conversation, &counts);
     tokio::try_join!(there, back).map(drop)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn pump(
@@ -228,7 +238,7 @@ async fn pump(
     mut write: OwnedWriteHalf,
     from: Side,
     conversation: &Mutex<Conversation>,
-    counts: &Counts,
+    counts: &Mutex<Counts>,
 ) -> io::Result<()> {
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
@@ -238,10 +248,7 @@ async fn pump(
         }
         let bytes = &buffer[..length];
         // Counted before it is forwarded, so that a request is always counted before its answer.
-        let heard = conversation.lock().unwrap_or_else(PoisonError::into_inner).hear(from, bytes, counts);
-        if heard.is_err() {
-            counts.unclear.store(true, Ordering::SeqCst);
-        }
+        lock(conversation).hear(from, bytes, &mut lock(counts));
         write.write_all(bytes).await?;
     }
 }
@@ -261,10 +268,10 @@ mod tests {
     #[test]
     fn traffic_before_and_after_a_period_is_left_out() {
         let at = |second| SystemTime::UNIX_EPOCH + Duration::from_secs(second);
-        let counts = Counts::default();
+        let mut counts = Counts::default();
         for (second, messages) in [(1, 1), (3, 10), (5, 100)] {
             counts.remember(at(second));
-            counts.messages.fetch_add(messages, Ordering::SeqCst);
+            counts.total.messages += messages;
         }
         assert_eq!(counts.during(&(at(2)..at(4))).messages, 10);
         assert_eq!(counts.during(&(at(2)..at(6))).messages, 110);

@@ -1,6 +1,7 @@
 //! One measurement: a new coordinator with its participants, the load, and what they cost.
 
 use std::collections::BTreeMap;
+use std::ops::AddAssign;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -25,12 +26,12 @@ pub(crate) struct System {
 }
 
 impl System {
-    /// Starts them, and waits until all are attached.
+    /// Starts the coordinator and the participants, and waits until all participants are attached.
     pub(crate) async fn start(place: &Place, participants: u16, wires: &mut Wires) -> Result<Self, Failure> {
         Self::start_with(place, participants, wires, None).await
     }
 
-    /// The same with certificates from this directory: `server.pem`, and one for each resource.
+    /// As [`start`](Self::start), with certificates from a directory: `server.pem`, and one for each resource.
     pub(crate) async fn start_with(
         place: &Place,
         participants: u16,
@@ -58,12 +59,13 @@ impl System {
         Ok(Self { coordinator, url, participants: all })
     }
 
-    /// The names of the resources.
-    pub(crate) fn resources(&self) -> Vec<String> {
-        self.participants.iter().map(|participant| participant.name().to_owned()).collect()
+    /// Transactions that have a branch at each participant, and do nothing there.
+    pub(crate) fn work(&self) -> SubmitWork {
+        let resources = self.participants.iter().map(|participant| participant.name().to_owned()).collect();
+        SubmitWork { coordinator: self.url.clone(), identity: None, resources, operation: NOTHING.to_owned() }
     }
 
-    /// Stops them cleanly.
+    /// Stops all processes cleanly.
     pub(crate) async fn stop(self) -> Result<(), Failure> {
         for participant in self.participants {
             participant.stop().await?;
@@ -80,7 +82,7 @@ pub(crate) struct Watched {
     over_time: bool,
 }
 
-/// Into how many steps the measured time is divided for the resident memory.
+/// The resident memory is read after each of this many equal steps of the measured time.
 const STEPS: u32 = 20;
 
 impl Watched {
@@ -110,38 +112,27 @@ impl Watched {
         self
     }
 
-    fn cpu(&self) -> BTreeMap<String, f64> {
-        let mut all = BTreeMap::new();
+    /// Reads a figure of each process, and sums it up by role. `read` gets the process id, and whether children count.
+    fn by_role<T: Default + AddAssign>(&self, read: fn(u32, bool) -> Option<T>) -> BTreeMap<String, T> {
+        let mut all = BTreeMap::<String, T>::new();
         for (role, pid, family) in &self.all {
-            if let Some(seconds) = usage::cpu_seconds(*pid, *family) {
-                *all.entry((*role).to_owned()).or_insert(0.0) += seconds;
+            if let Some(figure) = read(*pid, *family) {
+                *all.entry((*role).to_owned()).or_default() += figure;
             }
         }
         all
     }
 
-    /// The resident memory of all but PostgreSQL, now and after each step of this time.
+    /// Reads the resident memory of every role except PostgreSQL, now and after each step of `time`.
     async fn resident(&self, time: Duration) -> BTreeMap<String, Vec<f64>> {
         let mut all: BTreeMap<String, Vec<f64>> = BTreeMap::new();
         let began = Instant::now();
         for step in (0..=STEPS).filter(|_| self.over_time) {
             tokio::time::sleep_until((began + time * step / STEPS).into()).await;
-            let mut now = BTreeMap::new();
-            for (role, pid, _) in self.all.iter().filter(|(_, _, family)| !family) {
-                *now.entry(*role).or_insert(0) += usage::resident_memory(*pid).unwrap_or(0);
-            }
+            let now = self
+                .by_role(|pid, is_postgres| (!is_postgres).then(|| usage::resident_memory(pid).unwrap_or(0)));
             for (role, bytes) in now {
-                all.entry(role.to_owned()).or_default().push((usage::mib(bytes) * 10.0).round() / 10.0);
-            }
-        }
-        all
-    }
-
-    fn memory(&self) -> BTreeMap<String, u64> {
-        let mut all = BTreeMap::new();
-        for (role, pid, family) in &self.all {
-            if let Some(bytes) = usage::peak_memory(*pid, *family) {
-                *all.entry((*role).to_owned()).or_insert(0) += bytes;
+                all.entry(role).or_default().push((usage::mib(bytes) * 10.0).round() / 10.0);
             }
         }
         all
@@ -157,13 +148,11 @@ pub(crate) async fn measure(
 ) -> Result<Sample, Failure> {
     let told = Instant::now();
     load.tell(run)?;
-    let said = load.hear().await?;
-    let Report::Began = said else { return Err(load.unexpected(&said)) };
-    let before = watched.cpu();
+    load.expect(Report::Began).await?;
+    let before = watched.by_role(usage::cpu_seconds);
     let resident = watched.resident(run.measure).await;
-    let said = load.hear().await?;
-    let Report::Ending = said else { return Err(load.unexpected(&said)) };
-    let mut cpu = watched.cpu();
+    load.expect(Report::Ending).await?;
+    let mut cpu = watched.by_role(usage::cpu_seconds);
     for (role, seconds) in &mut cpu {
         *seconds -= before.get(role).copied().unwrap_or(0.0);
     }
@@ -173,15 +162,8 @@ pub(crate) async fn measure(
         Some(period) => wires.traffic(period)?,
         None => None,
     };
-    Ok(Sample {
-        measured,
-        lasted: told.elapsed(),
-        log_syncs_per_tx: None,
-        traffic,
-        cpu,
-        memory: watched.memory(),
-        resident,
-    })
+    let (lasted, memory) = (told.elapsed(), watched.by_role(usage::peak_memory));
+    Ok(Sample { measured, lasted, log_syncs_per_tx: None, traffic, cpu, memory, resident })
 }
 
 /// The size of one measurement.
@@ -197,8 +179,8 @@ pub(crate) struct Size {
     pub(crate) done_min: u64,
 }
 
-/// Measures with a coordinator of its own. The log's forced writes are counted from its start to its end. `work` is
-/// derived from that for branches that do nothing.
+/// Starts a coordinator, measures a load, and stops the coordinator. The log's forced writes are counted over the
+/// coordinator's whole life. `work` makes the load from transactions whose branches do nothing.
 pub(crate) async fn measure_life(
     place: &Place,
     load: &mut Process,
@@ -208,21 +190,7 @@ pub(crate) async fn measure_life(
 ) -> Result<Sample, Failure> {
     let before = place.forces().await?;
     let system = System::start(place, size.participants, wires).await?;
-    let work = work(SubmitWork {
-        coordinator: system.url.clone(),
-        identity: None,
-        resources: system.resources(),
-        operation: NOTHING.to_owned(),
-    });
-    let in_flight = usize::try_from(size.in_flight).unwrap_or(usize::MAX);
-    let run = Run {
-        work,
-        in_flight,
-        warm_up: warm_up(size.measure),
-        measure: size.measure,
-        done_min: size.done_min,
-        statements: None,
-    };
+    let run = Run::new(work(system.work()), size.in_flight as usize, size.measure, size.done_min);
     let watched = Watched::default().process("load", load.pid()).system(&system, place);
     let mut sample = measure(load, &run, &watched, wires).await?;
     system.stop().await?;
@@ -230,9 +198,4 @@ pub(crate) async fn measure_life(
         sample.set_log_syncs(after - before);
     }
     Ok(sample)
-}
-
-/// The duration of the warm-up before a measurement.
-pub(crate) fn warm_up(measure: Duration) -> Duration {
-    measure / 4
 }

@@ -112,6 +112,18 @@ pub(crate) struct Run {
     pub(crate) statements: Option<[Vec<String>; 2]>,
 }
 
+impl Run {
+    /// A measurement of this duration, after the usual warm-up.
+    pub(crate) fn new(work: Work, in_flight: usize, measure: Duration, done_min: u64) -> Self {
+        Self { work, in_flight, warm_up: warm_up(measure), measure, done_min, statements: None }
+    }
+}
+
+/// The duration of the warm-up before a measurement of this duration.
+pub(crate) fn warm_up(measure: Duration) -> Duration {
+    measure / 4
+}
+
 /// Orders for a process that opens transactions.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct OpenerOrders {
@@ -204,11 +216,8 @@ pub(crate) enum Work {
     Submit(SubmitWork),
     /// The same with unary calls.
     UnarySubmit(SubmitWork),
-    /// Unary calls that do nothing: the health check of this coordinator.
-    Nothing {
-        /// The coordinator.
-        coordinator: String,
-    },
+    /// Unary calls that do nothing: health checks of the coordinator at this URL.
+    Nothing { coordinator: String },
     /// Rows of the decision log, written without a coordinator.
     Rows(RowsWork),
     /// Transfers between two banks, with the SDK.
@@ -219,8 +228,8 @@ pub(crate) enum Work {
     OneProcess(OneProcessWork),
     /// Transfers in two nested local transactions.
     Nested(NestedWork),
-    /// The same two updates in one local transaction.
-    OneDatabase(OneDatabaseWork),
+    /// The same two updates in one local transaction, in the database `bank`.
+    OneDatabase { bank: String, connections: u32 },
     /// Transactions with one branch, which are decided in the branch's own database.
     OneBranch(OneBranchWork),
 }
@@ -323,15 +332,6 @@ pub(crate) struct NestedWork {
     pub(crate) through_gateway: bool,
 }
 
-/// Transfers within one database.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct OneDatabaseWork {
-    /// The database.
-    pub(crate) bank: String,
-    /// Connections to it.
-    pub(crate) connections: u32,
-}
-
 /// Transactions with one branch, at a bank that has a marker table.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct OneBranchWork {
@@ -418,13 +418,6 @@ pub(crate) fn per_second(count: u64, seconds: f64) -> f64 {
     count as f64 / seconds.max(f64::MIN_POSITIVE)
 }
 
-impl Measured {
-    /// `done` per second.
-    pub(crate) fn per_second(&self) -> f64 {
-        per_second(self.done, self.seconds)
-    }
-}
-
 /// Results of the transactions that began in one phase.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PhaseMeasured {
@@ -459,12 +452,8 @@ pub(crate) struct FloodMeasured {
     pub(crate) committed: u64,
     /// Calls that were shed in that time: refused with a time to wait, and nothing happened.
     pub(crate) shed: u64,
-    /// Calls of the whole run, warm-up and end included.
-    pub(crate) offered_in_all: u64,
-    /// Commits of the whole run.
+    /// Commits of the whole run, warm-up and end included.
     pub(crate) committed_in_all: u64,
-    /// Calls that were shed in the whole run.
-    pub(crate) shed_in_all: u64,
     /// Calls of the whole run with another answer.
     pub(crate) errors: u64,
     /// The text of the first error.

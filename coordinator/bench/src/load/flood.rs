@@ -124,7 +124,6 @@ impl Course {
         let first = stream.submit(due.len())?;
         for (at, call) in due.iter().zip(first..) {
             self.waiting.insert(call, *at);
-            self.tally.counts.offered_in_all += 1;
             self.tally.counts.offered += u64::from(self.is_measured(*at));
         }
         Ok(())
@@ -151,7 +150,6 @@ impl Course {
                     &mut tally.commit_latencies
                 }
                 Answered::Shed => {
-                    tally.counts.shed_in_all += 1;
                     tally.counts.shed += is_in_time;
                     &mut tally.shed_latencies
                 }
@@ -185,9 +183,7 @@ impl Tally {
         own.offered += more.offered;
         own.committed += more.committed;
         own.shed += more.shed;
-        own.offered_in_all += more.offered_in_all;
         own.committed_in_all += more.committed_in_all;
-        own.shed_in_all += more.shed_in_all;
         own.errors += more.errors;
         own.unanswered += more.unanswered;
         own.first_error = own.first_error.take().or(more.first_error);

@@ -1,8 +1,9 @@
-//! What a service does that uses two-phase commit without a coordinator: the same statements with the same driver, and one
-//! connection for each branch, which it keeps through both phases. It changes both banks at once or one after the other,
-//! and prepares and commits both at once. It writes its decisions one by one or in groups. Also the same two updates in a
-//! single database.
+//! A service that does two-phase commit by hand, without a coordinator, for comparison. It runs the same statements
+//! with the same driver, and keeps one connection for each branch through both phases. It changes both banks at once or
+//! one after the other, and prepares and commits both at once. It writes its decisions one by one or in groups. A
+//! second service here makes the same two updates in a single database.
 
+use pactum::BoxError;
 use pactum_terminal::Failure;
 use sqlx::pool::PoolConnection;
 use sqlx::{AssertSqlSafe, PgPool, Postgres};
@@ -10,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
 use super::worker::Worker;
-use crate::harness::wire::{HandWrittenWork, OneDatabaseWork};
+use crate::harness::wire::HandWrittenWork;
 use crate::participant::bank::{Change, Script, Transfers, UPDATE, pool};
 
 /// The table in which the safe variant writes its decisions: one row for each committed transaction.
@@ -19,28 +20,30 @@ pub(crate) const DECISIONS: &str = "CREATE TABLE hand_written_decisions (gid uui
 pub(crate) const FORGET: &str = "TRUNCATE hand_written_decisions";
 /// The decision is durable when this returns.
 const DECIDE: &str = "INSERT INTO hand_written_decisions (gid) VALUES ($1)";
-/// The same for several decisions.
+/// Writes several decisions in one statement.
 const DECIDE_ALL: &str = "INSERT INTO hand_written_decisions (gid) SELECT * FROM unnest($1::uuid[])";
 /// The most decisions in a group.
 const GROUP_MAX: usize = 1024;
 /// The most connections for decisions in a bank's database, beside those for its accounts.
 const DECIDING_MAX: u32 = 16;
 
-/// The pools of a service that does two-phase commit by itself.
-pub(crate) struct Pools {
+/// A service that does two-phase commit by itself. Its clones share the pools.
+#[derive(Clone)]
+pub(crate) struct HandWritten {
     banks: [PgPool; 2],
     decisions: Decisions,
     in_turn: bool,
     accounts: Option<u32>,
+    scripts: [Script; 2],
 }
 
 /// How decisions are written.
 #[derive(Clone)]
 enum Decisions {
-    /// Not at all. After a crash it is not known what to do with the prepared branches.
+    /// Decisions are not written. After a crash, nobody knows what to do with the prepared branches.
     None,
     Each(PgPool),
-    /// By a task that writes all that wait as one statement.
+    /// One task collects the waiting decisions, and writes them in one statement.
     Grouped(mpsc::Sender<Waiting>),
 }
 
@@ -49,19 +52,15 @@ type Waiting = (Uuid, oneshot::Sender<Option<String>>);
 
 impl Decisions {
     /// The decision is durable when this returns.
-    async fn write(&self, transaction: Uuid) -> Result<(), String> {
+    async fn write(&self, transaction: Uuid) -> Result<(), BoxError> {
         match self {
             Self::None => Ok(()),
-            Self::Each(pool) => {
-                let written = sqlx::query(DECIDE).bind(transaction).execute(pool).await;
-                written.map(drop).map_err(|error| error.to_string())
-            }
+            Self::Each(pool) => Ok(sqlx::query(DECIDE).bind(transaction).execute(pool).await.map(drop)?),
             Self::Grouped(writer) => {
                 let (answer, written) = oneshot::channel();
-                // If the writer has ended, so has the other side of the answer.
+                // If the writer has ended, `answer` is dropped, and the wait below reports the error.
                 writer.send((transaction, answer)).await.ok();
-                let error = written.await.map_err(|error| error.to_string())?;
-                error.map_or(Ok(()), Err)
+                written.await?.map_or(Ok(()), |error| Err(error.into()))
             }
         }
     }
@@ -81,9 +80,9 @@ async fn write_groups(pool: PgPool, mut waiting: mpsc::Receiver<Waiting>) {
     pool.close().await;
 }
 
-impl Pools {
-    /// Connects.
-    pub(crate) async fn open(work: &HandWrittenWork) -> Result<Self, Failure> {
+impl HandWritten {
+    /// Opens the connections to both banks, and those for the decisions.
+    pub(crate) async fn open(work: &HandWrittenWork, scripts: [Script; 2]) -> Result<Self, Failure> {
         let banks =
             [pool(&work.banks[0], work.connections).await?, pool(&work.banks[1], work.connections).await?];
         let decisions = match &work.decisions {
@@ -98,19 +97,7 @@ impl Pools {
             Some(url) => Decisions::Each(pool(url, work.connections).await?),
             None => Decisions::None,
         };
-        Ok(Self { banks, decisions, in_turn: work.in_turn, accounts: work.accounts })
-    }
-
-    /// The concurrent tasks of the service.
-    pub(crate) fn workers(&self, in_flight: usize, scripts: &[Script; 2]) -> Vec<HandWritten> {
-        let worker = |place| HandWritten {
-            banks: self.banks.clone(),
-            decisions: self.decisions.clone(),
-            in_turn: self.in_turn,
-            transfers: Transfers::new(place, in_flight).hot(self.accounts),
-            scripts: scripts.clone(),
-        };
-        (0..in_flight).map(worker).collect()
+        Ok(Self { banks, decisions, in_turn: work.in_turn, accounts: work.accounts, scripts })
     }
 
     /// Closes all connections. The servers' statistics are read after that.
@@ -124,25 +111,15 @@ impl Pools {
     }
 }
 
-/// One task of the service.
-pub(crate) struct HandWritten {
-    banks: [PgPool; 2],
-    decisions: Decisions,
-    in_turn: bool,
-    transfers: Transfers,
-    scripts: [Script; 2],
-}
-
 impl Worker for HandWritten {
-    async fn once(&mut self) -> Result<u64, String> {
+    async fn once(&mut self, transfers: Transfers) -> Result<u64, BoxError> {
         let transaction = Uuid::now_v7();
-        let [from, to] = self.transfers.draw();
+        let [from, to] = transfers.hot(self.accounts).draw();
         let first = Branch::change(&self.banks[0], transaction, &self.scripts[0], from);
         let second = Branch::change(&self.banks[1], transaction, &self.scripts[1], to);
         let (one, other) = if self.in_turn {
             // All transfers lock in the same order, so there is no deadlock.
-            let one = first.await.map_err(|error| error.to_string())?;
-            let other = second.await.map_err(|error| error.to_string())?;
+            let (one, other) = (first.await?, second.await?);
             tokio::join!(one.prepare(), other.prepare())
         } else {
             tokio::join!(async { first.await?.prepare().await }, async { second.await?.prepare().await })
@@ -151,15 +128,15 @@ impl Worker for HandWritten {
             (Ok(one), Ok(other)) => (one, other),
             (Ok(prepared), Err(error)) | (Err(error), Ok(prepared)) => {
                 prepared.end("ROLLBACK PREPARED").await.ok();
-                return Err(error.to_string());
+                return Err(error.into());
             }
-            (Err(error), Err(_)) => return Err(error.to_string()),
+            (Err(error), Err(_)) => return Err(error.into()),
         };
         // After an error it is unknown whether the decision was written. Both branches stay prepared, and the audit finds
         // them.
         self.decisions.write(transaction).await?;
         let (one, other) = tokio::join!(one.end("COMMIT PREPARED"), other.end("COMMIT PREPARED"));
-        one.and(other).map(|()| 1).map_err(|error| error.to_string())
+        Ok(one.and(other).map(|()| 1)?)
     }
 }
 
@@ -173,7 +150,7 @@ struct Branch {
 impl Drop for Branch {
     fn drop(&mut self) {
         if !self.is_prepared {
-            // A transaction may still be open on it, so it must not be used again.
+            // A transaction may still be open on the connection, so the connection must not return to the pool.
             self.connection.close_on_drop();
         }
     }
@@ -201,31 +178,17 @@ impl Branch {
     }
 }
 
-/// Tasks of a service whose accounts are all in one database.
-pub(crate) async fn in_one_database(
-    work: &OneDatabaseWork,
-    in_flight: usize,
-) -> Result<Vec<OneDatabase>, Failure> {
-    let bank = pool(&work.bank, work.connections).await?;
-    let worker = |place| OneDatabase { bank: bank.clone(), transfers: Transfers::new(place, in_flight) };
-    Ok((0..in_flight).map(worker).collect())
-}
-
-/// One task of that service.
-pub(crate) struct OneDatabase {
-    bank: PgPool,
-    transfers: Transfers,
-}
+/// A service whose accounts are all in one database.
+#[derive(Clone)]
+pub(crate) struct OneDatabase(pub(crate) PgPool);
 
 impl Worker for OneDatabase {
-    async fn once(&mut self) -> Result<u64, String> {
-        let moved = async {
-            let mut local = self.bank.begin().await?;
-            for Change { account, amount } in self.transfers.draw() {
-                sqlx::query(UPDATE).bind(amount).bind(account).execute(&mut *local).await?;
-            }
-            local.commit().await
-        };
-        moved.await.map(|()| 1).map_err(|error: sqlx::Error| error.to_string())
+    async fn once(&mut self, transfers: Transfers) -> Result<u64, BoxError> {
+        let mut local = self.0.begin().await?;
+        for Change { account, amount } in transfers.draw() {
+            sqlx::query(UPDATE).bind(amount).bind(account).execute(&mut *local).await?;
+        }
+        local.commit().await?;
+        Ok(1)
     }
 }

@@ -12,17 +12,22 @@ use crate::participant::NOT_STARTED;
 use crate::participant::bank::{Change, Script, Transfers, UPDATE, pool};
 use crate::report::conflicts::Conflicts;
 
-/// The service.
+/// The service. Its clones share the coordinator and the databases, and count their conflicts separately.
+#[derive(Clone)]
 pub(crate) struct Service {
-    pactum: Pactum,
+    pub(crate) pactum: Pactum,
     banks: [PostgresResource; 2],
     way: Way,
+    /// If this is set, all transfers share this many accounts of each bank, and a failed transfer is counted in
+    /// `conflicts`. Otherwise a failed transfer is an error.
     accounts: Option<u32>,
+    scripts: [Script; 2],
+    conflicts: Conflicts,
 }
 
 impl Service {
     /// Starts the coordinator, and connects to the banks.
-    pub(crate) async fn open(work: &OneProcessWork) -> Result<Self, Failure> {
+    pub(crate) async fn open(work: &OneProcessWork, scripts: [Script; 2]) -> Result<Self, Failure> {
         let order = if work.is_unordered { CommitOrder::None } else { CommitOrder::default() };
         let pactum = Pactum::embedded_strict_with(work.log.as_str())
             .commit_order(order)
@@ -31,7 +36,7 @@ impl Service {
             .context("the service could not be started")?;
         let mut banks = Vec::new();
         for (name, url) in ["bank-1", "bank-2"].into_iter().zip(&work.banks) {
-            // Statements have connections of their own.
+            // Submitted statements use separate connections, so the pool needs only one.
             let connections = if work.way == Way::Statements { 1 } else { work.connections };
             let bank = if work.owns_sessions {
                 with_owned_sessions(&pactum, name, url, connections).await?
@@ -41,37 +46,9 @@ impl Service {
             banks.push(bank);
         }
         let Ok(banks) = banks.try_into() else { return Err(Failure::failed("there must be two banks")) };
-        Ok(Self { pactum, banks, way: work.way, accounts: work.accounts })
+        let (way, accounts) = (work.way, work.accounts);
+        Ok(Self { pactum, banks, way, accounts, scripts, conflicts: Conflicts::default() })
     }
-
-    /// The concurrent tasks of the service.
-    pub(crate) fn workers(&self, in_flight: usize, scripts: &[Script; 2]) -> Vec<Transferring> {
-        let worker = |place| Transferring {
-            pactum: self.pactum.clone(),
-            banks: self.banks.clone(),
-            way: self.way,
-            transfers: Transfers::new(place, in_flight).hot(self.accounts),
-            scripts: scripts.clone(),
-            conflicts: self.accounts.map(|_| Conflicts::default()),
-        };
-        (0..in_flight).map(worker).collect()
-    }
-
-    /// Stops the coordinator and the participants.
-    pub(crate) async fn close(self) {
-        self.pactum.shutdown().await;
-    }
-}
-
-/// One task of the service.
-pub(crate) struct Transferring {
-    pactum: Pactum,
-    banks: [PostgresResource; 2],
-    way: Way,
-    transfers: Transfers,
-    scripts: [Script; 2],
-    /// Only on hot rows. Elsewhere a transfer that fails is an error.
-    conflicts: Option<Conflicts>,
 }
 
 /// Adds a bank, and opens all of its sessions now, as [`pool`] does.
@@ -107,9 +84,9 @@ async fn change(
     Ok(script.run(change, &mut branch).await?)
 }
 
-impl Worker for Transferring {
-    async fn once(&mut self) -> Result<u64, String> {
-        let [(one, from), (other, to)] = self.transfers.draw_in_order();
+impl Worker for Service {
+    async fn once(&mut self, transfers: Transfers) -> Result<u64, BoxError> {
+        let [(one, from), (other, to)] = transfers.hot(self.accounts).draw_in_order();
         let (debit, credit) = (&self.scripts[one], &self.scripts[other]);
         let (one, other, way) = (&self.banks[one], &self.banks[other], self.way);
         let runs = AtomicU64::new(0);
@@ -133,23 +110,23 @@ impl Worker for Transferring {
             Ok(())
         };
         let done: Result<(), BoxError> = self.pactum.atomic(moving).await;
-        if let Some(conflicts) = &mut self.conflicts {
-            conflicts.repeated_runs += runs.into_inner().saturating_sub(1);
+        if self.accounts.is_some() {
+            self.conflicts.repeated_runs += runs.into_inner().saturating_sub(1);
             if let Err(error) = &done
                 && error
                     .downcast_ref::<pactum::TransactionError>()
                     .is_none_or(|error| error.certainty() == Certainty::DidNotHappen)
             {
-                conflicts.failed += 1;
-                conflicts.first_failure.get_or_insert_with(|| error.to_string());
+                self.conflicts.failed += 1;
+                self.conflicts.first_failure.get_or_insert_with(|| error.to_string());
                 return Ok(0);
             }
         }
-        done.map(|()| 1).map_err(|error| error.to_string())
+        done.map(|()| 1)
     }
 
     fn conflicts(&self) -> Conflicts {
-        self.conflicts.clone().unwrap_or_default()
+        self.conflicts.clone()
     }
 }
 

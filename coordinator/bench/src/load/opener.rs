@@ -20,7 +20,7 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 use uuid::Uuid;
 
-use super::submit::channel;
+use super::submit::{self, channel};
 use crate::harness::wire::{Open, OpenerOrders, Report, UNCLEAR};
 
 const BROKE_OFF: &str = "a task that opens transactions failed";
@@ -100,12 +100,7 @@ async fn begin(
             timeout: Some(TIMEOUT),
             ..v1::BeginRequest::default()
         };
-        let answer = client.begin(request).await;
-        let answer = answer.context("cannot begin a transaction")?;
-        let id = answer
-            .into_inner()
-            .id
-            .ok_or_else(|| Failure::failed("the answer to Begin has no transaction id"))?;
+        let id = submit::begin(&mut client, request).await?;
         for queue in &queues {
             let sent = queue.send(id.clone()).await;
             sent.context("a participant has stopped")?;

@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use pactum::{Outcome, Pactum};
+use pactum::Outcome;
 use pactum_sandbox::{Parent, report};
 use pactum_terminal::{Context as _, Failure};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::submit::connect;
-use crate::harness::wire::{Phase, PhaseMeasured, PhasedOrders, Report, SubmitWork, Turn, UNCLEAR};
+use super::submit::Submitter;
+use crate::harness::wire::{Phase, PhaseMeasured, PhasedOrders, Report, Turn, UNCLEAR};
 use crate::report::latencies::Latencies;
 
 /// Instead of a phase: no more transactions begin.
@@ -23,12 +23,12 @@ const ERROR_PAUSE: Duration = Duration::from_millis(10);
 /// Starts the load, follows the orders about phases, and reports at the end.
 pub(crate) async fn run(orders: PhasedOrders, parent: &mut Parent) -> Result<(), Failure> {
     let PhasedOrders { work, in_flight } = orders;
-    let pactum = connect(&work.coordinator).await?;
+    let application = Submitter::open(work).await?;
     let phases = Phase::ALL.iter().map(|_| Mutex::default()).collect();
-    let shared = Arc::new(Shared { work, phase: AtomicUsize::new(0), phases });
+    let shared = Arc::new(Shared { application, phase: AtomicUsize::new(0), phases });
     let mut workers = JoinSet::new();
     for _ in 0..in_flight {
-        workers.spawn(work_on(pactum.clone(), Arc::clone(&shared)));
+        workers.spawn(work_on(Arc::clone(&shared)));
     }
     report(&Report::READY);
     let (mut present, mut since) = (0, Instant::now());
@@ -63,7 +63,7 @@ pub(crate) async fn run(orders: PhasedOrders, parent: &mut Parent) -> Result<(),
 
 /// State that the workers share.
 struct Shared {
-    work: SubmitWork,
+    application: Submitter,
     phase: AtomicUsize,
     phases: Vec<Mutex<Tally>>,
 }
@@ -113,18 +113,14 @@ impl Tally {
     }
 }
 
-async fn work_on(pactum: Pactum, shared: Arc<Shared>) {
+async fn work_on(shared: Arc<Shared>) {
     loop {
         let phase = shared.phase.load(Ordering::Relaxed);
         if phase == ENDING {
             return;
         }
         let began = Instant::now();
-        let mut submit = pactum.submit();
-        for resource in &shared.work.resources {
-            submit = submit.operation(resource, &shared.work.operation, Vec::new());
-        }
-        let answer = submit.await;
+        let answer = shared.application.submit().await;
         let is_error = answer.is_err();
         shared.tally(phase).add(answer, began.elapsed());
         if is_error {

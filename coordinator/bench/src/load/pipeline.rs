@@ -1,7 +1,6 @@
 //! A stream of calls as the SDK opens it, but without the SDK's extra work: no call is repeated, and each is sent at
 //! once.
 
-use pactum_core::id::Gid;
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_answer::Answer;
 use pactum_proto::v1::pipeline_call::Call;
@@ -10,9 +9,8 @@ use pactum_terminal::{Context as _, Failure};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
-use uuid::Uuid;
 
-use super::submit::channel_as;
+use super::submit::{Requests, channel_as};
 use crate::harness::wire::SubmitWork;
 
 /// The protocol's limit for calls in a message.
@@ -27,8 +25,7 @@ pub(crate) struct Pipeline {
     /// times the length of a run.
     requests: mpsc::UnboundedSender<v1::PipelineRequest>,
     answers: Streaming<v1::PipelineResponse>,
-    incarnation: Vec<u8>,
-    operations: Vec<v1::Operation>,
+    submits: Requests,
     next_call: u64,
 }
 
@@ -59,41 +56,20 @@ impl Pipeline {
                 _ => {}
             }
         };
-        let operations = work.resources.iter().zip(1..).map(|(resource, branch)| v1::Operation {
-            branch,
-            resource: resource.clone(),
-            name: work.operation.clone(),
-            payload: Vec::new(),
-        });
-        Ok(Self { requests, answers, incarnation, operations: operations.collect(), next_call: 0 })
+        Ok(Self { requests, answers, submits: Requests::new(work, incarnation), next_call: 0 })
     }
 
     /// Submits this many new transactions. Returns the number of the first call; the others follow it.
     pub(crate) fn submit(&mut self, count: usize) -> Result<u64, Failure> {
-        let first = self.next_call;
-        let mut left = count;
-        while left > 0 {
-            let now = left.min(BATCH_MAX);
-            let calls = (0..now).map(|_| self.call()).collect();
-            left -= now;
+        let (first, end) = (self.next_call, self.next_call + count as u64);
+        self.next_call = end;
+        for start in (first..end).step_by(BATCH_MAX) {
+            let call =
+                |call_id| v1::PipelineCall { call_id, call: Some(Call::Submit(self.submits.submit())) };
+            let calls = (start..end).take(BATCH_MAX).map(call).collect();
             self.requests.send(v1::PipelineRequest { calls }).context("the coordinator closed the stream")?;
         }
         Ok(first)
-    }
-
-    fn call(&mut self) -> v1::PipelineCall {
-        let gid = Gid::from_uuid(Uuid::now_v7());
-        let submit = v1::SubmitRequest {
-            id: Some(v1::TransactionId {
-                incarnation: self.incarnation.clone(),
-                gid: gid.as_uuid().as_bytes().to_vec(),
-            }),
-            operations: self.operations.clone(),
-            ..v1::SubmitRequest::default()
-        };
-        let call_id = self.next_call;
-        self.next_call += 1;
-        v1::PipelineCall { call_id, call: Some(Call::Submit(submit)) }
     }
 
     /// Waits for answers. Cancel-safe.

@@ -1,17 +1,15 @@
 //! The ceiling: rows like those of a coordinator, written to the same table with the same indexes by the same driver,
 //! and nothing else.
 
-use std::str::FromStr as _;
-
-use pactum_terminal::{Context as _, Failure};
-use sqlx::postgres::PgConnectOptions;
-use sqlx::{ConnectOptions as _, PgConnection};
+use pactum::BoxError;
+use pactum_terminal::Failure;
+use sqlx::PgConnection;
 use uuid::Uuid;
 
 use super::worker::Worker;
+use crate::harness::place::connect;
 use crate::harness::wire::RowsWork;
-
-const UNREACHABLE: &str = "cannot connect to the log's server";
+use crate::participant::bank::Transfers;
 
 /// Without fence, floor, handling of conflicts, and answers. A decision log needs these, and they count as Pactum's
 /// cost.
@@ -21,11 +19,10 @@ SELECT * FROM unnest($1::uuid[], $2::uuid[], $3::int8[], $4::text[], $5::text[],
 
 /// Writers, each with a connection.
 pub(crate) async fn workers(work: &RowsWork, connections: usize) -> Result<Vec<Rows>, Failure> {
-    let options = PgConnectOptions::from_str(&work.url).context(UNREACHABLE)?;
     let mut workers = Vec::with_capacity(connections);
     for _ in 0..connections {
         workers.push(Rows {
-            connection: options.connect().await.context(UNREACHABLE)?,
+            connection: connect(&work.url).await?,
             incarnation: Uuid::new_v4(),
             number: 0,
             work: work.clone(),
@@ -43,7 +40,7 @@ pub(crate) struct Rows {
 }
 
 impl Worker for Rows {
-    async fn once(&mut self) -> Result<u64, String> {
+    async fn once(&mut self, _: Transfers) -> Result<u64, BoxError> {
         let RowsWork { batch, branches, details, .. } = &self.work;
         let first = self.number + 1;
         let numbers: Vec<i64> = (first..).take(*batch).collect();
@@ -58,8 +55,7 @@ impl Worker for Rows {
             .bind(vec![branches.as_str(); *batch])
             .bind(vec![details.as_str(); *batch])
             .execute(&mut self.connection)
-            .await
-            .map_err(|error| error.to_string())?;
+            .await?;
         Ok(written.rows_affected())
     }
 }

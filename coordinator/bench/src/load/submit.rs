@@ -1,8 +1,7 @@
-//! Transactions whose branches do nothing, with the SDK and with unary calls as any language can make them. Also unary
-//! calls that do nothing.
+//! Loads that submit transactions: with the SDK, or with unary calls as any language can make them. For comparison,
+//! there is also a load of unary calls that do nothing.
 
-use pactum::{Outcome, Pactum};
-use pactum_core::id::Gid;
+use pactum::{BoxError, CommitError, Outcome, Pactum};
 use pactum_proto::v1;
 use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
 use pactum_terminal::{Context as _, Failure};
@@ -21,69 +20,67 @@ const NO_CONNECTION: &str = "cannot connect to the coordinator";
 /// Connections for unary calls. A single one would be served by one core.
 const CONNECTIONS: usize = 2;
 
-/// An application with one handle of the SDK, and many tasks.
-pub(crate) async fn workers(work: &SubmitWork, in_flight: usize) -> Result<Vec<Submitter>, Failure> {
-    let pactum = connect(&work.coordinator).await?;
-    let worker = || Submitter {
-        pactum: pactum.clone(),
-        resources: work.resources.clone(),
-        operation: work.operation.clone(),
-    };
-    Ok((0..in_flight).map(|_| worker()).collect())
-}
-
-/// One task of the application.
+/// An application that submits transactions whose branches do nothing. Its clones share one connection.
+#[derive(Clone)]
 pub(crate) struct Submitter {
     pactum: Pactum,
-    resources: Vec<String>,
-    operation: String,
+    work: SubmitWork,
+}
+
+impl Submitter {
+    pub(crate) async fn open(work: SubmitWork) -> Result<Self, Failure> {
+        Ok(Self { pactum: connect(&work.coordinator).await?, work })
+    }
+
+    /// Submits one transaction with a branch at each resource.
+    pub(crate) async fn submit(&self) -> Result<Outcome, CommitError> {
+        let mut submit = self.pactum.submit();
+        for resource in &self.work.resources {
+            submit = submit.operation(resource, &self.work.operation, Vec::new());
+        }
+        submit.await
+    }
 }
 
 impl Worker for Submitter {
-    async fn once(&mut self) -> Result<u64, String> {
-        let mut submit = self.pactum.submit();
-        for resource in &self.resources {
-            submit = submit.operation(resource, &self.operation, Vec::new());
-        }
-        match (submit.await, self.operation.as_str()) {
-            (Ok(Outcome::Aborted { .. }), REFUSE)
-            | (Ok(Outcome::Committed { read_only: true, .. }), READ) => Ok(1),
-            (Ok(Outcome::Committed { read_only: false, .. }), operation) if operation != READ => Ok(1),
-            (Ok(other), _) => Err(format!("{other:?}")),
-            (Err(error), _) => Err(error.to_string()),
+    async fn once(&mut self, _: Transfers) -> Result<u64, BoxError> {
+        match (self.submit().await?, self.work.operation.as_str()) {
+            (Outcome::Aborted { .. }, REFUSE) | (Outcome::Committed { read_only: true, .. }, READ) => Ok(1),
+            (other, READ) => Err(format!("{other:?}").into()),
+            (outcome, _) => written(&outcome),
         }
     }
 }
 
-/// An application that makes transfers.
-pub(crate) async fn transfers(work: &TransferWork, in_flight: usize) -> Result<Vec<Transferring>, Failure> {
-    let pactum = connect(&work.coordinator).await?;
-    let worker = |place| Transferring {
-        pactum: pactum.clone(),
-        banks: work.banks.clone(),
-        transfers: Transfers::new(place, in_flight),
-    };
-    Ok((0..in_flight).map(worker).collect())
-}
-
-/// One task of that application.
+/// An application that submits transfers. Its clones share one connection.
+#[derive(Clone)]
 pub(crate) struct Transferring {
     pactum: Pactum,
     banks: [String; 2],
-    transfers: Transfers,
+}
+
+impl Transferring {
+    pub(crate) async fn open(work: TransferWork) -> Result<Self, Failure> {
+        Ok(Self { pactum: connect(&work.coordinator).await?, banks: work.banks })
+    }
 }
 
 impl Worker for Transferring {
-    async fn once(&mut self) -> Result<u64, String> {
+    async fn once(&mut self, transfers: Transfers) -> Result<u64, BoxError> {
         let mut submit = self.pactum.submit();
-        for (bank, change) in self.banks.iter().zip(self.transfers.draw()) {
+        for (bank, change) in self.banks.iter().zip(transfers.draw()) {
             submit = submit.operation(bank, MOVE, change.payload());
         }
-        match submit.await {
-            Ok(Outcome::Committed { read_only: false, .. }) => Ok(1),
-            Ok(other) => Err(format!("{other:?}")),
-            Err(error) => Err(error.to_string()),
-        }
+        written(&submit.await?)
+    }
+}
+
+/// Counts a transaction that has committed a write as one unit of work. Any other outcome is an error.
+pub(crate) fn written(outcome: &Outcome) -> Result<u64, BoxError> {
+    if let Outcome::Committed { read_only: false, .. } = outcome {
+        Ok(1)
+    } else {
+        Err(format!("{outcome:?}").into())
     }
 }
 
@@ -92,70 +89,77 @@ pub(crate) async fn connect(coordinator: &str) -> Result<Pactum, Failure> {
     Pactum::connect(coordinator.to_owned()).await.context(NO_CONNECTION)
 }
 
-/// Callers without the SDK.
-pub(crate) async fn unary(work: &SubmitWork, in_flight: usize) -> Result<Vec<UnarySubmitter>, Failure> {
-    let channels = channels(&work.coordinator).await?;
-    let mut workers = Vec::with_capacity(in_flight);
-    let begun = TransactionsServiceClient::new(channels[0].clone()).begin(v1::BeginRequest::default()).await;
-    let begun = begun.context("the coordinator did not begin a transaction")?;
-    let id =
-        begun.into_inner().id.ok_or_else(|| Failure::failed("the answer to Begin has no transaction id"))?;
-    for place in 0..in_flight {
+/// Makes the requests of an application that does not use the SDK.
+#[derive(Clone, Debug)]
+pub(crate) struct Requests {
+    /// The coordinator's incarnation, which is part of each transaction's id.
+    incarnation: Vec<u8>,
+    operations: Vec<v1::Operation>,
+}
+
+impl Requests {
+    pub(crate) fn new(work: &SubmitWork, incarnation: Vec<u8>) -> Self {
         let operations = work.resources.iter().zip(1..).map(|(resource, branch)| v1::Operation {
             branch,
             resource: resource.clone(),
             name: work.operation.clone(),
             payload: Vec::new(),
         });
-        workers.push(UnarySubmitter {
-            client: TransactionsServiceClient::new(channels[place % CONNECTIONS].clone()),
-            incarnation: id.incarnation.clone(),
-            operations: operations.collect(),
-        });
+        Self { incarnation, operations: operations.collect() }
     }
-    Ok(workers)
+
+    /// The request to submit a new transaction.
+    pub(crate) fn submit(&self) -> v1::SubmitRequest {
+        let gid = Uuid::now_v7().as_bytes().to_vec();
+        let id = Some(v1::TransactionId { incarnation: self.incarnation.clone(), gid });
+        v1::SubmitRequest { id, operations: self.operations.clone(), ..v1::SubmitRequest::default() }
+    }
 }
 
-/// One caller without the SDK.
+/// Begins a transaction without the SDK, and returns its id.
+pub(crate) async fn begin(
+    client: &mut TransactionsServiceClient<Channel>,
+    request: v1::BeginRequest,
+) -> Result<v1::TransactionId, Failure> {
+    let begun = client.begin(request).await.context("cannot begin a transaction")?;
+    begun.into_inner().id.ok_or_else(|| Failure::failed("the answer to Begin has no transaction id"))
+}
+
+/// Callers that submit transactions with unary calls.
+pub(crate) async fn unary(work: &SubmitWork, in_flight: usize) -> Result<Vec<UnarySubmitter>, Failure> {
+    let channels = channels(&work.coordinator).await?;
+    let client = |place: usize| TransactionsServiceClient::new(channels[place % CONNECTIONS].clone());
+    let requests = Requests::new(work, begin(&mut client(0), v1::BeginRequest::default()).await?.incarnation);
+    Ok((0..in_flight)
+        .map(|place| UnarySubmitter { client: client(place), requests: requests.clone() })
+        .collect())
+}
+
+/// One caller that submits transactions with unary calls.
 pub(crate) struct UnarySubmitter {
     client: TransactionsServiceClient<Channel>,
-    incarnation: Vec<u8>,
-    operations: Vec<v1::Operation>,
+    requests: Requests,
 }
 
 impl Worker for UnarySubmitter {
-    async fn once(&mut self) -> Result<u64, String> {
-        let gid = Gid::from_uuid(Uuid::now_v7());
-        let request = v1::SubmitRequest {
-            id: Some(v1::TransactionId {
-                incarnation: self.incarnation.clone(),
-                gid: gid.as_uuid().as_bytes().to_vec(),
-            }),
-            operations: self.operations.clone(),
-            ..v1::SubmitRequest::default()
-        };
-        let answer = self.client.submit(request).await.map_err(|status| status.to_string())?.into_inner();
+    async fn once(&mut self, _: Transfers) -> Result<u64, BoxError> {
+        let answer = self.client.submit(self.requests.submit()).await?.into_inner();
         let outcome = answer.outcome.map(|outcome| outcome.state());
-        if outcome == Some(v1::OutcomeState::Committed) { Ok(1) } else { Err(format!("{outcome:?}")) }
+        if outcome == Some(v1::OutcomeState::Committed) { Ok(1) } else { Err(format!("{outcome:?}").into()) }
     }
 }
 
-/// Callers whose calls do nothing, with the same server and the same library.
-pub(crate) async fn nothing(coordinator: &str, in_flight: usize) -> Result<Vec<Asker>, Failure> {
-    let channels = channels(coordinator).await?;
-    let asker = |place: usize| Asker { client: HealthClient::new(channels[place % CONNECTIONS].clone()) };
-    Ok((0..in_flight).map(asker).collect())
+/// Callers of the coordinator's health check. They show what a unary call costs if it does nothing.
+pub(crate) async fn nothing(
+    coordinator: &str,
+    in_flight: usize,
+) -> Result<Vec<HealthClient<Channel>>, Failure> {
+    Ok(channels(coordinator).await?.into_iter().map(HealthClient::new).cycle().take(in_flight).collect())
 }
 
-/// One of these callers.
-pub(crate) struct Asker {
-    client: HealthClient<Channel>,
-}
-
-impl Worker for Asker {
-    async fn once(&mut self) -> Result<u64, String> {
-        let request = HealthCheckRequest::default();
-        self.client.check(request).await.map(|_healthy| 1).map_err(|status| status.to_string())
+impl Worker for HealthClient<Channel> {
+    async fn once(&mut self, _: Transfers) -> Result<u64, BoxError> {
+        Ok(self.check(HealthCheckRequest::default()).await.map(|_healthy| 1)?)
     }
 }
 
@@ -172,7 +176,7 @@ pub(crate) async fn channel(coordinator: &str) -> Result<Channel, Failure> {
     channel_as(None, coordinator).await
 }
 
-/// The same with a certificate.
+/// As [`channel`], with the client's certificate if `identity` is given.
 pub(crate) async fn channel_as(identity: Option<&Identity>, coordinator: &str) -> Result<Channel, Failure> {
     let mut endpoint = Endpoint::from_shared(coordinator.to_owned()).context(NO_CONNECTION)?;
     if let Some(identity) = identity {

@@ -5,12 +5,14 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use pactum::BoxError;
 use pactum_sandbox::report;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::wire::{Measured, Report};
+use crate::participant::bank::Transfers;
 use crate::report::conflicts::Conflicts;
 use crate::report::latencies::Latencies;
 
@@ -22,12 +24,13 @@ const FIRST_MAX: Duration = Duration::from_secs(30);
 /// A measurement that is past its time ends if nothing was done for this long.
 const STANDSTILL_MAX: Duration = Duration::from_secs(30);
 
-/// A piece of work that is repeated.
+/// A piece of work that is repeated. Each task of a load has a worker of its own.
 pub(crate) trait Worker: Send + 'static {
-    /// Does the work once. Returns the number of units done: transactions, calls or rows.
-    fn once(&mut self) -> impl Future<Output = Result<u64, String>> + Send;
+    /// Does the work once. Returns the number of units done: transactions, calls or rows. A worker that moves money draws
+    /// its accounts from `transfers`.
+    fn once(&mut self, transfers: Transfers) -> impl Future<Output = Result<u64, BoxError>> + Send;
 
-    /// Its repeated runs and failed transfers, at the end.
+    /// How many runs this worker has repeated, and how many of its transfers have failed.
     fn conflicts(&self) -> Conflicts {
         Conflicts::default()
     }
@@ -84,9 +87,9 @@ pub(crate) async fn drive<W: Worker>(workers: Vec<W>, length: Length) -> Measure
         first_error: Mutex::default(),
         latencies: (0..PARTS).map(|_| Mutex::default()).collect(),
     });
-    let mut tasks = JoinSet::new();
+    let (mut tasks, count) = (JoinSet::new(), workers.len());
     for (place, worker) in workers.into_iter().enumerate() {
-        tasks.spawn(work(worker, place % PARTS, Arc::clone(&tally)));
+        tasks.spawn(work(worker, Transfers::new(place, count), place % PARTS, Arc::clone(&tally)));
     }
     sleep(warm_up).await;
     let all = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
@@ -129,11 +132,11 @@ pub(crate) async fn drive<W: Worker>(workers: Vec<W>, length: Length) -> Measure
     }
 }
 
-async fn work<W: Worker>(mut worker: W, place: usize, tally: Arc<Tally>) -> Conflicts {
+async fn work<W: Worker>(mut worker: W, transfers: Transfers, place: usize, tally: Arc<Tally>) -> Conflicts {
     let (mut is_warm, mut longest) = (false, Duration::ZERO);
     while tally.phase.load(Ordering::Relaxed) != ENDING {
         let began = Instant::now();
-        let result = worker.once().await;
+        let result = worker.once(transfers).await;
         let took = began.elapsed();
         longest = longest.max(took);
         match result {
@@ -147,7 +150,11 @@ async fn work<W: Worker>(mut worker: W, place: usize, tally: Arc<Tally>) -> Conf
             }
             Err(error) => {
                 tally.errors.fetch_add(1, Ordering::Relaxed);
-                tally.first_error.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+                tally
+                    .first_error
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .get_or_insert_with(|| error.to_string());
                 // Errors may come at once. Without a pause this loop would take all processor time.
                 sleep(Duration::from_millis(10)).await;
             }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use pactum_terminal::duration;
 
 use super::log_delay;
 
@@ -70,9 +69,7 @@ pub(crate) enum Absence {
 
 /// Longer absences are outages.
 fn absence(text: &str) -> Result<Duration, String> {
-    let absence = duration(text)?;
-    let bounds = Duration::from_millis(10)..=Duration::from_secs(10);
-    if bounds.contains(&absence) { Ok(absence) } else { Err("must be between 10ms and 10s".to_owned()) }
+    super::duration_within(text, "10ms", "10s")
 }
 
 /// Arguments of `pactum bench open`.

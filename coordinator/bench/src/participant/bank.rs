@@ -100,12 +100,6 @@ impl Bank {
             sleep(LOOK_AGAIN_AFTER).await;
         }
     }
-
-    /// Stops the server (which blocks) and removes its files.
-    pub(crate) async fn close(self) {
-        // If the server does not stop, its watchdog stops it.
-        drop(tokio::task::spawn_blocking(move || drop(self)).await);
-    }
 }
 
 /// Checks that the sum of all money has not changed, and that no branch is prepared.
@@ -144,7 +138,7 @@ pub(crate) async fn pool(url: &str, connections: u32) -> Result<PgPool, Failure>
 pub(crate) async fn run(orders: DatabaseOrders, parent: &mut Parent) -> Result<(), Failure> {
     let pool = pool(&orders.database, orders.connections).await?;
     let resource = PostgresResource::new(&orders.resource, pool).context(NOT_STARTED)?;
-    participate(resource.statements(MOVE, carry_out), orders.coordinator, parent).await
+    participate(None, resource.statements(MOVE, carry_out), orders.coordinator, parent).await
 }
 
 fn carry_out(payload: &[u8]) -> Result<Vec<Statement>, NoVote> {

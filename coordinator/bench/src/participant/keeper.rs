@@ -18,5 +18,6 @@ pub(crate) async fn run(orders: DatabaseOrders, parent: &mut Parent) -> Result<(
     let options = PgConnectOptions::from_str(&orders.database).context(NOT_STARTED)?;
     let pool = PgPoolOptions::new().max_connections(SERVICE_CONNECTIONS).connect_lazy_with(options);
     let resource = PostgresResource::new(&orders.resource, pool).context(NOT_STARTED)?;
-    participate(resource.ending_connections(orders.connections), orders.coordinator, parent).await
+    let resource = resource.ending_connections(orders.connections);
+    participate(None, resource, orders.coordinator, parent).await
 }

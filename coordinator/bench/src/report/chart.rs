@@ -7,6 +7,7 @@ mod bars;
 mod lines;
 mod svg;
 
+use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::path::Path;
 
@@ -86,9 +87,9 @@ fn draw(report: &Report) -> String {
     let panels = if report.head.bench == "commit" { commit(report) } else { side_by_side(report) };
     let mut svg = Svg::default();
     let title = format!("pactum bench {}", report.head.bench);
-    svg.text((MARGIN, 36.0), Anchor::Start, &title, Text::Title);
-    svg.text((MARGIN, 58.0), Anchor::Start, &facts(report), Text::Note);
-    svg.text((MARGIN, 76.0), Anchor::Start, &report.head.machine, Text::Note);
+    svg.text((MARGIN, 36.0), Anchor::START, &title, Text::TITLE);
+    svg.text((MARGIN, 58.0), Anchor::START, &facts(report), Text::NOTE);
+    svg.text((MARGIN, 76.0), Anchor::START, &report.head.machine, Text::NOTE);
     let mut y = HEADER;
     for panel in panels {
         panel.draw(&mut svg, y);
@@ -124,7 +125,7 @@ fn in_words(report: &Report) -> String {
     ];
     let ratio = |(what, ratio): (&str, Option<f64>)| Some(format!("Ratio to {what}: {}.", figure(ratio?)));
     let mut all = vec![format!("{}; {}.", facts(report), report.head.machine)];
-    all.extend(report.runs.iter().chain(&report.beside).map(run));
+    all.extend(report.rows().map(run));
     all.extend(ratios.into_iter().filter_map(ratio));
     all.join(" ")
 }
@@ -161,12 +162,8 @@ fn commit(report: &Report) -> Vec<Panel> {
             let range = row.tx_per_second_range.map(|rate| rate / ceiling);
             Bar::plain(called(row), row.tx_per_second / ceiling, Some(range))
         };
-        panels.push(Panel::Bars(Bars {
-            heading: "Against the ceiling",
-            unit: "transactions for each row that the same client could at best write to the same table",
-            parts: Vec::new(),
-            each: report.runs.iter().map(bar).collect(),
-        }));
+        let unit = "transactions for each row that the same client could at best write to the same table";
+        panels.push(Panel::Bars(Bars::plain("Against the ceiling", unit, report.runs.iter().map(bar))));
     }
     panels.extend(calls(report));
     panels.push(processor_time(report));
@@ -176,9 +173,7 @@ fn commit(report: &Report) -> Vec<Panel> {
 /// One line for each number of participants.
 fn series(report: &Report, figures: impl Fn(&Row) -> (f64, [f64; 2])) -> Vec<Series> {
     let submits = || report.runs.iter().filter(|row| row.kind == "submit");
-    let mut counts: Vec<u16> = submits().map(|row| row.participants).collect();
-    counts.sort_unstable();
-    counts.dedup();
+    let counts: BTreeSet<u16> = submits().map(|row| row.participants).collect();
     let line = |participants: u16| {
         let mut points: Vec<Point> = submits()
             .filter(|row| row.participants == participants)
@@ -195,32 +190,23 @@ fn series(report: &Report, figures: impl Fn(&Row) -> (f64, [f64; 2])) -> Vec<Ser
 
 /// Unary calls, compared with calls that do nothing.
 fn calls(report: &Report) -> Option<Panel> {
-    let rows = report.runs.iter().chain(&report.beside).filter(|row| row.kind.starts_with("unary"));
-    let each: Vec<Bar> = rows.map(rate).collect();
-    (!each.is_empty()).then(|| {
-        Panel::Bars(Bars { heading: "Unary calls", unit: "calls per second", parts: Vec::new(), each })
-    })
+    let rows = report.rows().filter(|row| row.kind.starts_with("unary"));
+    let bars = Bars::plain("Unary calls", "calls per second", rows.map(rate));
+    (!bars.each.is_empty()).then_some(Panel::Bars(bars))
 }
 
 // ---- others --------------------------------------------------------------------------------------
 
 /// The panels of a report without a curve.
 fn side_by_side(report: &Report) -> Vec<Panel> {
-    let rows = || report.runs.iter().chain(&report.beside);
     let latency = |row: &Row| Bar::plain(called(row), row.p99_ms, Some(row.p99_ms_range));
     vec![
-        Panel::Bars(Bars {
-            heading: "Throughput",
-            unit: "transactions per second",
-            parts: Vec::new(),
-            each: rows().map(rate).collect(),
-        }),
-        Panel::Bars(Bars {
-            heading: "Latency: 99 of 100 take at most",
-            unit: "milliseconds",
-            parts: Vec::new(),
-            each: rows().map(latency).collect(),
-        }),
+        Panel::Bars(Bars::plain("Throughput", "transactions per second", report.rows().map(rate))),
+        Panel::Bars(Bars::plain(
+            "Latency: 99 of 100 take at most",
+            "milliseconds",
+            report.rows().map(latency),
+        )),
         processor_time(report),
     ]
 }
@@ -232,15 +218,12 @@ fn rate(row: &Row) -> Bar {
 /// The processor time of each process for one transaction, for all runs that are transactions.
 fn processor_time(report: &Report) -> Panel {
     let transactions = |row: &&Row| !matches!(row.kind, "ceiling" | "single-row-commit" | "unary-nothing");
-    let rows: Vec<&Row> = report.runs.iter().chain(&report.beside).filter(transactions).collect();
-    let mut roles: Vec<String> =
-        rows.iter().flat_map(|row| row.cpu_seconds_per_1000_tx.keys().cloned()).collect();
-    roles.sort_unstable();
-    roles.dedup();
+    let rows: Vec<&Row> = report.rows().filter(transactions).collect();
+    let roles: BTreeSet<&String> = rows.iter().flat_map(|row| row.cpu_seconds_per_1000_tx.keys()).collect();
     let bar = |row: &Row| {
         let part = |(role, seconds): (&String, &f64)| {
             // Seconds per thousand transactions are milliseconds per transaction.
-            Some((roles.iter().position(|known| known == role)?, seconds * 1000.0))
+            Some((roles.iter().position(|known| *known == role)?, seconds * 1000.0))
         };
         Bar {
             name: called(row),
@@ -248,7 +231,7 @@ fn processor_time(report: &Report) -> Panel {
             range: None,
         }
     };
-    let each = rows.into_iter().map(bar).collect();
+    let each = rows.iter().copied().map(bar).collect();
     let parts = roles.iter().map(|role| role.replace('_', " ")).collect();
     Panel::Bars(Bars {
         heading: "Processor time by process",

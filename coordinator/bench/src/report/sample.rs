@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::harness::proxy::Traffic;
-use crate::harness::wire::Measured;
+use crate::harness::wire::{Measured, per_second};
 
 /// The result of one run.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +28,11 @@ pub(crate) struct Sample {
 }
 
 impl Sample {
+    /// Transactions, calls or rows per second.
+    pub(crate) fn rate(&self) -> f64 {
+        per_second(self.measured.done, self.measured.seconds)
+    }
+
     /// Divides the log's forced writes of the whole run by its transactions.
     pub(crate) fn set_log_syncs(&mut self, forces: i64) {
         let done = self.measured.done_in_all;

@@ -8,7 +8,8 @@ use pactum_terminal::{Failure, Output};
 use super::floor::{Bound, Floor};
 use super::{Judged, sound};
 use crate::benches::commit::REFERENCE;
-use crate::harness::place::Place;
+use crate::driver::{Order, turns};
+use crate::harness::place::{Place, remove};
 use crate::harness::process::Process;
 use crate::harness::proxy::Wires;
 use crate::harness::run::{Size, measure_life};
@@ -33,25 +34,18 @@ pub(super) async fn log_delay(options: &Floors, output: &Output) -> Result<Judge
         take(place, &mut load, time / 4).await?;
     }
     let mut samples: [Vec<Sample>; 2] = Default::default();
-    for round in 1..=rounds {
-        output.note(format_args!("round {round} of {rounds}"));
-        // The order alternates, so that a drift of the machine affects both alike.
-        let turns = if round % 2 == 1 { [0, 1] } else { [1, 0] };
-        for which in turns {
-            samples[which].push(take(&places[which], &mut load, time).await?);
-        }
+    for case in turns(rounds, places.len(), Order::Alternating, "", output) {
+        samples[case].push(take(&places[case], &mut load, time).await?);
     }
     load.stop().await?;
-    for place in places {
-        place.remove().await;
-    }
+    remove(places).await;
 
     let [without, with] = &samples;
     let mut report = Report::new("log-delay", LogKind::Postgres, Some(DELAY), rounds);
     report.runs.push(Row::new("submit", REFERENCE.0, REFERENCE.1, with));
     report.beside.push(Row::new("without-delay", REFERENCE.0, REFERENCE.1, without));
     sound(&report)?;
-    let ratio = ratios(with, without, |sample| sample.measured.per_second());
+    let ratio = ratios(with, without, Sample::rate);
     let name = "commit: rate with --log-delay 1ms, 2048 in flight, against without";
     Judged::new(vec![Floor::new(name, ratio, Bound::AtLeast(0.8))], &report)
 }

@@ -5,7 +5,6 @@ use pactum_terminal::{Failure, Output};
 use super::floor::{Bound, Floor};
 use super::{Judged, sound};
 use crate::benches::commit::{Kind, REFERENCE, SINGLE_ROW, measure_sizes};
-use crate::benches::transfer::rate;
 use crate::options::{Common, Floors, LogKind};
 use crate::report::sample::{Sample, Spread, ratios};
 
@@ -33,16 +32,16 @@ pub(super) async fn commit(options: &Floors, output: &Output) -> Result<Judged, 
             .goal(Bound::AtMost(2.0)),
     ];
     for more in &PARTICIPANTS[1..] {
-        let ratio = ratios(submit(*more, REFERENCE.1), reference, rate);
+        let ratio = ratios(submit(*more, REFERENCE.1), reference, Sample::rate);
         let name = format!("commit: rate x participants, with {more} against 2, 2048 in flight");
         let times = f64::from(*more) / f64::from(REFERENCE.0);
         floors.push(Floor::new(name, scaled(ratio, times), Bound::AtLeast(0.9)));
     }
     let name = "commit: rate, 2 participants, 2048 in flight, against the ceiling";
-    let to_ceiling = ratios(reference, taken.ceiling(), rate);
+    let to_ceiling = ratios(reference, taken.ceiling(), Sample::rate);
     floors.push(Floor::new(name, to_ceiling, Bound::NONE).goal(Bound::AtLeast(0.8)));
     let name = "commit: unary Submit, 256 in flight, against a call of nothing";
-    let unary = ratios(taken.of(Kind::Unary), taken.of(Kind::Nothing), rate);
+    let unary = ratios(taken.of(Kind::Unary), taken.of(Kind::Nothing), Sample::rate);
     floors.push(Floor::new(name, unary, Bound::NONE).goal(Bound::AtLeast(0.5)));
     let report = taken.end().await?;
     sound(&report)?;

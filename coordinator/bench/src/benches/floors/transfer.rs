@@ -6,9 +6,9 @@ use pactum_terminal::{Failure, Output};
 
 use super::floor::{Bound, Floor, plain};
 use super::{Judged, sound, without_errors};
-use crate::benches::transfer::{self, Case, Kind, Plan, rate};
+use crate::benches::transfer::{self, Case, Kind, Plan};
 use crate::options::Floors;
-use crate::report::sample::Spread;
+use crate::report::sample::{Sample, Spread};
 
 /// Transfers in flight.
 const ALONE: u32 = 1;
@@ -42,15 +42,15 @@ pub(super) async fn measure(options: &Floors, output: &Output) -> Result<Judged,
     for (in_flight, least, goal) in [(ALONE, 0.5, 1.0), (SOME, 0.5, 1.1), (MANY, 0.45, 1.1)] {
         let name =
             format!("transfer: rate of the README's program, {in_flight} in flight, against hand-written");
-        let ratio = compared.ratio(in_flight, [Kind::Readme, Kind::ReadmeByHand], rate);
+        let ratio = compared.ratio(in_flight, [Kind::Readme, Kind::ReadmeByHand], Sample::rate);
         floors.push(Floor::new(name, ratio, Bound::AtLeast(least)).goal(Bound::AtLeast(goal)));
         let name = format!(
             "transfer: the same with borrowed connections, {in_flight} in flight, against hand-written"
         );
-        let ratio = compared.ratio(in_flight, [Kind::ReadmeBorrowed, Kind::ReadmeByHand], rate);
+        let ratio = compared.ratio(in_flight, [Kind::ReadmeBorrowed, Kind::ReadmeByHand], Sample::rate);
         floors.push(Floor::new(name, ratio, Bound::AtLeast(least)).goal(Bound::AtLeast(goal)));
     }
-    let to_safe = |in_flight, kind| compared.ratio(in_flight, [kind, Kind::Safe], rate);
+    let to_safe = |in_flight, kind| compared.ratio(in_flight, [kind, Kind::Safe], Sample::rate);
     let against = "in flight, against hand-written, safe";
     for (in_flight, least, least_with_sqlx) in [(SOME, 0.8, 0.45), (MANY, 1.0, 0.5)] {
         let name = format!("transfer: rate in one process, {in_flight} {against}");
@@ -71,7 +71,7 @@ pub(super) async fn measure(options: &Floors, output: &Output) -> Result<Judged,
     floors.push(Floor::new(name, Spread::of([trips.unwrap_or(f64::NAN)]), Bound::AtMost(5.5)));
     let name =
         format!("transfer: rate of separate processes, {MANY} in flight, against hand-written, unsafe");
-    let to_unsafe = compared.ratio(MANY, [Kind::Pactum, Kind::Unsafe], rate);
+    let to_unsafe = compared.ratio(MANY, [Kind::Pactum, Kind::Unsafe], Sample::rate);
     floors.push(Floor::new(name, to_unsafe, Bound::NONE).goal(Bound::AtLeast(0.9)));
     Judged::new(floors, &compared.report)
 }
@@ -87,7 +87,7 @@ pub(super) async fn hot_rows(options: &Floors, output: &Output) -> Result<Judged
     for (kind, way) in [(Kind::Readme, "sqlx connections"), (Kind::ReadmeAtCommit, "at_commit")] {
         let name =
             format!("hot rows: rate with {way}, {MANY} in flight, against hand-written in fixed order");
-        let ratio = compared.ratio(MANY, [kind, Kind::ReadmeByHand], rate);
+        let ratio = compared.ratio(MANY, [kind, Kind::ReadmeByHand], Sample::rate);
         let mut floor = Floor::new(name, ratio, Bound::AtLeast(0.3)).goal(Bound::AtLeast(0.7));
         if let Some(row) = compared.row(MANY, kind)
             && let Some(conflicts) = &row.conflicts

@@ -13,7 +13,8 @@ use tokio::time::sleep;
 
 use super::floor::{Bound, Floor};
 use super::{Judged, sound};
-use crate::harness::place::Place;
+use crate::driver::{Order, turns};
+use crate::harness::place::{Place, remove};
 use crate::harness::process::Process;
 use crate::harness::proxy::Wires;
 use crate::harness::run::{Size, System, measure_life};
@@ -96,26 +97,24 @@ pub(super) async fn unforced(options: &Floors, output: &Output) -> Result<Judged
     idle(&place, Duration::ZERO).await?;
     let mut samples: [Vec<Sample>; Kind::ALL.len()] = Default::default();
     let mut forced: [Vec<f64>; Kind::ALL.len()] = Default::default();
-    for round in 1..=rounds {
-        output.note(format_args!("round {round} of {rounds}"));
-        for ((kind, samples), forced) in Kind::ALL.into_iter().zip(&mut samples).zip(&mut forced) {
-            place.empty().await?;
-            let size = Size {
-                participants: kind.participants(),
-                in_flight: IN_FLIGHT,
-                measure: time,
-                done_min: DONE_MIN,
-            };
-            let work = |work| kind.work(work, &bank);
-            let sample = measure_life(&place, &mut load, size, &mut Wires::direct(), work).await?;
-            place.empty().await?;
-            forced.push(more(&sample, idle(&place, sample.lasted).await?));
-            samples.push(sample);
-        }
+    for case in turns(rounds, Kind::ALL.len(), Order::Fixed, "", output) {
+        let kind = Kind::ALL[case];
+        place.empty().await?;
+        let size = Size {
+            participants: kind.participants(),
+            in_flight: IN_FLIGHT,
+            measure: time,
+            done_min: DONE_MIN,
+        };
+        let work = |work| kind.work(work, &bank);
+        let sample = measure_life(&place, &mut load, size, &mut Wires::direct(), work).await?;
+
+        place.empty().await?;
+        forced[case].push(more(&sample, idle(&place, sample.lasted).await?));
+        samples[case].push(sample);
     }
     load.stop().await?;
-    bank.close().await;
-    place.remove().await;
+    remove((bank, place)).await;
 
     let mut report = Report::new("unforced", LogKind::Postgres, None, rounds);
     let mut floors = Vec::new();

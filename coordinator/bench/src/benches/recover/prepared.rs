@@ -28,15 +28,18 @@ SELECT (SELECT system_identifier::text FROM pg_control_system()) || '/' ||
 /// A server with two databases.
 #[derive(Debug)]
 pub(super) struct Banks {
-    server: Arc<PostgresServer>,
-    urls: Vec<String>,
+    /// Never read: dropping the server stops it.
+    _server: Arc<PostgresServer>,
+    /// The URLs of the databases, in the order of [`BANKS`].
+    pub(super) urls: Vec<String>,
     connections: usize,
 }
 
 /// Transactions whose branches are prepared in both databases.
 #[derive(Debug)]
 pub(super) struct Set {
-    id: Incarnation,
+    /// The incarnation in the names of the branches.
+    pub(super) id: Incarnation,
     cluster: Cluster,
     gids: Vec<Gid>,
     /// For each database, the transaction ids in the order of the gids, and the anchor.
@@ -61,12 +64,7 @@ impl Banks {
             execute(&url, table).await?;
             urls.push(url);
         }
-        Ok(Self { server, urls, connections: usize::try_from(connections).unwrap_or(usize::MAX) })
-    }
-
-    /// The URLs of the databases, in the order of [`BANKS`].
-    pub(super) fn urls(&self) -> &[String] {
-        &self.urls
+        Ok(Self { _server: server, urls, connections: connections as usize })
     }
 
     /// Empties both databases, and makes a checkpoint.
@@ -97,20 +95,14 @@ impl Banks {
     /// Commits all branches of both databases at the same time, with COMMIT PREPARED only. Returns the duration. It
     /// includes connecting, because a recovery also has to connect.
     pub(super) async fn bare_loop(&self, set: &Set) -> Result<Duration, Failure> {
-        let mut all = Vec::new();
-        for (place, url) in self.urls.iter().enumerate() {
-            let texts = set.names(place).into_iter().map(|name| format!("COMMIT PREPARED '{name}'"));
-            all.push((url.clone(), texts.collect::<Vec<_>>()));
-        }
+        let [one, other] = [0, 1]
+            .map(|place| set.names(place).iter().map(|name| format!("COMMIT PREPARED '{name}'")).collect());
+
         let began = Instant::now();
-        let mut databases = JoinSet::new();
-        for (url, texts) in all {
-            let connections = self.connections;
-            databases.spawn(async move { run_all(&url, connections, texts).await });
-        }
-        while let Some(ended) = databases.join_next().await {
-            ended.context("the bare loop failed")??;
-        }
+        tokio::try_join!(
+            run_all(&self.urls[0], self.connections, one),
+            run_all(&self.urls[1], self.connections, other)
+        )?;
         Ok(began.elapsed())
     }
 
@@ -128,30 +120,18 @@ impl Banks {
         }
         Ok(())
     }
-
-    /// Stops the server (which blocks) and removes its files.
-    pub(super) async fn remove(self) {
-        // If the server does not stop, its watchdog stops it.
-        drop(tokio::task::spawn_blocking(move || drop(self.server)).await);
-    }
 }
 
 impl Set {
-    /// The incarnation in the names of the branches.
-    pub(super) fn incarnation(&self) -> Incarnation {
-        self.id
-    }
-
     /// The commits of these branches, for the log.
     pub(super) fn commits(&self) -> Result<Vec<Commit>, Failure> {
         let instance = InstanceId::from_uuid(Uuid::new_v4());
         let commit = |(place, gid): (usize, &Gid)| {
-            let voted =
-                BANKS.iter().zip(&self.evidence).zip(1..).map(|(((resource, _), evidence), branch)| {
-                    let (xids, anchor) = evidence;
-                    Voted { branch: BranchId::new(branch), resource, execution: &xids[place], anchor }
-                });
-            let branches = branches_text(&voted.collect::<Vec<_>>(), instance)?;
+            let mut voted = Vec::new();
+            for (((resource, _), (xids, anchor)), branch) in BANKS.iter().zip(&self.evidence).zip(1..) {
+                voted.push(Voted::new(branch, resource, instance, &xids[place], anchor));
+            }
+            let branches = branches_text(&voted)?;
             Ok(Commit { gid: *gid, branches })
         };
         self.gids.iter().enumerate().map(commit).collect()

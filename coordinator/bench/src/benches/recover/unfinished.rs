@@ -11,13 +11,13 @@ use crate::harness::place::{ask, connect};
 const NO_ANSWER: &str = "the log does not answer";
 const NOT_LEFT: &str = "cannot write the commits to the log";
 
-/// Rows in one statement. Limits its memory.
+/// The most rows in one INSERT, which limits the memory that the statement needs.
 const BATCH: usize = 5000;
 
 /// The column `details`: the transaction's name and a label, which an application chooses.
 const DETAILS: &str = r#"{"name":"transfer","labels":{"order":"4711"}}"#;
 
-/// The incarnation has ended, and none of its commits is marked as finished.
+/// Stores an incarnation as ended, with none of its commits marked as finished.
 const END: &str = "\
 WITH ended AS (INSERT INTO pactum.incarnations (id, address, ended_at) VALUES ($1, '', now()))
 INSERT INTO pactum.progress (incarnation) VALUES ($1)";
@@ -34,18 +34,9 @@ pub(super) struct Commit {
     pub(super) branches: String,
 }
 
-/// A branch with the evidence of its vote.
-#[derive(Clone, Debug)]
-pub(super) struct Voted<'a> {
-    pub(super) branch: BranchId,
-    pub(super) resource: &'a str,
-    pub(super) execution: &'a str,
-    pub(super) anchor: &'a str,
-}
-
-/// The form of a branch in the log.
+/// A branch with the evidence of its vote, in the form that the log stores.
 #[derive(Serialize)]
-struct BranchText<'a> {
+pub(super) struct Voted<'a> {
     branch: String,
     resource: &'a str,
     instance: String,
@@ -54,20 +45,23 @@ struct BranchText<'a> {
     anchor: &'a str,
 }
 
-/// The text of the column `branches`. The instance that enlisted the branches no longer exists, as after a restart.
-pub(super) fn branches_text(branches: &[Voted<'_>], instance: InstanceId) -> Result<String, Failure> {
-    let texts: Vec<BranchText<'_>> = branches
-        .iter()
-        .map(|voted| BranchText {
-            branch: voted.branch.to_string(),
-            resource: voted.resource,
-            instance: instance.to_string(),
-            marker: false,
-            execution: voted.execution,
-            anchor: voted.anchor,
-        })
-        .collect();
-    serde_json::to_string(&texts).context("the commits cannot be written as JSON")
+impl<'a> Voted<'a> {
+    /// `instance` is the process that enlisted the branch. It no longer exists, as after a restart.
+    pub(super) fn new(
+        branch: u64,
+        resource: &'a str,
+        instance: InstanceId,
+        execution: &'a str,
+        anchor: &'a str,
+    ) -> Self {
+        let (branch, instance) = (BranchId::new(branch).to_string(), instance.to_string());
+        Self { branch, resource, instance, marker: false, execution, anchor }
+    }
+}
+
+/// The text of the column `branches`.
+pub(super) fn branches_text(branches: &[Voted<'_>]) -> Result<String, Failure> {
+    serde_json::to_string(branches).context("the commits cannot be written as JSON")
 }
 
 /// New gids, in ascending order.
@@ -96,7 +90,7 @@ pub(super) async fn leave(url: &str, incarnation: Incarnation, commits: &[Commit
             .context(NOT_LEFT)?;
     }
     transaction.commit().await.context(NOT_LEFT)?;
-    // As if they had been written long ago: their pages are on disk, and the statistics are up to date.
+    // Make the rows look old: their pages are on disk, and the planner's statistics include them.
     sqlx::raw_sql("ANALYZE pactum.decisions; CHECKPOINT").execute(&mut connection).await.context(NOT_LEFT)?;
     connection.close().await.context(NOT_LEFT)
 }
@@ -106,7 +100,7 @@ const NONE_LEFT: &str = "\
 SELECT EXISTS (SELECT FROM pactum.incarnations WHERE id = $1 AND recovered_at IS NOT NULL)
    AND NOT EXISTS (SELECT FROM pactum.stragglers WHERE incarnation = $1)";
 
-/// Waits until the log lists none as unfinished. End records are written lazily.
+/// Waits until the log lists no commit of the incarnation as unfinished. End records are written lazily.
 pub(super) async fn until_none_is_left(url: &str, incarnation: Incarnation) -> Result<(), Failure> {
     let mut connection = connect(url).await?;
     let until = tokio::time::Instant::now() + super::FINISH_WITHIN;
@@ -121,11 +115,6 @@ pub(super) async fn until_none_is_left(url: &str, incarnation: Incarnation) -> R
         }
         tokio::time::sleep(super::LOOK_AGAIN_AFTER).await;
     }
-}
-
-/// The number of branches that did not end as decided. Should be 0.
-pub(super) async fn heuristics(url: &str) -> Result<u64, Failure> {
-    ask::<i64>(url, "SELECT count(*) FROM pactum.heuristics").await.map(i64::unsigned_abs)
 }
 
 /// The cluster name in the names of prepared branches.

@@ -6,13 +6,13 @@ use pactum_terminal::Failure;
 
 use super::kind::Kind;
 use super::plan::{Case, Plan};
-use crate::harness::place::{Place, execute, forget};
+use crate::harness::place::{Place, execute, forget, remove};
 use crate::harness::process::Process;
 use crate::harness::proxy::Wires;
-use crate::harness::run::{System, Watched, measure, warm_up};
+use crate::harness::run::{System, Watched, measure};
 use crate::harness::wire::{
-    CoordinatorOrders, DatabaseOrders, DelayOrders, HandWrittenWork, OneDatabaseWork, OneProcessWork, Orders,
-    Report, RoundTrip, Run, TransferWork, Way, Work,
+    DatabaseOrders, DelayOrders, HandWrittenWork, OneProcessWork, Orders, Report, RoundTrip, Run,
+    TransferWork, Way, Work,
 };
 use crate::load::hand_written::{DECISIONS, FORGET};
 use crate::options::LogKind;
@@ -71,15 +71,9 @@ impl<'a> Stand<'a> {
     ) -> Result<Sample, Failure> {
         let before = self.empty(case.kind).await?;
         let (work, system) = self.work(case, &mut wires).await?;
-        let run = Run {
-            work,
-            in_flight: usize::try_from(case.in_flight).unwrap_or(usize::MAX),
-            warm_up: warm_up(time),
-            measure: time,
-            // On hot rows it is a result if little is done.
-            done_min: if self.plan.accounts.is_some() { 0 } else { wires.done_min() },
-            statements: None,
-        };
+        // On hot rows it is a result if little is done.
+        let done_min = if self.plan.accounts.is_some() { 0 } else { wires.done_min() };
+        let run = Run::new(work, case.in_flight as usize, time, done_min);
         let watched = self.watched(case.kind, system.as_ref());
         let mut sample = measure(&mut self.load, &run, &watched, &wires).await?;
         audit(&self.banks).await?;
@@ -144,7 +138,7 @@ impl<'a> Stand<'a> {
                     accounts,
                 })
             }
-            Kind::OneDatabase => Work::OneDatabase(OneDatabaseWork { bank: banks[0].clone(), connections }),
+            Kind::OneDatabase => Work::OneDatabase { bank: banks[0].clone(), connections },
         };
         Ok((work, None))
     }
@@ -172,7 +166,7 @@ impl<'a> Stand<'a> {
         if let Some((process, _)) = delay {
             process.stop().await?;
         }
-        tokio::join!(one.close(), other.close(), place.remove());
+        tokio::join!(remove(one), remove(other), remove(place));
         Ok(())
     }
 }
@@ -184,8 +178,7 @@ async fn start(
     connections: u32,
     wires: &mut Wires,
 ) -> Result<System, Failure> {
-    let orders = CoordinatorOrders { log, prepare_record_after: None, identity: None };
-    let coordinator = Process::start("coordinator", &Orders::Coordinator(orders)).await?;
+    let coordinator = Process::coordinator(log).await?;
     let url = wires.grpc(coordinator.url()?).await?;
     let mut participants = Vec::new();
     for (resource, bank) in BANKS.into_iter().zip(banks) {

@@ -2,7 +2,7 @@
 //!
 //! Frames have a length, a type, flags and a stream (RFC 9113, section 4.1). The DATA frames of a stream hold messages,
 //! each after one byte of flags and four bytes of length (gRPC over HTTP2, *Length-Prefixed-Message*). A message can
-//! continue in the next frame. Everything else is skipped.
+//! continue in the next frame. Everything else is skipped. Each frame is collected whole before it is read.
 
 use std::collections::HashMap;
 
@@ -16,9 +16,6 @@ const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const END_STREAM: u8 = 1;
 const PADDED: u8 = 8;
-
-/// The largest frame size that HTTP/2 allows.
-const FRAME_BYTES_MAX: u32 = (1 << 24) - 1;
 
 /// The state of a connection.
 #[derive(Debug, Default)]
@@ -52,105 +49,57 @@ impl Conversation {
 /// The frames of one direction.
 #[derive(Debug, Default)]
 struct Direction {
-    head: Vec<u8>,
-    frame: Option<Frame>,
-    /// Streams with an incomplete message.
-    messages: HashMap<u32, Message>,
-}
-
-/// The current frame.
-#[derive(Clone, Copy, Debug)]
-struct Frame {
-    kind: u8,
-    flags: u8,
-    stream: u32,
-    /// The remaining bytes, including padding.
-    left: usize,
-    /// The length of the padding. `None` before it was read.
-    padding: Option<usize>,
-}
-
-/// The incomplete message of a stream.
-#[derive(Debug, Default)]
-struct Message {
-    head: Vec<u8>,
-    left: usize,
+    /// The beginning of a frame whose end has not arrived yet.
+    unread: Vec<u8>,
+    /// For each open stream, the beginning of a message whose end has not arrived yet.
+    messages: HashMap<u32, Vec<u8>>,
 }
 
 impl Direction {
-    fn hear(&mut self, mut bytes: &[u8]) -> Result<u64, Unclear> {
-        let mut ended = 0;
-        loop {
-            let Some(frame) = &mut self.frame else {
-                let Some((&byte, rest)) = bytes.split_first() else { return Ok(ended) };
-                bytes = rest;
-                self.head.push(byte);
-                if let &[a, b, c, kind, flags, s, t, u, v] = self.head.as_slice() {
-                    self.head.clear();
-                    let length = u32::from_be_bytes([0, a, b, c]) & FRAME_BYTES_MAX;
-                    let left = usize::try_from(length).map_err(|_too_long| Unclear)?;
-                    // The highest bit is reserved.
-                    let stream = u32::from_be_bytes([s & 0x7f, t, u, v]);
-                    let padded = kind == DATA && flags & PADDED != 0;
-                    let padding = (!padded).then_some(0);
-                    self.frame = Some(Frame { kind, flags, stream, left, padding });
-                }
-                continue;
-            };
-            if frame.left == 0 {
-                let over = frame.kind == RST_STREAM
-                    || matches!(frame.kind, DATA | HEADERS) && frame.flags & END_STREAM != 0;
-                if over {
-                    self.messages.remove(&frame.stream);
-                }
-                self.frame = None;
-                continue;
+    /// Reads data. Returns how many messages have ended.
+    fn hear(&mut self, bytes: &[u8]) -> Result<u64, Unclear> {
+        self.unread.extend_from_slice(bytes);
+        let (mut rest, mut ended) = (&self.unread[..], 0);
+        while let Some((&[high, middle, low, kind, flags, stream @ ..], after)) =
+            rest.split_first_chunk::<9>()
+            && let Some((payload, after)) =
+                after.split_at_checked(u32::from_be_bytes([0, high, middle, low]) as usize)
+        {
+            // The highest bit of the stream's number is reserved.
+            let stream = u32::from_be_bytes(stream) & 0x7fff_ffff;
+            if kind == DATA {
+                let data = if flags & PADDED == 0 { payload } else { unpadded(payload).ok_or(Unclear)? };
+                ended += whole_messages(self.messages.entry(stream).or_default(), data);
             }
-            let Some((&first, rest)) = bytes.split_first() else { return Ok(ended) };
-            let Some(padding) = frame.padding else {
-                frame.padding = Some(usize::from(first));
-                frame.left -= 1;
-                bytes = rest;
-                if usize::from(first) > frame.left {
-                    return Err(Unclear);
-                }
-                continue;
-            };
-            // The bytes read so far that are not padding.
-            let payload = (frame.left - padding.min(frame.left)).min(bytes.len());
-            let heard = if payload == 0 { frame.left.min(bytes.len()) } else { payload };
-            if frame.kind == DATA && payload > 0 {
-                let message = self.messages.entry(frame.stream).or_default();
-                ended += message.hear(&bytes[..payload])?;
+            if kind == RST_STREAM || matches!(kind, DATA | HEADERS) && flags & END_STREAM != 0 {
+                self.messages.remove(&stream);
             }
-            frame.left -= heard;
-            bytes = &bytes[heard..];
+            rest = after;
         }
+
+        self.unread = rest.to_vec();
+        Ok(ended)
     }
 }
 
-impl Message {
-    /// Reads a part of the stream. Returns how many messages end in it.
-    fn hear(&mut self, mut bytes: &[u8]) -> Result<u64, Unclear> {
-        let mut ended = 0;
-        while let Some((&byte, rest)) = bytes.split_first() {
-            if self.left > 0 {
-                let heard = self.left.min(bytes.len());
-                self.left -= heard;
-                bytes = &bytes[heard..];
-                ended += u64::from(self.left == 0);
-                continue;
-            }
-            bytes = rest;
-            self.head.push(byte);
-            if let &[_flags, a, b, c, d] = self.head.as_slice() {
-                self.head.clear();
-                self.left = usize::try_from(u32::from_be_bytes([a, b, c, d])).map_err(|_too_long| Unclear)?;
-                ended += u64::from(self.left == 0);
-            }
-        }
-        Ok(ended)
+/// The data of a padded frame, whose first byte is the length of the padding. `None` if the frame is too short for that.
+fn unpadded(payload: &[u8]) -> Option<&[u8]> {
+    let (&padding, rest) = payload.split_first()?;
+    rest.get(..rest.len().checked_sub(padding.into())?)
+}
+
+/// Appends `data` to the unread bytes of a stream. Removes the messages that are complete, and returns their number.
+fn whole_messages(unread: &mut Vec<u8>, data: &[u8]) -> u64 {
+    unread.extend_from_slice(data);
+    let mut ended = 0;
+    while let Some((&[_flags, length @ ..], body)) = unread.split_first_chunk::<5>()
+        && let length = u32::from_be_bytes(length) as usize
+        && body.len() >= length
+    {
+        unread.drain(..5 + length);
+        ended += 1;
     }
+    ended
 }
 
 #[cfg(test)]

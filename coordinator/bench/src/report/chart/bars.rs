@@ -47,15 +47,19 @@ const CAP: f64 = 4.0;
 
 /// The height of the panel, with its heading and its axis.
 pub(super) fn height(bars: &Bars) -> f64 {
-    let count = f64::from(u32::try_from(bars.each.len()).unwrap_or(u32::MAX));
+    let count = bars.each.len() as f64;
     TOP + STEP * count + BELOW + if bars.parts.is_empty() { 0.0 } else { LEGEND }
 }
 
 impl Bars {
+    /// A panel whose bars have one part each.
+    pub(super) fn plain(heading: &'static str, unit: &'static str, each: impl Iterator<Item = Bar>) -> Self {
+        Self { heading, unit, parts: Vec::new(), each: each.collect() }
+    }
+
     /// Draws the panel at the top of this box.
     pub(super) fn draw(&self, svg: &mut Svg, (x, y): (f64, f64), width: f64) {
-        svg.text((x, y + 16.0), Anchor::Start, self.heading, Text::Heading);
-        svg.text((x, y + 35.0), Anchor::Start, self.unit, Text::Note);
+        svg.heading((x, y), self.heading, self.unit);
         let names = self.each.iter().map(|bar| text_width(&bar.name)).fold(0.0, f64::max);
         let (left, right) = (x + names + 10.0, x + width - RIGHT);
         let longest = self.each.iter().map(|bar| bar.range.map_or(0.0, |[_, most]| most).max(bar.whole()));
@@ -68,13 +72,13 @@ impl Bars {
 
         let mut at = 0.0;
         while at <= most * 1.001 {
-            svg.line((place(at), top - 2.0), (place(at), bottom), GRID, Stroke::Thin);
-            svg.text((place(at), bottom + 15.0), Anchor::Middle, &figure(at), Text::Note);
+            svg.line((place(at), top - 2.0), (place(at), bottom), GRID, Stroke::THIN);
+            svg.text((place(at), bottom + 15.0), Anchor::MIDDLE, &figure(at), Text::NOTE);
             at += mark;
         }
         let mut y = top + 2.0;
         for bar in &self.each {
-            svg.text((left - 10.0, y + 13.0), Anchor::End, &bar.name, Text::Label);
+            svg.text((left - 10.0, y + 13.0), Anchor::END, &bar.name, Text::LABEL);
             let mut from = 0.0;
             for &(part, length) in &bar.parts {
                 let to = from + length;
@@ -84,23 +88,20 @@ impl Bars {
             let mut end = place(from);
             if let Some([least, most]) = bar.range {
                 let middle = y + THICK / 2.0;
-                svg.line((place(least), middle), (place(most), middle), INK, Stroke::Whisker);
-                for at in [least, most].map(place) {
-                    svg.line((at, middle - CAP), (at, middle + CAP), INK, Stroke::Whisker);
-                }
+                svg.whisker([(place(least), middle), (place(most), middle)], (0.0, CAP), INK);
                 end = end.max(place(most));
             }
-            svg.text((end + 8.0, y + 13.0), Anchor::Start, &figure(bar.whole()), Text::Label);
+            svg.text((end + 8.0, y + 13.0), Anchor::START, &figure(bar.whole()), Text::LABEL);
             y += STEP;
         }
-        svg.line((left, top - 2.0), (left, bottom), PALE, Stroke::Thin);
+        svg.line((left, top - 2.0), (left, bottom), PALE, Stroke::THIN);
         self.legend(svg, (x, bottom + 36.0));
     }
 
     fn legend(&self, svg: &mut Svg, (mut x, y): (f64, f64)) {
         for (name, color) in self.parts.iter().zip(COLORS.iter().cycle()) {
             svg.rect((x, y - 10.0), (12.0, 12.0), color);
-            svg.text((x + 18.0, y), Anchor::Start, name, Text::Label);
+            svg.text((x + 18.0, y), Anchor::START, name, Text::LABEL);
             x += 42.0 + text_width(name);
         }
     }

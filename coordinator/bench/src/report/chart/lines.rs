@@ -1,5 +1,7 @@
 //! Figures by the number in flight. Both axes are logarithmic, since both span orders of magnitude.
 
+use std::collections::BTreeSet;
+
 use super::svg::{Anchor, COLORS, GRID, INK, PALE, Stroke, Svg, Text, figure};
 
 /// A line: its name and its points.
@@ -30,7 +32,8 @@ pub(super) struct Lines {
 
 /// The height of the panel, with its heading, axes and legend.
 pub(super) fn height(lines: &Lines) -> f64 {
-    PLOT_TOP + PLOT + 52.0 + LEGEND * names(lines)
+    let names = lines.series.len() + usize::from(lines.across.is_some());
+    PLOT_TOP + PLOT + 52.0 + LEGEND * names as f64
 }
 
 /// From the top to the plot, the plot's height, and the height of a line of the legend.
@@ -41,11 +44,6 @@ const LEGEND: f64 = 18.0;
 const LEFT: f64 = 52.0;
 /// Half the width of a whisker's ends.
 const CAP: f64 = 4.0;
-
-fn names(lines: &Lines) -> f64 {
-    let all = lines.series.len() + usize::from(lines.across.is_some());
-    f64::from(u32::try_from(all).unwrap_or(u32::MAX))
-}
 
 /// The range of a logarithmic axis.
 #[derive(Clone, Copy, Debug)]
@@ -66,8 +64,7 @@ impl Scale {
 impl Lines {
     /// Draws the panel at the top of this box.
     pub(super) fn draw(&self, svg: &mut Svg, (x, y): (f64, f64), width: f64) {
-        svg.text((x, y + 16.0), Anchor::Start, self.heading, Text::Heading);
-        svg.text((x, y + 35.0), Anchor::Start, self.unit, Text::Note);
+        svg.heading((x, y), self.heading, self.unit);
         let (left, right) = (x + LEFT, x + width - 8.0);
         let (top, bottom) = (y + PLOT_TOP, y + PLOT_TOP + PLOT);
         let points = || self.series.iter().flat_map(|series| &series.points);
@@ -78,14 +75,12 @@ impl Lines {
         let mut mark = low;
         while mark <= high * 1.001 {
             let at = vertical.place(mark);
-            svg.line((left, at), (right, at), GRID, Stroke::Thin);
-            svg.text((left - 8.0, at + 4.0), Anchor::End, &figure(mark), Text::Note);
+            svg.line((left, at), (right, at), GRID, Stroke::THIN);
+            svg.text((left - 8.0, at + 4.0), Anchor::END, &figure(mark), Text::NOTE);
             mark *= 10.0;
         }
 
-        let mut marks: Vec<u32> = points().map(|point| point.in_flight).collect();
-        marks.sort_unstable();
-        marks.dedup();
+        let marks: BTreeSet<u32> = points().map(|point| point.in_flight).collect();
         let (fewest, greatest) = (marks.first().copied().unwrap_or(1), marks.last().copied().unwrap_or(1));
         // A single value is drawn in the middle.
         let (low, high) = if fewest == greatest {
@@ -96,49 +91,41 @@ impl Lines {
         let horizontal = Scale { low, high, from: left + 18.0, to: right - 18.0 };
         for mark in marks {
             let at = horizontal.place(f64::from(mark));
-            svg.line((at, bottom), (at, bottom + 5.0), PALE, Stroke::Thin);
-            svg.text((at, bottom + 19.0), Anchor::Middle, &mark.to_string(), Text::Note);
+            svg.line((at, bottom), (at, bottom + 5.0), PALE, Stroke::THIN);
+            svg.text((at, bottom + 19.0), Anchor::MIDDLE, &mark.to_string(), Text::NOTE);
         }
-        svg.line((left, bottom), (right, bottom), PALE, Stroke::Thin);
-        svg.text((left.midpoint(right), bottom + 37.0), Anchor::Middle, "transactions in flight", Text::Note);
+        svg.line((left, bottom), (right, bottom), PALE, Stroke::THIN);
+        svg.text((left.midpoint(right), bottom + 37.0), Anchor::MIDDLE, "transactions in flight", Text::NOTE);
 
         let mut legend = bottom + 58.0;
         let mut named = |svg: &mut Svg, color: &str, stroke: Stroke, name: &str| {
             svg.line((left, legend - 4.0), (left + 26.0, legend - 4.0), color, stroke);
-            svg.text((left + 34.0, legend), Anchor::Start, name, Text::Label);
+            svg.text((left + 34.0, legend), Anchor::START, name, Text::LABEL);
             legend += LEGEND;
         };
         if let Some((name, value)) = self.across {
             let at = vertical.place(value);
-            svg.line((left, at), (right, at), INK, Stroke::Dashed);
-            named(svg, INK, Stroke::Dashed, &format!("{name}: {}", figure(value)));
+            svg.line((left, at), (right, at), INK, Stroke::DASHED);
+            named(svg, INK, Stroke::DASHED, &format!("{name}: {}", figure(value)));
         }
         for (series, color) in self.series.iter().zip(COLORS.iter().cycle()) {
             let place = |point: &Point, value: f64| {
                 (horizontal.place(f64::from(point.in_flight)), vertical.place(value))
             };
             let through: Vec<_> = series.points.iter().map(|point| place(point, point.value)).collect();
-            svg.path(&through, color, Stroke::Plain);
+            svg.path(&through, color, Stroke::PLAIN);
             for (point, &at) in series.points.iter().zip(&through) {
                 let [least, most] = point.range.map(|value| place(point, value));
-                whisker(svg, least, most, color);
+                svg.whisker([least, most], (CAP, 0.0), color);
                 svg.dot(at, color);
                 // With several lines the figures would overlap.
                 if self.series.len() == 1 {
                     let above = if at.1.min(most.1) - 9.0 < top { least.1 + 18.0 } else { most.1 - 9.0 };
-                    svg.text((at.0, above), Anchor::Middle, &figure(point.value), Text::Label);
+                    svg.text((at.0, above), Anchor::MIDDLE, &figure(point.value), Text::LABEL);
                 }
             }
-            named(svg, color, Stroke::Plain, &series.name);
+            named(svg, color, Stroke::PLAIN, &series.name);
         }
-    }
-}
-
-/// From the minimum to the maximum.
-fn whisker(svg: &mut Svg, (x, least): (f64, f64), (_, most): (f64, f64), color: &str) {
-    svg.line((x, least), (x, most), color, Stroke::Whisker);
-    for end in [least, most] {
-        svg.line((x - CAP, end), (x + CAP, end), color, Stroke::Whisker);
     }
 }
 
