@@ -5,7 +5,7 @@ use std::time::Duration;
 use pactum_core::id::PreparedName;
 use pactum_guards::session::{self, Pooler, SharedSessions};
 use pactum_terminal::{Context as _, Failure};
-use sqlx::postgres::{PgPoolOptions, PgRow};
+use sqlx::postgres::PgPoolOptions;
 use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row as _};
 use tokio::time::timeout;
 
@@ -85,10 +85,8 @@ impl Database {
         };
         let query = "SELECT (SELECT system_identifier::text FROM pg_control_system()), current_database()::text, \
                      current_setting('max_prepared_transactions')::int, pg_is_in_recovery()";
-        let row = sqlx::query(query).fetch_one(&pool).await.cannot_connect(unreachable)?;
-        let read = |row: &PgRow| Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?, row.try_get(3)?));
-        let (system, name, room, standby): (_, _, i32, bool) = read(&row)
-            .map_err(|error: sqlx::Error| Failure::failed("its settings cannot be read").because(&error))?;
+        let (system, name, room, standby): (_, _, i32, bool) =
+            sqlx::query_as(query).fetch_one(&pool).await.cannot_connect(unreachable)?;
         if standby {
             return Err(
                 Failure::usage("the server of --database is a standby").next("connect to the primary")
@@ -111,23 +109,21 @@ impl Database {
     pub(crate) async fn prepared(&self) -> Result<Vec<Prepared>, sqlx::Error> {
         let query = "SELECT gid, owner::text, transaction::text::bigint FROM pg_prepared_xacts \
                      WHERE database = current_database()";
-        let rows = sqlx::query(query).fetch_all(&self.pool).await?;
-        let read = |row: PgRow| {
-            let xid = u32::try_from(row.try_get::<i64, _>(2)?).unwrap_or_default();
-            Ok(Prepared { name: row.try_get(0)?, owner: row.try_get(1)?, xid })
+        let rows: Vec<(String, String, i64)> = sqlx::query_as(query).fetch_all(&self.pool).await?;
+        let read = |(name, owner, xid): (_, _, i64)| Prepared {
+            name,
+            owner,
+            xid: u32::try_from(xid).unwrap_or_default(),
         };
-        rows.into_iter().map(read).collect()
+        Ok(rows.into_iter().map(read).collect())
     }
 
     /// Where the server is now.
     pub(crate) async fn anchor(&self) -> Result<Anchor, sqlx::Error> {
-        let row = sqlx::query(POSITION).fetch_one(&self.pool).await?;
-        let timeline = u32::from_str_radix(row.try_get(1)?, 16).unwrap_or_default();
-        Ok(Anchor {
-            system: row.try_get(0)?,
-            timeline,
-            position: u64::try_from(row.try_get::<i64, _>(2)?).unwrap_or_default(),
-        })
+        let (system, timeline, position): (String, String, i64) =
+            sqlx::query_as(POSITION).fetch_one(&self.pool).await?;
+        let timeline = u32::from_str_radix(&timeline, 16).unwrap_or_default();
+        Ok(Anchor { system, timeline, position: u64::try_from(position).unwrap_or_default() })
     }
 
     /// How a transaction has ended: `committed`, `aborted`, `in progress` or unknown.
@@ -169,8 +165,7 @@ impl Database {
         sqlx::raw_sql(AssertSqlSafe(format!("BEGIN; SET LOCAL ROLE {role}")))
             .execute(&mut connection)
             .await?;
-        let row = sqlx::query("SELECT pg_current_xact_id()::text").fetch_one(&mut connection).await?;
-        let xid = row.try_get(0)?;
+        let xid = sqlx::query_scalar("SELECT pg_current_xact_id()::text").fetch_one(&mut connection).await?;
         Ok((connection, xid))
     }
 
@@ -182,24 +177,21 @@ impl Database {
                AND c.relnamespace <> 'pg_catalog'::regnamespace AND l.virtualtransaction = ( \
                  SELECT virtualtransaction FROM pg_locks WHERE locktype = 'transactionid' \
                     AND mode = 'ExclusiveLock' AND granted AND transactionid::text = $1)";
-        let rows = sqlx::query(query).bind(xid.to_string()).fetch_all(&self.pool).await?;
-        rows.iter().map(|row| row.try_get(0)).collect()
+        sqlx::query_scalar(query).bind(xid.to_string()).fetch_all(&self.pool).await
     }
 
     /// The transactions that hold a lock for writing on these tables.
     pub(crate) async fn writers(&self, tables: &[String]) -> Result<Vec<String>, sqlx::Error> {
         let query = "SELECT DISTINCT virtualtransaction FROM pg_locks WHERE mode = 'RowExclusiveLock' AND granted \
                      AND relation = ANY (SELECT t::regclass FROM unnest($1) t)";
-        let rows = sqlx::query(query).bind(tables).fetch_all(&self.pool).await?;
-        rows.iter().map(|row| row.try_get(0)).collect()
+        sqlx::query_scalar(query).bind(tables).fetch_all(&self.pool).await
     }
 
     /// The names that the sessions of this database have given themselves.
     pub(crate) async fn application_names(&self) -> Result<Vec<String>, sqlx::Error> {
         let query = "SELECT application_name FROM pg_stat_activity WHERE datname = current_database() \
                      AND application_name <> ''";
-        let rows = sqlx::query(query).fetch_all(&self.pool).await?;
-        rows.iter().map(|row| row.try_get(0)).collect()
+        sqlx::query_scalar(query).fetch_all(&self.pool).await
     }
 
     /// Ends the sessions that have written and have this name. Returns whether there was one, when all are gone.
@@ -255,8 +247,7 @@ impl Barrier {
     pub(crate) async fn waiting(&self) -> Result<Vec<i32>, sqlx::Error> {
         let query =
             "SELECT DISTINCT pid FROM pg_locks WHERE NOT granted AND $1 = ANY (pg_blocking_pids(pid))";
-        let rows = sqlx::query(query).bind(self.pid).fetch_all(&self.database.pool).await?;
-        rows.iter().map(|row| row.try_get(0)).collect()
+        sqlx::query_scalar(query).bind(self.pid).fetch_all(&self.database.pool).await
     }
 
     /// Cancels the statements that wait, so that the work fails.

@@ -1,6 +1,6 @@
 //! A bank: a small HTTP service that changes accounts within distributed transactions. The SDK's layer reads the
 //! transaction's context from each request. The SDK's [`Participant`](pactum::participant::Participant) runs the
-//! protocol for one of two resources: [`SqliteBank`], which implements its own hooks, a `PostgresResource` or a `MysqlResource`.
+//! protocol for one of three resources: [`SqliteBank`], which implements its own hooks, a `PostgresResource` or a `MysqlResource`.
 
 mod mysql;
 mod postgres;
@@ -17,6 +17,7 @@ use axum::routing::post;
 use axum::{Json, Router};
 use pactum::observe::{Observer, Step};
 use pactum::participant::Participant;
+use pactum::resource::{MysqlResource, PostgresResource};
 use pactum::{BranchId, Context, ContextLayer};
 use pactum_terminal::{Context as _, Exit, Failure};
 use serde::{Deserialize, Serialize};
@@ -25,8 +26,6 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use self::mysql::MysqlBank;
-use self::postgres::PostgresBank;
 use self::sqlite::SqliteBank;
 use super::reporter::Reporter;
 use super::secure;
@@ -69,11 +68,24 @@ impl ChangeError {
     }
 }
 
+/// Checks that an UPDATE in PostgreSQL or MySQL has changed exactly one account. `updated` is the number of changed rows.
+fn check_update(updated: sqlx::Result<u64>, account: i64, amount: i64) -> Result<(), ChangeError> {
+    match updated {
+        Ok(1) => Ok(()),
+        Ok(_) => Err(ChangeError::Refused(format!("there is no account {account}"))),
+        // The table's only CHECK constraint says that a balance is not negative.
+        Err(sqlx::Error::Database(error)) if error.is_check_violation() => {
+            Err(ChangeError::Refused(format!("account {account} holds less than {}", -amount)))
+        }
+        Err(error) => Err(ChangeError::not_now(&error)),
+    }
+}
+
 #[derive(Clone, Debug)]
 enum Bank {
     Sqlite(SqliteBank),
-    Postgres(PostgresBank),
-    Mysql(MysqlBank),
+    Postgres(PostgresResource),
+    Mysql(MysqlResource),
 }
 
 /// How long a bank waits for the coordinator, which is already running. Only a fault takes longer.
@@ -109,14 +121,12 @@ impl Serving {
                 (Bank::Sqlite(bank.clone()), builder.resource(bank))
             }
             Store::Postgres { url, connections } => {
-                let bank = PostgresBank::open(&orders.name, url, *connections).await?;
-                let resource = bank.resource();
-                (Bank::Postgres(bank), builder.resource(resource))
+                let bank = postgres::open(&orders.name, url, *connections).await?;
+                (Bank::Postgres(bank.clone()), builder.resource(bank))
             }
             Store::Mysql { url, connections } => {
-                let bank = MysqlBank::open(&orders.name, url, *connections)?;
-                let resource = bank.resource();
-                (Bank::Mysql(bank), builder.resource(resource))
+                let bank = mysql::open(&orders.name, url, *connections)?;
+                (Bank::Mysql(bank.clone()), builder.resource(bank))
             }
         };
         let participant = builder.start().await.context(format!("{} could not start", orders.name))?;
@@ -186,8 +196,8 @@ async fn change(
     };
     let changed = match &bank {
         Bank::Sqlite(bank) => bank.change(&context, account, amount).await,
-        Bank::Postgres(bank) => bank.change(&context, account, amount).await,
-        Bank::Mysql(bank) => bank.change(&context, account, amount).await,
+        Bank::Postgres(bank) => postgres::change(bank, &context, account, amount).await,
+        Bank::Mysql(bank) => mysql::change(bank, &context, account, amount).await,
     };
     match changed {
         Ok(()) => Ok(Json(Change { amount })),

@@ -232,9 +232,8 @@ fn bank_orders(
     coordinator: &str,
 ) -> Orders {
     // Only the second bank crashes.
-    let role = if bank == BANKS[1] { Some(Role::Participant) } else { None };
     let mut reporting = reporting(options, Role::Participant);
-    if role.is_none() {
+    if bank != BANKS[1] {
         reporting.kill_at = None;
     }
 

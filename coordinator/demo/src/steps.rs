@@ -1,7 +1,6 @@
 //! The step tables: what each process did and when, from the children's reports.
 
 use std::collections::HashMap;
-use std::fmt::Write as _;
 
 use pactum_core::id::Gid;
 use pactum_terminal::table::{aligned, render, short_gid, table};
@@ -172,10 +171,7 @@ fn ending(ending: &Ending) -> String {
 
 fn title(finished: &Finished) -> String {
     let gid = finished.id.map_or_else(|| "-".to_owned(), |id| short_gid(id.gid));
-    let mut title = String::new();
-    let wrote = write!(title, "{gid}  transfer {}", finished.transfer.describe());
-    wrote.expect("writing to a string never fails");
-    title
+    format!("{gid}  transfer {}", finished.transfer.describe())
 }
 
 /// One row: the step, its time, and a cell for each branch.
