@@ -1,4 +1,4 @@
-//! Turns the problems of a cluster into incidents for the pages.
+//! Prepares the problems of a cluster for the console's templates. The console calls a problem an *incident*.
 
 use pactum_access::link;
 use pactum_proto::v1;
@@ -6,10 +6,10 @@ use pactum_proto::v1;
 use crate::show::{self, Word};
 use crate::{act, text};
 
-/// More transactions than this are folded.
+/// If an incident lists more transactions than this, the list is collapsed until the user opens it.
 const UNFOLDED_MAX: usize = 8;
 
-/// One cause, with all that it affects.
+/// A problem of the cluster: one cause, such as a database that is down, with the transactions that it affects.
 #[derive(Clone, Debug)]
 pub(super) struct Incident {
     pub(super) badge: Badge,
@@ -17,23 +17,23 @@ pub(super) struct Incident {
     pub(super) host: String,
     pub(super) since: String,
     pub(super) age: String,
-    /// This and `next` are split as by [`show::commands`].
+    /// The texts `cause` and `next` are split by [`show::commands`] into pieces, so that commands can be shown as code.
     pub(super) cause: Vec<(bool, String)>,
     pub(super) next: Vec<(bool, String)>,
-    /// The number of its transactions. Not all of them need to be listed.
+    /// How many transactions the incident affects. `transactions` may list fewer.
     pub(super) affected: u64,
     pub(super) transactions: Vec<Affected>,
     pub(super) actions: Vec<Action>,
-    /// The path and the title of the page on which its branches are handled one by one.
+    /// The path and the title of a page on which an operator can handle the incident's branches one by one.
     pub(super) branches: Option<(&'static str, &'static str)>,
 }
 
-/// An incident in a word, as it stands beside its database or node.
+/// A short label for an incident, which is shown beside the affected database or node.
 #[derive(Clone, Debug)]
 pub(super) struct Badge {
     pub(super) kind: String,
     pub(super) severity: Word,
-    /// The id of the incident's element on the first page.
+    /// The id of the incident's HTML element on the start page, for links to it.
     pub(super) anchor: String,
 }
 
@@ -48,7 +48,7 @@ pub(super) struct Affected {
 #[derive(Clone, Debug)]
 pub(super) struct Action {
     pub(super) label: String,
-    /// The URL of its plan.
+    /// The URL of the page that shows what the action would do, and asks for confirmation.
     pub(super) href: String,
 }
 

@@ -6,7 +6,7 @@
 //!
 //! The example shows a commit, an abort because one directory votes no, and a participant that is lost
 //! between its vote and the decision. That participant is *dropped*, which is like a crash: it sends nothing,
-//! and its successor knows only what is on disk. A power failure is not tested.
+//! and the participant that replaces it knows only what is on disk. A power failure is not tested.
 
 #![allow(clippy::print_stdout, reason = "the example prints its results")]
 
@@ -25,10 +25,10 @@ use tokio::time::timeout;
 /// The file that is published in both directories.
 const FILE: &str = "menu.txt";
 
-/// The size limit of the right directory. The left one has none.
+/// The largest file that the directory `right` accepts. The directory `left` has no limit.
 const RIGHT_BYTES_MAX: usize = 64;
 
-/// The time limit for each step. Only a fault takes longer.
+/// The time limit for each step of the example. A step takes longer only if something is broken.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 #[tokio::main]
@@ -105,7 +105,7 @@ async fn publish(
     Ok(tx)
 }
 
-/// Starts a coordinator in this process. Also returns the transactions whose votes it receives.
+/// Starts a coordinator in this process. Also returns a channel that gets a transaction's gid for each vote.
 async fn start_coordinator(log: &Path) -> anyhow::Result<(Coordinator, UnboundedReceiver<Gid>)> {
     let (tell, votes) = unbounded_channel();
     let config = Config {
@@ -124,7 +124,7 @@ async fn start_coordinator(log: &Path) -> anyhow::Result<(Coordinator, Unbounded
     Ok((coordinator, votes))
 }
 
-/// Starts a participant for the directory. Also returns the transactions that end there.
+/// Starts a participant for the directory. Also returns a channel that gets the gid of each branch that ends there.
 async fn attach(
     coordinator: &str,
     files: &FileResource,
@@ -141,7 +141,7 @@ async fn attach(
     Ok((participant, ended))
 }
 
-/// Waits until the transaction is reported.
+/// Waits until `gid` arrives on the channel.
 async fn seen(gids: &mut UnboundedReceiver<Gid>, gid: Gid) -> anyhow::Result<()> {
     let wait = async {
         while gids.recv().await.context("the observer is gone")? != gid {}

@@ -1,4 +1,5 @@
-//! `--yes` for a command whose risk depends on its other options, so that `PACTUM_YES` may confirm only some of its uses.
+//! The option `--yes`, for commands that are risky only with certain other options. It records whether the consent came from
+//! the command line or from the variable `PACTUM_YES`, because the variable must not confirm a risky use.
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
@@ -14,7 +15,8 @@ pub(crate) enum Consent {
 }
 
 impl Consent {
-    /// Whether the act needs no question. The variable may have been set for another command, so it confirms no risky act.
+    /// Whether the command may go on without asking the operator. `PACTUM_YES` may have been set for another command, so the
+    /// variable does not confirm a risky act.
     pub(crate) fn confirms(self, is_risky: bool) -> bool {
         self == Self::ByOption || self == Self::ByVariable && !is_risky
     }

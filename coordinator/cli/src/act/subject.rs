@@ -1,4 +1,4 @@
-//! What an act is about, and the calls that plan and perform it.
+//! The calls that plan and perform an act. An *act* is a change that an operator makes, such as aborting a transaction.
 
 use pactum_proto::v1;
 
@@ -7,12 +7,12 @@ use crate::admin::{Admin, Effect};
 use crate::exit::Exit;
 use crate::failure::Failure;
 
-/// An act, with what it is about.
+/// An operator's act, together with its target.
 #[derive(Clone, Debug)]
 pub(crate) enum Subject {
     /// An act on one transaction, incarnation or participant.
     Single(v1::act::Act),
-    /// An action on a problem, and so on all of its transactions.
+    /// An action on all transactions that the problem `id` affects.
     Problem { id: String, action: &'static str },
 }
 
@@ -23,7 +23,7 @@ impl From<v1::act::Act> for Subject {
 }
 
 impl Subject {
-    /// The name of the act.
+    /// The act's name, such as `retry`.
     pub(super) fn name(&self) -> &'static str {
         use v1::act::Act;
         match self {
@@ -61,7 +61,7 @@ impl Subject {
         let (plan_hash, who) = (planned.hash, who());
         match self.clone() {
             Self::Single(act) => {
-                // The planned act has complete names instead of abbreviated ones.
+                // Send the act from the plan. There the coordinator has replaced abbreviated ids by complete ones.
                 let act = Some(planned.act.unwrap_or(v1::Act { act: Some(act) }));
                 let request = v1::PerformActRequest { act, plan_hash, reason, who };
                 admin.call(Effect::Change, admin.client.clone().perform_act(request)).await

@@ -1,4 +1,5 @@
-//! The overview of a cluster: its problems, its nodes, and what waits. Older coordinators only tell what waits.
+//! Fetches the overview of a cluster: its problems, its nodes, and its waiting transactions. Older coordinators report only
+//! the waiting transactions.
 
 use pactum_proto::v1;
 use pactum_proto::v1::problems_service_client::ProblemsServiceClient;
@@ -10,14 +11,14 @@ use super::token::Token;
 use super::{Admin, Effect, MESSAGE_BYTES_MAX};
 use crate::failure::Failure;
 
-/// How a coordinator gets its answer.
+/// How much work the coordinator does to answer a request for the overview.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Look {
-    /// It may repeat an answer of the last second.
+    /// The coordinator may return a cached overview that is up to a second old.
     Recent,
-    /// It asks the log and the participants now.
+    /// The coordinator queries the log and the participants now.
     Anew,
-    /// It also commits a transaction without branches.
+    /// The coordinator also commits an empty transaction, to test that commits work.
     WithTrialCommit,
 }
 
@@ -33,7 +34,7 @@ impl Admin {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// The overview. `None` if the coordinator is too old to have one.
+    /// Fetches the overview. Returns `None` if the coordinator's version does not support this call.
     pub(crate) async fn overview(&self, look: Look) -> Result<Option<v1::GetOverviewResponse>, Failure> {
         let asked = async {
             match self.problems_client().get_overview(look.request()).await {
@@ -44,7 +45,8 @@ impl Admin {
         self.call(Effect::None, asked).await
     }
 
-    /// What waits, and the rest of the overview if the coordinator has one. Both come from the same look.
+    /// Fetches the waiting transactions, and the rest of the overview if the coordinator's version supports it. Both come
+    /// from one answer, so they describe the same moment.
     pub(crate) async fn waiting_and_overview(
         &self,
         look: Look,

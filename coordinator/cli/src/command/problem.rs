@@ -1,4 +1,4 @@
-//! `pactum problem`: shows the problems of a cluster, and acts on all transactions of one at once.
+//! `pactum problem`: shows the problems of a cluster, and acts on all transactions of a problem at once.
 
 use clap::{Args, Subcommand};
 use pactum_timers::command::UNBLOCK_ANSWER;
@@ -54,7 +54,7 @@ pub(crate) struct Retry {
     _yes: bool,
 }
 
-/// An action that gives up a guarantee, or silences a warning, for many transactions at once.
+/// The arguments of an action that gives up a guarantee, or silences a warning, for many transactions at once.
 #[derive(Debug, Args)]
 pub(crate) struct Risky {
     #[command(flatten)]
@@ -126,7 +126,7 @@ impl Which {
         output: &Output,
         terms: &Terms,
     ) -> Result<Exit, Failure> {
-        // The coordinator waits for a silent database several times during one action.
+        // Allow more time than usual: during one action, the coordinator may wait several times for a database that hangs.
         let patient = Global { timeout: global.timeout.max(UNBLOCK_ANSWER.get()), ..global.clone() };
         let admin = Admin::connect(&patient).await?;
 
@@ -135,7 +135,8 @@ impl Which {
         Ok(Exit::Ok)
     }
 
-    /// The problem that is meant. A part may contain colons itself, so the text is not split.
+    /// Finds the problem that the operator has named, by its whole id (`kind:part`) or by its part alone. A part may contain
+    /// colons, so the text is compared whole and never split.
     fn among<'a>(&self, problems: &'a [ProblemView]) -> Result<&'a ProblemView, Failure> {
         if let Some(exact) = problems.iter().find(|problem| problem.id == self.id) {
             return Ok(exact);

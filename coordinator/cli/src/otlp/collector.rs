@@ -1,10 +1,14 @@
-//! The collector's address and its TLS, from the option and the variables of OpenTelemetry.
+//! Finds the address and the TLS settings of the trace collector, from the command line and OpenTelemetry's environment
+//! variables.
 
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 use crate::failure::Failure;
 
-/// The URL of the collector, or `None` if no spans are to be sent. `option` may have come from the variable for all signals.
+/// The URL of the collector, or `None` if no spans are to be sent.
+///
+/// `option` is the value from the command line. clap also fills it from `OTEL_EXPORTER_OTLP_ENDPOINT`. In that case the more
+/// specific `OTEL_EXPORTER_OTLP_TRACES_ENDPOINT` takes precedence.
 pub(super) fn url(option: Option<&str>) -> Option<String> {
     if is_true(variable("OTEL_SDK_DISABLED")) {
         return None;
@@ -24,7 +28,7 @@ pub(super) fn url(option: Option<&str>) -> Option<String> {
     Some(format!("{scheme}://{address}"))
 }
 
-/// The settings for a collector with TLS. Without an authority of its own, those of the system are trusted.
+/// The TLS settings for the collector. If no CA certificate is configured, the system's root certificates are trusted.
 pub(super) fn tls() -> Result<ClientTlsConfig, Failure> {
     let tls = match file("CERTIFICATE")? {
         Some(authority) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority)),
@@ -39,7 +43,7 @@ pub(super) fn tls() -> Result<ClientTlsConfig, Failure> {
     }
 }
 
-/// The content of the file that a setting names.
+/// Reads the file whose path is in the exporter's setting `name`. Returns `None` if the setting is not set.
 fn file(name: &str) -> Result<Option<Vec<u8>>, Failure> {
     let Some(path) = setting(name) else { return Ok(None) };
     std::fs::read(&path).map(Some).map_err(|error| {
@@ -49,13 +53,13 @@ fn file(name: &str) -> Result<Option<Vec<u8>>, Failure> {
     })
 }
 
-/// A setting of the exporter. The variable for traces comes before that for all signals.
+/// Reads a setting of the exporter from `OTEL_EXPORTER_OTLP_TRACES_<name>`, or else from `OTEL_EXPORTER_OTLP_<name>`.
 fn setting(name: &str) -> Option<String> {
     variable(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"))
         .or_else(|| variable(&format!("OTEL_EXPORTER_OTLP_{name}")))
 }
 
-/// OpenTelemetry treats an empty variable as one that is not set.
+/// Reads an environment variable. An empty one counts as not set, as OpenTelemetry specifies.
 pub(super) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|text| !text.is_empty())
 }

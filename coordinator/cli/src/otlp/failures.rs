@@ -1,4 +1,4 @@
-//! Logs the exports that fail, at most once a minute.
+//! Logs a warning when spans cannot be sent to the trace collector, at most once a minute.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ const WARN_EVERY: Duration = Duration::from_mins(1);
 #[derive(Debug)]
 pub(super) struct Logged<E> {
     exporter: E,
-    /// The collector's host and port. Its URL could contain a password.
+    /// The collector's host and port. The whole URL is not logged, because it could contain a password.
     collector: String,
     failures: Mutex<Failures>,
 }
@@ -51,17 +51,17 @@ impl<E: SpanExporter> SpanExporter for Logged<E> {
     }
 }
 
-/// Decides which exports are logged. Each line counts the spans that were dropped since the line before it.
+/// Limits how often failed exports are logged. Each log line reports how many spans were dropped since the previous line.
 #[derive(Debug, Default)]
 struct Failures {
     warned: Option<Instant>,
-    /// Whether the last line was a warning.
+    /// Whether a warning was logged, and no export has succeeded since.
     is_failing: bool,
     dropped: usize,
 }
 
 impl Failures {
-    /// Returns the count for a warning, if one is due.
+    /// Records that an export of `spans` spans has failed. If a warning is due, returns the number of dropped spans to report.
     fn failed(&mut self, spans: usize, now: Instant) -> Option<usize> {
         self.dropped += spans;
         if self.warned.is_some_and(|warned| now < warned + WARN_EVERY) {
@@ -72,7 +72,7 @@ impl Failures {
         Some(std::mem::take(&mut self.dropped))
     }
 
-    /// Returns the count for the line that follows a warning.
+    /// Records that an export has succeeded. If it is the first since a warning, returns the number of dropped spans to report.
     fn succeeded(&mut self) -> Option<usize> {
         std::mem::take(&mut self.is_failing).then(|| std::mem::take(&mut self.dropped))
     }

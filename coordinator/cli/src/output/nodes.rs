@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::table::{render, table};
 use super::view::NodeView;
 
-/// One row for each host and version, which counts the processes by role.
+/// Renders a table with one row for each pair of host and version. The row says how many processes of each role run there.
 pub(crate) fn by_host(nodes: &[NodeView]) -> String {
     let mut groups: BTreeMap<(&str, &str), Vec<&NodeView>> = BTreeMap::new();
     for node in nodes {

@@ -6,16 +6,16 @@ use super::table::{age, aligned, end_of, render, table};
 use super::times::Times;
 use super::view::{AffectedView, ProblemView, Severity};
 
-/// How many of its transactions a problem names in a list.
+/// The most transactions that are named for each problem in a list of problems.
 const NAMED_MAX: usize = 3;
 
-/// The list of `status` and `problem list`: one paragraph for each problem.
+/// The problems as `pactum status` and `pactum problem list` print them: one paragraph for each.
 pub(crate) fn list(problems: &[ProblemView], times: Times) -> String {
     let paragraphs = problems.iter().map(|problem| paragraph(level(problem), problem, times));
     paragraphs.collect::<Vec<_>>().join("\n\n")
 }
 
-/// One problem under a heading with this level and its id.
+/// Describes one problem in a few lines, under a heading with `level` and the problem's id.
 pub(crate) fn paragraph(level: &str, problem: &ProblemView, times: Times) -> String {
     let since = |since| format!("{} ({} ago)", times.moment(since), age(problem.age()));
     let facts = [
@@ -35,7 +35,7 @@ pub(crate) fn paragraph(level: &str, problem: &ProblemView, times: Times) -> Str
     )
 }
 
-/// The page of `problem show`: the paragraph, and all transactions that the coordinator has listed.
+/// The output of `pactum problem show`: the problem's paragraph, and a table of the transactions that the coordinator listed.
 pub(crate) fn page(problem: &ProblemView, times: Times) -> String {
     let paragraph = paragraph(level(problem), problem, times);
     if problem.transactions.is_empty() {
@@ -50,7 +50,7 @@ pub(crate) fn page(problem: &ProblemView, times: Times) -> String {
     format!("{paragraph}\n\n{}", render(&list))
 }
 
-/// The cause, and after it the host, the age and the number of transactions, as far as they are known.
+/// Describes a problem in one line: its cause, followed by its host, age and number of transactions, if these are known.
 pub(crate) fn sentence(problem: &ProblemView) -> String {
     let count = problem.transactions_affected;
     let facts = [
@@ -70,7 +70,7 @@ fn level(problem: &ProblemView) -> &'static str {
     }
 }
 
-/// The number of affected transactions, and the oldest of them. `None` if there is none.
+/// The number of transactions that a problem affects, followed by the names of the oldest. `None` if it affects none.
 fn transactions(problem: &ProblemView) -> Option<String> {
     let count = problem.transactions_affected;
     let named: Vec<String> = problem.transactions.iter().take(NAMED_MAX).map(short_name).collect();

@@ -1,4 +1,5 @@
-//! What the cluster consists of: its databases and nodes, each with its incidents, and this coordinator's participants.
+//! The page *Cluster*. It lists the databases and nodes with their incidents, and the participants that are attached to
+//! this coordinator.
 
 use askama::Template;
 use axum::Extension;
@@ -24,7 +25,7 @@ struct Page {
 }
 
 struct Cluster {
-    /// Those with an incident come first.
+    /// All databases. Those that have an incident come first.
     databases: Vec<Database>,
     nodes: Vec<Node>,
 }
@@ -34,7 +35,7 @@ struct Database {
     host: String,
     participants: u64,
     incidents: Vec<Badge>,
-    /// The URL of the list of its transactions.
+    /// The URL of the list of this database's transactions.
     href: String,
 }
 
@@ -64,7 +65,7 @@ struct Here {
     cluster: String,
     version: String,
     log: String,
-    /// How the log is replicated; empty if it is one file.
+    /// A short text that says how the log is replicated. Empty if the log is a single file.
     replication: String,
     open: u64,
     uptime: String,

@@ -1,4 +1,4 @@
-//! Paths of earlier versions. Bookmarks and runbooks contain them, so they lead to the pages that have replaced them.
+//! Redirects the paths of earlier versions to today's pages, because bookmarks and runbooks still contain the old paths.
 
 use axum::Router;
 use axum::extract::Query;

@@ -1,4 +1,5 @@
-//! The level of each problem of the cluster. Pure functions, apart from the clock.
+//! Rates each problem of the cluster as ok, warning or critical, for `pactum check`. The ratings depend only on the
+//! arguments and the current time.
 
 use serde::Serialize;
 
@@ -6,10 +7,10 @@ use super::Thresholds;
 use super::items::{Item, Level, by_age, heuristic_level, item};
 use crate::output::view::{ProblemView, Severity};
 
-/// The name of the item that counts the problems.
+/// The name of the line in the output of `pactum check` that sums up the problems.
 pub(super) const ITEM: &str = "problems";
 
-/// A problem, and how it counts for the result of the check.
+/// A problem with the level that `pactum check` gives it.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Judged {
     pub(super) level: Level,
@@ -17,7 +18,8 @@ pub(super) struct Judged {
     pub(super) problem: ProblemView,
 }
 
-/// Gives each problem its level. The worst comes first.
+/// Gives each problem its level, and sorts the worst first. `has_vanished` says whether a process of the cluster has
+/// disappeared without a clean shutdown.
 pub(super) fn judge(problems: Vec<ProblemView>, has_vanished: bool, limits: &Thresholds) -> Vec<Judged> {
     let judged = |problem| Judged { level: level(&problem, has_vanished, limits), problem };
     let mut all: Vec<Judged> = problems.into_iter().map(judged).collect();
@@ -25,15 +27,15 @@ pub(super) fn judge(problems: Vec<ProblemView>, has_vanished: bool, limits: &Thr
     all
 }
 
-/// The options of `check` decide for the kinds that they describe, so that a monitor keeps the limits that it was given.
-/// Every other kind counts by its severity.
+/// Rates one problem. If an option such as `--max-age` applies to the problem's kind, that option decides, so that existing
+/// monitoring keeps its thresholds. Other kinds are rated by the severity that the coordinator reports.
 fn level(problem: &ProblemView, has_vanished: bool, limits: &Thresholds) -> Level {
     let by_severity = match problem.severity {
         Severity::Ticket => Level::Warning,
         Severity::Page => Level::Critical,
     };
     match problem.kind.as_str() {
-        // This problem stands for the vanished process too, which alone would be a warning.
+        // The coordinator lists a vanished participant only under this problem. A vanished process is at least a warning.
         "participant_absent" if has_vanished => by_age(problem.age(), limits).max(Level::Warning),
         "transactions_stuck" | "participant_absent" | "branches_failing" => by_age(problem.age(), limits),
         "messages_waiting" => by_severity.max(by_age(problem.age(), limits)),
@@ -42,7 +44,7 @@ fn level(problem: &ProblemView, has_vanished: bool, limits: &Thresholds) -> Leve
     }
 }
 
-/// The item through which the problems count for the result.
+/// The line of the output that lists the problems' ids. Its level is that of the worst problem, and affects the exit code.
 pub(super) fn summary(problems: &[Judged]) -> Item {
     let level = problems.iter().map(|one| one.level).max().unwrap_or(Level::Ok);
     let ids: Vec<&str> = problems.iter().map(|one| one.problem.id.as_str()).collect();

@@ -1,4 +1,4 @@
-//! The problems of a cluster, its nodes, and its recent aborts.
+//! The problems of a cluster, its nodes, and its recent aborts, in the form that commands print as JSON.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use pactum_documents::fields::{gid, moment, text};
 use pactum_proto::v1;
 use serde::Serialize;
 
-/// One cause, with all that it affects.
+/// A problem of the cluster: one cause, such as a database that is down, with the transactions that it affects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct ProblemView {
-    /// `kind:part`.
+    /// The problem's id, in the form `kind:part`, such as `database_down:stock`.
     pub(crate) id: String,
     pub(crate) kind: String,
     pub(crate) severity: Severity,
@@ -21,18 +21,18 @@ pub(crate) struct ProblemView {
     pub(crate) next: String,
     pub(crate) transactions_affected: u64,
     pub(crate) actions: Vec<String>,
-    /// The oldest of the affected transactions. They may be a thousand, so only [`WholeProblemView`] prints them.
+    /// The oldest of the affected transactions. The list may have a thousand entries, so only [`WholeProblemView`] prints it.
     #[serde(skip)]
     pub(crate) transactions: Vec<AffectedView>,
 }
 
-/// How urgent a problem is, in the words of the metrics and the alerts.
+/// How urgent a problem is. The names are those that the metrics and the alert rules use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Severity {
-    /// A warning.
+    /// A warning: an operator should look at the problem during working hours.
     Ticket,
-    /// Critical.
+    /// Critical: an operator should be called at once.
     Page,
 }
 
@@ -41,7 +41,7 @@ pub(crate) enum Severity {
 pub(crate) struct AffectedView {
     pub(crate) gid: String,
     pub(crate) name: Option<String>,
-    /// Only its prepared branches are known, so `tx show` does not find it.
+    /// Whether only the transaction's prepared branches are known. Then `pactum tx show` does not find the transaction.
     pub(crate) branches_only: bool,
 }
 
@@ -58,18 +58,18 @@ pub(crate) struct WholeProblemView<'a> {
 pub(crate) struct NodeView {
     pub(crate) name: String,
     pub(crate) host: Option<String>,
-    /// `coordinator`, `gateway`, `embedded` or `participant`.
+    /// The node's role: `coordinator`, `gateway`, `embedded` or `participant`.
     pub(crate) role: String,
     pub(crate) version: Option<String>,
     pub(crate) address: Option<String>,
     pub(crate) since: Option<Timestamp>,
     pub(crate) resources: Vec<String>,
     pub(crate) vanished: bool,
-    /// Whether it is the node that has answered.
+    /// Whether this node is the coordinator that answered the request.
     pub(crate) is_here: bool,
 }
 
-/// Recent aborts with the same reason. The message is left out, because a database's error may quote rows.
+/// Recent aborts with the same reason. The error's message is left out, because a database's error may quote rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct AbortGroupView {
     pub(crate) reason: String,
@@ -80,12 +80,12 @@ pub(crate) struct AbortGroupView {
 }
 
 impl ProblemView {
-    /// Converts a list, and keeps its order.
+    /// Converts the problems of a coordinator's answer, and keeps their order.
     pub(crate) fn all(problems: Vec<v1::Problem>) -> Vec<Self> {
         problems.into_iter().map(Self::from).collect()
     }
 
-    /// How long it has lasted, by this machine's clock. Zero if its start is not known.
+    /// How long the problem has lasted, by this machine's clock. Zero if its start is not known.
     pub(crate) fn age(&self) -> Duration {
         self.since
             .and_then(|since| Timestamp::now().duration_since(since).try_into().ok())
@@ -114,7 +114,7 @@ impl From<v1::Problem> for ProblemView {
             branches_only: one.branches_only,
         };
         Self {
-            // A concern that only a later version knows counts as critical.
+            // A newer coordinator may send a level of concern that this program does not know. Treat that as critical.
             severity: if from.concern() == v1::Concern::Warning { Severity::Ticket } else { Severity::Page },
             id: from.id,
             kind: from.kind,
