@@ -3,6 +3,9 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
+# The test kit, for the Pythons that tests/python/environment has not made.
+export PYTHONPATH=$PWD/tests/python${PYTHONPATH:+:$PYTHONPATH}
+
 # The released commits, oldest first.
 # shellcheck disable=SC2034
 releases=(
@@ -52,6 +55,18 @@ features=all-tests
 
 # Builds the programs of the workspace as the tests do.
 build_programs() { run cargo test --locked --workspace --features "$features" --no-run --quiet; }
+
+# Exports PACTUM, the path of the command under test. Builds the command unless the caller has set PACTUM.
+use_pactum() {
+    [ -n "${PACTUM:-}" ] || build_programs
+    export PACTUM=${PACTUM:-$target/debug/pactum}
+}
+
+# Like use_pactum, with a release build.
+use_release_build() {
+    [ -n "${PACTUM:-}" ] || run cargo build --locked --release --package pactum-cli
+    export PACTUM=${PACTUM:-$target/release/pactum}
+}
 
 # run_tests PROGRAM ARGUMENT...: runs and counts tests of one test program. Fails if none matches.
 run_tests() {

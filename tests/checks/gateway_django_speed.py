@@ -1,25 +1,28 @@
 """Measures views under the middleware with two versions, each with its own gateway and package for Django.
 
-Each round measures both versions, and every other round in the opposite order. The median of the rounds' ratios counts.
 The versions have their own databases on one server, and the log is in the first of them.
 """
 
 import argparse
-import statistics
-import subprocess
 import sys
 from collections import Counter
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Any
 
-import psycopg
-from gateway_stage import ENVIRONMENT, postgres, processes, say, start_gateway, start_server
+from kit import ENVIRONMENT, LIMIT, PASSWORD, Gateway, Postgres, database_options, expect, say, start
+from kit.bench import compare, in_turns
+from kit.postgres import url
 
 CLIENT = Path(__file__).with_name("gateway_django_speed_client.py")
 DATABASES = "orders", "stock"
 #: So many that requests rarely wait for each other's rows.
 ITEMS = 10_000
+SCHEMA = [
+    "CREATE TABLE shop_item (id int PRIMARY KEY, sold int) WITH (fillfactor = 50)",
+    f"INSERT INTO shop_item SELECT generate_series(1, {ITEMS}), 0",
+    "VACUUM ANALYZE shop_item",
+]
 #: With a goal of 1, two equal versions would fail every other run.
 AS_FAST = 0.97
 
@@ -31,80 +34,49 @@ class View:
     #: Each request adds 1 to a row in these databases.
     changes: tuple[str, ...]
     #: The least part of the old version's rate.
-    goal: float | None
+    goal: float
 
 
 VIEWS = [
     View("a view on one database", "/write/default", ("orders",), AS_FAST),
     View("a view that writes to two", "/write/default,stock", DATABASES, 0.85),
-    View("a view that reads two", "/read/default,stock", (), None),
+    View("a view that reads two", "/read/default,stock", (), 0),
 ]
 
 
 class Version:
     """The databases, the gateway and the client processes of one version."""
 
-    def __init__(self, name: str, server: Any, clients: int, command: str, package: str) -> None:
+    def __init__(self, name: str, server: Postgres, clients: int, command: str, package: str) -> None:
         self.name = name
-        self.urls = {each: f"{server.url.rpartition('/')[0]}/{name}_{each}" for each in DATABASES}
-        self.changes: Counter[str] = Counter()
-        for each, url in self.urls.items():
-            server.sql(f"CREATE DATABASE {name}_{each}")
-            with psycopg.connect(url, autocommit=True) as database:
-                database.execute("CREATE TABLE shop_item (id int PRIMARY KEY, sold int) WITH (fillfactor = 50)")
-                database.execute("INSERT INTO shop_item SELECT generate_series(1, %s::int), 0", [ITEMS])
-                database.execute("VACUUM ANALYZE shop_item")
-        port = start_gateway(command, self.urls["orders"], self.urls)
-        environment = {**ENVIRONMENT, "PYTHONPATH": package, "PGPASSWORD": postgres.PASSWORD}
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-        self.clients = [
-            processes.start([sys.executable, "-B", CLIENT, str(port), str(ITEMS), str(seed)], env=environment, **pipes)
-            for seed in range(clients)
-        ]
-        # Otherwise an installed package would be compared with itself.
-        if not all(Path(file).resolve().is_relative_to(Path(package).resolve()) for file in self._answers()):
-            sys.exit(f"The package pactum_django is not in {package}.")
+        self.server, self.changes = server, Counter[str]()
+        for each in DATABASES:
+            server.psql(f"CREATE DATABASE {name}_{each}")
+            server.psql(*SCHEMA, database=f"{name}_{each}")
 
-    def _answers(self) -> list[str]:
-        answers = [client.stdout.readline().strip() for client in self.clients]
-        if not all(answers):
-            sys.exit(f"A client of the {self.name} version has failed.")
-        return answers
+        urls = {each: url(server.port, database=f"{name}_{each}") for each in DATABASES}
+        gateway = Gateway(command=[command]).start(*database_options(urls | {"log": urls["orders"]}))
+        environment = ENVIRONMENT | {"PYTHONPATH": package, "PGPASSWORD": PASSWORD}
+        client = [sys.executable, "-B", str(CLIENT), str(gateway.port), str(ITEMS)]
+        self.clients = [start([*client, str(seed)], talks=True, env=environment) for seed in range(clients)]
+
+        # Otherwise an installed package would be compared with itself.
+        if not all(Path(each.hear()).resolve().is_relative_to(Path(package).resolve()) for each in self.clients):
+            sys.exit(f"The package pactum_django is not in {package}.")
 
     def rate(self, view: View, seconds: float) -> float:
         for client in self.clients:
-            print(view.path, seconds, file=client.stdin, flush=True)
+            client.tell(f"{view.path} {seconds}")
         rate = 0.0
-        for requests, elapsed in map(str.split, self._answers()):
+        for requests, elapsed in (client.hear(seconds + LIMIT).split() for client in self.clients):
             self.changes.update(dict.fromkeys(view.changes, int(requests)))
             rate += int(requests) / float(elapsed)
         return rate
 
     def check_rows(self) -> None:
-        for each, url in self.urls.items():
-            with psycopg.connect(url) as database:
-                [(sold,)] = database.execute("SELECT sum(sold) FROM shop_item")
-            if sold != self.changes[each]:
-                sys.exit(f"The {self.name} version has {sold} changes in {each}, after {self.changes[each]} requests.")
-
-
-def compare(view: View, new: Version, old: Version, rounds: int, seconds: float) -> bool:
-    """Prints the figures, and returns whether the goal is met."""
-    rates: dict[Version, list[float]] = {new: [], old: []}
-    # This opens the connections and fills the caches.
-    for version in rates:
-        version.rate(view, seconds)
-    for number in range(rounds):
-        for version in (new, old) if number % 2 else (old, new):
-            rates[version].append(version.rate(view, seconds))
-    ratios = [a / b for a, b in zip(rates[new], rates[old], strict=True)]
-    ratio = statistics.median(ratios)
-    medians = " and ".join(f"{statistics.median(rates[version]):.0f} ({version.name})" for version in rates)
-    say(f"{view.about}: {ratio:.2f} ({min(ratios):.2f} to {max(ratios):.2f}); {medians} per second")
-    if view.goal and ratio < view.goal:
-        say(f"goal missed: {view.about}: {ratio:.3f} of {view.goal}")
-        return False
-    return True
+        for each in DATABASES:
+            sold = int(self.server.psql("SELECT sum(sold) FROM shop_item", database=f"{self.name}_{each}"))
+            expect(f"the changes of the {self.name} version in {each}", sold, self.changes[each])
 
 
 def main() -> None:
@@ -118,11 +90,17 @@ def main() -> None:
     if min(options.rounds, options.seconds, options.clients) <= 0:
         parser.error("rounds, seconds and clients must be above 0")
 
-    server = start_server(postgres.temporary_directory() / "server", max_connections=100 + 4 * options.clients)
+    server = Postgres.on_disk(max_connections=100 + 4 * options.clients)
     new = Version("new", server, options.clients, *options.new)
     old = Version("old", server, options.clients, *options.old)
-    met = [compare(view, new, old, options.rounds, options.seconds) for view in VIEWS]
-    processes.wait_until(lambda: not server.sql("TABLE pg_prepared_xacts"), "Branches are still prepared.")
+    met = []
+    for view in VIEWS:
+        # The first round opens the connections and fills the caches.
+        measure = partial(Version.rate, view=view, seconds=options.seconds)
+        rates = in_turns(measure, [new, old], options.rounds, warm_up=1)
+        met.append(compare(f"{view.about}, new to old", rates[0], rates[1], view.goal) >= view.goal)
+
+    server.wait_none_prepared()
     new.check_rows()
     old.check_rows()
     say("The rows are right.")
@@ -132,7 +110,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except processes.Failure as failure:
-        sys.exit(str(failure))
+    main()

@@ -1,7 +1,7 @@
 """Runs tests of Django itself with Pactum's backend, through the gateway.
 
-Arguments: the command `pactum`, and a folder that has `tests` from the sources of the installed Django. The report is
-written there. The gateway's metrics must show the connections of the tests.
+PACTUM is the path of the command. The argument is a folder that has `tests` from the sources of the installed Django.
+The report is written there. The gateway's metrics must show the connections of the tests.
 """
 
 import json
@@ -9,10 +9,8 @@ import os
 import sys
 from pathlib import Path
 
-from gateway_django import expect
-from gateway_packages_stage import DATABASES, PROJECTS, start_databases
-from gateway_stage import ENVIRONMENT, processes, report, say, start_gateway
-from patroni_cluster import reserve_port
+from gateway_packages_stage import DATABASES, PROJECTS
+from kit import INHERITED, Shop, expect, run, say
 
 LABELS = ["transactions", "transaction_hooks", "select_for_update", "multiple_database"]
 LABELS += ["backends.base", "backends.postgresql", "backends.tests"]
@@ -31,21 +29,20 @@ KNOWN = {
 }
 
 
-def check(command: str, sources: Path) -> int:
-    server = start_databases()
-    urls = {name: f"postgres://me:secret@127.0.0.1:{server.port}/{name}" for name in DATABASES}
-    monitor = reserve_port()
+def check(sources: Path) -> int:
+    shop = Shop(*DATABASES)
+    gateway = shop.start_gateway(port=shop.server.port)
     written = sources.absolute() / "report.json"
     written.unlink(missing_ok=True)
     settings = {
-        "GATEWAY_PORT": str(start_gateway(command, urls["orders"], urls, monitor=monitor)),
-        "MONITOR_PORT": str(monitor),
-        "SERVER_PORT": str(server.port),
+        "GATEWAY_PORT": str(gateway.port),
+        "MONITOR_PORT": str(gateway.monitor),
+        "SERVER_PORT": str(shop.server.port),
         "REPORT": str(written),
-        "PYTHONPATH": f"{PROJECTS}{os.pathsep}{ENVIRONMENT['PYTHONPATH']}",
+        "PYTHONPATH": f"{PROJECTS}{os.pathsep}{INHERITED['PYTHONPATH']}",
     }
     arguments = [sys.executable, "runtests.py", "--settings=suite.settings", "--parallel=1", "--noinput", *LABELS]
-    processes.run(arguments, cwd=sources / "tests", env=ENVIRONMENT | settings, timeout=3600)
+    run(arguments, cwd=sources / "tests", env=INHERITED | settings, timeout=3600)
 
     found = json.loads(written.read_text())
     for test, trace in found["failed"].items():
@@ -60,4 +57,4 @@ def check(command: str, sources: Path) -> int:
 
 
 if __name__ == "__main__":
-    report(check)
+    print(check(Path(sys.argv[1])))

@@ -1,15 +1,15 @@
 """Wagtail, allauth, django-tenants, Procrastinate and django-tasks run unchanged beside a second database.
 
-Arguments: the command `pactum`, and a folder for logs. Commits are delayed, and some requests fail in their view or at
-the commit of either database. The rows must be exactly those of the other requests.
+PACTUM is the path of the command. The argument is a folder for logs. Commits are delayed, and some requests fail in
+their view or at the commit of either database. The rows must be exactly those of the other requests.
 """
 
+import sys
 from pathlib import Path
 
 import requests
-from gateway_django import expect
 from gateway_packages_stage import BAD, DATABASES, GOOD, NAMES, Site
-from gateway_stage import processes, report, say
+from kit import cleanup, expect, is_empty, say, until
 
 #: Wagtail's migrations create this page.
 HOME_PAGE = 2
@@ -78,7 +78,7 @@ def run_jobs(site: Site, queue: str, unfinished: str) -> None:
     """Requests come one by one, so that the worker is free to take each job before its row has committed."""
     site.send_all(lambda name: site.post(f"{queue}/row/{name}"), 200, at_once=1)
     site.send_all(lambda name: site.post(f"{queue}/job/{name}"), 200, at_once=1)
-    processes.wait_until(lambda: not site.rows("orders", unfinished), f"a job has not succeeded: see {site.logs}")
+    until(f"all jobs have succeeded (see {site.logs})", lambda: site.rows("orders", unfinished), is_empty)
     # The view writes the entry in stock, and the job copies it to orders.
     for database in DATABASES:
         site.expect_rows(database, entries(f"{queue}-row"), GOOD)
@@ -86,20 +86,17 @@ def run_jobs(site: Site, queue: str, unfinished: str) -> None:
 
 
 def procrastinate(site: Site) -> None:
-    log = site.start("procrastinate", "django procrastinate worker")
+    worker = site.start("procrastinate", "django procrastinate worker")
     listeners = "SELECT pid FROM pg_stat_activity WHERE state = 'idle' AND query ~ 'LISTEN.*procrastinate'"
-    processes.wait_until(lambda: site.rows("orders", listeners), f"the worker does not listen: see {log}")
+    worker.until("the worker listens", lambda: site.rows("orders", listeners))
     run_jobs(site, "procrastinate", "SELECT id FROM procrastinate_jobs WHERE status <> 'succeeded'")
     # The worker also polls, so a finished job does not show that its NOTIFY has arrived.
-    processes.wait_until(
-        lambda: log.read_text().count("Received job_inserted notification") == 2 * len(GOOD),
-        f"the worker has not got exactly one notification for each job: see {log}",
-    )
+    notice = "Received job_inserted notification"
+    worker.until("each job has sent one notification", lambda: worker.printed().count(notice) == 2 * len(GOOD))
 
 
 def django_tasks(site: Site) -> None:
-    log = site.start("django-tasks", "django db_worker --interval 0.1 --no-startup-delay")
-    processes.wait_until(lambda: "Starting worker" in log.read_text(), f"the worker does not start: see {log}")
+    site.start("django-tasks", "django db_worker --interval 0.1 --no-startup-delay", ready="Starting worker")
     run_jobs(site, "django-tasks", "SELECT id FROM django_tasks_database_dbtaskresult WHERE status <> 'SUCCESSFUL'")
 
 
@@ -110,11 +107,11 @@ SCENARIOS = {
 }
 
 
-def check(command: str, logs: Path) -> int:
+def check(logs: Path) -> int:
     answered = 0
     for project, scenarios in SCENARIOS.items():
-        with processes.cleanup:
-            site = Site(project, command, logs)
+        with cleanup:
+            site = Site(project, logs)
             for scenario in scenarios:
                 scenario(site)
                 say(f"{scenario.__name__}: all answers and rows are right")
@@ -123,4 +120,4 @@ def check(command: str, logs: Path) -> int:
 
 
 if __name__ == "__main__":
-    report(check)
+    print(check(Path(sys.argv[1])))

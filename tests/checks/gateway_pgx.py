@@ -1,18 +1,17 @@
 """Runs the tests of pgx directly and through the gateway, on one server, and compares them test by test.
 
-Arguments: the command `pactum`, and a folder for the test programs and their output.
+PACTUM is the path of the command. The argument is a folder for the test programs and their output.
 """
 
 import json
 import re
-import subprocess
 import sys
 import time
 from collections import Counter
 from pathlib import Path
-from typing import Any
 
-from gateway_stage import ENVIRONMENT, postgres, processes, report, say, start_gateway, start_server
+from kit import INHERITED, PASSWORD, Gateway, Postgres, database_options, run, say, start, temporary_directory
+from kit.postgres import url
 
 MODULE = "github.com/jackc/pgx/v5@v5.10.0"
 
@@ -44,30 +43,31 @@ LOGINS = {"PLAIN": ("pgx_pw", "password"), "MD5": ("pgx_md5", "md5"), "SCRAM": (
 def build(folder: Path) -> Path:
     """Builds the test programs, and returns the folder of the sources."""
     download = ["go", "mod", "download", "-json", MODULE]
-    sources = Path(json.loads(processes.run(download, cwd=folder, stderr=subprocess.DEVNULL))["Dir"])
+    sources = Path(json.loads(run(download, cwd=folder))["Dir"])
     for name, package in PACKAGES.items():
-        processes.run(["go", "test", "-c", "-vet=off", "-o", folder / f"{name}.test"], cwd=sources / package)
+        run(["go", "test", "-c", "-vet=off", "-o", folder / f"{name}.test"], cwd=sources / package)
     return sources
 
 
-def prepare_server(directory: Path, sources: Path) -> Any:
-    server = start_server(directory, unix_socket_directories=directory)
+def prepare_server(sources: Path) -> Postgres:
+    server = Postgres.on_disk()
+    server.restart(unix_socket_directories=server.home)
     rules = [f"host all {login} 127.0.0.1/32 {method}\n" for login, method in LOGINS.values()]
-    access = directory / "data/pg_hba.conf"
+    access = server.data / "pg_hba.conf"
     access.write_text("".join(rules) + access.read_text())
-    server.sql("SELECT pg_reload_conf()", "CREATE DATABASE pgx_template")
-    server.sql(r"\connect pgx_template", rf"\include '{sources}/testsetup/postgresql_setup.sql'")
+    server.psql("SELECT pg_reload_conf()", "CREATE DATABASE pgx_template")
+    server.psql(rf"\include '{sources}/testsetup/postgresql_setup.sql'", database="pgx_template")
     return server
 
 
 def run_tests(way: str, folder: Path, sources: Path, port: int, sockets: Path) -> dict[str, str]:
     """Returns PASS, FAIL or SKIP for each test and subtest."""
 
-    def address(host: object = "127.0.0.1", user: str = "postgres", password: str = postgres.PASSWORD) -> str:
+    def address(host: object = "127.0.0.1", user: str = "postgres", password: str = PASSWORD) -> str:
         return f"host={host} port={port} user={user} password={password} dbname=pgx_test"
 
     environment = {
-        **ENVIRONMENT,
+        **INHERITED,
         **{"PGHOST": "127.0.0.1", "PGPORT": str(port), "PGPASSFILE": str(folder / "none")},
         **{"PGX_TEST_DATABASE": address(), "PGX_TEST_TCP_CONN_STRING": address()},
         "PGX_TEST_UNIX_SOCKET_CONN_STRING": address(sockets),
@@ -78,10 +78,10 @@ def run_tests(way: str, folder: Path, sources: Path, port: int, sockets: Path) -
     for name, package in PACKAGES.items():
         log = folder / f"{name}.{way}.log"
         options = ["-test.v", "-test.parallel=4", "-test.timeout=10m", f"-test.skip=^({'|'.join(LEFT_OUT)})$"]
-        with log.open("w") as output:
-            place = {"cwd": sources / package, "env": environment, "stdout": output, "stderr": output}
-            processes.start([folder / f"{name}.test", *options], **place).wait()
-        text = log.read_text(errors="replace")
+        log.unlink(missing_ok=True)
+        tests = start([folder / f"{name}.test", *options], log, cwd=sources / package, env=environment)
+        tests.process.wait()
+        text = tests.printed()
         if not re.search(r"^(PASS|FAIL)$", text, re.MULTILINE):
             sys.exit(f"The tests have not run to their end. See {log}")
         for result, test in re.findall(r"^ *--- (PASS|FAIL|SKIP): (\S+)", text, re.MULTILINE):
@@ -90,16 +90,16 @@ def run_tests(way: str, folder: Path, sources: Path, port: int, sockets: Path) -
     return results
 
 
-def check(command: str, folder: Path) -> int:
-    sources, directory = build(folder), postgres.temporary_directory()
-    server = prepare_server(directory / "server", sources)
+def check(folder: Path) -> int:
+    sources, directory = build(folder), temporary_directory()
+    server = prepare_server(sources)
     fresh = ["DROP DATABASE IF EXISTS pgx_test WITH (FORCE)", "CREATE DATABASE pgx_test TEMPLATE pgx_template"]
 
-    server.sql(*fresh)
-    direct = run_tests("direct", folder, sources, server.port, directory / "server")
-    server.sql(*fresh)
-    databases = {"pgx_test": server.url.removesuffix("postgres") + "pgx_test"}
-    port = start_gateway(command, server.url, databases, f"--socket={directory}")
+    server.psql(*fresh)
+    direct = run_tests("direct", folder, sources, server.port, server.home)
+    server.psql(*fresh)
+    urls = {"log": server.url, "pgx_test": url(server.port, database="pgx_test")}
+    port = Gateway().start(*database_options(urls), f"--socket={directory}").port
     through = run_tests("gateway", folder, sources, port, directory)
 
     problems = []
@@ -117,4 +117,4 @@ def check(command: str, folder: Path) -> int:
 
 
 if __name__ == "__main__":
-    report(check)
+    print(check(Path(sys.argv[1])))

@@ -14,7 +14,6 @@ import os
 import re
 import signal
 import statistics
-import subprocess
 import sys
 import time
 from collections import Counter
@@ -24,7 +23,8 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from patroni_cluster import ENVIRONMENT, Cluster, Node, http, processes, psql, until
+from kit import ENVIRONMENT, run, start, until
+from patroni_cluster import Cluster, Node, http, psql
 
 #: The most seconds from the first write on a new primary to the next commit.
 GOAL = 5.0
@@ -66,9 +66,7 @@ class Gauntlet:
         command += [f"--bank={url}" for url in cluster.database(self.bank)]
         environment = {name: value for name, value in os.environ.items() if name != "PACTUM_EVIDENCE"}
         self.said = directory.with_suffix(".log")
-        with self.said.open("w") as log:
-            streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log}
-            self.process = processes.start(command, signal.SIGTERM, env=environment, **streams)
+        self.child = start(command, self.said, talks=True, last_signal=signal.SIGTERM, env=environment)
         self.commits: list[Commit] = []
         self.positions: Counter[str] = Counter()
         self.at_first_bank: set[str] = set()
@@ -76,7 +74,7 @@ class Gauntlet:
 
     def read(self) -> list[Commit]:
         """Reads on in the journals (tests/src/gauntlet/journal.rs). They lack the ids of one-shot commits."""
-        if self.process.poll() is not None:
+        if self.child.process.poll() is not None:
             raise SystemExit(f"The gauntlet has ended: see {self.said}.")
         for name in APPLICATIONS:
             if not (path := self.directory / name / "journal").exists():
@@ -106,12 +104,12 @@ class Gauntlet:
     def doubted(self) -> set[str]:
         """The incarnations that an operator is shown as doubted."""
         command = [str(self.built / "pactum"), "log", "status", "-ojson", "--timeout=60s", f"--log={self.log_urls[1]}"]
-        status = json.loads(subprocess.check_output(command, env=ENVIRONMENT))
+        status = json.loads(run(command, env=ENVIRONMENT))
         return {each["incarnation"] for each in status["incarnations"] if each["doubted"]}
 
     def finish(self) -> Any:
         """Ends the transfers, and returns the checker's report."""
-        output, _ = self.process.communicate(timeout=900)
+        output, _ = self.child.process.communicate(timeout=900)
         return json.loads(output or sys.exit(f"The gauntlet has failed: see {self.said}."))
 
 
@@ -123,10 +121,11 @@ class Promotions:
 
     def next(self) -> tuple[float, float]:
         """Waits for a new primary. Returns when it was promoted, and when a first write had reached its standby."""
-        node, promoted = until("a node is promoted", self.look, 0.05)
+        node, promoted = until("a node is promoted", self.look, pause_max=0.05)
         write = "BEGIN; SELECT FROM pg_logical_emit_message(true, 'probe', ''), pg_current_xact_id(); COMMIT; "
         write += "SELECT extract(epoch FROM clock_timestamp())"
-        return promoted, float(until("it takes a write", lambda: psql(node.port, "postgres", write))[-1])
+        rows = until("it takes a write", lambda: psql(node.port, "postgres", write), pause_max=0.25)
+        return promoted, float(rows[-1])
 
     def look(self) -> tuple[Node, float] | None:
         for node, position in self.positions.items():
@@ -138,7 +137,7 @@ class Promotions:
 
 
 #: A fault returns its repair, which is made when commits go on.
-Repair = Callable[[], None]
+Repair = Callable[[], object]
 
 
 def switchovers(cluster: Cluster, primary: Node) -> Repair:
@@ -238,7 +237,7 @@ def asynchronous(cluster: Cluster, gauntlet: Gauntlet, counters: Counter[str]) -
     until("the bank has all commits that the log has", lambda: set(rows(cluster, gauntlet.bank, LEDGER)) >= set(kept))
     # A doubt must last. Coordinators get time to lift it wrongly.
     gauntlet.first_commits(time.time() + 10)
-    processes.stop(gauntlet.process, signal.SIGTERM)
+    gauntlet.child.end(signal.SIGTERM)
     doubted = gauntlet.doubted()
     silent = [commit.gid for commit in lost if commit.incarnation not in doubted]
     counters["losses_reported"] = len(lost) - len(silent)

@@ -6,17 +6,29 @@ The coordinator advertises the proxy's address, and no application or participan
 import contextlib
 import json
 import logging
-import os
 import shutil
 import signal
-import sys
 from logging.handlers import BufferingHandler
 from pathlib import Path
 from subprocess import PIPE
 from typing import Any
 
-from gateway_stage import ENVIRONMENT, postgres, processes, say, start_server
-from patroni_cluster import reserve_port
+from kit import (
+    ENVIRONMENT,
+    PACTUM,
+    Coordinator,
+    Failure,
+    Postgres,
+    expect,
+    free_port,
+    give_to_server,
+    say,
+    server_account,
+    start,
+    temporary_directory,
+    until,
+)
+from kit.resources import is_public
 
 import pactum
 
@@ -52,42 +64,38 @@ PROXIES = {
 WARNINGS = BufferingHandler(1000)
 
 
-def start(directory: Path, program: str, *arguments: str, stdout: object = sys.stderr) -> Any:
-    """Starts a program, not as root if another account can reach it."""
-    path = Path(shutil.which(program) or program).resolve()
-    account = postgres.account() if postgres.is_open(path.parent) else {}
-    os.chown(directory, account.get("user", -1), -1)
-    environment = {**ENVIRONMENT, "TMPDIR": str(directory)}
-    return processes.start([path, *arguments], signal.SIGTERM, cwd=directory, env=environment, stdout=stdout, **account)
+def as_server(directory: Path, program: str) -> dict[str, Any]:
+    """The options for a program's process. It does not run as root if another account can reach the program."""
+    is_reachable = is_public(Path(shutil.which(program) or program).resolve().parent)
+    environment = ENVIRONMENT | {"TMPDIR": str(give_to_server(directory))}
+    return {"cwd": directory, "env": environment, **(server_account() if is_reachable else {})}
 
 
-def start_behind(proxy: str, directory: Path, command: str) -> str:
+def start_behind(proxy: str, directory: Path) -> str:
     """Starts a coordinator and the proxy. Returns the proxy's URL."""
-    front, ready = f"127.0.0.1:{reserve_port()}", directory / "ready"
-    serve = ["serve", "--log=sqlite:log.db", "--listen=127.0.0.1:0", "--admin-listen=127.0.0.1:0", "--ready-file=ready"]
+    front, coordinator = f"127.0.0.1:{free_port()}", Coordinator(**as_server(directory, PACTUM))
     # A busy machine may need more than the default of 1 s to open a stream again.
-    start(directory, command, *serve, f"--advertise={front}", "--set=participant_grace=60s")
-    processes.wait_until(ready.exists, "the coordinator has not started")
-    back = json.loads(ready.read_text())["public"].removeprefix("http://")
+    coordinator.start("--log=sqlite:log.db", f"--advertise={front}", "--set=participant_grace=60s")
+
     words, template, values = PROXIES[proxy]
+    back = f"127.0.0.1:{coordinator.port}"
     (directory / "proxy.conf").write_text(template.format(front=front, back=back, idle=IDLE, **values))
-    start(directory, *words.split())
+    start(words.split(), last_signal=signal.SIGTERM, **as_server(directory, words.split()[0]))
     return f"http://{front}"
 
 
-def transfers(url: str, directory: Path, command: str) -> None:
+def transfers(url: str, directory: Path) -> None:
     """The Rust SDK: the demo's application and two banks are processes of their own. It checks the banks' data."""
-    demo = start(
-        directory, command, "demo", "transfer", "-ojson", "--transfers=40", f"--coordinator={url}", stdout=PIPE
-    )
+    command = [PACTUM, "demo", "transfer", "-ojson", "--transfers=40", f"--coordinator={url}"]
+    demo = start(command, stdout=PIPE, last_signal=signal.SIGTERM, **as_server(directory, PACTUM)).process
     report = json.loads(demo.communicate(timeout=300)[0] or "{}")
     if demo.returncode or not (report["ok"] and report["committed"] and report["refused"]):
-        raise processes.Failure(f"the demo has failed: {report}")
+        raise Failure(f"the demo has failed: {report}")
     print("committed", report["committed"])
     print("aborted", report["aborted"])
 
 
-def quiet_stream(url: str, servers: list[Any]) -> None:
+def quiet_stream(url: str, servers: list[Postgres]) -> None:
     """The Python SDK: one transaction is open while the stream is cut, and commits. The next one aborts."""
     one, other = (pactum.Postgres(f"database{number}", server.url) for number, server in enumerate(servers))
 
@@ -102,7 +110,7 @@ def quiet_stream(url: str, servers: list[Any]) -> None:
         with pactum.transaction(timeout=300):
             insert(one, "committed")
             WARNINGS.flush()
-            processes.wait_until(is_cut, "the proxy has not cut the quiet stream")
+            until("the proxy cuts the quiet stream", is_cut)
             insert(other, "committed")
         with contextlib.suppress(InterruptedError), pactum.transaction(timeout=300):
             insert(one, "aborted")
@@ -110,27 +118,23 @@ def quiet_stream(url: str, servers: list[Any]) -> None:
             raise InterruptedError
         for server in servers:
             # The lock waits for all branches, open or prepared.
-            keys = server.sql("SET lock_timeout = '60s'; LOCK work; SELECT key FROM work; TRUNCATE work")
-            if keys != "committed":
-                raise processes.Failure(f"a database has the keys {keys.split()}")
+            keys = server.psql("SET lock_timeout = '60s'; LOCK work; SELECT key FROM work; TRUNCATE work")
+            expect("the keys in a database", keys, "committed")
     print("cuts_survived", 1)
 
 
-def main(command: str) -> None:
+def main() -> None:
     logging.basicConfig(handlers=[logging.StreamHandler(), WARNINGS])
-    servers = [start_server(postgres.temporary_directory() / "server") for _ in range(2)]
+    servers = [Postgres.on_disk() for _ in range(2)]
     for server in servers:
-        server.sql("CREATE TABLE work (key text)")
+        server.psql("CREATE TABLE work (key text)")
     for proxy in PROXIES:
         say(f"Through {proxy}:")
-        directory = postgres.temporary_directory()
-        try:
-            url = start_behind(proxy, directory, command)
-            quiet_stream(url, servers)
-            transfers(url, directory, command)
-        except (processes.Failure, pactum.PactumError) as failure:
-            sys.exit(f"FAILED through {proxy}: {failure}")
+        directory = temporary_directory()
+        url = start_behind(proxy, directory)
+        quiet_stream(url, servers)
+        transfers(url, directory)
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    main()

@@ -39,12 +39,12 @@ def sql(db, text):
 
 
 def insert(db, n):
-    """Writes at once."""
+    """Writes with plain SQL, so that no ORM can delay the write."""
     return sql(db, f"INSERT INTO notes (n) VALUES ({n})")
 
 
 def both_now(n):
-    """Makes `orders` the root."""
+    """Writes to both databases at once. `orders` comes first, so it becomes the transaction's root."""
     return [insert(db, n) for db in DATABASES]
 
 
@@ -53,12 +53,12 @@ def lock(db):
 
 
 def next_number(db):
-    """After a read of old rows, the number is taken, and the commit fails."""
+    """Inserts the count of rows plus 1. If the count misses a row, the number is a duplicate, and the commit fails."""
     return sql(db, "INSERT INTO notes (n) SELECT count(*) + 1 FROM notes")
 
 
 def conflict(db, times):
-    """Fails with 40001 so many times in one test."""
+    """A statement that raises a serialization failure the first `times` times that it runs in a test."""
     return sql(db, f"SELECT conflict({times})")
 
 

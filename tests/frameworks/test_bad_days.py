@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from clients import PACKAGES
-from gateway_stage import processes
+from kit import LIMIT, until
 from steps import atomic, both, both_now, caught, each_database, fails, hook, lock, note, transaction
 
 
@@ -20,7 +20,7 @@ def test_nothing_commits_after_a_lost_connection(app, stage, db):
 
 @pytest.mark.packages
 def test_a_pool_full_of_closed_connections_fails_no_request(app, stage):
-    meet = stage.visit(threading.Barrier(8, timeout=processes.LIMIT).wait)
+    meet = stage.visit(threading.Barrier(8, timeout=LIMIT).wait)
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(lambda n: app.run(atomic(*both_now(n), meet)), range(1, 9)))
     stage.balancer.cut()
@@ -66,7 +66,7 @@ def kill_gateway_before(stage, statement):
 def test_a_gateway_is_killed_after_the_decision(app, stage):
     was_killed = kill_gateway_before(stage, "COMMIT PREPARED")
     assert app.run(atomic(note("run"), *both_now(1), hook(note("hook")), retries=3)) == ["run", "hook"]
-    assert was_killed.wait(processes.LIMIT)
+    assert was_killed.wait(LIMIT)
     stage.expect([1], [1])
 
 
@@ -81,7 +81,7 @@ def test_a_gateway_is_killed_before_the_decision(app, stage):
         with fails() as failure:
             app.run(sale)
         assert failure.value.notes == ["run"] and not failure.value.receipt
-    assert was_killed.wait(processes.LIMIT)
+    assert was_killed.wait(LIMIT)
 
 
 def test_a_deploy_of_both_gateways_fails_no_request(app, stage):
@@ -94,7 +94,7 @@ def test_a_deploy_of_both_gateways_fails_no_request(app, stage):
 
     def await_more_sales():
         goal = len(committed) + 4
-        processes.wait_until(lambda: len(committed) >= goal or any(each.done() for each in customers), "no sales")
+        until("more sales commit", lambda: len(committed) >= goal or any(each.done() for each in customers))
 
     with ThreadPoolExecutor() as threads:
         customers = [threads.submit(customer) for _ in range(2)]

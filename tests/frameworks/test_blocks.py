@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 from clients import Failed
-from stage import value
+from kit.sql import value
 from steps import (
     DATABASES,
     RAISE,
@@ -63,7 +63,7 @@ def test_a_second_use_of_a_database_sees_the_first(app, stage, db):
 
 @each_database
 def test_a_transaction_in_one_database_runs_as_before(app, stage, db):
-    # PostgreSQL could not prepare it.
+    # PostgreSQL cannot prepare a transaction with NOTIFY, so this succeeds only as a local commit.
     app.run(transaction(db, write(db, 1), sql(db, "NOTIFY sold")))
     with fails("raised"):
         app.run(transaction(db, insert(db, 2), RAISE))
@@ -117,7 +117,7 @@ def test_repetitions_have_a_limit(app, retries):
 
 @pytest.mark.packages
 def test_a_swallowed_timeout_commits_nothing(app):
-    # The default timeout would let this statement end.
+    # This statement is shorter than the default timeout, so only the block's own timeout can stop it.
     sleep = sql("stock", "SELECT 1 FROM pg_sleep(20)")
     with fails():
         app.run(atomic(*both_now(1), caught(sleep), *map(caught, both_now(2)), timeout=1))

@@ -1,12 +1,11 @@
 """The tests that the helpers for Rails and Laravel have in common."""
 
-import subprocess
 from contextlib import closing
 
 import pytest
-from clients import HERE, Driver, built, task
-from gateway_stage import ENVIRONMENT, processes
-from stage import value
+from clients import Driver, built, task
+from kit import INHERITED, ROOT, attempt, run
+from kit.sql import value
 from steps import (
     DATABASES,
     RAISE,
@@ -29,32 +28,30 @@ from test_locks import late_rival
 
 pytestmark = pytest.mark.only("rails", "laravel")
 
-EXAMPLES = HERE.parents[1] / "examples/gateway"
+EXAMPLES = ROOT / "examples/gateway"
 BUY = {"rails": ["ruby", "rails/buy.rb"], "laravel": ["php", "-d", "display_errors=stderr", "laravel/buy.php"]}
 
-#: A hook in each database.
+#: These steps register an after-commit hook in each database. Each hook notes its database's name.
 HOOKS = [hook(note(db)) | {"db": db} for db in DATABASES]
 
-#: Reads the context, which all later calls of the request then use.
+#: This step reads the transaction's context once. The driver then sends that context with all later calls.
 KEEP_CONTEXT = {"op": "context"}
 
 
 def test_the_syntax_is_valid(app):
-    processes.run(task(app.client, "check", built(app.client)), env=ENVIRONMENT)
+    run(task(app.client, "check", built(app.client)))
 
 
 def test_the_example_buys_in_both_databases_or_in_none(app, stage):
-    for db, table in ("orders", "orders"), ("stock", "items"):
-        stage.direct[db].execute(f"DROP TABLE IF EXISTS {table}")
-        stage.direct[db].execute((EXAMPLES / f"{db}.sql").read_text())
+    stage.create_example_tables()
 
-    environment = ENVIRONMENT | {"GATEWAY_PORT": str(stage.balancer.port)}
+    environment = INHERITED | {"GATEWAY_PORT": str(stage.balancer.port)}
     for item, refusal in ("lamp", None), ("chair", "items_pieces_check"), ("vase", None), ("vase", "orders_item_excl"):
-        ended = subprocess.run([*BUY[app.client], item], cwd=EXAMPLES, env=environment, capture_output=True, text=True)
+        ended = attempt([*BUY[app.client], item], cwd=EXAMPLES, env=environment)
         if refusal:
-            assert ended.returncode and refusal in ended.stderr and not ended.stdout, ended
+            assert ended.code and refusal in ended.stderr and not ended.stdout, ended
         else:
-            assert (ended.returncode, ended.stdout) == (0, f"bought a {item}\n"), ended
+            assert (ended.code, ended.stdout) == (0, f"bought a {item}\n"), ended
 
     stage.expect()
     assert value(stage.direct["orders"], "SELECT array_agg(item ORDER BY id) FROM orders") == ["lamp", "vase"]
@@ -91,7 +88,7 @@ def test_a_block_with_one_database_notices_a_rollback(app, stage):
 def test_nothing_commits_after_a_swallowed_timeout(app, stage):
     settings = stage.folder / "impatient.toml"
     settings.write_text('timeout_default = "2s"')
-    port = stage.start_gateway(f"--config={settings}")
+    port = stage.add_gateway(f"--config={settings}")
     with Driver(app.name, stage, port) as impatient:
         for db in DATABASES:
             sleep = transaction(db, sql(db, "DO 'BEGIN PERFORM pg_sleep(60); END'"))

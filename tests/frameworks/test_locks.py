@@ -5,8 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
 import pytest
-from gateway_stage import processes
-from stage import value
+from kit import LIMIT
+from kit.sql import value
 from steps import (
     DATABASES,
     atomic,
@@ -28,16 +28,17 @@ from steps import (
 
 @contextmanager
 def late_rival(stage, locked, guarded):
-    """Yields two steps. After the first, a rival has freed its lock, and its number 1 is still invisible in `guarded`.
+    """Yields two steps that control a rival transaction, which takes the lock in `locked` and writes in `guarded`.
 
-    The number appears a moment after the second step, which is too late for a client that does not wait.
+    After the first step, the rival has committed in `locked` and freed the lock, but its number 1 is still invisible in
+    `guarded`. That number appears 0.3 s after the second step. A client that does not wait for it reads too early.
     """
     is_held, may_commit = threading.Event(), threading.Event()
 
     def hold(database, piece):
         if database == guarded and b"COMMIT PREPARED" in piece:
             is_held.set()
-            may_commit.wait(processes.LIMIT)
+            may_commit.wait(LIMIT)
 
     def rival():
         with stage.connect(guarded) as root, stage.connect(locked) as joined:
@@ -49,7 +50,7 @@ def late_rival(stage, locked, guarded):
     def commit_half():
         stage.proxy.before_request = hold
         threads.submit(rival)
-        is_held.wait(processes.LIMIT)
+        is_held.wait(LIMIT)
 
     with ThreadPoolExecutor() as threads:
         try:
@@ -118,7 +119,7 @@ def test_the_victim_of_a_deadlock_across_databases_runs_again(app, stage):
     has_lock = {db: threading.Event() for db in DATABASES}
 
     def sell(db, n):
-        meet = stage.visit(lambda: has_lock[db].set() or has_lock[other(db)].wait(processes.LIMIT))
+        meet = stage.visit(lambda: has_lock[db].set() or has_lock[other(db)].wait(LIMIT))
         return app.run(atomic(note("run"), lock(db), meet, lock(other(db)), *both(n), retries=10))
 
     with ThreadPoolExecutor() as threads:

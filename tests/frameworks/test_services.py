@@ -25,7 +25,7 @@ from steps import (
 
 
 def service(stage, n, status=200, db="third"):
-    """A call to a service that uses the gateway by hand. Without a status, its response is lost."""
+    """Returns a step that calls a service, which the test plays with plain SQL. With no status, no response arrives."""
 
     def answer(headers):
         with stage.connect(db) as connection:
@@ -40,7 +40,7 @@ def service(stage, n, status=200, db="third"):
 
 
 class Caller:
-    """A root that uses the gateway by hand."""
+    """The test as the calling service. It begins the transaction with plain SQL at the gateway."""
 
     def __init__(self, connection):
         self.connection, self.context = connection, value(connection, "SELECT pactum.begin()")

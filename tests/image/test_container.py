@@ -14,32 +14,42 @@ import sys
 import unittest
 from pathlib import Path
 
-from runbooks.programs import PACTUM, Answer
+from kit import (
+    ENVIRONMENT,
+    LIMIT,
+    PACTUM,
+    ROOT,
+    Answer,
+    attempt,
+    cleanup,
+    free_port,
+    run,
+    start,
+    temporary_directory,
+    until,
+)
 from runbooks.servers import Server, url
-from runbooks.support import ENVIRONMENT, LIMIT, postgres, processes, reserve_port, until
-
-from . import ROOT
 
 RECIPE = ROOT / "coordinator/deploy/container/Dockerfile"
 
-#: The base has only these packages. The distroless one has them too, and no shell either.
+#: Our base image has only these packages. The real, distroless base image has them too. Neither has a shell.
 LIBRARIES = ("libc6", "libgcc-s1", "libstdc++6")
 
 
 def make_base(home: Path, release: str) -> Path:
-    mirrors = processes.run(["apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"]).split()
+    mirrors = run(["apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"]).split()
     assert mirrors, "apt knows no mirror of Debian. Run:  apt-get update"
-    processes.run(["debootstrap", "--variant=minbase", "--download-only", release, home / "debian", mirrors[0]])
+    run(["debootstrap", "--variant=minbase", "--download-only", release, home / "debian", mirrors[0]])
 
     base = home / "base"
     for library in LIBRARIES:
         [package] = (home / "debian/var/cache/apt/archives").glob(f"{library}_*.deb")
-        processes.run(["dpkg-deb", "--extract", package, base])
+        run(["dpkg-deb", "--extract", package, base])
     return base
 
 
 def make_build_stage(home: Path) -> Path:
-    """The files that the first stage would leave."""
+    """Makes a folder with the files that the Dockerfile's first stage would build."""
     stage = home / "build"
     stage.mkdir()
     shutil.copy(PACTUM, stage / "pactum")
@@ -52,11 +62,11 @@ class Image:
     """The built image, with one container of it."""
 
     def __init__(self) -> None:
-        self.home: Path = postgres.temporary_directory()
+        self.home = temporary_directory(in_memory=True)
         storage = [f"--root={self.home}/storage", f"--runroot={self.home}/run", "--storage-driver=vfs"]
         self._buildah = ["buildah", *storage]
 
-        # The stand-in gets the name that the Dockerfile asks for.
+        # Store our own base image under the name in the Dockerfile, so that Buildah pulls nothing.
         compiler, base = re.findall(r"^FROM (\S+)", RECIPE.read_text(), re.MULTILINE)
         empty = self._ask("from", "scratch")
         self._ask("add", empty, f"{make_base(self.home, release=compiler.rpartition('-')[2])}/", "/")
@@ -74,21 +84,12 @@ class Image:
     def start(self, arguments: list[str], **settings: str) -> int:
         """Runs the entry point in the background, and returns its process id."""
         command = [*self.config["Entrypoint"], *arguments]
-        with open(self.home / "container.log", "a") as output:
-            streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
-            self.buildah = processes.start(self._running(command, settings), signal.SIGTERM, env=ENVIRONMENT, **streams)
-        return until("the container runs", lambda: _descendant(self.buildah.pid, command))
+        output = self.home / "container.log"
+        self.buildah = start(self._running(command, settings), output, last_signal=signal.SIGTERM)
+        return until("the container runs", lambda: _descendant(self.buildah.process.pid, command))
 
     def run(self, command: list[str], **settings: str) -> Answer:
-        ended = subprocess.run(
-            self._running(command, settings),
-            env=ENVIRONMENT,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=2 * LIMIT,
-        )
-        return Answer(ended.returncode, ended.stdout + ended.stderr)
+        return attempt(self._running(command, settings), env=ENVIRONMENT, timeout=2 * LIMIT)
 
     def wait_health(self, code: int, port: int) -> None:
         kind, *command = self.config["Healthcheck"]["Test"]
@@ -104,11 +105,11 @@ class Image:
         return [*self._buildah, "run", "--isolation=chroot", *variables, self._container, "--", *command]
 
     def _ask(self, *arguments: str) -> str:
-        return subprocess.check_output([*self._buildah, *arguments], env=ENVIRONMENT, text=True).strip()
+        return run([*self._buildah, *arguments], env=ENVIRONMENT)
 
 
 def _descendant(pid: int, command: list[str]) -> int:
-    """The process below this one that runs the command, or 0."""
+    """Returns the id of the process that runs the command, among `pid` and its descendants. 0 if there is none."""
     try:
         if Path(f"/proc/{pid}/cmdline").read_text().split("\0")[:-1] == command:
             return pid
@@ -125,7 +126,7 @@ class Container(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.addClassCleanup(processes.cleanup.close)
+        cls.addClassCleanup(cleanup.close)
         cls.image = Image()
 
     def test_it_has_the_licences_and_no_shell(self) -> None:
@@ -136,13 +137,13 @@ class Container(unittest.TestCase):
     def test_it_serves_and_commits_as_its_user_and_its_health_follows_the_log(self) -> None:
         image, log, banks = self.image, Server.empty("log"), Server.empty("orders")
         banks.sql("ALTER ROLE shop CREATEDB")
-        public, admin = reserve_port(), reserve_port()
+        public, admin = free_port(), free_port()
         addresses = {"PACTUM_LISTEN": f"127.0.0.1:{public}", "PACTUM_ADMIN_LISTEN": f"127.0.0.1:{admin}"}
         pid = image.start(image.config["Cmd"], PACTUM_LOG=url(log), **addresses)
         image.wait_health(0, admin)
         self.assertRegex(Path(f"/proc/{pid}/status").read_text(), r"\nUid:(\t65532){4}\nGid:(\t65532){4}\n")
 
-        # As `docker compose exec` does in docs/install.md.
+        # Run the demo inside the container, as docs/install.md does with `docker compose exec`.
         demo = ["demo", "transfer", "--transfers=10", f"--coordinator=http://127.0.0.1:{public}"]
         answer = image.run(["pactum", *demo, f"--postgres={url(banks)}"])
         self.assertEqual(answer.code, 0, answer.text)
@@ -155,7 +156,7 @@ class Container(unittest.TestCase):
         self.stop(pid)
 
     def test_its_health_check_works_for_a_gateway(self) -> None:
-        server, monitor = Server.empty("orders"), reserve_port()
+        server, monitor = Server.empty("orders"), free_port()
         addresses = ["--listen=127.0.0.1:0", "--admin-listen=127.0.0.1:0", f"--monitor-listen=127.0.0.1:{monitor}"]
         pid = self.image.start(["gateway", f"--log={url(server)}", f"--database=orders={url(server)}", *addresses])
         self.image.wait_health(0, monitor)
@@ -163,4 +164,4 @@ class Container(unittest.TestCase):
 
     def stop(self, pid: int) -> None:
         os.kill(pid, signal.SIGTERM)
-        self.assertEqual(self.image.buildah.wait(LIMIT), 0, (self.image.home / "container.log").read_text())
+        self.assertEqual(self.image.buildah.wait(), 0, self.image.buildah.printed())

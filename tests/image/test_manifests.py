@@ -4,15 +4,11 @@ import json
 import re
 import secrets
 import shutil
-import subprocess
 import unittest
 from pathlib import Path
 from typing import Any
 
-from runbooks.programs import PACTUM, Answer
-from runbooks.support import ENVIRONMENT, LIMIT, postgres, processes, reserve_port, until
-
-from . import ROOT
+from kit import ENVIRONMENT, LIMIT, PACTUM, ROOT, Answer, attempt, cleanup, free_port, start, temporary_directory, until
 
 FOLDER = "coordinator/deploy/kubernetes"
 
@@ -24,18 +20,18 @@ class Cluster:
     """etcd and the API server on loopback. Commands run in a folder that has a copy of the manifests."""
 
     def __init__(self) -> None:
-        self.home: Path = postgres.temporary_directory()
+        self.home = temporary_directory(in_memory=True)
         shutil.copytree(ROOT / FOLDER, self.home / FOLDER)
         path = f"{Path(PACTUM).parent}:{ENVIRONMENT['PATH']}"
         self._environment = {**ENVIRONMENT, "PATH": path, "HOME": str(self.home)}
 
-        etcd, peers = (f"http://127.0.0.1:{reserve_port()}" for _ in range(2))
+        etcd, peers = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
         self._start(
             f"etcd --listen-client-urls={etcd} --advertise-client-urls={etcd} --listen-peer-urls={peers}"
             f" --initial-advertise-peer-urls={peers} --initial-cluster=default={peers}"
         )
 
-        port, token = reserve_port(), secrets.token_hex(16)
+        port, token = free_port(), secrets.token_hex(16)
         (self.home / "tokens").write_text(f"{token},admin,admin,system:masters\n")
         self.run("openssl genrsa -out accounts.key 2048")
         self._start(
@@ -55,27 +51,24 @@ class Cluster:
         ready = "kubectl get --raw /readyz && kubectl get namespace default"
         until("the API server is ready", lambda: self.attempt(ready), lambda answer: answer.code == 0)
 
-        # A controller would make the account. The label chooses the strictest of the Pod Security Standards.
+        # No controller runs, so create the default account here. The label enforces the strictest rules for pods.
         self.run("kubectl create serviceaccount default")
         self.run("kubectl label namespace default pod-security.kubernetes.io/enforce=restricted")
 
     def attempt(self, script: str, input: str = "") -> Answer:
-        options: dict[str, Any] = {"cwd": self.home, "env": self._environment, "timeout": LIMIT}
-        ended = subprocess.run(["sh", "-ec", script], input=input, capture_output=True, text=True, **options)
-        return Answer(ended.returncode, ended.stdout + ended.stderr)
+        return attempt(["sh", "-ec", script], input, cwd=self.home, env=self._environment, timeout=LIMIT)
 
     def run(self, script: str, input: str = "") -> str:
         """Runs commands that must succeed without a warning."""
-        code, text = self.attempt(script, input)
-        assert code == 0 and "Warning:" not in text, f"{script}\nexits with {code}:\n{text}"
-        return text
+        answer = self.attempt(script, input)
+        assert answer.code == 0 and "Warning:" not in answer.text, f"{script}\nexits with {answer.code}:\n{answer.text}"
+        return answer.text
 
     def objects(self, kinds: str) -> list[Any]:
         return list(json.loads(self.run(f"kubectl get {kinds} --output=json"))["items"])
 
     def _start(self, command: str) -> None:
-        with open(self.home / f"{command.split()[0]}.log", "w") as output:
-            processes.start(command.split(), cwd=self.home, env=self._environment, stdout=output, stderr=output)
+        start(command.split(), self.home / f"{command.split()[0]}.log", cwd=self.home, env=self._environment)
 
 
 def commands(page: str, heading: str) -> str:
@@ -99,10 +92,10 @@ class Manifests(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.addClassCleanup(processes.cleanup.close)
+        cls.addClassCleanup(cleanup.close)
         cls.cluster = cluster = Cluster()
 
-        # The manual leaves these files to its reader.
+        # The manual tells its reader to write these files.
         (cluster.home / "database-url").write_text("postgres://shop@orders/orders")
         (cluster.home / "databases").write_text("orders=postgres://shop@orders/orders")
         (cluster.home / "to-url").write_text("nats://nats:4222")

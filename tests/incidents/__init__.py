@@ -2,9 +2,10 @@
 
 A *run* starts a site of tests/traffic with a relay and light load (scenes.py), and lets Prometheus and Alertmanager
 watch it (monitoring.py). Then it stages one incident (cases.py), or only restarts processes, and is judged (runs.py).
-Nothing is sped up. rules.yaml has what no site can stage, such as a coordinator of version 0.3.0.
+All timers keep their real lengths. rules.yaml tests the alerts for cases that no site can stage, such as a coordinator
+of version 0.3.0.
 """
 
-from pathlib import Path
+from kit import ROOT
 
-SHIPPED = Path(__file__).resolve().parents[2] / "docs/monitoring"
+SHIPPED = ROOT / "docs/monitoring"

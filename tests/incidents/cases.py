@@ -1,17 +1,15 @@
 """The incidents. Each function stages one, and returns the alert that it must raise and the steps that cure it."""
 
 import contextlib
-import os
 import socket
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 
 import psycopg
+from kit import ENVIRONMENT, ROOT, cleanup, start, temporary_directory, until
 from runbooks.servers import connect
-from runbooks.support import ENVIRONMENT, postgres, processes, until
 from traffic.events import OtherPrograms, outage
-from traffic.sites import TESTS
 
 from .monitoring import Labels
 from .runbook import Runbook
@@ -20,14 +18,14 @@ from .scenes import HELD, Scene
 
 @dataclass(frozen=True)
 class Incident:
-    #: Labels of the alert.
+    #: Labels that the expected alert must have.
     alert: Labels
     cure: Callable[[Runbook], None]
-    #: Whether both coordinators are restarted while it lasts. A gateway does not start without its log, for example.
+    #: Whether the test restarts both coordinators during the incident. A dead log, for one, would prevent that.
     restarts_nodes: bool = False
-    #: How many transactions it affects, at least.
+    #: The least number of transactions that the incident must affect.
     transactions: int = 0
-    #: The labels by which the alert's summary names what has failed.
+    #: The alert's summary must contain the values of these labels.
     named: tuple[str, ...] = ("part", "host")
 
 
@@ -37,7 +35,7 @@ def problem(kind: str, part: str, alert: str = "PactumProblem", severity: str = 
 
 def server_fails(how: str, part: str) -> Callable[[Scene], Incident]:
     def stage(scene: Scene) -> Incident:
-        failure = processes.cleanup.enter_context(contextlib.ExitStack())
+        failure = cleanup.enter_context(contextlib.ExitStack())
         failure.enter_context(outage(scene.site, how, part))
 
         def cure(runbook: Runbook) -> None:
@@ -61,8 +59,8 @@ def eight_wait_for_stock(scene: Scene) -> Incident:
 
 
 def connections_are_full(scene: Scene) -> Incident:
-    """Pactum keeps the connections that it has. So it loses those to `stock` first, as in a failover."""
-    others = processes.cleanup.enter_context(OtherPrograms(scene.site))
+    """A full server alone would not affect Pactum's open connections. So first close those, as a failover does."""
+    others = cleanup.enter_context(OtherPrograms(scene.site))
     scene.stock.lock_out()
     others.fill()
     scene.stock.let_in()
@@ -79,7 +77,8 @@ def connections_are_full(scene: Scene) -> Incident:
 def prepared_transactions_are_off(scene: Scene) -> Incident:
     scene.stock.sql("ALTER SYSTEM SET max_prepared_transactions = 0")
 
-    # PostgreSQL would not start with a prepared branch on its disk. The lock waits for these, and keeps new ones out.
+    # With this setting, PostgreSQL cannot start while it has a prepared branch. The lock waits until all prepared
+    # branches have ended, and keeps new branches out.
     with contextlib.closing(connect(scene.stock.port)) as session:
         session.execute("BEGIN; LOCK TABLE sales IN EXCLUSIVE MODE")
         scene.stock.stop()
@@ -88,8 +87,7 @@ def prepared_transactions_are_off(scene: Scene) -> Incident:
     def cure(runbook: Runbook) -> None:
         runbook.sql(scene.stock, "ALTER SYSTEM SET max_prepared_transactions = 100")
         runbook.says("restart PostgreSQL")
-        scene.stock.stop()
-        scene.stock.start()
+        scene.stock.restart()
 
     return Incident(problem("database_unfit", "stock"), cure)
 
@@ -114,11 +112,7 @@ def commit_is_out_of_order(scene: Scene) -> Incident:
     with scene.committing(1):
         scene.stock.crash()
     unblock = "problem", "unblock", "database_down:stock", "--reason=stock is down until noon", "--yes"
-    until(
-        "orders has committed",
-        lambda: scene.ask(scene.nodes[0], *unblock),
-        lambda _: HELD in scene.orders.rows(),
-    )
+    until("orders has committed", lambda: scene.nodes[0].attempt(*unblock), lambda _: HELD in scene.orders.rows())
     scene.stock.start()
 
     alert = problem("rows_suspect", "stock", "PactumCommitOutOfOrder")
@@ -134,12 +128,11 @@ def branch_escapes(scene: Scene) -> Incident:
 
 
 def commit_hook_fails(scene: Scene) -> Incident:
-    folder = postgres.temporary_directory()
+    folder = temporary_directory()
     coordinators = ",".join(f"http://127.0.0.1:{node.port}" for node in scene.nodes)
-    settings = {"PYTHONPATH": os.environ["PYTHONPATH"], "FOLDER": str(folder), "COORDINATORS": coordinators}
-    with open(scene.site.home / "store.log", "w") as output:
-        command = [sys.executable, "-B", "-m", "incidents.store"]
-        processes.start(command, env=ENVIRONMENT | settings, cwd=TESTS, stdout=output, stderr=output)
+    variables = {"FOLDER": str(folder), "COORDINATORS": coordinators}
+    command = [sys.executable, "-B", "-m", "incidents.store"]
+    start(command, scene.site.home / "store.log", env=ENVIRONMENT | variables, cwd=ROOT / "tests")
     until("the store sells", lambda: list(folder.glob("*.sold")))
     (folder / "broken").touch()
 
@@ -166,7 +159,7 @@ def service_is_killed(scene: Scene) -> Incident:
     copies = scene.site.copies["service"]
     with scene.committing(2):
         for copy in copies:
-            processes.stop(copy.process)
+            copy.kill()
 
     def cure(runbook: Runbook) -> None:
         runbook.says("Start the gateway or service")
@@ -193,12 +186,12 @@ def node_is_killed(scene: Scene) -> Incident:
 
 
 def copy_is_killed(scene: Scene) -> Incident:
-    process = scene.site.copies["service"][0].process
-    processes.stop(process)
-    return Incident(vanished(process.pid), lambda it: it.run("pactum problem dismiss KIND:PART --reason TEXT"))
+    copy = scene.site.copies["service"][0]
+    copy.kill()
+    return Incident(vanished(copy.process.pid), lambda it: it.run("pactum problem dismiss KIND:PART --reason TEXT"))
 
 
-#: By `SITE.NAME`, with the sites of tests/traffic.
+#: Each key is `SITE.NAME`, where SITE is a site of tests/traffic.
 CASES: dict[str, Callable[[Scene], Incident]] = {
     "django.log-down": server_fails("refusing", "log"),
     "rust.log-silent": server_fails("silent", "log"),

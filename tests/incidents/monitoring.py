@@ -1,19 +1,16 @@
 """Prometheus and Alertmanager with the shipped files, in which only addresses are replaced."""
 
-import http.server
 import json
 import shutil
 import signal
-import threading
 import time
 import urllib.parse
-import urllib.request
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from runbooks.support import ENVIRONMENT, LIMIT, postgres, processes, reserve_port, until
+from kit import Process, WebServer, free_port, request, start, temporary_directory, until
 
 from . import SHIPPED
 
@@ -31,15 +28,12 @@ class Notification:
     annotations: Labels
 
 
-class Pager(http.server.ThreadingHTTPServer):
-    """The webhook of both receivers."""
+class Pager(WebServer):
+    """The webhook to which Alertmanager sends both pages and tickets."""
 
     def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
+        super().__init__(self._receive)
         self.notifications: list[Notification] = []
-        threading.Thread(target=self.serve_forever, daemon=True).start()
-        processes.cleanup.callback(self.server_close)
-        processes.cleanup.callback(self.shutdown)
 
     def find(self, labels: Labels) -> Notification | None:
         return next((each for each in self.notifications if labels.items() <= each.labels.items()), None)
@@ -47,37 +41,29 @@ class Pager(http.server.ThreadingHTTPServer):
     def groups(self, receiver: str) -> set[str]:
         return {each.group for each in self.notifications if each.receiver == receiver}
 
-
-class _Handler(http.server.BaseHTTPRequestHandler):
-    server: Pager
-
-    def do_POST(self) -> None:
-        message = json.loads(self.rfile.read(int(self.headers["content-length"])))
+    def _receive(self, _: object, body: bytes) -> tuple[int, Labels]:
+        message = json.loads(body)
         for alert in message["alerts"]:
             if alert["status"] == "firing":
                 found = Notification(message["receiver"], message["groupKey"], alert["labels"], alert["annotations"])
-                self.server.notifications.append(found)
-        self.send_response(200)
-        self.end_headers()
-
-    def log_message(self, format: str, *arguments: object) -> None:
-        pass
+                self.notifications.append(found)
+        return 200, {}
 
 
 class Monitoring:
-    """`targets` has the ports that replace each default port of prometheus.yaml."""
+    """Starts Prometheus and Alertmanager. `targets` maps each port in prometheus.yaml to the ports to scrape."""
 
     def __init__(self, home: Path, targets: Mapping[int, list[int]]) -> None:
-        self.pager, self._home, self._port = Pager(), home, reserve_port()
-        self._folder: Path = postgres.temporary_directory()
+        self.pager, self._home, self._port = Pager(), home, free_port()
+        self._folder = temporary_directory()
         shutil.copytree(SHIPPED, self._folder, dirs_exist_ok=True)
 
-        manager = reserve_port()
+        manager = free_port()
         self._replace("alertmanager.yaml", "127.0.0.1:5001", f"127.0.0.1:{self.pager.server_port}")
         for default, ports in {**targets, 9093: [manager]}.items():
             self._replace("prometheus.yaml", _addresses([default]), _addresses(ports))
 
-        # Without an address for its cluster, Alertmanager listens on no other port.
+        # The empty cluster address keeps Alertmanager from listening on a second, fixed port.
         program = "prometheus-alertmanager" if shutil.which("prometheus-alertmanager") else "alertmanager"
         self._start(program, "alertmanager", manager, "--storage.path=silences", "--cluster.listen-address=")
         self._start_prometheus()
@@ -85,10 +71,10 @@ class Monitoring:
         until("all targets are up", lambda: self.query("up == 1"), lambda found: len(found) == scraped)
 
     def restart_prometheus(self) -> None:
-        processes.stop(self._prometheus, signal.SIGTERM)
+        self._prometheus.end(signal.SIGTERM)
         self._start_prometheus()
 
-        # Prometheus takes five minutes to forget a series that has ended between its stop and its first scrape.
+        # Wait for a first scrape. If a series ended before that, Prometheus would keep it alive for five minutes.
         def is_scraped() -> bool:
             targets = self._ask("targets")["activeTargets"]
             return bool(targets) and all(target["health"] != "unknown" for target in targets)
@@ -106,7 +92,7 @@ class Monitoring:
         return self.query('count_over_time(ALERTS{alertstate="firing"}[1d])')
 
     def pauses(self, labels: Labels, since: float) -> list[int]:
-        """The seconds after a time at which no such alert was firing."""
+        """Returns the moments at which no alert with these labels was firing, in seconds after `since`."""
         matchers = ",".join(f'{name}="{value}"' for name, value in labels.items())
         absent = f'absent(ALERTS{{alertstate="firing",{matchers}}})'
         found = self._ask("query_range", query=absent, start=since, end=time.time(), step=5)["result"]
@@ -124,25 +110,16 @@ class Monitoring:
     def _start_prometheus(self) -> None:
         self._prometheus = self._start("prometheus", "prometheus", self._port, "--storage.tsdb.path=series")
 
-    def _start(self, program: str, name: str, port: int, *options: str) -> Any:
+    def _start(self, program: str, name: str, port: int, *options: str) -> Process:
         command = [program, f"--config.file={name}.yaml", f"--web.listen-address=127.0.0.1:{port}", *options]
-        with open(self._home / f"{name}.log", "a") as output:
-            process = processes.start(command, cwd=self._folder, env=ENVIRONMENT, stdout=output, stderr=output)
-
-        def is_ready() -> bool:
-            assert process.poll() is None, f"{name} has ended: see {name}.log"
-            try:
-                return bool(urllib.request.urlopen(f"http://127.0.0.1:{port}/-/ready", timeout=LIMIT).read())
-            except OSError:
-                return False
-
-        until(f"{name} is ready", is_ready)
+        process = start(command, self._home / f"{name}.log", cwd=self._folder)
+        process.until(f"{name} is ready", lambda: request(port, "/-/ready").status == 200)
         return process
 
     def _ask(self, route: str, **parameters: object) -> Any:
-        address = f"http://127.0.0.1:{self._port}/api/v1/{route}?{urllib.parse.urlencode(parameters)}"
-        with urllib.request.urlopen(address, timeout=LIMIT) as answer:
-            return json.load(answer)["data"]
+        response = request(self._port, f"/api/v1/{route}?{urllib.parse.urlencode(parameters)}")
+        assert response.status == 200, response.text
+        return json.loads(response.text)["data"]
 
 
 def _addresses(ports: Iterable[int]) -> str:

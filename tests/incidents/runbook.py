@@ -2,8 +2,8 @@
 
 import shlex
 
+from kit import until
 from runbooks.servers import Server
-from runbooks.support import until
 
 from . import SHIPPED
 from .monitoring import Notification
@@ -11,7 +11,7 @@ from .scenes import Scene
 
 
 class Runbook:
-    """The section to which a notification links. Of the table of kinds, it has only the alert's row."""
+    """The section of runbooks.md to which an alert links. Table rows about other kinds of problem are left out."""
 
     def __init__(self, scene: Scene, alert: Notification) -> None:
         self._scene, self._labels = scene, alert.labels
@@ -22,20 +22,20 @@ class Runbook:
         self._text = " ".join(" ".join(lines).split())
 
     def says(self, words: str) -> None:
-        """For a step that has no command, such as the start of a server."""
+        """Checks that the section has these words. Use it for a step without a command, such as starting a server."""
         assert words in self._text, f"the runbook does not say {words!r}"
 
     def run(self, command: str) -> None:
-        """Runs it at the second node, with the alert's labels in place of KIND and PART."""
+        """Runs a command of the section at the last running node, with the alert's labels as KIND and PART."""
         self.says(f"`{command}`")
         for word in "KIND", "PART":
             command = command.replace(word, self._labels.get(word.lower(), word))
         arguments = shlex.split(command.replace("TEXT", "'a drill'"))[1:]
         confirmed = ["--yes"] if "--reason" in arguments else []
 
-        # An action is refused if the problem changes between its plan and its execution.
+        # Repeat the command, because Pactum refuses an action if the problem has changed since the action was planned.
         node = self._scene.running_nodes()[-1]
-        until(f"`{command}` passes", lambda: self._scene.ask(node, *arguments, *confirmed), lambda it: it.code == 0)
+        until(f"`{command}` passes", lambda: node.attempt(*arguments, *confirmed), lambda it: it.code == 0)
 
     def sql(self, server: Server, statement: str, name: str = "") -> None:
         self.says(f"`{statement}`")

@@ -1,13 +1,13 @@
 """The course of a run with an incident, and of a healthy one."""
 
-import shutil
 import time
 import traceback
+from argparse import Namespace
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from pathlib import Path
 
-from runbooks.support import processes, until
+from kit import cleanup, is_empty, until
+from kit.runs import emptied
 from traffic.checker import check_rows
 from traffic.events import deploy
 
@@ -20,29 +20,19 @@ from .scenes import Scene
 CALM = 20
 
 
-@dataclass(frozen=True)
-class Options:
-    seconds: float
-    minutes: float
-    logs: Path
-
-
 @dataclass
 class Run:
     name: str
     notes: list[str] = field(default_factory=list)
-    #: For tests/gate.txt.
+    #: The counters for which tests/gate.txt has a minimum.
     counters: dict[str, int] = field(default_factory=dict)
     failure: str | None = None
 
 
-def perform(options: Options, name: str) -> Run:
-    """A process can perform only one run, since it ends by stopping all that it has started."""
-    run, home = Run(name), options.logs / name
-    shutil.rmtree(home, ignore_errors=True)
-    home.mkdir(parents=True)
-
-    with processes.cleanup:
+def perform(options: Namespace, name: str) -> Run:
+    """Performs the run with this name, with the options of the command line."""
+    run, home = Run(name), emptied(options.logs / name)
+    with cleanup:
         try:
             scene = Scene(name.partition(".")[0], home)
             with scene.load.running():
@@ -76,15 +66,15 @@ def _suffer(scene: Scene, stage: Callable[[Scene], Incident], seconds: float, ru
     if incident.restarts_nodes:
         scene.restart_nodes()
     time.sleep(max(0, began + seconds - time.time()))
-    # A dead database counts as unfit once no participant can attach for it.
+    # Ignore the label `kind`. It changes from down to unfit when no participant can attach for a dead database.
     pauses = monitoring.pauses({name: value for name, value in incident.alert.items() if name != "kind"}, since=told)
     assert not pauses, f"the alert was not firing at these seconds after the notification: {pauses}"
     run.notes += _compare_nodes(scene, incident)
 
     incident.cure(Runbook(scene, notification))
     cured = time.time()
-    until("the problems are gone", lambda: [each for node in scene.nodes for each in scene.problems(node)], _is_empty)
-    until("the alerts have cleared", monitoring.firing, _is_empty)
+    until("the problems are gone", lambda: [each for node in scene.nodes for each in scene.problems(node)], is_empty)
+    until("the alerts have cleared", monitoring.firing, is_empty)
     run.notes.append(f"cleared {time.time() - cured:.0f} s after the cure; fired: {_names(monitoring.ever_firing())}")
     run.notes.append(f"notified: {_names([each.labels for each in pager.notifications])}")
     scene.wait_for_sales()
@@ -95,7 +85,7 @@ def _suffer(scene: Scene, stage: Callable[[Scene], Incident], seconds: float, ru
 
 
 def _compare_nodes(scene: Scene, incident: Incident) -> Iterator[str]:
-    """Each running node has the same problems in its list and in its gauges, and fails `check`. Yields their causes."""
+    """Checks that all running nodes list and export the same problems, and fail `check`. Describes each problem."""
     nodes = scene.running_nodes()
 
     def are_same(lists: list[list[dict[str, object]]]) -> bool:
@@ -110,15 +100,15 @@ def _compare_nodes(scene: Scene, incident: Incident) -> Iterator[str]:
     )
 
     partial = f"count by (kind, part, host, severity) (pactum_problem_age_seconds) != {len(nodes)}"
-    until("the nodes have the same gauges", lambda: scene.monitoring.query(partial), _is_empty)
+    until("the nodes have the same gauges", lambda: scene.monitoring.query(partial), is_empty)
     for node in nodes:
-        code, text = scene.ask(node, "check")
-        assert code in (1, 2) and problems[0]["part"] in text, f"`check` at {node.name} exits with {code}:\n{text}"
+        answer = node.attempt("check")
+        assert answer.code in (1, 2) and problems[0]["part"] in answer.text, f"`check` at {node.name}: {answer}"
 
 
 def _shared(problem: dict[str, object]) -> list[object]:
-    """What must be equal at all nodes. The number of affected transactions may grow between two commands."""
-    # Without the log, the nodes cannot agree on a start.
+    """The fields that must be equal at all nodes. The count of affected transactions is left out, as it may grow."""
+    # While the log is down, the nodes cannot agree on the time at which the problem began.
     start = [] if problem["kind"] == "log_unavailable" else ["since"]
     return [problem[key] for key in ("id", "severity", "host", "cause", "next", "actions", *start)]
 
@@ -135,7 +125,7 @@ def _stay_healthy(scene: Scene, minutes: float, run: Run) -> None:
         restarts += 1
         time.sleep(CALM)
 
-    # A problem that lasts less than a minute raises no alert.
+    # Short problems raise no alert, so note every problem that Prometheus has seen.
     listed = scene.monitoring.query("max by (kind, part) (max_over_time(pactum_problem_age_seconds[1d]))")
     failed = sum(request.status not in (0, 200) for request in scene.load.requests)
     run.notes.append(f"{restarts} rolling restarts; {failed} of {len(scene.load.requests)} requests failed")
@@ -144,10 +134,6 @@ def _stay_healthy(scene: Scene, minutes: float, run: Run) -> None:
     scene.wait_for_sales()
     assert not scene.monitoring.ever_firing(), f"alerts have fired: {scene.monitoring.ever_firing()}"
     run.counters |= {"healthy_minutes": int(minutes), "healthy_restarts": restarts}
-
-
-def _is_empty(found: object) -> bool:
-    return not found
 
 
 def _names(alerts: list[Labels]) -> str:

@@ -8,12 +8,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from kit import Gateway, Program, Relay, pactum, until
 from runbooks.clients import Receiver
-from runbooks.programs import Answer, Relay, attempt, pactum
 from runbooks.servers import url
-from runbooks.support import until
 from traffic.load import Kind, Load, Request
-from traffic.sites import Node, Site
+from traffic.sites import Site
 
 from .monitoring import Monitoring
 
@@ -42,39 +41,34 @@ class Scene:
     def __init__(self, site: str, home: Path) -> None:
         self.site = Site(site, is_plain=False, home=home)
         self.orders, self.stock, self.log = (self.site.servers[name] for name in ("orders", "stock", "log"))
-        self.nodes = [copy for copies in self.site.copies.values() for copy in copies if isinstance(copy, Node)]
+        self.nodes = [copy for copies in self.site.copies.values() for copy in copies if isinstance(copy, Program)]
         self.load = Load(self.site, RATE, failed=None)
 
         pactum("outbox", "install", f"--database={url(self.orders)}")
         self.orders.sql(f"SET ROLE shop; {TRIGGERS}")
-        self.relay, self._receiver = Relay(home, "relay"), Receiver(set)
+        self.relay, self._receiver = Relay(home / "relay.log"), Receiver(set)
         self.start_relay()
 
-        gateways = [node.monitor for node in self.nodes if node.monitor != node.admin]
+        gateways = [node.monitor for node in self.nodes if isinstance(node, Gateway)]
         targets = {7601: [node.admin for node in self.nodes], 7603: gateways, 7604: [self.relay.monitor]}
         self.monitoring = Monitoring(home, targets)
 
     def start_relay(self) -> None:
         self.relay.start(f"--database={url(self.orders)}", f"--to={self._receiver.url}", f"--log={url(self.log)}")
 
-    def running_nodes(self) -> list[Node]:
+    def running_nodes(self) -> list[Program]:
         return [node for node in self.nodes if node.process.poll() is None]
 
     def restart_nodes(self) -> None:
-        """Stops both before it starts one, so that only the log and the participants remember anything."""
+        """Stops both nodes before it starts either, so that no coordinator remembers anything in memory."""
         for node in self.nodes:
             node.stop()
         for node in self.nodes:
             node.spawn(*node.arguments)
             node.wait_live()
 
-    def ask(self, node: Node, *command: str) -> Answer:
-        return attempt(f"--server=http://127.0.0.1:{node.admin}", *command)
-
-    def problems(self, node: Node) -> list[dict[str, Any]]:
-        code, text = self.ask(node, "--output=json", "problem", "list")
-        assert code == 0, f"`problem list` at {node.name} exits with {code}: {text}"
-        return list(json.loads(text)["problems"])
+    def problems(self, node: Program) -> list[dict[str, Any]]:
+        return list(json.loads(node.pactum("--output=json", "problem", "list"))["problems"])
 
     def wait_for_sales(self) -> None:
         """Waits until new requests of all kinds succeed."""
@@ -87,13 +81,13 @@ class Scene:
 
     @contextlib.contextmanager
     def committing(self, count: int) -> Iterator[list[str]]:
-        """During the block, so many sales are undecided. Yields their prepared branches in `stock`."""
+        """Keeps `count` sales undecided during the block. Yields their prepared branches in `stock`."""
         self.orders.sql("INSERT INTO barrier DEFAULT VALUES")
         kind = Kind("held", "atomic", "write-orders,write-stock")
         for number in range(HELD, HELD + count):
             threading.Thread(target=self.load.send, args=[Request(number, kind, time.monotonic())], daemon=True).start()
 
-        # The branches of the steady load are prepared only for a moment.
+        # Ignore young branches. Those belong to the steady load, whose branches are prepared only for a moment.
         lasting = "SELECT gid FROM pg_prepared_xacts WHERE prepared < now() - interval '2 s'"
         yield until("the sales are prepared", lambda: self.stock.sql(lasting), lambda found: len(found) == count)
         self.orders.sql("DELETE FROM barrier")

@@ -4,20 +4,20 @@ Each statement gets an amount as `$1` and an account as `$2`, and finds one row.
 the audit of the balances still shows whether it was atomic.
 """
 
-from postgres import ACCOUNTS
+from kit.bank import ACCOUNTS
 
 ITEMS = range(4)
 _THIS_ORDER = "(SELECT currval('orders_id_seq'))"
 _MOVE_MONEY = "UPDATE accounts SET balance = balance + $1 WHERE id = $2"
 
-#: The further tables of the first and of the second bank.
+#: The tables that an order needs besides `accounts`, in the first and in the second bank.
 SCHEMAS = (
     [
         "CREATE TABLE orders (id bigserial PRIMARY KEY, customer bigint NOT NULL, total bigint, state text NOT NULL)",
         "CREATE INDEX ON orders (customer)",
         "CREATE TABLE lines (order_id bigint REFERENCES orders, item bigint, pieces int, PRIMARY KEY (order_id, item))",
         "CREATE TABLE payments (order_id bigint PRIMARY KEY REFERENCES orders, amount bigint NOT NULL)",
-        # Without statistics, the plans of the empty tables would scan them as they grow.
+        # The tables start empty, so PostgreSQL would plan sequential scans, which get slow as the tables grow.
         "ALTER DATABASE postgres SET enable_seqscan = off",
     ],
     [

@@ -1,15 +1,13 @@
 """The application: its transactions, and the receiver of their messages."""
 
-import http.server
-import threading
 import uuid
 from collections.abc import Callable
 
 import psycopg
+from kit import LIMIT, WebServer
+from kit.sql import value
 
 from .programs import Gateway
-from .servers import value
-from .support import LIMIT, processes
 
 
 class Sale:
@@ -89,38 +87,22 @@ class Sale:
         return self.note(answer)
 
 
-class Receiver(http.server.ThreadingHTTPServer):
-    """A webhook that looks for each message's row in the other database."""
-
-    request_queue_size = 64
+class Receiver(WebServer):
+    """A webhook for the messages of sales. `early` has the messages that arrived before their row was in `rows`."""
 
     def __init__(self, rows: Callable[[], set[int]]) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
-        self.rows, self.url = rows, f"http://127.0.0.1:{self.server_port}/"
-        self.status = 200
+        super().__init__(lambda _, body: (self._receive(int(body)), {}))
+        self.rows, self.status = rows, 200
         self.accepted: set[int] = set()
         self.early: set[int] = set()
-        threading.Thread(target=self.serve_forever, args=[0.1], daemon=True).start()
-        processes.cleanup.callback(self.server_close)
-        processes.cleanup.callback(self.shutdown)
 
-    def receive(self, number: int) -> int:
+    def _receive(self, number: int) -> int:
         try:
             if number not in self.rows():
                 self.early.add(number)
         except psycopg.OperationalError:
             return 503
+
         if (status := self.status) == 200:
             self.accepted.add(number)
         return status
-
-
-class _Handler(http.server.BaseHTTPRequestHandler):
-    server: Receiver
-
-    def do_POST(self) -> None:
-        self.send_response(self.server.receive(int(self.rfile.read(int(self.headers["content-length"])))))
-        self.end_headers()
-
-    def log_message(self, format: str, *arguments: object) -> None:
-        pass

@@ -7,7 +7,7 @@ import sys
 import unittest
 from pathlib import Path
 
-from .support import postgres, processes
+from kit import Failure, cleanup, run, temporary_directory
 
 CLONE_NEWNS = 0x20000
 
@@ -18,19 +18,19 @@ class Disk:
     """Make it before the processes that use it. If the machine does not allow it, the test is skipped and says so."""
 
     def __init__(self) -> None:
-        self.path: Path = postgres.temporary_directory()
+        self.path = temporary_directory()
         self._ballast = self.path / "ballast"
         try:
             _mount(self.path)
-        except (OSError, processes.Failure) as error:
+        except (OSError, Failure) as error:
             reason = f"a full disk needs Linux and the right to mount: {' '.join(str(error).split())}"
             print(f"skipped on this machine: {reason}", flush=True)
             raise unittest.SkipTest(reason) from error
-        processes.cleanup.callback(processes.run, ["umount", "--lazy", self.path])
+        cleanup.callback(run, ["umount", "--lazy", self.path])
 
     def take(self, directory: Path) -> None:
         """Moves a directory here, and leaves a link."""
-        processes.run(["mv", directory, self.path])
+        run(["mv", directory, self.path])
         directory.symlink_to(self.path / directory.name)
 
     def fill(self, but: int = 0) -> None:
@@ -56,5 +56,5 @@ def _mount(path: Path) -> None:
     if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS) != 0:
         raise OSError(os.strerror(ctypes.get_errno()))
     # Otherwise the new namespace would pass its mounts on to the old one.
-    processes.run(["mount", "--make-rprivate", "/"])
-    processes.run(["mount", "-t", "tmpfs", "-o", f"size={MEBIBYTES}m,mode=711", "pactum-test", path])
+    run(["mount", "--make-rprivate", "/"])
+    run(["mount", "-t", "tmpfs", "-o", f"size={MEBIBYTES}m,mode=711", "pactum-test", path])

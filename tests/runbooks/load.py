@@ -6,9 +6,11 @@ import threading
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 
+from kit import IS_FULL, LIMIT, until
+from kit.sql import value
+
 from .programs import Gateway
-from .servers import Server, value
-from .support import IS_FULL, LIMIT, until
+from .servers import Server
 
 AMOUNTS = "SELECT amount FROM entries"
 

@@ -1,14 +1,14 @@
 """Measures `pactum relay` with a small webhook, and with one that has dead topics. Fails if a goal is missed."""
 
 import signal
-import statistics
 import sys
 import time
 from pathlib import Path
 
-from .programs import Relay, pactum
+from kit import Relay, free_port, pactum, start
+from kit.bench import compare, in_turns
+
 from .servers import Server, url
-from .support import processes, reserve_port, until
 
 #: The topic, the seconds for each message, their number, and their key in SQL.
 Backlog = tuple[str, float, int, str]
@@ -23,25 +23,22 @@ def deliver(server: Server, threads: int, *backlogs: Backlog) -> tuple[float, in
     for topic, seconds, count, key in backlogs:
         publish = f"pactum_participant.publish('parcels', '{topic}', '{seconds}', {key})"
         server.sql(f"SELECT {publish} FROM generate_series(1, {count}) n")
-    address, notes, log = f"127.0.0.1:{reserve_port()}", server.home / "notes", server.home / "gunicorn"
+    address, notes, log = f"127.0.0.1:{free_port()}", server.home / "notes", server.home / "gunicorn"
     notes.write_text("")
-    log.write_text("")
     options = f"--workers 1 --threads {threads} --graceful-timeout 1 --bind {address} --env NOTES={notes}"
-    command = [sys.executable, "-m", "gunicorn", *options.split(), f"--log-file={log}", "webhook"]
-    web = processes.start(command, signal.SIGTERM, cwd=Path(__file__).parent)
-    until("gunicorn listens", lambda: "Booting worker" in log.read_text())
-    relay, began = Relay(server.home, "relay"), time.monotonic()
+    command = [sys.executable, "-m", "gunicorn", *options.split(), "webhook"]
+    web = start(command, log, ready="Booting worker", last_signal=signal.SIGTERM, cwd=Path(__file__).parent)
+    relay, began = Relay(server.home / "relay.log"), time.monotonic()
     relay.start(f"--database={url(server)}", f"--to=http://{address}/", "--at-once")
-    while server.sql("SELECT 1 FROM pactum_participant.outbox WHERE topic = 'healthy' LIMIT 1"):
-        assert time.monotonic() < began + 300, relay.output.read_text()
-        time.sleep(0.2)
+    waiting = "SELECT 1 FROM pactum_participant.outbox WHERE topic = 'healthy' LIMIT 1"
+    relay.until("the healthy messages are sent", lambda: not server.sql(waiting), within=300, pause_max=0.2)
     took = time.monotonic() - began
     # Repetitions may still wait in the webhook's queue.
     seen = None
     while seen != (seen := notes.read_text().count("healthy")):
         time.sleep(1)
     relay.kill()
-    processes.stop(web, signal.SIGTERM)
+    web.end(signal.SIGTERM)
     return took, seen
 
 
@@ -50,11 +47,10 @@ def main() -> None:
     pactum("outbox", "install", f"--database={url(server)}")
     took, requests = deliver(server, 1, ("healthy", 0.5, 100, "NULL"))
     print(f"one worker: 100 messages in {took:.1f} s (goal: 65), {requests - 100} repeated (goal: 10)", flush=True)
-    ratios = sorted(deliver(server, 128, HEALTHY)[0] / deliver(server, 128, *DEAD, HEALTHY)[0] for _ in range(3))
-    print("rate beside dead topics, relative (goal: 0.9):", *(f"{ratio:.2f}" for ratio in ratios))
-    assert took <= 65 and 100 <= requests <= 110 and statistics.median(ratios) >= 0.9, "a goal is missed"
+    alone, beside_dead = in_turns(lambda dead: deliver(server, 128, *dead, HEALTHY)[0], [[], DEAD], 3)
+    ratio = compare("rate beside dead topics, relative to the rate alone", alone, beside_dead, 0.9, "s")
+    assert took <= 65 and 100 <= requests <= 110 and ratio >= 0.9, "a goal is missed"
 
 
 if __name__ == "__main__":
-    with processes.cleanup:
-        main()
+    main()

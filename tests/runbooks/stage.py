@@ -6,13 +6,30 @@ import signal
 import sys
 import unittest
 from collections.abc import Collection, Mapping, Sequence
-from pathlib import Path
+from functools import partial
 from unittest import mock
 
+import psycopg
+from kit import (
+    ENVIRONMENT,
+    IS_FULL,
+    LIMIT,
+    Relay,
+    cleanup,
+    database_options,
+    is_empty,
+    pactum,
+    temporary_directory,
+    until,
+)
+from kit.sql import Connection, value
+
 from .clients import Receiver, Sale
-from .programs import Gateway, Relay, pactum
-from .servers import Connection, Server, url, value
-from .support import ENVIRONMENT, IS_FULL, LIMIT, postgres, processes, retried, until
+from .programs import Gateway
+from .servers import Server, url
+
+#: Marks a test that repeats, in another variant, a rule that CI already tests.
+repetition = unittest.skipUnless(IS_FULL, "tests/full repetitions")
 
 ASK_AGAIN = ("pending", "unknown")
 
@@ -33,16 +50,16 @@ class Stage(unittest.TestCase):
         """Stops all that the test has started, and prints the logs if it has failed."""
         result = result or self.defaultTestResult()
         problems = len(result.failures + result.errors)
-        older = processes.cleanup.pop_all()
+        older = cleanup.pop_all()
         try:
-            with processes.cleanup:
-                self.home: Path = postgres.temporary_directory()
+            with cleanup:
+                self.home = temporary_directory(in_memory=True)
                 super().run(result)
                 if len(result.failures + result.errors) > problems:
                     for log in sorted(self.home.glob("*.log")):
                         print(f"\n--- {log.name}", *log.read_text().splitlines()[-30:], sep="\n", file=sys.stderr)
         finally:
-            processes.cleanup.push(older)
+            cleanup.push(older)
         return result
 
     def setUp(self) -> None:
@@ -56,9 +73,13 @@ class Stage(unittest.TestCase):
             server.sql("SET ROLE shop; CREATE TABLE sales (number int UNIQUE DEFERRABLE INITIALLY DEFERRED)")
         self.urls = {"orders": url(self.orders), "stock": url(self.stock), "log": url(self.log)}
         pactum("outbox", "install", "--database", self.urls["orders"])
-        self.one, self.two = Gateway(self.home, "one"), Gateway(self.home, "two")
+        self.make_programs()
+
+    def make_programs(self) -> None:
+        """Makes the gateways, the relay and its receiver. Only the receiver runs yet."""
+        self.one, self.two = Gateway(self.home / "one.log"), Gateway(self.home / "two.log")
         self.gateways = [self.one, self.two]
-        self.relay = Relay(self.home, "relay")
+        self.relay = Relay(self.home / "relay.log")
         self.receiver = Receiver(lambda: self.stock.rows())
         self.sales: list[Sale] = []
         self._numbers = itertools.count(1)
@@ -66,12 +87,12 @@ class Stage(unittest.TestCase):
     def choose_timers(self, more: Mapping[str, str]) -> None:
         """Sets the timers of the processes that this test starts from now on. Only a build for tests follows them."""
         chosen = ",".join(f"{name}={length}" for name, length in {**TIMERS, **more}.items())
-        processes.cleanup.enter_context(mock.patch.dict(ENVIRONMENT, TEST_TIMERS=chosen))
+        cleanup.enter_context(mock.patch.dict(ENVIRONMENT, TEST_TIMERS=chosen))
 
     # The operator
 
     def databases(self) -> list[str]:
-        return [f"--database={name}={self.urls[name]}" for name in ("orders", "stock")]
+        return database_options({name: self.urls[name] for name in ("orders", "stock")})
 
     def options(self) -> list[str]:
         return [f"--log={self.urls['log']}", *self.databases()]
@@ -82,7 +103,7 @@ class Stage(unittest.TestCase):
 
     def start_gateways(self, *options: str) -> None:
         for gateway in self.gateways:
-            gateway.start(*self.options(), *options)
+            gateway.spawn(*self.options(), *options)
         for gateway in self.gateways:
             gateway.wait_ready()
 
@@ -106,7 +127,6 @@ class Stage(unittest.TestCase):
         for gateway in self.gateways:
             gateway.stop()
             gateway.start(*self.options(), *options)
-            gateway.wait_ready()
 
     def add_standby(self, name: str, is_synchronous: bool = True) -> Server:
         primary: Server = getattr(self, name)
@@ -123,7 +143,7 @@ class Stage(unittest.TestCase):
         """An undecided sale whose branch is prepared through the other gateway."""
         first = root or self.gateways[len(self.sales) % len(self.gateways)]
         other = self.gateways[self.gateways.index(first) - 1]
-        sale = retried("a sale begins", lambda: Sale(next(self._numbers), first, other))
+        sale = until("a sale begins", lambda: Sale(next(self._numbers), first, other), ignoring=psycopg.Error)
         self.sales.append(sale)
         return sale
 
@@ -157,12 +177,12 @@ class Stage(unittest.TestCase):
 
     def settle(self) -> None:
         """Waits until all branches have ended, and then for the messages. No sale may be open."""
-        until("no branch is prepared", lambda: self.stock.prepared() + self.orders.prepared(), lambda left: not left)
+        until("no branch is prepared", lambda: self.stock.prepared() + self.orders.prepared(), is_empty)
         rows = self.orders.rows()
         self.assertEqual(self.stock.rows(), rows, "the databases differ")
         for sale in self.sales:
             self.assertNotIn("aborted" if sale.number in rows else "committed", sale.answers, f"the rows deny {sale}")
-        until("each message has arrived", lambda: rows - self.receiver.accepted, lambda missing: not missing)
+        until("each message has arrived", lambda: rows - self.receiver.accepted, is_empty)
         self.assertEqual(self.receiver.early, set(), "these messages came before their rows")
         self.assertEqual(self.receiver.accepted, rows)
 
@@ -178,9 +198,10 @@ class Stage(unittest.TestCase):
         Only a gateway's first answer may follow some that say to ask again.
         """
         with contextlib.ExitStack() as stack:
-            connections = retried(
-                "clients connect", lambda: [stack.enter_context(each.connect("orders")) for each in self.gateways]
-            )
+            connections = [
+                stack.enter_context(until("a client connects", partial(each.connect, "orders"), ignoring=psycopg.Error))
+                for each in self.gateways
+            ]
             for connection, sale in itertools.product(connections, sales):
                 self.assertIn(_outcome(connection, sale, set(ASK_AGAIN) - set(right)), right, sale)
             for connection, sale in itertools.product(2 * connections if IS_FULL else connections[:1], sales):

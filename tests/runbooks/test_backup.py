@@ -3,25 +3,33 @@
 import re
 import shutil
 import signal
-import subprocess
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 from unittest import mock
 
+from kit import (
+    ENVIRONMENT,
+    IS_FULL,
+    PACTUM,
+    PASSWORD,
+    Answer,
+    attempt,
+    binaries,
+    cleanup,
+    database_options,
+    pactum,
+    start,
+    try_pactum,
+    until,
+)
+from kit.sql import value
+
 from .clients import Sale
 from .load import AMOUNTS, Transfers, check_amounts
-from .programs import PACTUM, Answer, Gateway, attempt, pactum
-from .servers import Server, connect, url, value
-from .stage import ASK_AGAIN, Stage
-from .support import ENVIRONMENT, IS_FULL, LIMIT, processes, repetition, until
-from .templates import BINARIES, PASSWORD
-
-
-def options(servers: Mapping[str, Server]) -> list[str]:
-    return [
-        f"--log={url(each)}" if name == "log" else f"--database={name}={url(each)}" for name, each in servers.items()
-    ]
+from .programs import Gateway
+from .servers import Server, connect, url
+from .stage import ASK_AGAIN, Stage, repetition
 
 
 class Backups(Stage):
@@ -57,12 +65,12 @@ class Dumps(Backups):
         self.targets = {name: Server.empty(f"new-{name}") for name in ("orders", "stock")}
         self.targets["log"] = self.targets["orders"]
         self.folder, self.calls = self.home / "backup", self.home / "calls"
-        processes.cleanup.enter_context(mock.patch.dict(ENVIRONMENT, PATH=f"{self.home}:{ENVIRONMENT['PATH']}"))
+        cleanup.enter_context(mock.patch.dict(ENVIRONMENT, PATH=f"{self.home}:{ENVIRONMENT['PATH']}"))
         self.wrap("pg_dump")
         self.wrap("pg_restore")
 
     def wrap(self, program: str, before: str = ":", after: str = ":") -> None:
-        real, script = f'"{BINARIES}/{program}" "$@"', self.home / program
+        real, script = f'"{binaries()}/{program}" "$@"', self.home / program
         lines = ["#!/bin/sh -e", f'echo {program} "$@" >> "{self.calls}"', f'[ "$1" != --version ] || exec {real}']
         script.write_text("\n".join([*lines, before, real, after]))
         script.chmod(0o755)
@@ -71,7 +79,8 @@ class Dumps(Backups):
         return ["backup", "dump", f"--to={folder}", *self.options()]
 
     def restore(self, folder: Path, purpose: str = "copy", targets: Mapping[str, Server] | None = None) -> list[str]:
-        return ["backup", "restore", f"--from={folder}", f"--as={purpose}", *options(targets or self.targets)]
+        urls = {name: url(server) for name, server in (targets or self.targets).items()}
+        return ["backup", "restore", f"--from={folder}", f"--as={purpose}", *database_options(urls)]
 
 
 class RestoredDumps(Dumps):
@@ -110,7 +119,7 @@ class RestoredDumps(Dumps):
         self.sales.remove(undecided)
         gateways, servers, old = self.gateways, (self.orders, self.stock), list(self.sales)
 
-        self.gateways = [Gateway(self.home, "three"), Gateway(self.home, "four")]
+        self.gateways = [Gateway(self.home / "three.log"), Gateway(self.home / "four.log")]
         self.start_restored("copy")
         with self.subTest("the copy does not know what the original has decided since"):
             self.check_receipts("committed", "forgotten")
@@ -125,7 +134,7 @@ class RestoredDumps(Dumps):
         for server in servers:
             self.assertIn(undecided.number, server.rows())
         for gateway in gateways:
-            self.assertFalse("two databases" in gateway.output.read_text(), "the copy has attached to the original")
+            self.assertFalse("two databases" in gateway.printed(), "the copy has attached to the original")
             gateway.wait_passes("check")
 
     def dump_amid_sales(self) -> list[Sale]:
@@ -169,26 +178,26 @@ class RefusedDumps(Dumps):
                 folder, written = self.home / number.name, self.home / f"written-{number.name}"
                 # The script ends with its parent.
                 self.wrap("pg_dump", after=f'touch "{written}"; while kill -0 $PPID; do sleep 0.1; done')
-                process = processes.start([PACTUM, *self.dump(folder)], env=ENVIRONMENT, stderr=subprocess.DEVNULL)
+                dump = start([PACTUM, *self.dump(folder)], self.home / "dump.log")
                 until("pg_dump has written a file", written.exists)
-                process.send_signal(number)
-                self.assertNotEqual(process.wait(LIMIT), 0)
+                dump.process.send_signal(number)
+                self.assertNotEqual(dump.wait(), 0)
                 self.is_no_backup(folder, "manifest.json")
                 self.sell()
 
         self.wrap("pg_dump", after="echo the disk is full >&2; exit 1")
-        self.refused(attempt(*self.dump(self.folder)), "the disk is full")
+        self.refused(try_pactum(*self.dump(self.folder)), "the disk is full")
         self.is_no_backup(self.folder, "manifest.json")
 
     def test_a_truncate_between_the_snapshot_and_pg_dump(self) -> None:
-        self.wrap("pg_dump", before=f'"{BINARIES}/psql" -Xq -c "TRUNCATE sales" {self.urls["stock"]}')
-        self.refused(attempt(*self.dump(self.folder)), "stock", "sales")
+        self.wrap("pg_dump", before=f'"{binaries()}/psql" -Xq -c "TRUNCATE sales" {self.urls["stock"]}')
+        self.refused(try_pactum(*self.dump(self.folder)), "stock", "sales")
         self.assertEqual(self.stock.rows(), set())
         self.is_no_backup(self.folder, "manifest.json")
 
     def test_damaged_files_and_wrong_targets(self) -> None:
         pactum(*self.dump(self.folder))
-        self.refused(attempt(*self.dump(self.folder)), "empty")
+        self.refused(try_pactum(*self.dump(self.folder)), "empty")
         other_dumps = ["orders.dump", "stock.dump"] if IS_FULL else []
         for name in (*other_dumps, "decision-log.dump", "manifest.json"):
             with self.subTest(name):
@@ -207,18 +216,19 @@ class RefusedDumps(Dumps):
             ({**self.targets, "stock": self.stock}, "empty"),
             ({**self.targets, "log": self.log}, "log"),
         ):
-            self.refused(attempt(*self.restore(self.folder, targets=targets)), word)
+            self.refused(try_pactum(*self.restore(self.folder, targets=targets)), word)
             self.targets_are_empty()
         pactum(*self.restore(self.folder))
 
     def test_the_url_of_another_database(self) -> None:
         def notes(folder: Path) -> str:
-            command = [PACTUM, *self.dump(folder)]
-            return subprocess.check_output(command, env=ENVIRONMENT, stderr=subprocess.STDOUT, text=True)
+            answer = attempt([PACTUM, *self.dump(folder)], env=ENVIRONMENT)
+            self.assertEqual(answer.code, 0, answer.text)
+            return answer.text
 
         self.assertNotIn("warning", notes(self.home / "right"))
         self.urls["stock"] = url(self.targets["stock"])
-        self.refused(attempt(*self.dump(self.folder)), "stock", "no table")
+        self.refused(try_pactum(*self.dump(self.folder)), "stock", "no table")
         self.is_no_backup(self.folder, "manifest.json")
         self.targets["stock"].sql("SET ROLE shop; CREATE TABLE other ()")
         self.assertIn("stock ran on another server", notes(self.folder))
@@ -229,14 +239,14 @@ class RefusedDumps(Dumps):
         self.stock.sql("CREATE DATABASE postgres2 OWNER shop")
         others = {name: server for name, server in self.targets.items() if name != "stock"}
         restore = [*self.restore(self.folder, "replacement", others), f"--database=stock={url(self.stock)}2"]
-        self.refused(attempt(*restore), "still accepts connections")
+        self.refused(try_pactum(*restore), "still accepts connections")
         self.targets_are_empty()
         with connect(self.stock.port, "template1") as connection:
             connection.execute("ALTER DATABASE postgres ALLOW_CONNECTIONS false")
         pactum(*restore)
 
     def is_no_backup(self, folder: Path, word: str) -> None:
-        self.refused(attempt(*self.restore(folder)), word)
+        self.refused(try_pactum(*self.restore(folder)), word)
         self.targets_are_empty()
 
     def targets_are_empty(self) -> None:
@@ -258,7 +268,7 @@ class Points(Backups):
             pactum("backup", "point", "sunday", *self.options())
             earlier = self.transfers.committed()
             printed = pactum("backup", "point", "monday", *self.options())
-            self.refused(attempt("backup", "point", "monday", *self.options()), "monday")
+            self.refused(try_pactum("backup", "point", "monday", *self.options()), "monday")
         self.assertEqual(undecided.commit(), "committed")
         self.sales.remove(undecided)
         self.assertRegex(self.one.pactum("audit", "list"), "monday.*done")
@@ -278,4 +288,4 @@ class Points(Backups):
         self.check_receipts("committed")
         self.expect([undecided], "forgotten")
         self.all_is_well()
-        self.refused(attempt("backup", "point", "monday", *self.options()), "monday")
+        self.refused(try_pactum("backup", "point", "monday", *self.options()), "monday")

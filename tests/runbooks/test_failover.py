@@ -83,6 +83,5 @@ class Failover(Stage):
         self.ask_again()
 
         self.one.start(*self.options())
-        self.one.wait_ready()
         self.gateways = [self.one, self.two]
         self.all_is_well()

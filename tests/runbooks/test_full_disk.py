@@ -8,20 +8,18 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import psycopg
+from kit import ENVIRONMENT, LIMIT, binaries, cleanup, free_port, pactum, try_pactum, until
 
 from .clients import Sale
 from .disks import Disk
-from .programs import attempt, pactum
 from .servers import Server
-from .stage import Stage
-from .support import ENVIRONMENT, LIMIT, processes, repetition, reserve_port, until
-from .templates import BINARIES
+from .stage import Stage, repetition
 
 NO_SPACE = "No space left on device"
 
 
 def has_no_space(server: Server) -> bool:
-    return NO_SPACE in (server.home / "log").read_text()
+    return NO_SPACE in server.printed()
 
 
 class FullDisk(Stage):
@@ -32,10 +30,10 @@ class FullDisk(Stage):
     def test_under_a_log_in_sqlite(self) -> None:
         self.urls["log"] = f"sqlite:{self.disk.path}/log.db"
         self.gateways = [self.one]
-        peers = f"127.0.0.1:{reserve_port()}"
+        peers = f"127.0.0.1:{free_port()}"
         self.start_gateways(f"--peer-listen={peers}")
         self.start_relay(f"--coordinator=http://{peers}")
-        self.sell_through(lambda: "disk is full" in self.one.output.read_text())
+        self.sell_through(lambda: "disk is full" in self.one.printed())
         # The answers must now come from the file.
         self.one.kill()
         self.start_gateways(f"--peer-listen={peers}")
@@ -44,7 +42,7 @@ class FullDisk(Stage):
     @repetition
     def test_under_the_tables_of_the_log(self) -> None:
         self.start_with_disk(self.log, "base")
-        self.sell_through(lambda: "INSERT INTO pactum.decisions" in (self.log.home / "log").read_text())
+        self.sell_through(lambda: "INSERT INTO pactum.decisions" in self.log.printed())
         self.assertTrue(has_no_space(self.log))
         self.all_is_well()
 
@@ -64,7 +62,7 @@ class FullDisk(Stage):
         self.commit_without_room_for_wal(self.stock)
 
     def test_under_a_dump(self) -> None:
-        processes.cleanup.enter_context(mock.patch.dict(ENVIRONMENT, PATH=f"{BINARIES}:{ENVIRONMENT['PATH']}"))
+        cleanup.enter_context(mock.patch.dict(ENVIRONMENT, PATH=f"{binaries()}:{ENVIRONMENT['PATH']}"))
         self.start_gateways()
         self.sell()
         earlier = self.disk.path / "monday"
@@ -74,7 +72,7 @@ class FullDisk(Stage):
         for room in (size // 2, size - mmap.PAGESIZE):
             self.disk.fill(but=room)
             folder = self.disk.path / "tuesday"
-            answer = attempt("backup", "dump", f"--to={folder}", *self.options())
+            answer = try_pactum("backup", "dump", f"--to={folder}", *self.options())
             self.assertNotEqual(answer.code, 0, answer.text)
             self.assertIn(NO_SPACE, answer.text)
             self.assertFalse((folder / "manifest.json").exists())
@@ -124,7 +122,7 @@ class FullDisk(Stage):
         with contextlib.suppress(psycopg.Error):
             server.sql("SELECT pg_switch_wal()")
         committing = self.background().submit(sale.commit)
-        server.process.wait(LIMIT)
+        server.wait()
         self.assertTrue(has_no_space(server))
         self.disk.free()
         server.start()

@@ -1,9 +1,9 @@
 """The section "Move the log" of docs/backup.md."""
 
-from .programs import pactum
+from kit import free_port, pactum
+
 from .servers import url
 from .stage import Stage
-from .support import reserve_port
 
 
 class Move(Stage):
@@ -15,7 +15,7 @@ class Move(Stage):
         self.stop_gateways()
         self.relay.stop()
         self.log.stop()
-        self.log.port = reserve_port()
+        self.log.port = free_port()
         self.urls["log"] = url(self.log.start())
         self.log_command("release", "--all", "--reason=moved")
         self.start()
@@ -25,7 +25,7 @@ class Move(Stage):
         self.gateways = [self.one]
         self.urls["log"] = f"sqlite:{self.home}/log.db"
         # A relay cannot read a log in SQLite, so it asks the gateway's coordinator.
-        peer = f"127.0.0.1:{reserve_port()}"
+        peer = f"127.0.0.1:{free_port()}"
         self.start_gateways(f"--peer-listen={peer}")
         self.start_relay(f"--coordinator=http://{peer}")
         self.trade()

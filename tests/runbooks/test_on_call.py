@@ -6,10 +6,11 @@ import tempfile
 import unittest
 import uuid
 
-from .programs import attempt, pactum
-from .servers import Server, url, value
+from kit import LIMIT, pactum, try_pactum, until
+from kit.sql import value
+
+from .servers import Server, url
 from .stage import Stage
-from .support import LIMIT, until
 
 #: A name that would act on a terminal and on a browser, and how each must show it.
 NAME = "buy\x1b[2J\n<i>ü"
@@ -110,7 +111,7 @@ class Steps(Stage):
         self.kill_gateways()
         self.stock.let_in()
         finish = "branch", "finish", f"--log={self.urls['log']}", "--all", "--reason=nothing starts", "--yes"
-        self.assertIn("stock", attempt(*finish, f"--database={self.urls['orders']}").text)
+        self.assertIn("stock", try_pactum(*finish, f"--database={self.urls['orders']}").text)
         for name in "stock", "orders":
             pactum(*finish, "--close-owned", f"--database={self.urls[name]}")
         for server in self.stock, self.orders:
@@ -130,7 +131,7 @@ class Steps(Stage):
         finish = "branch", "finish", f"--database={self.urls['stock']}", f"--log={self.urls['log']}", "--reason=stuck"
         pactum(*finish, "--yes", later.gid)
         self.start_gateways()
-        until("recovery stops", lambda: "recovery of an incarnation has stopped" in self.one.output.read_text())
+        until("recovery stops", lambda: "recovery of an incarnation has stopped" in self.one.printed())
         self.assertEqual(self.stock.rows(), {later.number})
 
         self.log.sql("UPDATE pactum.decisions SET branches = ltrim(branches, '?')")
@@ -151,5 +152,5 @@ class Input(unittest.TestCase):
 
     def test_a_time_that_no_clock_can_add_is_refused(self) -> None:
         for key in "stop_within", "lease", "keepalive":
-            answer = attempt("config", "show", f"--set={key}=500000000000y")
+            answer = try_pactum("config", "show", f"--set={key}=500000000000y")
             self.assertRegex(answer.text, f"(?s){key}.*at most 10000 years")

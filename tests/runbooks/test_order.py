@@ -3,9 +3,9 @@
 from pathlib import Path
 
 import psycopg
+from kit import until
 
 from .stage import Stage
-from .support import until
 
 ALERTS = (Path(__file__).parents[2] / "docs/monitoring/alerts.yaml").read_text()
 

@@ -3,13 +3,11 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
+from kit import LIMIT, PASSWORD, Coordinator, until
+from kit.sql import value
 
 from .clients import Sale
-from .programs import Program
-from .servers import value
-from .stage import Stage
-from .support import LIMIT, repetition, reserve_port, until
-from .templates import PASSWORD
+from .stage import Stage, repetition
 
 
 class Database(Stage):
@@ -23,7 +21,7 @@ class Database(Stage):
         self.orders.stop()
 
         for gateway in self.gateways:
-            gateway.start(*self.options())
+            gateway.spawn(*self.options())
         for gateway in self.gateways:
             gateway.wait_not_ready("orders", "refused")
             self.assertEqual(value(gateway.connect("stock"), "SELECT 1"), 1)
@@ -43,16 +41,13 @@ class Database(Stage):
 
     def test_a_wrong_password_ends_the_start(self) -> None:
         self.urls["stock"] = self.urls["stock"].replace(PASSWORD, "wrong")
-        self.one.start(*self.options())
-        self.assertGreater(self.one.process.wait(LIMIT), 0)
-        self.assertIn("password authentication failed", self.one.output.read_text())
+        self.one.spawn(*self.options())
+        self.assertGreater(self.one.wait(), 0)
+        self.assertIn("password authentication failed", self.one.printed())
 
     def test_clients_hold_all_connections(self) -> None:
-        self.stock.sql("ALTER SYSTEM SET max_connections = 50")
-        # These are for the test and the receiver, which read the rows.
-        self.stock.sql("ALTER SYSTEM SET superuser_reserved_connections = 25")
-        self.stock.stop()
-        self.stock.start()
+        # The reserved connections are for the test and the receiver, which read the rows.
+        self.stock.restart(max_connections=50, superuser_reserved_connections=25)
         # A commit that takes longer comes with a warning.
         self.start_gateways(f"--set=finished_bound={LIMIT}s")
         self.start_relay()
@@ -78,11 +73,11 @@ class Log(Stage):
         self.all_is_well()
 
     def test_readiness_with_a_separate_coordinator(self) -> None:
-        coordinator, address = Program(self.home, "coordinator"), f"127.0.0.1:{reserve_port()}"
-        coordinator.spawn("serve", f"--log={self.urls['log']}", f"--listen={address}", "--admin-listen=127.0.0.1:0")
+        coordinator = Coordinator(self.home / "coordinator.log")
+        coordinator.spawn(f"--log={self.urls['log']}")
         for gateway in self.gateways:
-            gateway.start(f"--coordinator=http://{address}", *self.databases())
-        self.start_relay(f"--coordinator=http://{address}")
+            gateway.spawn(f"--coordinator={coordinator.url}", *self.databases())
+        self.start_relay(f"--coordinator={coordinator.url}")
         self.break_the_log()
         self.relay.wait_ready()
         coordinator.kill()

@@ -9,22 +9,17 @@ import os
 import re
 import shlex
 import string
-import subprocess
-from pathlib import Path
-from typing import Any
 
-from .clients import Receiver
+from kit import ENVIRONMENT, LIMIT, PACTUM, PASSWORD, Answer, attempt, code_blocks, postgres, run, until
+from kit.sql import Session
+
 from .load import AMOUNTS, Transfers, check_amounts
-from .programs import PACTUM, Answer, Gateway, Relay
+from .programs import Gateway
 from .servers import Server, connect
 from .stage import Stage
-from .support import ENVIRONMENT, LIMIT, processes, until
-from .templates import PASSWORD
 
 CLIENTS = os.environ["NEWER_CLIENTS"]
-PAGE = Path(__file__).resolve().parents[2] / "docs/managed.md"
 
-SETTINGS = {"shared_preload_libraries": "pg_stat_statements", "wal_level": "logical"}
 TIME_LIMITS = {
     "statement_timeout": "30s",
     "lock_timeout": "5s",
@@ -35,8 +30,7 @@ TIME_LIMITS = {
 
 def block(words: str) -> str:
     """The page's only block of code with these words."""
-    blocks: list[str] = re.findall(r"^```\w+\n(.*?)^```", PAGE.read_text(), re.MULTILINE | re.DOTALL)
-    [found] = [each for each in blocks if words in each]
+    [found] = [each for each in code_blocks("managed") if words in each]
     return found
 
 
@@ -44,13 +38,7 @@ class Database(Server):
     """One database of a running server, for the checks that expect a server for each."""
 
     def __init__(self, server: Server, name: str) -> None:
-        self.port = server.port
-        self.name = name
-
-    def sql(self, statement: str) -> list[Any]:
-        with connect(self.port, self.name) as connection:
-            cursor = connection.execute(statement)
-            return [row[0] for row in cursor] if cursor.description else []
+        self.name, self.session = name, Session(postgres.url(server.port, database=name))
 
     def lock_out(self) -> None:
         self.sql(f"ALTER DATABASE {self.name} CONNECTION LIMIT 0")
@@ -64,13 +52,8 @@ class Database(Server):
 class Provider(Stage):
     def setUp(self) -> None:
         """The processes keep the settings and timers that are shipped."""
-        self.one = Gateway(self.home, "one")
-        self.two = Gateway(self.home, "two")
-        self.gateways = [self.one, self.two]
-        self.relay = Relay(self.home, "relay")
-        self.receiver = Receiver(lambda: self.stock.rows())
-        self.sales = []
-        self._numbers = itertools.count(1)
+        self.make_programs()
+        self.one.settings = self.two.settings = ()
         (self.home / "pactum").symlink_to(PACTUM)
 
     def test_transfers_a_takeover_a_dump_and_a_restore(self) -> None:
@@ -104,14 +87,10 @@ class Provider(Stage):
 
     def rent_server(self, name: str) -> Server:
         """The customer gets the login `admin`, and creates the databases."""
-        server = Server.empty(name)
-        for setting, chosen in SETTINGS.items():
-            server.sql(f"ALTER SYSTEM SET {setting} = '{chosen}'")
-        server.stop()
-        server.start()
+        server = Server.empty(name, shared_preload_libraries="pg_stat_statements", wal_level="logical")
         server.sql("ALTER DATABASE postgres OWNER TO postgres; DROP ROLE shop")
         server.sql(f"CREATE ROLE admin LOGIN CREATEDB CREATEROLE PASSWORD '{PASSWORD}'")
-        Database(server, "template1").sql("CREATE EXTENSION pg_stat_statements")
+        server.psql("CREATE EXTENSION pg_stat_statements", database="template1")
         address = f"{PASSWORD}@127.0.0.1:{server.port}"
         self.urls = {name: f"postgres://shop:{address}/{name}" for name in ("orders", "stock")}
         self.urls["log"] = self.urls["orders"]
@@ -160,30 +139,20 @@ class Provider(Stage):
 
     def start_gateway(self, gateway: Gateway) -> None:
         command = string.Template(block("pactum gateway").replace("\\\n", "")).substitute(self.environment())
-        ports = {"listen": gateway.port, "admin-listen": gateway.admin, "monitor-listen": gateway.monitor}
-        gateway.spawn(*shlex.split(command)[1:], *(f"--{name}=127.0.0.1:{port}" for name, port in ports.items()))
-        gateway.wait_ready()
+        gateway.start(*shlex.split(command.removeprefix("pactum gateway ")))
 
     def environment(self) -> dict[str, str]:
         path = f"{self.home}:{CLIENTS}:{ENVIRONMENT['PATH']}"
         return {**ENVIRONMENT, "PATH": path, "ORDERS": self.urls["orders"], "STOCK": self.urls["stock"]}
 
     def psql(self, url: str, statements: str) -> None:
-        processes.run([f"{CLIENTS}/psql", "-X", "--set=ON_ERROR_STOP=on", url], stdin=None, input=statements)
+        run([f"{CLIENTS}/psql", "-X", "--set=ON_ERROR_STOP=on", url], input=statements)
 
     def shell(self, commands: str) -> Answer:
-        ended = subprocess.run(
-            ["sh", "-ec", commands],
-            cwd=self.home,
-            env=self.environment(),
-            capture_output=True,
-            text=True,
-            timeout=2 * LIMIT,
-        )
-        return Answer(ended.returncode, ended.stdout + ended.stderr)
+        return attempt(["sh", "-ec", commands], cwd=self.home, env=self.environment(), timeout=2 * LIMIT)
 
     def follow(self, commands: str) -> str:
-        code, text = self.shell(commands)
-        print(f"$ {commands.strip()}\n{text}")
-        self.assertEqual(code, 0, text)
-        return text
+        answer = self.shell(commands)
+        print(f"$ {commands.strip()}\n{answer.text}")
+        self.assertEqual(answer.code, 0, answer.text)
+        return answer.text

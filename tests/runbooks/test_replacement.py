@@ -1,8 +1,9 @@
 """The section "Replacing a database" of docs/databases.md."""
 
+from kit import until
+
 from .servers import Server, url
 from .stage import Stage
-from .support import until
 
 
 class Replacement(Stage):

@@ -3,9 +3,10 @@
 from collections.abc import Callable
 from typing import TypeVar
 
+from kit import until
+
 from .servers import Server, url
-from .stage import Stage
-from .support import repetition, until
+from .stage import Stage, repetition
 
 Backup = TypeVar("Backup")
 

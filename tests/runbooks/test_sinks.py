@@ -1,21 +1,30 @@
 """The section "Sinks" of docs/messages.md: TLS, and a receiver that rejects all messages for a while."""
 
 import base64
-import http.server
 import json
-import os
-import shutil
 import socket
 import ssl
-import threading
 from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from .programs import Relay, pactum
+from kit import (
+    ENVIRONMENT,
+    LIMIT,
+    Relay,
+    WebServer,
+    cleanup,
+    free_port,
+    give_to_server,
+    pactum,
+    run,
+    server_account,
+    start,
+    until,
+)
+
 from .servers import Server, url
 from .stage import Stage
-from .support import ENVIRONMENT, LIMIT, postgres, processes, reserve_port, until
 
 
 def certificate(file: Path, name: str | None = None, authority: Path | None = None) -> Path:
@@ -23,20 +32,15 @@ def certificate(file: Path, name: str | None = None, authority: Path | None = No
     command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2".split()
     if name:
         command += ["-CA", str(authority), "-addext", f"subjectAltName={name}", "-addext", "basicConstraints=CA:FALSE"]
-    processes.run([*command, "-subj", f"/CN={file.name}", "-keyout", file, "-out", file])
-    os.chown(file, postgres.account().get("user", -1), -1)
-    return file
+    run([*command, "-subj", f"/CN={file.name}", "-keyout", file, "-out", file])
+    return give_to_server(file)
 
 
-class Webhook(http.server.ThreadingHTTPServer):
+class Webhook(WebServer):
     def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
-        self.url = f"https://127.0.0.1:{self.server_port}/"
-        self.status = 200
+        super().__init__(self._receive)
+        self.url, self.status = self.url.replace("http:", "https:"), 200
         self.accepted: list[str] = []
-        threading.Thread(target=self.serve_forever, args=[0.1], daemon=True).start()
-        processes.cleanup.callback(self.server_close)
-        processes.cleanup.callback(self.shutdown)
 
     def present(self, file: Path) -> None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -50,34 +54,23 @@ class Webhook(http.server.ThreadingHTTPServer):
     def bodies(self) -> list[str]:
         return list(dict.fromkeys(self.accepted))
 
-
-class _Handler(http.server.BaseHTTPRequestHandler):
-    server: Webhook
-
-    def do_POST(self) -> None:
-        body = self.rfile.read(int(self.headers["content-length"])).decode()
-        if (status := self.server.status) == 200:
-            self.server.accepted.append(body)
-        self.send_response(status)
-        self.end_headers()
-
-    def log_message(self, format: str, *arguments: object) -> None:
-        pass
+    def _receive(self, _: object, body: bytes) -> tuple[int, dict[str, str]]:
+        if (status := self.status) == 200:
+            self.accepted.append(body.decode())
+        return status, {}
 
 
 class Nats:
     """A server with the stream `sold`. It also takes clients without TLS, so it would show a relay that falls back."""
 
     def __init__(self, home: Path) -> None:
-        os.chown(home, postgres.account().get("user", -1), -1)
-        self._home = home
-        self._port = reserve_port()
+        self._home, self._port = give_to_server(home), free_port()
         self.url = f"tls://127.0.0.1:{self._port}"
         self._start("")
         self._ask("STREAM.CREATE.sold", name="sold")
 
     def present(self, file: Path) -> None:
-        processes.stop(self._process)
+        self._server.kill()
         self._start(f'tls {{ cert_file: "{file}", key_file: "{file}", timeout: {LIMIT} }}\nallow_non_tls: true')
 
     def bodies(self) -> list[str]:
@@ -88,11 +81,8 @@ class Nats:
     def _start(self, tls: str) -> None:
         settings = self._home / "nats.conf"
         settings.write_text(f'listen: "127.0.0.1:{self._port}"\njetstream {{ store_dir: "{self._home}" }}\n{tls}\n')
-        program = shutil.which("nats-server", path=f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin")
-        log = self._home / "nats.log"
-        with open(log, "w") as output:
-            self._process = processes.start([program, "-c", settings], stderr=output, **postgres.account())
-        until("NATS has started", log.read_text, lambda text: "Server is ready" in text)
+        command = ["nats-server", "-c", str(settings)]
+        self._server = start(command, self._home / "nats.log", ready="Server is ready", **server_account())
 
     def _ask(self, subject: str, **request: object) -> Any:
         body = json.dumps(request)
@@ -113,7 +103,7 @@ class Sinks(Stage):
         pactum("outbox", "install", self.database)
         self.authority = certificate(self.home / "authority")
         self.right = certificate(self.home / "right", "IP:127.0.0.1", self.authority)
-        processes.cleanup.enter_context(mock.patch.dict(ENVIRONMENT, SSL_CERT_FILE=str(self.authority)))
+        cleanup.enter_context(mock.patch.dict(ENVIRONMENT, SSL_CERT_FILE=str(self.authority)))
 
     def test_tls_to_a_webhook(self) -> None:
         self.only_a_right_certificate_gets_messages(Webhook())
@@ -151,14 +141,12 @@ class Sinks(Stage):
     def refuses(self, sink: Webhook | Nats, file: Path, reason: str) -> Relay:
         sink.present(file)
         relay = self.relay_to(sink, file.name)
-        until(f"the relay's log says {reason}", relay.output.read_text, lambda text: reason in text)
+        until(f"the relay's log says {reason}", relay.printed, lambda text: reason in text)
         self.assertEqual(sink.bodies(), [])
         return relay
 
     def relay_to(self, sink: Webhook | Nats, name: str) -> Relay:
-        relay = Relay(self.home, name)
-        relay.start(self.database, f"--to={sink.url}", "--at-once")
-        return relay
+        return Relay(self.home / f"{name}.log").start(self.database, f"--to={sink.url}", "--at-once")
 
     def publish(self, *bodies: str) -> None:
         for body in bodies:

@@ -3,13 +3,13 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
+from kit import IS_FULL, PASSWORD, until
+from kit.sql import Connection, value
 
 from .load import AMOUNTS, Transfers, check_amounts
 from .programs import Gateway
-from .servers import Connection, connect, value
+from .servers import connect
 from .stage import Stage
-from .support import IS_FULL, until
-from .templates import PASSWORD
 
 CALL = "SELECT pactum.snapshot('orders,stock')"
 GRANT = "CREATE ROLE pactum_snapshots; GRANT pactum_snapshots TO shop"

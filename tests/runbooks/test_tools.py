@@ -1,9 +1,8 @@
 """What an operator's tools say about gateways, relays and messages, and what input they accept."""
 
-from .programs import pactum
+from kit import PASSWORD, for_seconds, pactum
+
 from .stage import Stage
-from .support import for_seconds
-from .templates import PASSWORD
 
 
 class Messages(Stage):
@@ -87,7 +86,7 @@ class DatabaseFile(Stage):
         self.choose_timers({"command::LOGINS_PERIOD": "200ms"})
         self.serve("orders={orders}\nstock={stock}?keepalives_count=3\n")
         for _ in for_seconds(1):
-            lines = self.one.output.read_text().splitlines()
+            lines = self.one.printed().splitlines()
             self.assertEqual(sum("WARN" in line and "keepalives_count" in line for line in lines), 1)
 
     def databases(self) -> list[str]:

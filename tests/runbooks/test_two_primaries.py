@@ -1,11 +1,12 @@
 """A standby was promoted, and the former primary still runs. It comes first in each address."""
 
 import psycopg
+from kit import for_seconds, until
+from kit.sql import Connection, value
 
 from .programs import Gateway
-from .servers import Connection, Server, url, value
-from .stage import Stage
-from .support import for_seconds, repetition, until
+from .servers import Server, url
+from .stage import Stage, repetition
 
 
 def port_of(connection: Connection) -> int | None:

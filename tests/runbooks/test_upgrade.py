@@ -2,17 +2,16 @@
 
 import contextlib
 import os
-import subprocess
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
+from kit import ENVIRONMENT, PACTUM, run, until
 
 from .clients import Sale
-from .programs import PACTUM, Gateway
+from .programs import Gateway
 from .stage import Stage
-from .support import ENVIRONMENT, until
 
 RELEASED = os.environ["PACTUM_RELEASED"]
 
@@ -20,8 +19,8 @@ RELEASED = os.environ["PACTUM_RELEASED"]
 class Upgrade(Stage):
     def test_one_process_at_a_time_and_back(self) -> None:
         self.orders.sql("DROP SCHEMA pactum_participant CASCADE")
-        subprocess.run([RELEASED, "outbox", "install", "--database", self.urls["orders"]], env=ENVIRONMENT, check=True)
-        self.one.command = self.two.command = self.relay.command = RELEASED
+        run([RELEASED, "outbox", "install", "--database", self.urls["orders"]], env=ENVIRONMENT)
+        self.one.command = self.two.command = self.relay.command = [RELEASED]
         self.start()
         with self.load():
             self.replace_gateways(PACTUM)
@@ -36,14 +35,13 @@ class Upgrade(Stage):
     def replace_gateways(self, command: str, by_kill: bool = False) -> None:
         for gateway in self.gateways:
             (gateway.kill if by_kill else gateway.stop)()
-            gateway.command = command
+            gateway.command = [command]
             gateway.start(*self.options())
-            gateway.wait_ready()
             self.wait_for_more()
 
     def replace_relay(self, command: str) -> None:
         self.relay.stop()
-        self.relay.command = command
+        self.relay.command = [command]
         self.start_relay()
         self.wait_for_more()
 

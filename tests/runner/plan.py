@@ -136,6 +136,7 @@ def checks(python: Path) -> list[Job]:
         Job("lints/mypy_sdk", [*mypy, "src", "benchmarks"], directory=Path("participant-sdk/python")),
         Job("lints/mypy_django_package", [*mypy, "src"], directory=Path("participant-sdk/django")),
         Job("lints/mypy_runner", [*mypy, "--exclude", "test_", "."], directory=Path("tests/runner")),
+        Job("lints/mypy_kit", [*mypy, "kit"], directory=Path("tests/python")),
         Job("lints/mypy_checks", [*mypy, *map(str, sorted(Path("tests/checks").glob("gateway_*.py")))]),
         Job("lints/mypy_patroni", [*mypy, *map(str, sorted(Path("tests/checks").glob("patroni_*.py")))]),
         Job("lints/mypy_runbooks", [*mypy, "tests/runbooks"]),

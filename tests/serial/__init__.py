@@ -1,6 +1,6 @@
 """Shows that a lock in any database guards all of them. `tests/checks/serial --help` says how to run it.
 
-A *site* (sites.py) has three databases whose commits are delayed (delay.py), and two copies of each service. In a
+A *site* (sites.py) has three databases whose commits are delayed (databases.py), and two copies of each service. In a
 *round*, six random programs (programs.py) run there at once, and must have the effect of a serial run (checker.py).
 
 The services (rust/ and service.py) interpret the *steps* of a program (steps.py). They listen on their standard input:

@@ -1,62 +1,41 @@
 """Runs random programs side by side, and checks that they have the effect of a serial run."""
 
-import argparse
-import multiprocessing
-import os
 import sys
-from concurrent.futures import ProcessPoolExecutor
-from pathlib import Path
 
-from runbooks.support import postgres
+from kit import runs
 
 from .rounds import Run, perform
 from .sites import LAX_SITES, SITES
 from .verdicts import compare, judge
 
 
-def parse() -> argparse.Namespace:
-    def folder(text: str) -> Path:
-        return Path(text).resolve()
-
-    parser = argparse.ArgumentParser("tests/checks/serial", description=__doc__)
-    parser.add_argument("sites", nargs="*", metavar="SITE", help=", ".join(SITES | LAX_SITES))
-    parser.add_argument("--seed", type=int, default=0, help="the seed of the first round (default: 0)")
-    parser.add_argument("--rounds", type=int, default=8, help="how many rounds each site runs (default: 8)")
-    parser.add_argument("--jobs", type=int, default=4, help="how many sites run side by side (default: 4)")
-    parser.add_argument("--sdks", type=folder, help="a folder of tests/serial/build.sh, to test in place of this tree")
-    parser.add_argument("--release", type=folder, action="append", default=[], help="such a folder, to compare with")
-    parser.add_argument("--logs", type=folder, required=True, help="for all logs and programs (default: target/serial)")
-
-    arguments = parser.parse_intermixed_args()
-    if unknown := set(arguments.sites) - {*SITES, *LAX_SITES}:
-        parser.error(f"there is no site {unknown.pop()}; --help lists the sites")
-    if min(arguments.rounds, arguments.jobs) < 1:
-        parser.error("--rounds and --jobs must be at least 1")
-    return arguments
-
-
 def main() -> int:
-    arguments = parse()
-    releases, seeds = arguments.release, range(arguments.seed, arguments.seed + arguments.rounds)
-    sites = arguments.sites or list(SITES | LAX_SITES if releases else SITES)
-    versions = [arguments.sdks, *releases]
-    runs = [Run(site, sdks, seeds, bool(releases), arguments.logs) for site in sites for sdks in versions]
-    os.environ.setdefault("TEST_SERVER_TEMPLATES", str(postgres.temporary_directory()))
+    parser = runs.make_parser("serial", __doc__, list(SITES | LAX_SITES), jobs=4)
+    add = parser.add_argument
+    add("--seed", type=int, default=0, help="the seed of the first round (default: 0)")
+    add("--rounds", type=int, default=8, help="how many rounds each site runs (default: 8)")
+    add("--sdks", type=runs.folder, help="a folder of tests/serial/build.sh, to test in place of this tree")
+    add("--release", type=runs.folder, action="append", default=[], help="such a folder, to compare with")
+    options = parser.parse_intermixed_args()
+    if min(options.rounds, options.jobs) < 1:
+        parser.error("--rounds and --jobs must be at least 1")
+
+    releases, seeds = options.release, range(options.seed, options.seed + options.rounds)
+    sites = runs.choose(parser, options.runs, list(SITES | LAX_SITES if releases or options.runs else SITES))
+    queue = [
+        Run(site, sdks, seeds, bool(releases), options.logs) for site in sites for sdks in (options.sdks, *releases)
+    ]
 
     failed = []
-    # A `multiprocessing.Pool` would end its workers with SIGTERM, which an idle worker can miss.
-    with ProcessPoolExecutor(arguments.jobs, multiprocessing.get_context("spawn")) as pool:
-        results = pool.map(perform, runs)
+    with runs.workers(options.jobs) as pool:
+        results = pool.imap(perform, queue)
         for site in sites:
             rounds = next(results)
             earlier = {release.name: next(results) for release in releases}
             if not (compare(site, rounds, earlier) if releases else judge(site, rounds)):
                 failed.append(site)
             sys.stdout.flush()
-
-    print(f"\nThe logs and the programs are in {arguments.logs}")
-    print(f"{len(sites) - len(failed)} sites passed, {len(failed)} failed", *failed)
-    return 1 if failed else 0
+    return runs.conclude(len(sites), failed, options.logs)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Judges whether the programs that were told Ok have had the effect of a serial run."""
+"""Judges whether the programs that have committed have had the effect of a serial run."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -21,7 +21,10 @@ def violations(committed: Committed, rows: Mapping[Item, list[int]]) -> Iterator
 
 
 def _has_serial_order(left: Committed, state: Counter[Item]) -> bool:
-    """Tries each program as the next one. A program reads an item at most once, and before it writes that item."""
+    """Searches for an order of the programs in which each reads the values that it has really read.
+
+    This relies on a rule of programs.py: a program reads an item at most once, and before it writes that item.
+    """
     return not left or any(
         values == [state[item] for item in program.items("read")]
         and _has_serial_order([*left[:place], *left[place + 1 :]], state + Counter(program.items("write")))

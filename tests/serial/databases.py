@@ -1,41 +1,56 @@
-"""The databases of a site, which the driver reaches without Pactum."""
+"""The databases of a site. The test reaches them directly, and the services reach them through a slow proxy."""
 
 import json
-import subprocess
+import os
+import random
+import re
+import time
 from typing import Any
+from urllib.parse import urlsplit
 
-from runbooks.servers import Server, connect, url
-from runbooks.support import processes
+from kit import LIMIT, Proxy, cleanup, start
+from kit.sql import Session
+from runbooks.servers import Server, url
+
+#: Each commit waits for one of these numbers of seconds.
+DELAYS = (0.01, 0.08, 0.16)
 
 
-class Postgres:
-    def __init__(self, server: Server, name: str) -> None:
-        server.sql(f"CREATE DATABASE {name} OWNER shop")
-        self.url, self.prepared = url(server).removesuffix("postgres") + name, server.prepared
-        self._session = connect(server.port, name, "shop")
-        processes.cleanup.callback(self._session.close)
+class Delay:
+    """Delays phase two at random, so that a transaction is committed in only some of its databases for a while.
 
-    def sql(self, statement: str) -> list[Any]:
-        """Returns the first column."""
-        cursor = self._session.execute(statement)
-        return [row[0] for row in cursor] if cursor.description else []
+    `url` leads to the given database through the proxy, and `commits` counts the delayed commits.
+    """
+
+    def __init__(self, url: str) -> None:
+        proxy = Proxy(port := urlsplit(url).port or 0)
+        proxy.before_request = self._delay
+        self.url, self.commits = url.replace(f":{port}/", f":{proxy.port}/"), 0
+
+    def _delay(self, _database: str, piece: bytes) -> None:
+        if re.search(rb"COMMIT PREPARED|XA COMMIT", piece):
+            self.commits += 1
+            time.sleep(random.choice(DELAYS))
+
+
+def create_database(server: Server, name: str) -> Session:
+    server.sql(f"CREATE DATABASE {name} OWNER shop")
+    return Session(url(server, database=name))
 
 
 class Mariadb:
-    """The server of rust/mariadb.rs, which stops when its input ends."""
+    """The MariaDB server that rust/mariadb.rs starts. That program stops the server when its input ends."""
 
     def __init__(self, program: str) -> None:
-        self._process = processes.start([program, "mariadb"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-        processes.cleanup.callback(self._process.communicate)
-        address: str = self._process.stdout.readline().strip()
-        assert address, "MariaDB has not started"
-        # The proxy must be able to read the statements.
-        self.url = f"{address}?ssl-mode=disabled"
+        self._server = start([program, "mariadb"], talks=True, env=os.environ)
+        cleanup.callback(self._server.process.communicate)
+        # TLS is off, so that the proxy can read the statements.
+        self.url = f"{self._server.hear(5 * LIMIT)}?ssl-mode=disabled"
 
     def sql(self, statement: str) -> list[Any]:
-        """Returns the first column."""
-        print(statement, file=self._process.stdin, flush=True)
-        return list(json.loads(self._process.stdout.readline()))
+        """Runs a statement, and returns the first column."""
+        self._server.tell(statement)
+        return list(json.loads(self._server.hear()))
 
     def prepared(self) -> list[Any]:
         return self.sql("XA RECOVER")

@@ -1,4 +1,4 @@
-"""Draws what programs do. They lock before they read, so in a single database they would be serializable."""
+"""Draws random programs. Each locks an item before it reads it, so in one database they would be serializable."""
 
 import itertools
 from collections.abc import Collection, Sequence
@@ -89,7 +89,7 @@ def draw_program(dice: Random, locks: Sequence[Lock], mariadb: Collection[str]) 
     glanced = dice.sample(DATABASES, dice.randint(0, 2))
     waiting = [Action("glance", name, "SELECT count(*) FROM counters") for name in glanced]
     while ahead or waiting:
-        # Above READ COMMITTED the first query takes a snapshot, which a later lock would not renew.
+        # Databases above READ COMMITTED must wait for the last lock, because their first query fixes their snapshot.
         allowed = [each for each in waiting if not (ahead and each.database in (*mariadb, isolated))]
         if ahead and (not allowed or dice.random() < 0.4):
             lock = ahead.pop(0)

@@ -1,16 +1,14 @@
 """Runs the rounds of a site. Each round has its own seed and its own rows."""
 
 import json
-import shutil
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
-from urllib.error import HTTPError
-from urllib.request import Request, urlopen
 
-from runbooks.support import LIMIT, processes, until
+from kit import LIMIT, cleanup, request, until
+from kit.runs import emptied
 
 from .checker import violations
 from .programs import Lock, Program, draw_locks, draw_program
@@ -19,7 +17,7 @@ from .steps import Step, Writer, show
 
 AT_ONCE = 6
 
-#: At these sites Pactum detects all deadlocks, so the programs of some rounds disagree on the order of the locks.
+#: Pactum detects all deadlocks at these sites. So some of their rounds take locks in conflicting orders on purpose.
 WITH_DEADLOCKS = ("sqlx", "drivers", "embedded")
 
 
@@ -28,7 +26,8 @@ class Run:
     site: str
     sdks: Path | None
     seeds: range
-    #: Whether each round runs one daring program six times, so that the round's result is that program's result.
+    #: Whether the results are compared with a release. Each round then runs six copies of one program, so that a
+    #: difference can be traced to that program.
     is_compared: bool
     logs: Path
 
@@ -37,7 +36,7 @@ class Run:
 class Round:
     seed: int
     committed: int
-    #: How many programs have failed without meaning to.
+    #: How many programs have failed, not counting those that give up on purpose.
     failed: int
     is_serial: bool
     story: str
@@ -48,11 +47,8 @@ class Round:
 
 
 def perform(run: Run) -> list[Round]:
-    home = run.logs / (f"{run.site}-{run.sdks.name}" if run.sdks else run.site)
-    shutil.rmtree(home, ignore_errors=True)
-    home.mkdir(parents=True)
-
-    with processes.cleanup:
+    home = emptied(run.logs / (f"{run.site}-{run.sdks.name}" if run.sdks else run.site))
+    with cleanup:
         site = Site(run.site, run.sdks, home)
         rounds = [_play(site, seed, 100 * place, run.is_compared) for place, seed in enumerate(run.seeds)]
 
@@ -80,7 +76,7 @@ def _play(site: Site, seed: int, first_id: int, is_compared: bool) -> Round:
             committed.append((program, answer))
         elif answer != "the program gives up":
             failed += 1
-        text = "\n".join([f"  at {front.url} with {front.drivers}:", *show(steps, "    ")])
+        text = "\n".join([f"  at port {front.port} with {front.drivers}:", *show(steps, "    ")])
         stories.setdefault(text, []).append(f"    => {answer}")
 
     query = "SELECT value FROM {0.table} WHERE id = {0.id} ORDER BY value"
@@ -104,10 +100,6 @@ def _draw(
 
 def _send(front: Service, steps: list[Step]) -> list[int] | str:
     """Returns the values that the program has read, or its error."""
-    body = json.dumps({"steps": steps, "values": []}).encode()
-    request = Request(f"{front.url}/atomic", body, {"Content-Type": "application/json"})
-    try:
-        with urlopen(request, timeout=5 * LIMIT) as response:
-            return list(json.load(response))
-    except HTTPError as error:
-        return error.read().decode()
+    response = request(front.port, "/atomic", "POST", {"steps": steps, "values": []}, timeout=5 * LIMIT)
+    assert response.status, response.text
+    return list(json.loads(response.text)) if response.status == 200 else response.text

@@ -8,12 +8,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from kit import Coordinator, cleanup
+from kit.sql import Session
 from runbooks.servers import Server
-from runbooks.support import processes
-from traffic.sites import Node, Shop
+from traffic.sites import make_shop
 
-from .databases import Mariadb, Postgres
-from .delay import Delay
+from .databases import Delay, Mariadb, create_database
 from .programs import DATABASES, TABLES
 
 PYTHON = ("threads", "asyncio")
@@ -29,13 +29,13 @@ SITES = {
     "mixed": 2 * ["sqlx sqlx -", "- threads threads"],
 }
 
-#: These sites run without strict mode, and only beside the releases.
+#: These sites run without strict mode. By default they run only in a comparison with released SDKs.
 LAX_SITES = {f"lax-{name}": SITES[name] for name in ("sqlx", "drivers", "threads")}
 
 
 @dataclass(frozen=True)
 class Service:
-    url: str
+    port: int
     drivers: Mapping[str, str]
     is_rust: bool
 
@@ -48,12 +48,12 @@ class Site:
         self.mariadb = ["stock"] if name == "mariadb" else []
         self._program = str(sdks / "serial") if sdks else os.environ["PACTUM_SERIAL"]
 
-        # Two databases share a server, whose list of prepared branches then has the branches of both.
+        # `orders` and `audit` share a server, to test that an SDK tells the prepared branches of two databases apart.
         shared, other = Server.empty("orders"), Server.empty("stock")
-        self.databases: dict[str, Postgres | Mariadb] = {
-            "orders": Postgres(shared, "orders"),
-            "stock": Mariadb(self._program) if self.mariadb else Postgres(other, "stock"),
-            "audit": Postgres(shared, "audit"),
+        self.databases: dict[str, Session | Mariadb] = {
+            "orders": create_database(shared, "orders"),
+            "stock": Mariadb(self._program) if self.mariadb else create_database(other, "stock"),
+            "audit": create_database(shared, "audit"),
         }
         for database in self.databases.values():
             for table in TABLES:
@@ -64,9 +64,8 @@ class Site:
         if self.is_embedded:
             self._environment["LOG"] = self.delays["stock"].url
         else:
-            coordinator = Node(home, "coordinator", "serve", f"--log={Postgres(other, 'log').url}")
-            coordinator.start()
-            self._environment["COORDINATOR"] = f"http://127.0.0.1:{coordinator.port}"
+            log = create_database(other, "log").url
+            self._environment["COORDINATOR"] = Coordinator(home / "coordinator.log").start(f"--log={log}").url
 
         self.services = [self._start(drivers, home) for drivers in (SITES | LAX_SITES)[name]]
 
@@ -76,7 +75,8 @@ class Site:
         command = [self._program] if is_rust else [sys.executable, "-B", "-m", "serial.service"]
         databases = json.dumps([(name, driver, self.delays[name].url) for name, driver in drivers.items()])
 
-        listener = processes.cleanup.enter_context(socket.create_server(("127.0.0.1", 0)))
+        listener = cleanup.enter_context(socket.create_server(("127.0.0.1", 0)))
         port = listener.getsockname()[1]
-        Shop(home / f"service-{port}.log", command, listener, self._environment | {"DATABASES": databases}).start()
-        return Service(f"http://127.0.0.1:{port}", drivers, is_rust)
+        variables = self._environment | {"DATABASES": databases}
+        make_shop(command, home / f"service-{port}.log", listener, variables).start()
+        return Service(port, drivers, is_rust)

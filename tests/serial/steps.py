@@ -36,7 +36,7 @@ class Writer:
         self.has_declared = False
         self.reported: str | None = None
 
-        # One process does all the work in a database, because two processes would split that work.
+        # Assign each database to one service. Two services would open two branches there, which could block each other.
         stays_at_home = site.is_embedded or dice.random() < 0.5
         self.owners = {
             name: self.front
@@ -54,7 +54,7 @@ class Writer:
         return [name for name in DATABASES if self.owners[name] == service and name != self.program.isolated]
 
     def _report(self) -> Iterator[Step]:
-        """Sometimes starts with a report above READ COMMITTED, which plain work in the same database may follow."""
+        """Sometimes opens the program with a read-only query above READ COMMITTED. Later steps may write there too."""
         own = self.own(self.front)
         if not (self.is_daring and self.front.is_rust and own and self.dice.random() < 0.4):
             return
@@ -74,9 +74,9 @@ class Handler:
 
     def __init__(self, writer: Writer, service: Service, callers: Sequence[Service]) -> None:
         self.writer, self.dice, self.service, self.callers = writer, writer.dice, service, callers
-        #: The branches at hand, oldest first, and whether each is read-only.
+        #: The branches that this request holds now, oldest first, and whether each is read-only.
         self.held: dict[str, bool] = {}
-        #: The chance that a branch stays at hand after a statement. With 0, each statement is in a helper.
+        #: The chance that the request keeps a branch after a statement. With 0, it takes the branch anew for each.
         self.keeps = self.dice.choice((0, 0.5, 1, 1))
         self.declares = self.dice.choice((0, 0, 0.7))
 
@@ -87,7 +87,7 @@ class Handler:
             for name in self.dice.sample(own, len(own)):
                 yield from self._begin(name, read_only=False)
 
-        # A called service returns when the next action is a caller's, and sometimes earlier.
+        # A called service must return when the next action belongs to one of its callers. Sometimes it returns earlier.
         while writer.left and (owner := writer.owners[writer.left[0].database]) not in self.callers:
             yield from self._act(writer.left.popleft()) if owner == self.service else [self._call(owner)]
             if self.callers and self.dice.random() < 0.4:
@@ -95,14 +95,14 @@ class Handler:
 
     def _call(self, service: Service) -> Step:
         by_hand = self.dice.random() < 0.5 and (self.writer.is_daring or not self.writer.has_declared)
-        url = f"{service.url}/{self.dice.choice(('layer', 'by_hand'))}"
+        url = f"http://127.0.0.1:{service.port}/{self.dice.choice(('layer', 'by_hand'))}"
         steps = list(Handler(self.writer, service, [*self.callers, self.service]).write())
         return {"do": "call", "url": url, "by_hand": by_hand, "steps": steps}
 
     def _act(self, action: Action) -> Iterator[Step]:
         name, only_reads = action.database, action.kind in ("read", "glance")
 
-        # Version 0.2.0 allows `at_commit` only as a service's last work, which calls may follow.
+        # Prefer `at_commit` for a service's last statement, because version 0.2.0 allows it only there.
         is_last = all(self.writer.owners[later.database] != self.service for later in self.writer.left)
         if self._may_declare(action) and self.dice.random() < (0.6 if is_last else self.declares):
             self.writer.has_declared = True
@@ -115,7 +115,7 @@ class Handler:
             yield from self._end(name)
         steps = [{"do": "read" if action.kind == "read" else "execute", "database": name, "sql": action.sql}]
         if name not in self.held:
-            # In every version a second reader continues the report, whose snapshot is older than the locks.
+            # After `_report`, a read-only branch would reuse the report's snapshot, which is older than the locks.
             may_be_reader = only_reads and self.service.is_rust and name != self.writer.reported
             steps[:0] = self._begin(name, may_be_reader and self.dice.random() < 0.4)
             if self.dice.random() < 0.1:
@@ -133,7 +133,8 @@ class Handler:
         if action.kind != "lock":
             return action.kind == "write"
 
-        # Only strict mode runs a declared lock before later work. Declared locks in a row could change their order.
+        # A lock may go into `at_commit` only in strict mode, which runs it before later statements. A read must follow
+        # at once, because two such locks in a row could be taken in the other order.
         return writer.site.is_strict and writer.left[0].kind == "read"
 
     def _begin(self, name: str, read_only: bool) -> Iterator[Step]:
@@ -149,7 +150,7 @@ class Handler:
 
     def _end(self, name: str) -> Iterator[Step]:
         while name in self.held:
-            # In Python, the inner blocks must end first.
+            # In Python, branches are nested `with` blocks, so newer branches must end first.
             ended = name if self.service.is_rust else list(self.held)[-1]
             del self.held[ended]
             yield {"do": "end", "database": ended}

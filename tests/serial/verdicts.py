@@ -1,11 +1,12 @@
 """Prints what the rounds of a site have shown, and decides whether the site has passed."""
 
-import os
 from collections.abc import Mapping, Sequence
+
+from kit.runs import count
 
 from .rounds import Round
 
-#: So many programs must commit for each that fails. A busy machine can abort a transaction.
+#: At most one program may fail for so many that commit. A few may fail, since a busy machine can cause an abort.
 COMMITS_PER_FAILURE = 200
 
 
@@ -17,7 +18,7 @@ def judge(site: str, rounds: Sequence[Round]) -> bool:
     _show_shortest([each for each in rounds if each.failed])
 
     print(f"{site}: {committed} programs committed, {failed} failed, {len(wrong)} of {len(rounds)} rounds are wrong")
-    _count("serial committed", committed)
+    count("serial", "committed", committed)
     return not wrong and failed * COMMITS_PER_FAILURE <= committed
 
 
@@ -30,7 +31,7 @@ def compare(site: str, rounds: Sequence[Round], releases: Mapping[str, Sequence[
         _show_shortest(broken)
 
         print(f"{site}: {len(promised)} of {len(rounds)} programs were right with {release}, {len(broken)} are broken")
-        _count("serial_released programs", len(promised))
+        count("serial_released", "programs", len(promised))
         has_passed &= not broken
 
     # A program that no release could run may still be refused, but must not commit wrong rows.
@@ -44,8 +45,3 @@ def _show_shortest(rounds: Sequence[Round]) -> None:
     if rounds:
         print(min((each.story for each in rounds), key=len))
         print("  That is the shortest round among the seeds", *(each.seed for each in rounds))
-
-
-def _count(counter: str, value: int) -> None:
-    with open(os.environ.get("PACTUM_EVIDENCE", os.devnull), "a") as evidence:
-        print(counter, value, file=evidence)

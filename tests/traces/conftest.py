@@ -4,39 +4,32 @@ If COLLECTOR is the path of an OpenTelemetry Collector, all spans go through tha
 """
 
 import os
-import socket
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import instrumented
-import psycopg
 import pytest
-from gateway_stage import ENVIRONMENT, postgres, processes, start_server
+from kit import ENVIRONMENT, PACTUM, Coordinator, Shop, cleanup, free_port, run, start
 from receiver import Receiver
-from stage import DATABASES, PACTUM, Coordinator, url_of
 
 
 @pytest.fixture(scope="session")
-def server() -> Any:
-    server = start_server(postgres.temporary_directory() / "server")
-    server.sql(f"CREATE ROLE me LOGIN PASSWORD '{postgres.scram_secret('secret')}'")
-    server.sql(*(f"CREATE DATABASE {name} OWNER me" for name in DATABASES))
-    for name in DATABASES:
-        with psycopg.connect(url_of(server.port, name)) as connection:
-            connection.execute("CREATE TABLE numbers (number int UNIQUE DEFERRABLE INITIALLY DEFERRED)")
-    return server
+def shop() -> Shop:
+    shop = Shop("shop", "stock", "plain", "north", "south")
+    for name in shop.databases:
+        shop.rows(name, "CREATE TABLE numbers (number int UNIQUE DEFERRABLE INITIALLY DEFERRED)")
+    return shop
 
 
 @pytest.fixture(scope="session", autouse=True)
-def receiver(server: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Receiver]:
-    """Also sets the standard variables, for this process and those that it starts.
+def receiver(shop: Shop, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Receiver]:
+    """Starts the receiver, and points the OTEL variables of this process and of its children at it.
 
-    It comes after `server`, whose start forks, which the threads of gRPC do not tolerate.
+    It depends on `shop` only to start after it: starting a server forks, which is unsafe once gRPC has threads.
     """
     folder = tmp_path_factory.mktemp("certificates")
     for kind in ["server", "127.0.0.1"], ["client", "exporter", "--application", "--identities=identities.toml"]:
-        processes.run([PACTUM, "ca", *kind, "--dir=."], cwd=folder, env=ENVIRONMENT)
+        run([PACTUM, "ca", *kind, "--dir=."], cwd=folder, env=ENVIRONMENT)
     receiver = Receiver(folder)
     port = start_collector(folder, receiver.port) if "COLLECTOR" in os.environ else receiver.port
 
@@ -57,25 +50,18 @@ def receiver(server: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
     provider = instrumented.set_up("test")
     yield receiver
     provider.shutdown()
-    processes.cleanup.close()
+    cleanup.close()
     receiver.server.stop(None)
 
 
 @pytest.fixture(scope="session")
 def coordinator(receiver: Receiver) -> Coordinator:
-    return Coordinator(ENVIRONMENT | {"OTEL_SERVICE_NAME": "coordinator"})
+    return Coordinator(env=ENVIRONMENT | {"OTEL_SERVICE_NAME": "coordinator"}).start("--log=memory:")
 
 
 def start_collector(folder: Path, receiver_port: int) -> int:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port: int = probe.getsockname()[1]
+    port = free_port()
     ports = {"COLLECTOR_PORT": str(port), "RECEIVER_PORT": str(receiver_port)}
     command = [os.environ["COLLECTOR"], f"--config={Path(__file__).with_name('collector.yaml')}"]
-    processes.start(command, cwd=folder, env=ENVIRONMENT | ports)
-
-    def listens() -> bool:
-        with socket.socket() as client:
-            return client.connect_ex(("127.0.0.1", port)) == 0
-
-    processes.wait_until(listens, "the collector has not started")
+    start(command, ready=port, cwd=folder, env=ENVIRONMENT | ports)
     return port

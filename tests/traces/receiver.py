@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import grpc
-from gateway_stage import processes
+from kit import until
 from opentelemetry.proto.collector.trace.v1 import trace_service_pb2 as messages
 from opentelemetry.proto.collector.trace.v1 import trace_service_pb2_grpc as service
 
@@ -46,21 +46,19 @@ class Receiver:
         return messages.ExportTraceServiceResponse()
 
     def expect(self, trace: int, *lines: str) -> list[Span]:
-        """Waits until a trace has these lines "parent > child", each with its outcome, and no span lacks its parent."""
+        """Waits until a trace has these spans, and every span's parent has arrived. Returns all spans of the trace.
+
+        A line describes a span as "parent > child", followed by the child's resource, outcome and error, if it has any.
+        """
 
         def found() -> set[str]:
             spans = {span.id: span for span in self.spans if span.trace == trace}
             return {_line(spans.get(span.parent), span) for span in spans.values() if span.parent}
 
-        def is_whole() -> bool:
-            return found() >= set(lines) and not any(line.startswith("?") for line in found())
+        def is_whole(found: set[str]) -> bool:
+            return found >= set(lines) and not any(line.startswith("?") for line in found)
 
-        try:
-            processes.wait_until(is_whole, "spans are missing")
-        except processes.Failure as failure:
-            raise AssertionError(
-                "\n".join(["missing:", *set(lines) - found(), "found:", *sorted(found())])
-            ) from failure
+        until(f"the trace has {lines}", found, is_whole)
         return [span for span in self.spans if span.trace == trace]
 
 

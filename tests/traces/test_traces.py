@@ -2,6 +2,7 @@
 
 import asyncio
 import signal
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -10,11 +11,10 @@ from typing import Any
 import psycopg
 import pytest
 import requests
-from gateway_stage import ENVIRONMENT, processes, start_gateway
+from kit import ENVIRONMENT, LIMIT, PACTUM, Coordinator, Gateway, Shop, run, start, until
 from opentelemetry import trace
 from opentelemetry.instrumentation.utils import suppress_instrumentation
 from receiver import Receiver
-from stage import PACTUM, Coordinator, start_gateway_of, start_service, url_of
 
 import pactum
 
@@ -23,9 +23,26 @@ FAILED_EXPORT = "spans could not be sent to the collector"
 
 @contextmanager
 def request() -> Iterator[int]:
-    """A span of the application. Yields the id of its trace."""
+    """Runs the block in a span of the application. Yields the id of that span's trace."""
     with trace.get_tracer(__name__).start_as_current_span("request") as span:
         yield span.get_span_context().trace_id
+
+
+def start_service(*arguments: object) -> str:
+    """Starts `service.py`, and returns its URL."""
+    command = [sys.executable, "-B", str(Path(__file__).with_name("service.py")), *map(str, arguments)]
+    return f"http://127.0.0.1:{start(command, talks=True).hear()}"
+
+
+def start_plain_gateway(shop: Shop, coordinator: Coordinator, **options: Any) -> Gateway:
+    """Starts a gateway for the database `plain`, without a coordinator inside."""
+    return shop.start_gateway(f"--coordinator={coordinator.url}", databases=("plain",), **options)
+
+
+def post(coordinator: Coordinator, call: str, headers: dict[str, str] | None = None, **body: object) -> Any:
+    response = requests.post(f"{coordinator.url}/v1/{call}", json=body, headers=headers, timeout=LIMIT)
+    response.raise_for_status()
+    return response.json()
 
 
 def traceparent() -> str:
@@ -33,14 +50,14 @@ def traceparent() -> str:
     return f"00-{span.trace_id:032x}-{span.span_id:016x}-01"
 
 
-def test_a_request_through_two_django_services_is_one_trace(server: Any, receiver: Receiver) -> None:
-    urls = {name: url_of(server.port, name) for name in ("shop", "stock")}
-    ports = server.port, start_gateway(PACTUM, urls["shop"], urls)
-    shop = start_service("shop", *ports, start_service("stock", *ports))
+def test_a_request_through_two_django_services_is_one_trace(shop: Shop, receiver: Receiver) -> None:
+    names = "shop", "stock"
+    ports = shop.server.port, shop.start_gateway(databases=names).port
+    front = start_service("shop", *ports, start_service("stock", *ports))
     view = "shop: POST <number>"
 
     with request() as committed:
-        assert requests.post(f"{shop}/1").status_code == 200
+        assert requests.post(f"{front}/1").status_code == 200
     spans = receiver.expect(
         committed,
         f"test: POST > {view}",
@@ -51,7 +68,7 @@ def test_a_request_through_two_django_services_is_one_trace(server: Any, receive
         f"{view} > pactum: pactum commit, committed",
         f"{view} > pactum: pactum transaction, committed",
         "pactum: pactum transaction > pactum: decide",
-        *(f"pactum: pactum transaction > pactum: {step}, {name}" for step in ("prepare", "commit") for name in urls),
+        *(f"pactum: pactum transaction > pactum: {step}, {name}" for step in ("prepare", "commit") for name in names),
     )
     assert len({span.attributes["pactum.gid"] for span in spans if ": pactum " in span.name}) == 1
     assert {span.trace for span in receiver.spans if span.name.startswith(("pactum:", "shop:", "stock:"))} == {
@@ -59,7 +76,7 @@ def test_a_request_through_two_django_services_is_one_trace(server: Any, receive
     }
 
     with request() as aborted:
-        assert requests.post(f"{shop}/-1").status_code == 500
+        assert requests.post(f"{front}/-1").status_code == 500
     receiver.expect(
         aborted,
         f"{view} > shop: pactum abort, aborted",
@@ -69,17 +86,17 @@ def test_a_request_through_two_django_services_is_one_trace(server: Any, receive
     )
 
     # Only the shop has this number, so its COMMIT fails.
-    with psycopg.connect(urls["shop"]) as connection:
+    with psycopg.connect(shop.url("shop")) as connection:
         connection.execute("INSERT INTO numbers VALUES (2)")
     with request() as refused:
-        assert requests.post(f"{shop}/2").status_code == 500
+        assert requests.post(f"{front}/2").status_code == 500
     receiver.expect(refused, f"{view} > shop: pactum commit, aborted, error")
 
 
 def test_any_client_of_a_gateway_names_its_span_in_a_comment(
-    server: Any, receiver: Receiver, coordinator: Coordinator
+    shop: Shop, receiver: Receiver, coordinator: Coordinator
 ) -> None:
-    with psycopg.connect(start_gateway_of(coordinator.url, url_of(server.port, "plain"), ENVIRONMENT)) as connection:
+    with psycopg.connect(shop.url("plain", start_plain_gateway(shop, coordinator).port)) as connection:
 
         def commit(number: int, comment: str, is_prepared: bool) -> None:
             call, values = ("pactum.begin(%s)", [30]) if is_prepared else ("pactum.begin()", None)
@@ -90,7 +107,7 @@ def test_any_client_of_a_gateway_names_its_span_in_a_comment(
         for number, is_prepared in (10, False), (20, True):
             with request() as traced:
                 commit(number, f"/*route='buy',traceparent='{traceparent()}'*/", is_prepared)
-                # These must not get the span of the one before them.
+                # These three have no valid, sampled traceparent. They must not inherit the first commit's span.
                 commit(number + 1, "", is_prepared)
                 commit(number + 2, f"/*traceparent='{traceparent()}x'*/", is_prepared)
                 commit(number + 3, f"/*traceparent='{traceparent()[:-1]}0'*/", is_prepared)
@@ -103,8 +120,8 @@ def test_any_client_of_a_gateway_names_its_span_in_a_comment(
                 assert len({span.attributes["pactum.gid"] for span in spans if ": pactum " in span.name}) == 1
 
 
-def test_the_python_sdk_records_commits_and_aborts(server: Any, receiver: Receiver, coordinator: Coordinator) -> None:
-    databases = [pactum.Postgres(name, url_of(server.port, name)) for name in ("north", "south")]
+def test_the_python_sdk_records_commits_and_aborts(shop: Shop, receiver: Receiver, coordinator: Coordinator) -> None:
+    databases = [pactum.Postgres(name, shop.url(name)) for name in ("north", "south")]
 
     def insert(number: int) -> None:
         for database in databases:
@@ -149,12 +166,12 @@ def test_the_http_calls_read_the_header(receiver: Receiver, coordinator: Coordin
     span = f"test: POST > coordinator: pactum transaction, {outcome}"
 
     with request() as at_begin:
-        begun = coordinator.call("begin")
+        begun = post(coordinator, "begin")
     with suppress_instrumentation():
-        coordinator.call(call, {"traceparent": "x" * 100}, transaction=begun["transaction"], enlisted=[])
-        begun = coordinator.call("begin")
+        post(coordinator, call, {"traceparent": "x" * 100}, transaction=begun["transaction"], enlisted=[])
+        begun = post(coordinator, "begin")
     with request() as at_end:
-        coordinator.call(call, transaction=begun["transaction"], enlisted=[])
+        post(coordinator, call, transaction=begun["transaction"], enlisted=[])
 
     receiver.expect(at_begin, span)
     receiver.expect(at_end, span)
@@ -162,43 +179,43 @@ def test_the_http_calls_read_the_header(receiver: Receiver, coordinator: Coordin
 
 def abort_one(coordinator: Coordinator) -> int:
     with request() as traced:
-        coordinator.call("abort", transaction=coordinator.call("begin")["transaction"])
+        post(coordinator, "abort", transaction=post(coordinator, "begin")["transaction"])
     return traced
 
 
 def test_the_authorities_of_the_system_are_trusted_and_a_stop_sends_the_last_spans(receiver: Receiver) -> None:
     environment = ENVIRONMENT | {"OTEL_BSP_SCHEDULE_DELAY": "3600000"}
     environment["SSL_CERT_FILE"] = environment.pop("OTEL_EXPORTER_OTLP_CERTIFICATE")
-    # The variable for traces comes first.
+    # The endpoint for traces must take precedence over the general endpoint.
     environment["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"] = environment["OTEL_EXPORTER_OTLP_ENDPOINT"]
     environment["OTEL_EXPORTER_OTLP_ENDPOINT"] = "no address"
-    coordinator = Coordinator(environment)
+    coordinator = Coordinator(env=environment).start("--log=memory:")
 
     traced = abort_one(coordinator)
-    processes.stop(coordinator.process, signal.SIGTERM)
+    coordinator.end(signal.SIGTERM)
     receiver.expect(traced, "test: POST > pactum: pactum transaction, aborted")
 
 
 def test_a_collector_that_is_not_trusted_is_logged_once(tmp_path: Path) -> None:
-    processes.run([PACTUM, "ca", "server", "127.0.0.1", f"--dir={tmp_path}"], env=ENVIRONMENT)
-    log = tmp_path / "log"
-    coordinator = Coordinator(ENVIRONMENT | {"OTEL_EXPORTER_OTLP_CERTIFICATE": str(tmp_path / "ca.pem")}, log)
+    run([PACTUM, "ca", "server", "127.0.0.1", f"--dir={tmp_path}"], env=ENVIRONMENT)
+    environment = ENVIRONMENT | {"OTEL_EXPORTER_OTLP_CERTIFICATE": str(tmp_path / "ca.pem")}
+    coordinator = Coordinator(tmp_path / "log", env=environment).start("--log=memory:")
 
     abort_one(coordinator)
-    processes.wait_until(lambda: FAILED_EXPORT in log.read_text(), "the failed export was not logged")
+    until("the failed export is logged", lambda: FAILED_EXPORT in coordinator.printed())
     abort_one(coordinator)
-    processes.stop(coordinator.process, signal.SIGTERM)
+    coordinator.end(signal.SIGTERM)
 
-    [line] = (line for line in log.read_text().splitlines() if FAILED_EXPORT in line)
+    [line] = (line for line in coordinator.printed().splitlines() if FAILED_EXPORT in line)
     assert "certificate" in line and ENVIRONMENT["OTEL_EXPORTER_OTLP_ENDPOINT"].removeprefix("https://") in line
 
 
 def test_a_gateway_serves_although_its_variables_cannot_be_used(
-    server: Any, coordinator: Coordinator, tmp_path: Path
+    shop: Shop, coordinator: Coordinator, tmp_path: Path
 ) -> None:
     environment = ENVIRONMENT | {"OTEL_EXPORTER_OTLP_CERTIFICATE": str(tmp_path / "missing.pem")}
-    url = start_gateway_of(coordinator.url, url_of(server.port, "plain"), environment, tmp_path / "log")
+    gateway = start_plain_gateway(shop, coordinator, output=tmp_path / "log", env=environment)
 
-    with psycopg.connect(url) as connection:
+    with psycopg.connect(shop.url("plain", gateway.port)) as connection:
         assert connection.execute("SELECT 1").fetchone() == (1,)
-    assert "missing.pem" in (tmp_path / "log").read_text()
+    assert "missing.pem" in gateway.printed()

@@ -4,7 +4,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from runbooks.support import until
+from kit import is_empty, until
 
 from .load import SLOW, Request
 from .record import Run
@@ -21,7 +21,7 @@ def check_requests(run: Run) -> Iterator[str]:
     yield from check_successes(run.bystanders(), f"failed without needing {part}")
     yield from _none([each for each in run.bystanders() if each.is_slow], f"were slow without needing {part}")
 
-    # A request of the outage's last moment may meet a server that is starting.
+    # Leave out the requests of the outage's last second, which may reach the server while it starts again.
     during = [each for each in run.after_patience() if each.arrived < run.ended - SLOW]
     needy = [each for each in during if run.needs_failed_part(each.kind)]
     failed = [each for each in needy if each.has_failed]
@@ -42,7 +42,7 @@ def check_quiet(site: Site) -> Iterator[str]:
 
 def check_rows(site: Site, requests: Sequence[Request]) -> Iterator[str]:
     for name in DATABASES:
-        until(f"nothing is prepared in {name}", site.servers[name].prepared, lambda left: not left)
+        until(f"nothing is prepared in {name}", site.servers[name].prepared, is_empty)
     rows = {name: Counter(site.servers[name].sql("SELECT number FROM sales")) for name in DATABASES}
 
     def is_right(request: Request) -> bool:

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import psycopg
+from kit import Postgres, until
 from runbooks.servers import connect
-from runbooks.support import processes
 
 from .sites import DATABASES, SITES, Site
 
@@ -28,47 +28,45 @@ def events(site: str) -> list[str]:
 
 
 def has_twin(event: str) -> bool:
-    """Whether the event also runs without Pactum. There, an exit is the same as a restart."""
+    """Whether the event also runs without Pactum. An exit does not, since it would be the same as a restart."""
     return not event.startswith("exit") and not event.endswith(("coordinator", "gateway", "log"))
 
 
 def deploy(site: Site, how: str, kind: str) -> None:
     """One rolling restart, which replaces both copies in turn."""
     for copy in site.copies[kind]:
-        processes.stop(copy.process, DEPLOYS[how])
-        assert copy.process.returncode == 0, f"{copy.name} has stopped with {copy.process.returncode}"
+        copy.stop(DEPLOYS[how])
         copy.start()
         time.sleep(1)
 
 
 @contextlib.contextmanager
 def outage(site: Site, how: str, part: str) -> Iterator[None]:
-    """Takes a server away at the worst moment: while an invoice commits, and has locked the hot row."""
+    """Takes a server away at the worst moment: while an invoice commits, and holds the lock on the invoice counter."""
     orders, server = site.servers["orders"], site.servers[part]
     orders.sql("INSERT INTO delays VALUES (0.5)")
     delayed = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
-    processes.wait_until(lambda: orders.sql(delayed), "no invoice commits")
+    until("an invoice commits", lambda: orders.sql(delayed), pause_max=0.02)
     orders.sql("DELETE FROM delays")
 
-    # Meanwhile, the invoice's branch in `stock` is prepared.
+    # Give the invoice time to prepare its branch in `stock`.
     time.sleep(0.1)
     if how == "silent":
-        with _frozen(server.process.pid):
+        with _frozen(server):
             yield
     else:
         server.crash()
         yield
-        site.keep_log(part)
         server.start()
 
 
 @contextlib.contextmanager
-def _frozen(postmaster: int) -> Iterator[None]:
-    """Each child of PostgreSQL has a process group of its own, so each needs a signal."""
+def _frozen(server: Postgres) -> Iterator[None]:
+    """Pauses all processes of a server. Each child of PostgreSQL has its own process group, so each needs a signal."""
+    postmaster = server.process.pid
     with contextlib.ExitStack() as thaw:
         thaw.callback(os.kill, postmaster, signal.SIGCONT)
-        os.kill(postmaster, signal.SIGSTOP)
-        os.waitpid(postmaster, os.WUNTRACED)
+        server.freeze()
 
         for process in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
@@ -85,7 +83,7 @@ class OtherPrograms(contextlib.ExitStack):
         super().__init__()
         self._servers = list(site.servers.values())
         for server in self._servers:
-            # The secret of `shop` makes a login much cheaper than a new secret would.
+            # Reuse the password hash of `shop`. It has one iteration, so each login is cheap.
             [secret] = server.sql("SELECT rolpassword FROM pg_authid WHERE rolname = 'shop'")
             server.sql(f"CREATE ROLE other LOGIN PASSWORD '{secret}'")
 

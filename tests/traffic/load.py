@@ -1,7 +1,6 @@
 """Requests that arrive at a steady rate, whether or not the earlier ones are answered."""
 
 import contextlib
-import http.client
 import math
 import random
 import threading
@@ -9,7 +8,7 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from runbooks.support import LIMIT
+from kit import LIMIT, web
 
 from .sites import DATABASES, Site
 
@@ -35,8 +34,8 @@ class Kind:
 
 
 def kinds(failed: str | None) -> list[Kind]:
-    """Eight kinds of request, which are equally frequent."""
-    # Pactum cannot free a worker whose local transaction waits for a silent database.
+    """Returns the eight kinds of request, which are equally frequent. `failed` is the part that will be down."""
+    # Local transactions use a healthy database. At a silent one they would block workers, which Pactum cannot prevent.
     healthy = "stock" if failed == "orders" else "orders"
     single = [f"{action}-{name}" for name in DATABASES for action in ("read", "write")]
     return [
@@ -54,7 +53,7 @@ class Request:
     kind: Kind
     arrived: float
     seconds: float = math.inf
-    #: 0 if there is no answer.
+    #: The HTTP status, or 0 if the request has no answer.
     status: int = 0
     text: str = "no answer"
 
@@ -85,7 +84,7 @@ class Load:
         arrivals.join()
 
     def wait_calm(self) -> float | None:
-        """Waits until new requests of all kinds succeed in time. Returns the seconds before the first of them."""
+        """Waits until new requests of all kinds succeed in time. Returns the seconds until that began, or None."""
         began, first, enough = time.monotonic(), len(self.requests), 4 * len(self._kinds)
         while time.monotonic() < began + LIMIT:
             time.sleep(0.25)
@@ -112,11 +111,6 @@ class Load:
     def send(self, request: Request) -> None:
         """Sends a request, and writes the answer into it."""
         mode = "local" if self._site.is_plain else request.kind.mode
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self._site.port, timeout=LIMIT)) as connection:
-            try:
-                connection.request("POST", f"/{mode}/{request.number}/{request.kind.steps}")
-                response = connection.getresponse()
-                request.status, request.text = response.status, response.read().decode()
-            except (OSError, http.client.HTTPException) as error:
-                request.text = f"no answer: {error!r}"
+        path = f"/{mode}/{request.number}/{request.kind.steps}"
+        request.status, request.text, _ = web.request(self._site.port, path, "POST")
         request.seconds = time.monotonic() - request.arrived

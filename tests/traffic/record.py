@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from .events import OUTAGES
 from .load import Kind, Request
 
-#: Seconds after the start of an outage by which Pactum has noticed it, and its patience is over.
+#: So many seconds after the start of an outage, Pactum must have noticed the outage, and must fail requests at once.
 GRACE = 4
 
 
@@ -15,7 +15,7 @@ class Run:
     event: str
     is_plain: bool
 
-    #: The requests from the start of the event until the site is calm again.
+    #: The requests from the start of the event until requests of all kinds succeed again.
     requests: list[Request] = field(default_factory=list)
     began: float = 0
     ended: float = 0
@@ -36,8 +36,8 @@ class Run:
         if self.failed_part != "log":
             return self.failed_part in kind.databases
 
-        # Reads and local transactions need no log. Neither does a write to one database with an SDK, given the marker
-        # tables, or in Django, where it stays local.
+        # Only a transaction that writes to two databases needs the log. With one database, an SDK commits in one phase,
+        # and Django commits locally.
         return kind.mode == "atomic" and len(kind.written) >= 2
 
     def after_patience(self) -> list[Request]:

@@ -35,7 +35,7 @@ def summary(run: Run) -> Iterator[str]:
 
 
 def trace(run: Run) -> str:
-    """A line for each request. Its arrival counts from the start of the event."""
+    """Returns a table with a line for each request. Arrival times are in seconds since the start of the event."""
     return "number\tkind\tarrived\tseconds\tstatus\ttext\n" + "".join(
         f"{each.number}\t{each.kind.name}\t{each.arrived - run.began:.2f}\t{each.seconds:.2f}\t"
         f"{each.status}\t{_line(each.text)}\n"

@@ -1,11 +1,10 @@
 """The course of one run: a healthy start, the event, the recovery, and the checks."""
 
-import shutil
 import time
-from dataclasses import dataclass
-from pathlib import Path
+from argparse import Namespace
 
-from runbooks.support import for_seconds, processes
+from kit import cleanup, for_seconds
+from kit.runs import emptied
 
 from .checker import check_quiet, check_requests, check_rows, check_successes
 from .events import DEPLOYS, OUTAGES, OtherPrograms, deploy, outage
@@ -14,25 +13,14 @@ from .record import Run
 from .report import trace
 from .sites import Site
 
-#: Seconds without a request before other programs fill `max_connections`.
+#: The site is idle for so many seconds before other programs take all free connections of its servers.
 IDLE = 15
 
 
-@dataclass(frozen=True)
-class Options:
-    restarts: int
-    seconds: float
-    rate: float
-    logs: Path
-
-
-def perform(options: Options, run: Run) -> Run:
-    """Fills in what the run has seen. A process can perform only one run, since it ends by stopping all it started."""
-    home = options.logs / run.name
-    shutil.rmtree(home, ignore_errors=True)
-    home.mkdir(parents=True)
-
-    with processes.cleanup:
+def perform(options: Namespace, run: Run) -> Run:
+    """Performs a run with the options of the command line, and returns the run with its results filled in."""
+    home = emptied(options.logs / run.name)
+    with cleanup:
         try:
             _perform(options, run, Site(run.site, run.is_plain, home))
         except Exception as error:
@@ -42,7 +30,7 @@ def perform(options: Options, run: Run) -> Run:
     return run
 
 
-def _perform(options: Options, run: Run, site: Site) -> None:
+def _perform(options: Namespace, run: Run, site: Site) -> None:
     load = Load(site, options.rate, run.failed_part)
     with load.running():
         assert load.wait_calm() is not None, f"the healthy site does not work: { {r.text for r in load.requests} }"
@@ -56,7 +44,7 @@ def _perform(options: Options, run: Run, site: Site) -> None:
     finally:
         run.requests = load.requests[healthy:]
 
-    # The twin is only counted, but a deploy that fails its requests shows a fault of this harness.
+    # A shop without Pactum may fail in an outage. If it fails in a deploy, this test itself has a bug.
     if is_deploy or not run.is_plain:
         run.problems += check_requests(run)
         run.problems += check_rows(site, load.requests)
@@ -64,7 +52,7 @@ def _perform(options: Options, run: Run, site: Site) -> None:
         run.problems += check_quiet(site)
 
 
-def _disturb(options: Options, run: Run, site: Site, load: Load) -> None:
+def _disturb(options: Namespace, run: Run, site: Site, load: Load) -> None:
     how, what = run.event.split("-")
     others = OtherPrograms(site)
     if how == "full":

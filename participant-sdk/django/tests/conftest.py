@@ -6,22 +6,21 @@ import django
 import pytest
 from django.core.management import call_command
 from django.db import connections
-from gateway_stage import ENVIRONMENT, postgres, processes, start_server
+from kit import Shop, pactum, until
 from stalls import Stalls
 
 STALLS = pytest.StashKey()
 
 
 def pytest_configure(config):
-    server = start_server(postgres.temporary_directory() / "server", max_connections=200)
-    names = ["orders", "stock", "third", "plain", "log"]
-    server.sql(f"CREATE ROLE me LOGIN CREATEDB PASSWORD '{postgres.scram_secret('secret')}'")
-    server.sql(*(f"CREATE DATABASE {name} OWNER me" for name in names))
-    server.sql("CREATE ROLE pactum_snapshots ROLE me", "CREATE ROLE guest LOGIN PASSWORD 'secret'")
-    stalls = config.stash[STALLS] = Stalls(server.port)
-    os.environ.update(SERVER_PORT=str(server.port), GATEWAY_PORT=str(stalls.port), DJANGO_SETTINGS_MODULE="settings")
-    install = [os.environ["PACTUM"], "outbox", "install", "--keys", "--database", stalls.urls["orders"]]
-    processes.run(install, env=ENVIRONMENT)
+    shop = Shop("orders", "stock", "third", "plain", "log")
+    roles = "CREATE ROLE pactum_snapshots ROLE me", "CREATE ROLE guest LOGIN PASSWORD 'secret'"
+    shop.server.psql("ALTER ROLE me CREATEDB", *roles)
+    stalls = config.stash[STALLS] = Stalls(shop)
+    os.environ.update(
+        SERVER_PORT=str(shop.server.port), GATEWAY_PORT=str(stalls.port), DJANGO_SETTINGS_MODULE="settings"
+    )
+    pactum("outbox", "install", "--keys", "--database", shop.url("orders"))
     django.setup()
     for alias in connections:
         call_command("migrate", *([] if alias == "default" else ["shop"]), database=alias, run_syncdb=True, verbosity=0)
@@ -44,7 +43,7 @@ def leaves_nothing_behind():
     held = "SELECT 1 FROM pg_prepared_xacts UNION SELECT 1 FROM pg_stat_activity WHERE state LIKE 'idle in%'"
     # The gateway keeps its exported snapshots for some seconds.
     held += " AND application_name <> 'pactum-snapshots'"
-    processes.wait_until(lambda: not sql("log", held), "a transaction has stayed open")
+    until("no transaction is open", lambda: not sql("log", held))
     for alias in connections:
         sql(alias, "DELETE FROM shop_row")
     hooks.clear()

@@ -1,10 +1,5 @@
-import os
-
 from django.db import connections
 from shop.models import names
-
-#: Whether tests make all their repetitions, as in tests/full.
-IS_FULL = os.environ.get("PACTUM_SCALE") == "full"
 
 
 class No(Exception):

@@ -11,8 +11,9 @@ from django.db import IntegrityError, connections, transaction
 from django.db.backends.postgresql.psycopg_any import is_psycopg3
 from django.db.backends.postgresql.psycopg_any import sql as composed
 from django.db.transaction import TransactionManagementError
+from kit import IS_FULL
 from shop.models import Row, names, write
-from support import IS_FULL, No, rows, sql
+from support import No, rows, sql
 
 from pactum_django import Aborted, OutcomeUnknown, atomic
 from pactum_django.statements import may_write

@@ -1,15 +1,15 @@
 """Deadlocks, timeouts, lost connections and lost answers."""
 
-import select
 import socket
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from socketserver import ThreadingTCPServer
+from unittest import mock
 
 import pytest
 from django.db import DatabaseError, OperationalError, connections, transaction
+from kit import Proxy
 from shop.models import write
 from support import rows, sql
 
@@ -95,28 +95,21 @@ def test_the_error_of_a_hook_repeats_nothing():
 def commit_is_cut(arrives, stays_down=False):
     """The first COMMIT of the default database gets no answer."""
     address, cut = connections["default"].settings_dict["GATEWAY"], threading.Event()
-    port = address["port"]
 
-    def relay(client, *_):
-        with socket.create_connection(("127.0.0.1", port)) as server:
-            while not (stays_down and cut.is_set()):
-                source = select.select([client, server], [], [])[0][0]
-                if not (data := source.recv(65536)):
-                    return
-                if b"COMMIT" in data and source is (server if arrives else client) and not cut.is_set():
-                    return cut.set()
-                (server if source is client else client).sendall(data)
+    def cut_at_commit(_database, piece):
+        if b"COMMIT" in piece and not cut.is_set():
+            cut.set()
+            if stays_down:
+                proxy.targets = []
+            proxy.cut()
 
-    with ThreadingTCPServer(("127.0.0.1", 0), relay) as proxy:
-        threading.Thread(target=proxy.serve_forever, args=[0.01]).start()
+    with Proxy(address["port"]) as proxy, mock.patch.dict(address, port=proxy.port):
+        setattr(proxy, "before_answer" if arrives else "before_request", cut_at_commit)
         connections.close_all()
-        address["port"] = proxy.server_address[1]
         try:
             yield
         finally:
             connections.close_all()
-            address["port"] = port
-            proxy.shutdown()
     assert cut.is_set()
 
 

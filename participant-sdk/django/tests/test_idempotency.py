@@ -21,7 +21,7 @@ from django.template import engines
 from django.template.response import TemplateResponse
 from django.test import RequestFactory
 from django.test.client import encode_multipart
-from gateway_stage import processes
+from kit import until
 from rest_framework.decorators import api_view, renderer_classes
 from rest_framework.renderers import BaseRenderer
 from rest_framework.response import Response
@@ -304,5 +304,5 @@ def test_a_repetition_that_has_waited_with_an_old_snapshot_gets_the_response():
     with ThreadPoolExecutor(1) as threads, atomic():
         store_as_released(connections["default"].cursor(), "snapshot", request_with("snapshot"))
         answer = threads.submit(repeat)
-        processes.wait_until(lambda: sql("log", "SELECT 1 FROM pg_locks WHERE NOT granted"), "it does not wait")
+        until("the request waits", lambda: sql("log", "SELECT 1 FROM pg_locks WHERE NOT granted"))
     assert answer.result()[1] == b"old"

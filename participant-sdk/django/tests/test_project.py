@@ -1,14 +1,13 @@
 """The commands of a project: its own tests, and the system checks."""
 
 import os
-import socket
-import subprocess
 import sys
 from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
 from django.conf import settings
+from kit import attempt, free_port
 from support import rows
 
 from pactum_django.checks import check_settings
@@ -18,16 +17,8 @@ POOL = "for each in DATABASES.values(): each['OPTIONS'] = {'pool': {'min_size': 
 
 
 def python(*arguments, **variables):
-    options = {"cwd": Path(__file__).parent / "project", "env": os.environ | variables, "stderr": subprocess.STDOUT}
-    ended = subprocess.run([sys.executable, *arguments], stdout=subprocess.PIPE, text=True, **options)
-    return ended.returncode, ended.stdout
-
-
-@pytest.fixture
-def no_gateway():
-    with socket.socket() as reserved:
-        reserved.bind(("127.0.0.1", 0))
-        yield {"GATEWAY_PORT": str(reserved.getsockname()[1])}
+    answer = attempt([sys.executable, *arguments], cwd=Path(__file__).parent / "project", env=os.environ | variables)
+    return answer.code, answer.text
 
 
 @pytest.mark.parametrize(
@@ -38,8 +29,8 @@ def no_gateway():
         ("-m pytest -c /dev/null --rootdir . --noconftest -p no:cacheprovider shop/tests.py", POOL),
     ],
 )
-def test_its_tests_need_no_gateway(command, more, no_gateway):
-    status, output = python(*command.split(), MORE=more, **no_gateway)
+def test_its_tests_need_no_gateway(command, more):
+    status, output = python(*command.split(), MORE=more, GATEWAY_PORT=str(free_port()))
     assert status == 0 and ("Ran 12 tests" in output or "12 passed" in output), output
 
 

@@ -13,9 +13,10 @@ from random import Random
 import pytest
 from django.db import connections
 from django.test import override_settings
-from gateway_stage import processes
+from kit import IS_FULL, until
 from planned_views import Run, clear_texts, site, tables, texts, use_gateways
-from support import IS_FULL, sql
+from stalls import NAMES
+from support import sql
 from view_plans import LOCKS, Append, Block, Lock, Planner, View, serial_texts
 
 from pactum_django import gateway
@@ -63,7 +64,7 @@ def run_seed(seed, stalls, send):
     runs = [Run(planner.view(f"v{number}")) for number in range(VIEWS)]
     # A request with a key may come twice, in different threads.
     sent = [run for run in runs for _ in range(random.randint(1, 2) if run.view.has_key else 1)]
-    delays = dict(zip(stalls.urls, random.sample(DELAYS, len(DELAYS)), strict=True))
+    delays = dict(zip(NAMES.values(), random.sample(DELAYS, len(DELAYS)), strict=True))
     # The database of a job queue commits first, whatever the blocks say.
     settings = {"PACTUM_JOB_QUEUE": "default"} if seed % 3 == 2 else {}
     clear_texts()
@@ -101,7 +102,7 @@ def test_the_check_fails_only_without_the_wait(how, waits, stalls, send, monkeyp
         requests = {send(0, first): first}
         stalls.wait_until_held("third")
         requests[send(1, second)] = second
-        processes.wait_until(lambda: is_waiting.is_set() or is_about_to_overwrite(), "the second view does not wait")
+        until("the second view waits", lambda: is_waiting.is_set() or is_about_to_overwrite())
     with nullcontext() if waits else pytest.raises(NotSerial, match="'second:0 ', not 'first:0 second:8 '"):
         check(requests)
 

@@ -1,4 +1,4 @@
-"""A transaction that begins with a reader."""
+"""Transactions whose first statement only reads."""
 
 from concurrent.futures import ThreadPoolExecutor
 

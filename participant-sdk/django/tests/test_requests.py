@@ -14,10 +14,10 @@ from django.core.servers.basehttp import ThreadedWSGIServer, WSGIRequestHandler
 from django.core.wsgi import get_wsgi_application
 from django.db import connections, transaction
 from django.test import Client, modify_settings
-from gateway_stage import processes
+from kit import IS_FULL, until
 from shop.models import names, write
 from shop.urls import hooks
-from support import IS_FULL, No, rows
+from support import No, rows
 
 from pactum_django import Aborted, atomic, call, gateway, splits
 from pactum_django.backend import current
@@ -107,7 +107,7 @@ def test_a_service_commits_and_runs_its_hooks_with_its_caller(service, post):
         for status in (409, 200):
             assert call(post, f"{service}/view/{status}/{status}", headers=OURS, timeout=60).status_code == status
         assert hooks == []
-    processes.wait_until(lambda: hooks, "the hook has not run")
+    until("the hook has run", lambda: hooks)
     assert hooks == [rows()] == [{"caller", "200"}]
 
 
@@ -124,7 +124,7 @@ def test_a_second_call_commits_with_one_warning(service, warns, caplog, monkeypa
             for path in paths:
                 call(requests.post, f"{service}/view/{path}", headers=OURS)
         assert caplog.text.count("'stock' is split") == warnings
-    processes.wait_until(lambda: len(hooks) == 5, "the hooks have not run")
+    until("the hooks have run", lambda: len(hooks) == 5)
     assert rows() == set("bcdef")
 
 

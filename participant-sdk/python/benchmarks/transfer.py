@@ -2,6 +2,7 @@
 
 It compares the SDK with two-phase commit by hand, with threads and with asyncio. It starts two temporary servers and a
 coordinator, whose time is not counted. It needs psycopg_pool, PostgreSQL's server programs, and the command `pactum`.
+The variable PACTUM_POSTGRES_BIN may name the folder of those programs.
 """
 
 from __future__ import annotations
@@ -9,39 +10,27 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
-import json
-import os
-import shutil
-import signal
-import socket
-import statistics
-import subprocess
 import sys
-import tempfile
 import time
 import uuid
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
-from typing import Any
 
-import psycopg
 from psycopg_pool import AsyncConnectionPool, ConnectionPool
 
 import pactum
 
-IN_FLIGHT = (1, 16)
-#: The transfers of one way in one round.
-TRANSFERS = 64
-#: Each client has accounts of its own, so that none waits for a lock.
-ACCOUNTS = TRANSFERS
+sys.path.append(str(Path(__file__).resolve().parents[3] / "tests/python"))
 
-CHANGE = "UPDATE accounts SET balance = balance + %s WHERE id = %s"
-DECIDE = "INSERT INTO decisions VALUES (%s)"
-SCHEMA = f"""
-CREATE TABLE accounts (id int PRIMARY KEY, balance bigint NOT NULL) WITH (fillfactor = 50);
-INSERT INTO accounts SELECT id, 0 FROM generate_series(0, {ACCOUNTS - 1}) AS id;
-CREATE TABLE decisions (gid uuid PRIMARY KEY)"""
+from kit import Coordinator, expect, temporary_directory  # noqa: E402
+from kit.bank import BALANCE, CHANGE, DECIDE, start_bank, transfer_by_hand  # noqa: E402
+from kit.bench import compare, in_turns  # noqa: E402
+
+IN_FLIGHT = (1, 16)
+#: The transfers of one way in one round. Each has its own account, so that none waits for a lock.
+TRANSFERS = 64
 
 #: Makes the transfers of one round, with so many in flight.
 Way = Callable[[int], None]
@@ -62,17 +51,9 @@ def with_threads(urls: list[str], coordinator: str) -> Iterator[tuple[Way, Way]]
         payer, payee = pactum.Postgres("payer", urls[0], pool=first), pactum.Postgres("payee", urls[1], pool=second)
 
         def by_hand(account: int) -> None:
-            gid, one, other = uuid.uuid4(), own_first.getconn(), own_second.getconn()
-            for connection, amount in ((one, -1), (other, 1)):
-                connection.execute("BEGIN")
-                connection.execute(CHANGE, [amount, account])
-            for connection in (one, other):
-                connection.execute(f"PREPARE TRANSACTION '{gid}'".encode(), prepare=False)
-            deciding = log.getconn()
-            deciding.execute(DECIDE, [gid])
-            log.putconn(deciding)
-            for connection, pool in ((one, own_first), (other, own_second)):
-                connection.execute(f"COMMIT PREPARED '{gid}'".encode(), prepare=False)
+            one, other, deciding = own_first.getconn(), own_second.getconn(), log.getconn()
+            transfer_by_hand(one, other, deciding, account, account)
+            for connection, pool in ((one, own_first), (other, own_second), (deciding, log)):
                 pool.putconn(connection)
 
         def with_sdk(account: int) -> None:
@@ -152,103 +133,38 @@ def with_asyncio(urls: list[str], coordinator: str) -> Iterator[tuple[Way, Way]]
 
 def shares(in_flight: int) -> list[range]:
     """The accounts of each client."""
-    return [range(client, TRANSFERS, in_flight) for client in range(in_flight)]
+    return [range(1 + client, 1 + TRANSFERS, in_flight) for client in range(in_flight)]
 
 
-def milliseconds(way: Way, in_flight: int) -> float:
+def milliseconds(in_flight: int, way: Way) -> float:
     """The processor time for each transfer: user and system, of all threads."""
     before = time.process_time()
     way(in_flight)
     return (time.process_time() - before) * 1000 / TRANSFERS
 
 
-def compare(style: str, ways: tuple[Way, Way], in_flight: int, rounds: int) -> int:
-    """Prints a line of the table. Returns how often each account has paid."""
-    for way in ways:
-        way(in_flight)  # Opens connections, and starts threads.
-    times = []
-    for turn in range(rounds):
-        measured = {way: milliseconds(way, in_flight) for way in (ways[::-1] if turn % 2 else ways)}
-        times.append([measured[way] for way in ways])
-    hand, sdk = (statistics.median(column) for column in zip(*times, strict=True))
-    ratios = [with_sdk / by_hand for by_hand, with_sdk in times]
-    ratio = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-    print(f"{style:8} {in_flight:9} {hand:7.2f} ms {sdk:7.2f} ms   {ratio}", flush=True)
-    return len(ways) * (rounds + 1)
-
-
-def query(url: str, statement: str) -> list[tuple[Any, ...]]:
-    with psycopg.connect(url, autocommit=True) as connection:
-        cursor = connection.execute(statement.encode())
-        return cursor.fetchall() if cursor.description else []
-
-
-@contextlib.contextmanager
-def running(command: list[Any], log: Path, is_ready: Callable[[], bool], **options: Any) -> Iterator[None]:
-    with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output, **options) as process:
-        try:
-            until = time.monotonic() + 60
-            while not is_ready():
-                if process.poll() is not None or time.monotonic() > until:
-                    sys.exit(f"{command[0]} did not start:\n{log.read_text()}")
-                time.sleep(0.05)
-            yield
-        finally:
-            process.send_signal(signal.SIGINT)
-
-
-@contextlib.contextmanager
-def postgres(programs: Path) -> Iterator[str]:
-    """A server with accounts. Its settings for durability keep their defaults."""
-    with tempfile.TemporaryDirectory(prefix="pactum-python-") as folder:
-        data, options = Path(folder, "data"), dict[str, Any](cwd=folder)
-        if os.geteuid() == 0:  # PostgreSQL refuses to run as root.
-            options["user"] = "nobody"
-            shutil.chown(folder, "nobody")
-        password = uuid.uuid4().hex
-        Path(folder, "password").write_text(password)
-        initdb = ["--no-sync", "--auth=scram-sha-256", "--username=postgres", "--pwfile=password", str(data)]
-        subprocess.run([programs / "initdb", *initdb], check=True, stdout=subprocess.DEVNULL, **options)
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
-        settings = ["--listen_addresses=127.0.0.1", "--unix_socket_directories=", "--max_prepared_transactions=100"]
-        command = [programs / "postgres", "-D", data, f"--port={port}", *settings]
-        status = data / "postmaster.pid"
-        with running(
-            command, Path(folder, "log"), lambda: status.exists() and "ready" in status.read_text(), **options
-        ):
-            url = f"postgresql://postgres:{password}@127.0.0.1:{port}/postgres?sslmode=disable"
-            query(url, SCHEMA)
-            yield url
-
-
-@contextlib.contextmanager
-def coordinator(program: str) -> Iterator[str]:
-    with tempfile.TemporaryDirectory(prefix="pactum-python-") as folder:
-        ready = Path(folder, "ready")
-        command = [program, "dev", "--random-ports", "--data", Path(folder, "data"), "--ready-file", ready]
-        with running(command, Path(folder, "log"), ready.exists):
-            yield json.loads(ready.read_text())["public"]
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--pactum", default="pactum", help="the command pactum")
-    parser.add_argument("--postgres", type=Path, help="the folder of initdb and postgres (default: pg_config --bindir)")
     parser.add_argument("--rounds", type=int, default=7)
     options = parser.parse_args()
-    programs = options.postgres or Path(subprocess.check_output(["pg_config", "--bindir"], text=True).strip())
-    with postgres(programs) as first, postgres(programs) as second, coordinator(options.pactum) as address:
-        print("style    in flight    by hand        SDK   ratio: median (range)")
-        paid = 0
-        for style, opened in (("threads", with_threads), ("asyncio", with_asyncio)):
-            with opened([first, second], address) as ways:
-                paid += sum(compare(style, ways, in_flight, options.rounds) for in_flight in IN_FLIGHT)
-        for url, balance in ((first, -paid), (second, paid)):
-            found = query(url, "SELECT DISTINCT balance, (SELECT count(*) FROM pg_prepared_xacts) FROM accounts")
-            if found != [(balance, 0)]:
-                sys.exit(f"each balance should be {balance}, and no branch prepared; found: {found}")
-        print("All balances are right, and no branch is left prepared.")
+    banks = [start_bank(max(IN_FLIGHT)) for _ in range(2)]
+    coordinator = Coordinator(temporary_directory() / "coordinator.log", [options.pactum])
+    coordinator.start(f"--log=sqlite:{temporary_directory()}/log.db")
+
+    paid = 0
+    for style, opened in (("threads", with_threads), ("asyncio", with_asyncio)):
+        with opened([f"{bank.url}?sslmode=disable" for bank in banks], coordinator.url) as ways:
+            for in_flight in IN_FLIGHT:
+                # The first round opens connections, and starts threads.
+                by_hand, with_sdk = in_turns(partial(milliseconds, in_flight), ways, options.rounds, warm_up=1)
+                compare(f"{style}, {in_flight} in flight, the SDK to by hand", with_sdk, by_hand, unit="ms")
+                paid += len(ways) * (options.rounds + 1)
+
+    query = f"SELECT DISTINCT balance, (SELECT count(*) FROM pg_prepared_xacts) FROM accounts WHERE id <= {TRANSFERS}"
+    for bank, change in zip(banks, (-paid, paid), strict=True):
+        expect("each balance, and the prepared branches", bank.psql(query), f"{BALANCE + change}|0")
+    print("All balances are right, and no branch is left prepared.")
 
 
 if __name__ == "__main__":

@@ -22,7 +22,7 @@ has_worked = threading.Event()
 
 
 def step(name: str) -> None:
-    # `recover` runs all the time, so its trap waits for a prepared branch.
+    # The SDK calls `recover` periodically. Die there only if the store has a prepared branch.
     if name in trap and has_worked.is_set() and ("recover" not in name or Folder(Path(root)).branches()):
         os.kill(os.getpid(), signal.SIGKILL)
 

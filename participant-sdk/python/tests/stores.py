@@ -12,7 +12,7 @@ Change = tuple[str, int]
 
 
 class Folder:
-    """A key is a file, and a change sets it. There is no `fsync`, since no test cuts the power."""
+    """A store with a file for each key. A change sets one key. There is no `fsync`, since no test cuts the power."""
 
     def __init__(self, root: Path) -> None:
         self.root, self.staged = root, root / "staged"

@@ -23,7 +23,7 @@ from pactum.testing import StoreFault, check_store
 
 @pytest.fixture(autouse=True)
 def small_heap() -> Iterator[None]:
-    """The check collects garbage at each restart, which need not visit the objects of all other tests."""
+    """Hides the objects of other tests from the garbage collector, which `check_store` runs at each restart."""
     gc.freeze()
     yield
     gc.unfreeze()
@@ -114,7 +114,7 @@ FAULTS = {
 
 @pytest.mark.parametrize(
     ("fault", "flavour"),
-    # Only the faults that need an interruption are found in another way for each flavour.
+    # The check interrupts each flavour of store in its own way. So a fault that needs an interruption runs with all.
     [(fault, each) for fault in FAULTS for each in ((plain, Async, InThread) if "then" in fault else (plain,))],
 )
 def test_a_planted_fault_is_found(fault: str, flavour: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -146,7 +146,7 @@ def test_a_store_that_admits_one_process_passes(tmp_path: Path) -> None:
 
 
 def test_the_sqlite_store_of_the_readme_passes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    # A slow thread still has the exception of a crashed hook when the next copy starts. The hook's locks must be free.
+    # Keep the exception of each crashed hook alive, as a slow thread would. The hook's locks must be freed anyway.
     kept, set_exception = [], Future.set_exception
 
     def keep(future, error):

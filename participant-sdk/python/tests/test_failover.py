@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import copy
-import socket
 import threading
 from collections.abc import Iterator
 from typing import Any
 
 import psycopg
 import pytest
+from kit import Postgres, Proxy, free_port
 from psycopg.conninfo import make_conninfo
-from support import Coordinator, Database, Relay, add, agree, copy_of_the_server, eventually
+from support import Coordinator, Database, add, agree, copy_of_the_server, eventually
 from test_surroundings import commit, hosts, pooled
 
 import pactum
@@ -25,7 +25,7 @@ NAME = f"pactum:test:{0:032x}:{0:032x}:{0:016x}"
 @pytest.fixture
 def new(orders: Database) -> Iterator[Database]:
     """The same database at a standby."""
-    with copy_of_the_server(orders, kind="standby") as port:
+    with copy_of_the_server(orders, is_standby=True) as port:
         new = copy.copy(orders)
         new.url, new.port = orders.at(port), port
         yield new
@@ -44,13 +44,13 @@ def prepare(database: Database) -> types.Evidence:
 
 def test_a_former_primary_is_never_taken(coordinator: Coordinator, orders: Database, new: Database) -> None:
     promote(orders, new)
-    with Relay(new.port) as relay:
-        database = pactum.Postgres("orders", hosts(orders, orders.port, relay.port))
+    with Proxy(new.port) as proxy:
+        database = pactum.Postgres("orders", hosts(orders, orders.port, proxy.port))
         with pactum.connect(coordinator.url, databases=[database]):
             commit(database, "a")
             agree(new, new, ["a"])
-            relay.target = orders.port
-            relay.cut()
+            proxy.targets = [orders.port]
+            proxy.cut()
             with pytest.raises(pactum.Refused, match="former primary"):
                 database.check()
             with pytest.raises(pactum.Refused, match="former primary"):
@@ -62,7 +62,7 @@ def test_a_former_primary_is_never_taken(coordinator: Coordinator, orders: Datab
 def test_a_pool_at_a_former_primary_is_refused(
     coordinator: Coordinator, orders: Database, new: Database, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with Relay(orders.port) as old:
+    with Proxy(orders.port) as old:
         url = hosts(orders, old.port, new.port, target_session_attrs="read-write")
         with pooled(coordinator, url, url) as database:
             commit(database, "a")
@@ -75,7 +75,7 @@ def test_a_pool_at_a_former_primary_is_refused(
                 assert own.info.port == new.port
             with pytest.raises(pactum.Refused, match="stop the former primary"):
                 commit(database, "late")
-            old.__exit__()
+            old.close()
             commit(database, "b")
     assert (orders.keys(), orders.prepared(), new.keys()) == (["a"], [], ["a", "b"])
     assert [record.levelname for record in caplog.records if "two primaries" in record.message] == ["ERROR"]
@@ -110,9 +110,8 @@ def test_a_replacement_ends_an_unfinished_commit(
     (left,) = old.prepared("pactum:")
     orders.clear()
     ((system,),) = orders.run("select system_identifier from pg_control_system()")
-    options = "--max_prepared_transactions=10", "--listen_addresses=127.0.0.1", "--unix_socket_directories="
-    with copy_of_the_server(orders, *options, kind="empty") as port:
-        url = make_conninfo(orders.at(port), dbname="postgres")
+    with Postgres.empty("replacement") as replacement:
+        url = replacement.url
         with pytest.raises(HookError) as raised:
             pactum.Postgres("orders", url).commit(left.name, left.evidence, False)
         assert f"replaces=[{system}]" in short(raised.value)
@@ -147,22 +146,20 @@ def test_a_database_that_is_down_at_the_start_takes_part_later(
     coordinator: Coordinator, orders: Database, stock: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pactum._participant.SCAN_INTERVAL", 0.2)
-    with socket.socket() as closed:
-        closed.bind(("127.0.0.1", 0))
-        urls = [stock.at(closed.getsockname()[1])]
-        up = pactum.Postgres("orders", orders.url)
-        down = pactum.Postgres("stock", lambda: urls[-1])
-        with pytest.raises(psycopg.OperationalError):
-            pactum.connect(coordinator.url, databases=[down])
-        with pactum.connect(coordinator.url, databases=[down, up]) as connected:
-            commit(up, "a")
-            assert not connected.wait_for_recovery(0)
-            urls.append(stock.url)
-            assert connected.wait_for_recovery()
-            assert down._participant is not None
-            streams = down._participant.streams
-            eventually(lambda: all("stock" in stream._registered and stream.incarnation for stream in streams))
-            commit(down, "a")
+    urls = [stock.at(free_port())]
+    up = pactum.Postgres("orders", orders.url)
+    down = pactum.Postgres("stock", lambda: urls[-1])
+    with pytest.raises(psycopg.OperationalError):
+        pactum.connect(coordinator.url, databases=[down])
+    with pactum.connect(coordinator.url, databases=[down, up]) as connected:
+        commit(up, "a")
+        assert not connected.wait_for_recovery(0)
+        urls.append(stock.url)
+        assert connected.wait_for_recovery()
+        assert down._participant is not None
+        streams = down._participant.streams
+        eventually(lambda: all("stock" in stream._registered and stream.incarnation for stream in streams))
+        commit(down, "a")
     agree(orders, stock, ["a"])
     urls.append(make_conninfo(stock.url, user="nobody"))
     with pytest.raises(psycopg.OperationalError, match="nobody"):

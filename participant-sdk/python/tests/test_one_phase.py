@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -14,9 +13,18 @@ import psycopg
 import pytest
 import requests
 from conftest import Shop
+from kit import Proxy
 from psycopg.conninfo import make_conninfo
 from psycopg_pool import ConnectionPool
-from support import PATIENCE, SERVICE, Coordinator, Database, Process, Relay, add, call, eventually, free_address
+from support import (
+    PATIENCE,
+    Coordinator,
+    Database,
+    add,
+    call,
+    eventually,
+    start_service,
+)
 from test_idempotency import INSTALL
 from test_messages import COMMITTED, Script
 
@@ -51,7 +59,7 @@ def shop(coordinator: Coordinator, orders: Database, stock: Database) -> Iterato
 
 @pytest.fixture
 def script(shop: Shop) -> Iterator[Script]:
-    """The real coordinator aborts at the end. It must not hear of a commit that it has never asked for."""
+    """Lets the test play the coordinator for one branch. The real coordinator only aborts the transaction later."""
     with contextlib.suppress(InterruptedError), pactum.transaction(timeout=600) as tx:
         with shop.orders.begin() as order:
             add(order, "a")
@@ -80,7 +88,7 @@ def after_each_insert(database: Database, statement: str) -> None:
 
 @contextlib.contextmanager
 def held_commits(database: Database) -> Iterator[Callable[[str], None]]:
-    """Holds commits back after their markers. Yields a function that waits until a session waits for such a lock."""
+    """Blocks each commit after it has inserted its marker. Yields a function that waits for a session's wait event."""
     after_each_insert(database, "perform pg_advisory_xact_lock(1)")
     waits = "select 1 from pg_stat_activity where datname = current_database() and wait_event = %s"
     with psycopg.connect(database.url, autocommit=True) as holder:
@@ -194,13 +202,13 @@ def test_a_commit_with_a_warning_is_unknown(script: Script, orders: Database) ->
 
 
 def test_the_answer_to_a_running_commit_is_lost(coordinator: Coordinator, orders: Database) -> None:
-    with Relay(orders.port) as relay, ThreadPoolExecutor() as threads:
-        database = pactum.Postgres("orders", orders.at(relay.port), one_phase=True)
+    with Proxy(orders.port) as proxy, ThreadPoolExecutor() as threads:
+        database = pactum.Postgres("orders", orders.at(proxy.port), one_phase=True)
         with pactum.connect(coordinator.url, databases=[database]):
             with held_commits(orders) as wait_for:
                 writing = threads.submit(write, database, "a")
                 wait_for("advisory")
-                relay.cut()
+                proxy.cut()
                 wait_for("transactionid")
                 with pytest.raises(pactum.Refused, match="another transaction"):
                     pactum.Postgres("orders", orders.url).forget_markers_older_than(0)
@@ -213,13 +221,13 @@ def test_another_process_answers_after_a_kill(
     shop: Shop, coordinator: Coordinator, orders: Database, monkeypatch: pytest.MonkeyPatch, trap: str, keys: list[str]
 ) -> None:
     def ignore_once(*_: Any) -> None:
-        """Version 0.3.0 does not answer, so the coordinator must ask again."""
+        """Ignores the coordinator's first question, as version 0.3.0 does. The coordinator must then ask again."""
         monkeypatch.undo()
 
     monkeypatch.setenv("ONE_PHASE", "1")
     monkeypatch.setattr(shop.pactum._participant, "_settle", ignore_once)
-    command = [sys.executable, SERVICE, "flask", free_address(), coordinator.url, "orders", orders.url, trap]
-    with Process(*command) as service, pactum.carry(requests.Session()) as client:
+    service = start_service("flask", coordinator, "orders", orders, trap)
+    with service, pactum.carry(requests.Session()) as client:
         with contextlib.nullcontext() if keys else pytest.raises(pactum.Aborted), pactum.transaction(timeout=PATIENCE):
             client.post(f"http://{service.address}/a").raise_for_status()
         assert service.wait() == -9

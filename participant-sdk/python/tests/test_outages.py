@@ -1,4 +1,4 @@
-"""No request queues behind a part that is down. Without that, these would wait for their long timeouts."""
+"""Requests fail at once if they need a part that is down. If they did not, these tests would time out."""
 
 from __future__ import annotations
 
@@ -10,8 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
+from kit import Proxy
 from psycopg_pool import ConnectionPool
-from support import PATIENCE, Coordinator, Database, Relay, add, agree, eventually
+from support import PATIENCE, Coordinator, Database, add, agree, eventually
 
 import pactum
 
@@ -19,16 +20,16 @@ DOWN = "stock is down"
 
 
 @contextlib.contextmanager
-def silent(relay: Relay) -> Iterator[None]:
-    """Neither open connections nor new ones get an answer."""
+def silent(proxy: Proxy) -> Iterator[None]:
+    """During the block, no connection through the proxy gets an answer, whether it is open already or new."""
     with socket.create_server(("127.0.0.1", 0)) as nobody:
-        usual, relay.target = relay.target, nobody.getsockname()[1]
-        relay.silence()
+        usual, proxy.targets = proxy.targets, [nobody.getsockname()[1]]
+        proxy.silence()
         try:
             yield
         finally:
-            relay.target = usual
-            relay.cut()
+            proxy.targets = usual
+            proxy.cut()
 
 
 def test_a_silent_database_fails_only_its_requests(
@@ -38,12 +39,12 @@ def test_a_silent_database_fails_only_its_requests(
         with pactum.transaction(join=False), away.begin():
             pass
 
-    with Relay(stock.port) as relay, ConnectionPool(stock.at(relay.port), min_size=1, open=True) as pool:
-        well, away = pactum.Postgres("orders", orders.url), pactum.Postgres("stock", stock.at(relay.port), pool=pool)
+    with Proxy(stock.port) as proxy, ConnectionPool(stock.at(proxy.port), min_size=1, open=True) as pool:
+        well, away = pactum.Postgres("orders", orders.url), pactum.Postgres("stock", stock.at(proxy.port), pool=pool)
         with pactum.connect(own_coordinator.url, databases=[well, away]):
             with contextlib.ExitStack() as outage:
                 with pytest.raises((psycopg.Error, pactum.Aborted)), pactum.transaction(), away.begin() as held:
-                    outage.enter_context(silent(relay))
+                    outage.enter_context(silent(proxy))
                     with pytest.raises(psycopg.OperationalError, match=DOWN):
                         wait_for_pool()
                     add(held, "lost")
@@ -64,11 +65,11 @@ def test_a_silent_database_fails_only_its_requests(
 def test_a_statement_at_a_silent_database_ends(own_coordinator: Coordinator, stock: Database) -> None:
     async def work() -> None:
         async with pactum.transaction(timeout=PATIENCE), away.begin() as connection:
-            with silent(relay):
+            with silent(proxy):
                 await asyncio.wait_for(connection.execute("select 1"), PATIENCE)
 
-    with Relay(stock.port) as relay:
-        away = pactum.Postgres("stock", stock.at(relay.port))
+    with Proxy(stock.port) as proxy:
+        away = pactum.Postgres("stock", stock.at(proxy.port))
         with pactum.connect(own_coordinator.url, databases=[away]), pytest.raises(psycopg.OperationalError, match=DOWN):
             asyncio.run(work())
 
@@ -89,7 +90,7 @@ def test_nothing_waits_for_coordinators_that_are_gone(
         for _ in range(2):
             with pytest.raises(pactum.Refused, match="no coordinator"), pactum.transaction(timeout=PATIENCE):
                 pass
-            # The second request makes no pause.
+            # The second request must fail without a backoff, so remove the function that a backoff would call.
             monkeypatch.delattr("pactum._coordinators.jitter", raising=False)
 
 

@@ -14,7 +14,20 @@ import httpx
 import pytest
 import requests
 from conftest import Shop
-from support import IS_FULL, PATIENCE, ROLE, SERVICE, Coordinator, Database, Process, add, agree, call, free_address
+from kit import IS_FULL
+from support import (
+    PATIENCE,
+    ROLE,
+    SERVICE,
+    Coordinator,
+    Database,
+    Process,
+    add,
+    agree,
+    call,
+    free_address,
+    start_service,
+)
 
 import pactum
 
@@ -36,10 +49,9 @@ def application(coordinator: Coordinator) -> Iterator[None]:
 
 @pytest.mark.usefixtures("application")
 def test_flask_and_fastapi_commit_together(coordinator: Coordinator, orders: Database, stock: Database) -> None:
-    service = [sys.executable, SERVICE]
     with (
-        Process(*service, "flask", free_address(), coordinator.url, "orders", orders.url) as flask,
-        Process(*service, "fastapi", free_address(), coordinator.url, "stock", stock.url) as fastapi,
+        start_service("flask", coordinator, "orders", orders) as flask,
+        start_service("fastapi", coordinator, "stock", stock) as fastapi,
         pactum.carry(requests.Session()) as session,
         pactum.carry(httpx.Client(timeout=PATIENCE)) as client,
     ):
@@ -82,7 +94,7 @@ def test_flask_and_fastapi_commit_together(coordinator: Coordinator, orders: Dat
 @pytest.mark.parametrize("kind", ["fastapi", "fastapi-with-middleware"])
 def test_the_response_waits_for_a_dependency(kind: str, coordinator: Coordinator, stock: Database) -> None:
     with (
-        Process(sys.executable, SERVICE, kind, free_address(), coordinator.url, "stock", stock.url) as service,
+        start_service(kind, coordinator, "stock", stock) as service,
         pactum.carry(httpx.Client(timeout=PATIENCE)) as client,
     ):
         for path in ("dependency", "empty", "joined", "streamed"):
@@ -99,7 +111,7 @@ def test_the_response_waits_for_a_dependency(kind: str, coordinator: Coordinator
 @pytest.mark.parametrize("kind", ["flask", "fastapi"])
 def test_a_request_that_fails_takes_its_work_along(kind: str, coordinator: Coordinator, stock: Database) -> None:
     with (
-        Process(sys.executable, SERVICE, kind, free_address(), coordinator.url, "stock", stock.url) as service,
+        start_service(kind, coordinator, "stock", stock) as service,
         pactum.carry(requests.Session()) as session,
     ):
         with pytest.raises(pactum.Aborted, match="the request failed"), pactum.transaction():

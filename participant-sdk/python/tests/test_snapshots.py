@@ -14,8 +14,9 @@ import grpc
 import psycopg
 import pytest
 from conftest import Shop
+from kit import IS_FULL
 from psycopg_pool import AsyncConnectionPool, ConnectionPool
-from support import IS_FULL, PATIENCE, STANDBY, Coordinator, Database, add, eventually, free_address
+from support import PATIENCE, STANDBY, Coordinator, Database, add, eventually, free_address
 
 import pactum
 from pactum.v1 import snapshots_pb2 as s

@@ -7,7 +7,8 @@ import random
 
 import psycopg
 import pytest
-from support import IS_FULL, Database, add
+from kit import IS_FULL
+from support import Database, add
 
 import pactum
 from pactum._statements import ending

@@ -10,11 +10,20 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import requests
 from conftest import Shop
-from support import PATIENCE, SERVICE, Coordinator, Database, Process, add, agree, eventually, free_address
+from support import (
+    PATIENCE,
+    Coordinator,
+    Database,
+    Process,
+    add,
+    agree,
+    eventually,
+    start_service,
+)
 
 import pactum
 
-#: How long a caller works on after the service was told to stop.
+#: For so many seconds, the caller keeps its transaction open after the service was told to stop.
 WORKS_ON = 0.7
 
 WORKER = """
@@ -58,7 +67,7 @@ def test_a_worker_ends_after_its_caller_has_committed(how: str, coordinator: Coo
 
 @pytest.mark.parametrize("kind", ["flask", "fastapi"])
 def test_sigterm_after_the_answer_fails_no_caller(kind: str, coordinator: Coordinator, stock: Database) -> None:
-    with Process(sys.executable, SERVICE, kind, free_address(), coordinator.url, "stock", stock.url) as service:
+    with start_service(kind, coordinator, "stock", stock) as service:
         with pactum.connect(coordinator.url), pactum.carry(requests.Session()) as session, pactum.transaction():
             session.post(f"http://{service.address}/a").raise_for_status()
             service.terminate()

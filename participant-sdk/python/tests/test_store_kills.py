@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 import requests
+from kit import IS_FULL
 from stores import Change, Folder
-from support import IS_FULL, Coordinator, Database, Process, eventually
+from support import Coordinator, Database, Process, eventually
 
 import pactum
 

@@ -38,7 +38,7 @@ class Site:
         self.hooks.prepare.reset_mock()
 
     def sell(self, key: str, number: int = 1) -> None:
-        """The store comes first, so it commits after the database has freed its lock."""
+        """Uses the store first. Branches commit in reverse order, so the store commits after the database."""
         with pactum.transaction():
             self.files.add((key, number))
             with self.orders.begin() as order:

@@ -6,7 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from conftest import Shop
-from support import IS_FULL, Coordinator, Database, add
+from kit import IS_FULL
+from support import Coordinator, Database, add
 
 import pactum
 from pactum._client import _warn_once_of_lax_mode

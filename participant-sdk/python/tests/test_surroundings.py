@@ -17,24 +17,24 @@ import psycopg
 import pytest
 import requests
 from conftest import Shop
+from kit import Proxy
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg_pool import ConnectionPool
 from support import (
     PATIENCE,
     ROLE,
-    SERVICE,
     SESSION_POOLER,
     STANDBY,
     TRANSACTION_POOLER,
     Coordinator,
     Database,
     Process,
-    Relay,
     add,
     agree,
     copy_of_the_server,
     eventually,
     free_address,
+    start_service,
 )
 
 import pactum
@@ -214,29 +214,29 @@ def test_a_switchover(coordinator: Coordinator, orders: Database, monkeypatch: p
 
     def end_on_the_standby(*arguments: Any) -> Any:
         monkeypatch.undo()
-        relay.target = STANDBY
-        relay.cut()
+        proxy.targets = [STANDBY]
+        proxy.cut()
         try:
             with contextlib.suppress(psycopg.Error):
                 database.commit(*arguments)
             return database.commit(*arguments)
         finally:
-            relay.target = orders.port
+            proxy.targets = [orders.port]
 
     wait_for_the_standby(orders)
-    with Relay(orders.port) as relay, pooled(coordinator, orders.at(relay.port), orders.at(relay.port)) as database:
+    with Proxy(orders.port) as proxy, pooled(coordinator, orders.at(proxy.port), orders.at(proxy.port)) as database:
         monkeypatch.setattr(database, "commit", end_on_the_standby)
         commit(database, "a")
         agree(orders, orders, ["a"])
         # The pool's connection is dead.
         commit(database, "b")
-        relay.target = STANDBY
-        relay.cut()
+        proxy.targets = [STANDBY]
+        proxy.cut()
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
             commit(database, "c")
         # Now it leads to the standby.
         database._pool.wait(PATIENCE)
-        relay.target = orders.port
+        proxy.targets = [orders.port]
         commit(database, "d")
         agree(orders, orders, ["a", "b", "d"])
 
@@ -283,23 +283,23 @@ def test_the_host_that_worked_last_is_tried_first(
 
     ways = {"own": own, "branch": branch, "async_branch": lambda: asyncio.run(in_a_loop())}
     wait_for_the_standby(orders)
-    with Relay(orders.port) as first:
+    with Proxy(orders.port) as first:
         database = pactum.Postgres("orders", hosts(orders, first.port, orders.port))
         # Nothing connects in the background.
         monkeypatch.setattr(database, "prepared", lambda _: [])
         monkeypatch.setattr(database, "abort", lambda *_: BRANCH_OUTCOME_ABORTED)
         with pactum.connect(coordinator.url, databases=[database]):
             assert branch() == first.port
-            first.target = STANDBY
+            first.targets = [STANDBY]
             assert ways[finder]() == orders.port
-            first.target = orders.port
+            first.targets = [orders.port]
             assert [way() for way in ways.values()] == [orders.port] * 3
 
 
 def test_a_firewall_drops_idle_connections(coordinator: Coordinator, orders: Database) -> None:
-    with Relay(orders.port) as relay, pooled(coordinator, orders.at(relay.port), orders.at(relay.port), 2) as database:
+    with Proxy(orders.port) as proxy, pooled(coordinator, orders.at(proxy.port), orders.at(proxy.port), 2) as database:
         commit(database, "a")
-        relay.silence()
+        proxy.silence()
         commit(database, "b")
         agree(orders, orders, ["a", "b"])
 
@@ -356,8 +356,8 @@ def python(program: str, *arguments: str) -> str:
 @pytest.mark.parametrize("then", ["", "assert connected.wait_for_recovery(60); os._exit(0)"])
 def test_a_short_program_ends_what_it_finds(then: str, own_coordinator: Coordinator, orders: Database) -> None:
     url = own_coordinator.url
-    service = [sys.executable, SERVICE, "flask", free_address(), url, "orders", orders.url]
-    with pactum.connect(url), Process(*service, "prepared") as dies, pactum.carry(requests.Session()) as session:
+    dies = start_service("flask", own_coordinator, "orders", orders, "prepared")
+    with pactum.connect(url), dies, pactum.carry(requests.Session()) as session:
         with pytest.raises(pactum.Aborted), pactum.transaction():
             session.post(f"http://{dies.address}/a").raise_for_status()
     assert orders.prepared()

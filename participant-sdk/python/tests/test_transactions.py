@@ -16,9 +16,10 @@ from urllib.parse import quote
 import psycopg
 import pytest
 from conftest import Shop
+from kit import free_port
 from psycopg.rows import dict_row
 from psycopg_pool import AsyncConnectionPool, ConnectionPool
-from support import PATIENCE, Coordinator, Database, add, agree, eventually, free_address, unguarded
+from support import PATIENCE, Coordinator, Database, add, agree, eventually, unguarded
 
 import pactum
 from pactum._session import Session
@@ -381,7 +382,7 @@ def test_a_database_that_cannot_be_reached_aborts(shop: Shop, orders: Database, 
     """Also if the application ignores that."""
     with pactum.transaction(), shop.stock.begin():
         pass
-    shop.stock.own._given = lambda: stock.at(int(free_address().split(":")[1]))
+    shop.stock.own._given = lambda: stock.at(free_port())
     with pytest.raises(pactum.Aborted, match="stock: its work failed with OperationalError"), pactum.transaction():
         with shop.orders.begin() as order:
             add(order, "a")

@@ -35,7 +35,7 @@ class Sale:
         self.thread = ThreadPoolExecutor(1)
 
     def hold(self, database: pactum.Postgres, *, until_awaited: bool = True) -> None:
-        """Runs the sale up to its commit in this database."""
+        """Starts the sale, and blocks it just before it commits in this database."""
         has_arrived, commit, pause = threading.Event(), database.commit, CatchUp._pause
 
         def held(*args: Any) -> Any:
@@ -370,7 +370,7 @@ def test_a_listed_branch_with_visible_rows_is_not_reported_as_prepared(
     sale.hold(sale.orders)
     assert len(examine(sale.orders, "pactum:", Examine(limit=9)).findings) == 1
 
-    # The server cannot be stopped in the middle of a commit, so the listed branch gets a committed xid.
+    # A test cannot pause PostgreSQL in the middle of a commit. Fake that state: list the branch with a committed xid.
     (listed,) = sale.orders.prepared("pactum:")
     ((listed.evidence.execution,),) = orders.run("select pg_current_xact_id()::text")
     other = pactum.Postgres("orders", orders.url)

@@ -1,4 +1,4 @@
-"""What a dependency passes to a block."""
+"""A block refuses an argument that belongs to another open session, such as an object from a FastAPI dependency."""
 
 import asyncio
 

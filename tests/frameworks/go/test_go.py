@@ -3,8 +3,8 @@
 import threading
 
 import pytest
-from gateway_stage import processes
-from stage import value
+from kit import LIMIT, until
+from kit.sql import value
 from steps import RAISE, atomic, both, both_now, call, caught, fails, hook, insert, note, repeat, sql, write
 
 
@@ -13,7 +13,7 @@ def op(name, *steps, **fields):
 
 
 def begin(*steps):
-    """A Tx in `orders`, without a nested block around it."""
+    """Returns a step that opens a Go `Tx` in `orders` directly, without a nested block around it."""
     return op("begin", *steps, db="orders")
 
 
@@ -66,7 +66,7 @@ def test_goroutines_share_one_branch_in_each_database(app, stage):
 
 def test_a_statement_that_still_runs_aborts_its_block(app, stage):
     sleepers = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
-    started = stage.visit(lambda: processes.wait_until(lambda: value(stage.direct["log"], sleepers), "no statement"))
+    started = stage.visit(lambda: until("the statement runs", lambda: value(stage.direct["log"], sleepers)))
     with fails("ended before"):
         app.run(atomic(*both(1), op("spawn", sql("stock", "SELECT pg_sleep(20)")), started))
 
@@ -86,7 +86,7 @@ def test_a_cancellation_counts_only_before_the_commit(app, stage):
     with fails("cancel"):
         app.run(op("cancellable", atomic(*both(1), op("cancel"))))
 
-    meeting = threading.Barrier(2, timeout=processes.LIMIT)
+    meeting = threading.Barrier(2, timeout=LIMIT)
     stage.once_before("stock", "COMMIT PREPARED", lambda: (meeting.wait(), meeting.wait()))
     cancel = op("spawn", stage.visit(meeting.wait), op("cancel"), stage.visit(meeting.wait))
     sale = atomic(*both(2), hook(op("panic")), hook(write("orders", 3), note("hook")))

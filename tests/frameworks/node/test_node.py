@@ -2,7 +2,7 @@
 
 import pytest
 from clients import built
-from gateway_stage import ENVIRONMENT, processes
+from kit import INHERITED, run
 
 
 @pytest.mark.only("node:knex")
@@ -12,4 +12,4 @@ def test_the_hazards_of_javascript(app, stage):
         "SERVER_PORT": str(stage.server.port),
         "CERTIFICATE": str(stage.folder / "cert.pem"),
     }
-    processes.run(["node", "--test-reporter=spec", built("node") / "dist/hazards.mjs"], env=ENVIRONMENT | variables)
+    run(["node", "--test-reporter=spec", built("node") / "dist/hazards.mjs"], env=INHERITED | variables)

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 from clients import Driver
-from stage import value
+from kit.sql import value
 from steps import (
     DATABASES,
     RAISE,
@@ -189,7 +189,7 @@ def test_the_second_level_cache_gets_only_committed_rows(variant, stage, context
     with Driver(variant, stage, CACHE="1") as cached:
         cached.run(atomic(insert("orders", 2), step("change", db="stock", n=2)))
 
-        # A change behind Hibernate's back shows that the cache is in use.
+        # Change the row directly. Hibernate must still see the old value, which proves that its cache is on.
         stage.direct["stock"].execute("UPDATE notes SET n = 3")
         assert cached.run(find) == ["2"]
 

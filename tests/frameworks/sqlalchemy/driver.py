@@ -55,7 +55,7 @@ def wait(result):
 
 
 def native(function, *arguments):
-    """Returns the kind of function that the variant's package takes."""
+    """Adapts a blocking function to this variant: with asyncio, the package needs a coroutine function."""
     return partial(greenlet_spawn, function, *arguments) if IS_ASYNC else partial(function, *arguments)
 
 
@@ -79,7 +79,7 @@ class Program:
         self.notes, self.tasks, self.kept = [], [], {}
 
     def run(self, steps, sessions, result=None):
-        """`sessions` has SQLAlchemy's own sessions, and is None in a block."""
+        """Runs steps. Outside a block of Pactum, `sessions` has plain SQLAlchemy sessions. Inside, it is None."""
         for step in steps:
             self.step(step, sessions)
         return result

@@ -4,8 +4,8 @@ import threading
 
 import pytest
 from clients import Driver
-from gateway_stage import processes
-from stage import value
+from kit import LIMIT, until
+from kit.sql import value
 from steps import (
     RAISE,
     atomic,
@@ -162,14 +162,14 @@ def test_a_running_statement_prevents_the_commit(app, stage):
 
     sleep = step("spawn", caught(sql("stock", "SELECT 1 FROM pg_sleep(25)")))
     with fails("still running"):
-        app.run(atomic(*both_now(1), sleep, stage.visit(lambda: processes.wait_until(is_sleeping, "no statement"))))
+        app.run(atomic(*both_now(1), sleep, stage.visit(lambda: until("the statement runs", is_sleeping))))
 
 
 @with_asyncio
 def test_a_cancelled_commit_has_a_receipt(app, stage):
     is_committing, is_cancelled = threading.Event(), threading.Event()
-    stage.once_before("stock", "COMMIT PREPARED", lambda: is_committing.set() or is_cancelled.wait(processes.LIMIT))
-    cancel = stage.visit(lambda: is_committing.wait(processes.LIMIT)), step("cancel"), stage.visit(is_cancelled.set)
+    stage.once_before("stock", "COMMIT PREPARED", lambda: is_committing.set() or is_cancelled.wait(LIMIT))
+    cancel = stage.visit(lambda: is_committing.wait(LIMIT)), step("cancel"), stage.visit(is_cancelled.set)
 
     with fails("OutcomeUnknown") as failure:
         app.run(step("spawn", atomic(*both_now(1))), *cancel, step("gather"))

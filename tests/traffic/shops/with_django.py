@@ -49,7 +49,7 @@ def view(_request: HttpRequest, mode: str, number: int, steps: str) -> HttpRespo
 
 
 def connect() -> None:
-    """Opens the thread's connections, which a site has after its first minutes."""
+    """Opens this thread's connections in advance, as in a site that has been running for a while."""
     for connection in connections.all():
         connection.ensure_connection()
 

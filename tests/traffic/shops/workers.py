@@ -21,7 +21,7 @@ def serve(application: Callable[..., Iterable[bytes]], start_thread: Callable[[]
     server.setup_environ()
     server.set_app(application)
 
-    # The signal's number stays in the pipe, where each thread sees it.
+    # A signal writes its number to this pipe. No thread reads it, so the pipe wakes up all of them.
     stopped, stop = os.pipe2(os.O_NONBLOCK)
     signal.set_wakeup_fd(stop)
     for number in (signal.SIGTERM, signal.SIGUSR1):

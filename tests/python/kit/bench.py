@@ -1,0 +1,52 @@
+"""The driver of the benchmarks. It measures systems in short rounds, and compares them round by round."""
+
+import statistics
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
+
+from .processes import say
+from .waiting import T
+
+Side = TypeVar("Side")
+
+
+def in_turns(measure: Callable[[Side], T], sides: Sequence[Side], rounds: int, warm_up: int = 0) -> list[list[T]]:
+    """Measures each side once in each round. Returns a list of results for each side, without the `warm_up` rounds.
+
+    Every other round has the opposite order, so that a drift of the machine affects all sides alike.
+    """
+    results: list[list[T]] = [[] for _ in sides]
+    for number in range(warm_up + rounds):
+        for side, own in list(zip(sides, results, strict=True))[:: -1 if number % 2 else 1]:
+            own.append(measure(side))
+    return [own[warm_up:] for own in results]
+
+
+def spread(figures: Sequence[float]) -> tuple[float, float, float]:
+    """Returns the median, the least and the greatest figure."""
+    return statistics.median(figures), min(figures), max(figures)
+
+
+def compare(
+    what: str, ours: Sequence[float], theirs: Sequence[float], goal: float = 0, unit: str = "per second"
+) -> float:
+    """Prints the ratios of two sides in each round, and returns their median. A median below `goal` is reported."""
+    ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
+    ratio, least, greatest = spread(ratios)
+    low, _, high = statistics.quantiles(ratios * 2 if len(ratios) == 1 else ratios, method="inclusive")
+
+    medians = f"{statistics.median(ours):.5g} and {statistics.median(theirs):.5g} {unit}"
+    say(f"{what}: {ratio:.2f} ({least:.2f} to {greatest:.2f}, quartiles {low:.2f} and {high:.2f}); {medians}")
+    if ratio < goal:
+        say(f"goal missed: {what}: {ratio:.3f} of {goal}")
+    return ratio
+
+
+def seconds_of_clients(client: Callable[[T], object], work: Sequence[T]) -> float:
+    """Runs a client in a thread for each piece of work, all at once. Returns the seconds until all have ended."""
+    with ThreadPoolExecutor(len(work)) as threads:
+        began = time.monotonic()
+        list(threads.map(client, work))
+        return time.monotonic() - began

@@ -1,0 +1,205 @@
+"""Runs child processes. Those that still run when the program ends are stopped."""
+
+import contextlib
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
+
+from .resources import cleanup, uninterrupted
+from .waiting import LIMIT, Failure, T, until
+
+Command = Sequence[str | Path]
+Self = TypeVar("Self", bound="Process")
+
+#: The top of the repository.
+ROOT = Path(__file__).resolve().parents[3]
+
+#: Whether tests make all their repetitions, as in tests/full.
+IS_FULL = os.environ.get("PACTUM_SCALE") == "full"
+
+#: The variables of a `Process`. They leave out the user's settings, which could point a server at other servers.
+ENVIRONMENT = {name: value for name, value in os.environ.items() if name.startswith(("PYTHON", "LD_", "TMPDIR"))}
+ENVIRONMENT |= {"PATH": f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin", "LC_ALL": "C", "TZ": "UTC"}
+
+#: The variables for tools that need the user's settings, such as Maven. Those of Pactum and PostgreSQL are left out.
+INHERITED = {name: value for name, value in os.environ.items() if not name.startswith(("PACTUM", "PG"))}
+
+
+def say(text: object) -> None:
+    """Prints progress to stderr. A check's stdout is reserved for its counters."""
+    print(text, file=sys.stderr, flush=True)
+
+
+class Answer(NamedTuple):
+    """The exit code and the output of a program that has ended."""
+
+    code: int
+    stdout: str
+    stderr: str
+
+    @property
+    def text(self) -> str:
+        return self.stdout + self.stderr
+
+
+def attempt(command: Command, input: str = "", **options: Any) -> Answer:
+    """Runs a program to its end. The options are those of `subprocess.run`."""
+    ended = subprocess.run(command, input=input, capture_output=True, text=True, **{"env": INHERITED, **options})
+    return Answer(ended.returncode, ended.stdout, ended.stderr)
+
+
+def run(command: Command, **options: Any) -> str:
+    """Runs a program that must succeed, and returns its stdout."""
+    answer = attempt(command, **options)
+    if answer.code != 0:
+        raise Failure(f"{Path(command[0]).name} exits with {answer.code}:\n{answer.text}")
+    return answer.stdout.strip()
+
+
+class Process:
+    """A child process that can be started, stopped and started again. A `with` block kills it at the end.
+
+    * `output` is the file to which the process appends what it prints. The default is this program's stderr.
+    * `ready` is a port on which the process listens, or a text that it writes to `output`, once it has started.
+      That may take `ready_within` seconds.
+    * With `talks`, stdin and stdout are pipes for `tell` and `hear`.
+    * `last_signal` is sent if the process still runs when this program ends.
+    * The other options are those of `subprocess.Popen`.
+    """
+
+    def __init__(
+        self,
+        command: Command,
+        output: Path | None = None,
+        *,
+        ready: int | str | None = None,
+        ready_within: float = LIMIT,
+        talks: bool = False,
+        last_signal: int = signal.SIGKILL,
+        **options: Any,
+    ) -> None:
+        self.command, self.output, self.options = command, output, {"env": ENVIRONMENT, "text": True, **options}
+        self.name = Path(output or command[0]).stem
+        self.arguments: Sequence[str] = ()
+        self._ready, self._ready_within, self._last_signal = ready, ready_within, last_signal
+        if talks:
+            self.options |= {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+
+    def start(self: Self, *arguments: str) -> Self:
+        """Starts the process, and waits until it has started. Without arguments, those of the last start are used."""
+        self.spawn(*(arguments or self.arguments))
+        self.wait_started()
+        return self
+
+    def spawn(self, *arguments: str) -> None:
+        """Starts the process without waiting. It gets its own process group, so Ctrl-C reaches only this program."""
+        self.arguments = arguments
+        with self.output.open("a") if self.output else contextlib.nullcontext() as output, uninterrupted():
+            self._earlier_output = output.tell() if output else 0
+            options: Any = {"stdin": subprocess.DEVNULL, "stdout": output or 2, "stderr": output, **self.options}
+            self.process: subprocess.Popen[str] = subprocess.Popen(
+                self.command_line(), start_new_session=True, **options
+            )
+            cleanup.callback(_end, self.process, self._last_signal)
+
+    def command_line(self) -> Command:
+        return [*self.command, *self.arguments]
+
+    def wait_started(self) -> None:
+        if isinstance(ready := self._ready, int):
+            self.until(f"{self.name} listens", lambda: _listens(ready), within=self._ready_within)
+        elif ready:
+            self.until(f"{self.name} says {ready!r}", lambda: ready in self.printed(), within=self._ready_within)
+
+    def until(self, what: str, look: Callable[[], T], is_right: Callable[[T], object] = bool, **options: Any) -> T:
+        """Like the function `until`, but fails at once if the process has ended."""
+
+        def look_while_it_runs() -> T:
+            if self.process.poll() is not None:
+                raise Failure(f"{self.name} has ended with {self.process.returncode}:\n{self.printed()[-2000:]}")
+            return look()
+
+        return until(what, look_while_it_runs, is_right, **options)
+
+    def printed(self) -> str:
+        """What the process has written to `output` since its last start."""
+        return self.output.read_bytes()[self._earlier_output :].decode(errors="replace") if self.output else ""
+
+    def tell(self, line: str) -> None:
+        # If the process has ended, the next `hear` reports that with its output.
+        with contextlib.suppress(BrokenPipeError):
+            print(line, file=self.process.stdin, flush=True)
+
+    def hear(self, within: float = LIMIT) -> str:
+        """Returns the next line of stdout. A process that stays silent for too long is killed."""
+        assert self.process.stdout
+        limit = threading.Timer(within, self.kill)
+        limit.start()
+        try:
+            line: str = self.process.stdout.readline()
+        finally:
+            limit.cancel()
+
+        if not line:
+            raise Failure(f"{self.name} has ended or was silent for {within} s:\n{self.printed()[-2000:]}")
+        return line.strip()
+
+    def close_input(self) -> None:
+        assert self.process.stdin
+        self.process.stdin.close()
+
+    def wait(self) -> int:
+        """Waits until the process ends by itself, and returns its exit code."""
+        return self.process.wait(LIMIT)
+
+    def end(self, how: int) -> None:
+        """Sends a signal to the process and its group, and waits for its end. Does nothing if it has ended."""
+        _end(self.process, how)
+
+    def stop(self, how: int = signal.SIGTERM) -> None:
+        """Like `end`, but the process must exit with the code 0."""
+        self.end(how)
+        assert self.process.returncode == 0, f"{self.name} has stopped with {self.process.returncode}"
+
+    def kill(self) -> None:
+        self.end(signal.SIGKILL)
+
+    def freeze(self) -> None:
+        """Pauses the process. Its connections stay open, but it answers nothing."""
+        self.process.send_signal(signal.SIGSTOP)
+        # The threads of the process may go on for a moment after the signal.
+        os.waitpid(self.process.pid, os.WUNTRACED)
+
+    def __enter__(self: Self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.end(self._last_signal)
+
+
+def start(command: Command, output: Path | None = None, **options: Any) -> Process:
+    """Makes a `Process` and starts it."""
+    return Process(command, output, **options).start()
+
+
+def _end(process: "subprocess.Popen[str]", how: int) -> None:
+    for number in (how, signal.SIGKILL):
+        if process.poll() is None:
+            os.killpg(process.pid, number)
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(LIMIT)
+
+    for pipe in filter(None, (process.stdin, process.stdout)):
+        with contextlib.suppress(BrokenPipeError):
+            pipe.close()
+
+
+def _listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0

@@ -1,0 +1,162 @@
+"""A TCP proxy with which tests balance, delay, silence and cut connections."""
+
+import itertools
+import re
+import socket
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+
+from .waiting import until
+
+#: Gets the database of a connection to PostgreSQL without TLS, and a piece of its data. The piece waits meanwhile.
+Hook = Callable[[str, bytes], object]
+
+
+@dataclass(eq=False)
+class _Link:
+    """One connection through the proxy. `ends` has the client's socket, and then the server's."""
+
+    ends: list[socket.socket]
+    database: str = ""
+    is_silent: bool = False
+    awaits_answer: bool = False
+
+
+class Proxy:
+    """Listens on `port`, and leads each connection to a port in `targets`. A `with` block closes it at the end.
+
+    Connections try the targets from the front and from the back in turn, and take the first target that accepts.
+    """
+
+    def __init__(self, *targets: int) -> None:
+        self.targets = list(targets)
+        self.before_request: Hook | None = None
+        self.before_answer: Hook | None = None
+        #: A round trip is everything that a client sends until the server answers.
+        self.round_trips = 0
+
+        self._links: set[_Link] = set()
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self.port: int = self._listener.getsockname()[1]
+        self._acceptor = _in_background(self._accept)
+
+    def silence(self) -> None:
+        """From now on, the connections that are open now drop all data, as behind a firewall."""
+        for link in list(self._links):
+            link.is_silent = True
+
+    def cut(self) -> None:
+        """Ends the connections that are open now."""
+        for end in [end for link in list(self._links) for end in link.ends]:
+            with suppress(OSError):
+                end.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        """Ends all connections, and refuses new ones."""
+        # A connection that is just being accepted must be cut too, or its client would wait for ever.
+        with suppress(OSError):
+            self._listener.shutdown(socket.SHUT_RDWR)
+            self._acceptor.join()
+        self._listener.close()
+        self.cut()
+
+    def __enter__(self) -> "Proxy":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _accept(self) -> None:
+        with suppress(OSError):
+            for turn in itertools.count():
+                self._links.add(link := _Link([self._listener.accept()[0]]))
+                _in_background(self._serve, link, self.targets[:: 1 if turn % 2 else -1])
+
+    def _serve(self, link: _Link, targets: list[int]) -> None:
+        with suppress(OSError), link.ends[0] as client, _connect(targets) as server:
+            link.ends.append(server)
+            answers = _in_background(self._forward, link, server, client)
+            self._forward(link, client, server)
+            answers.join()
+        self._links.discard(link)
+
+    def _forward(self, link: _Link, source: socket.socket, target: socket.socket) -> None:
+        is_request = source is link.ends[0]
+        with suppress(OSError):
+            target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while piece := source.recv(65536):
+                if not link.database and (startup := re.search(rb"database\0(\w+)\0", piece)):
+                    link.database = startup[1].decode()
+                self.round_trips += is_request and not link.awaits_answer
+                link.awaits_answer = is_request
+
+                if hook := self.before_request if is_request else self.before_answer:
+                    hook(link.database, piece)
+                if not link.is_silent:
+                    target.sendall(piece)
+
+        # Pass the end on after a reset too. Otherwise an idle session would not notice it.
+        with suppress(OSError):
+            target.shutdown(socket.SHUT_WR)
+
+
+class LateCommits:
+    """Holds back or delays the `COMMIT PREPARED` statements that pass through a proxy."""
+
+    def __init__(self, proxy: Proxy) -> None:
+        #: How many commits of each database were delayed so far.
+        self.late: Counter[str] = Counter()
+        self._delays: dict[str, float] = {}
+        #: For each held database: the event that says that a commit has arrived, and the event that lets commits go on.
+        self._holds: dict[str, tuple[threading.Event, threading.Event]] = {}
+        proxy.before_request = self._stall
+
+    @contextmanager
+    def held(self, database: str) -> Iterator[None]:
+        """No commit reaches the database before the block ends."""
+        assert database not in self._holds
+        self._holds[database] = threading.Event(), threading.Event()
+        try:
+            yield
+        finally:
+            self._holds.pop(database)[1].set()
+
+    def wait_until_held(self, database: str) -> None:
+        """Returns when a commit waits for the held database. The commit's transaction is decided by then."""
+        until(f"{database} gets a commit", self._holds[database][0].is_set, pause_max=0.02)
+
+    @contextmanager
+    def delayed(self, **seconds: float) -> Iterator[None]:
+        """During the block, each commit reaches these databases so much later."""
+        self._delays = seconds
+        try:
+            yield
+        finally:
+            self._delays = {}
+
+    def _stall(self, database: str, piece: bytes) -> None:
+        if b"COMMIT PREPARED" not in piece:
+            return
+
+        time.sleep(seconds := self._delays.get(database, 0))
+        self.late[database] += seconds > 0
+        if hold := self._holds.get(database):
+            has_arrived, may_go_on = hold
+            has_arrived.set()
+            may_go_on.wait()
+
+
+def _connect(ports: list[int]) -> socket.socket:
+    for port in ports:
+        with suppress(OSError):
+            return socket.create_connection(("127.0.0.1", port))
+    raise ConnectionRefusedError
+
+
+def _in_background(function: Callable[..., None], *arguments: object) -> threading.Thread:
+    (thread := threading.Thread(target=function, args=arguments, daemon=True)).start()
+    return thread

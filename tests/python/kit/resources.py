@@ -1,0 +1,112 @@
+"""Hands out folders and ports, and releases them when the program ends: normally, with an error, or after a signal."""
+
+import atexit
+import contextlib
+import os
+import pwd
+import secrets
+import shutil
+import signal
+import socket
+import tempfile
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from .waiting import Failure
+
+#: What must be undone at the end, in reverse order. `with cleanup:` undoes it at the end of the block instead.
+cleanup = contextlib.ExitStack()
+
+_received: int | None = None
+_may_interrupt = True
+
+
+@contextlib.contextmanager
+def uninterrupted() -> Iterator[None]:
+    """Delays signals while the block creates something and adds it to `cleanup`. A signal in between would leak it.
+
+    From the first such block on, SIGINT, SIGTERM and SIGHUP end the program with `SystemExit`, so that `cleanup` runs.
+    Importing the kit changes no handler, because some services under test import it too.
+    """
+    global _may_interrupt
+    if threading.current_thread() is threading.main_thread():
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            signal.signal(number, _on_signal)
+
+    _may_interrupt = False
+    try:
+        yield
+    finally:
+        _may_interrupt = True
+    if _received:
+        raise SystemExit(128 + _received)
+
+
+def _on_signal(number: int, _frame: object) -> None:
+    global _received
+    is_first, _received = _received is None, _received or number
+    if is_first and _may_interrupt:
+        raise SystemExit(128 + number)
+
+
+@atexit.register
+def _clean_up() -> None:
+    global _may_interrupt
+    _may_interrupt = False
+    cleanup.close()
+
+
+def server_account() -> dict[str, Any]:
+    """Returns the options of `subprocess` that run a server as an ordinary user. PostgreSQL refuses to run as root."""
+    if os.geteuid() != 0:
+        return {}
+
+    for name in ("postgres", "nobody"):
+        with contextlib.suppress(KeyError):
+            entry = pwd.getpwnam(name)
+            return {"user": entry.pw_uid, "group": entry.pw_gid, "extra_groups": []}
+    raise Failure("PostgreSQL does not run as root, and there is no user `postgres` or `nobody`. Use another account.")
+
+
+def give_to_server(path: Path) -> Path:
+    """Makes the user of `server_account` the owner of a file or folder."""
+    os.chown(path, server_account().get("user", -1), server_account().get("group", -1))
+    return path
+
+
+def temporary_directory(in_memory: bool = False) -> Path:
+    """Makes a folder that the user of `server_account` can enter."""
+    places = [Path(tempfile.gettempdir()), Path("/tmp"), Path("/var/tmp")]
+    # A container's /dev/shm may be too small.
+    if in_memory and os.access("/dev/shm", os.W_OK) and shutil.disk_usage("/dev/shm").free > 2**31:
+        places.insert(0, Path("/dev/shm"))
+
+    # TMPDIR may be in root's home, which other users cannot enter.
+    parent = next(place for place in places if os.geteuid() != 0 or is_public(place.resolve()))
+    with uninterrupted():
+        directory = Path(tempfile.mkdtemp(prefix="pactum-test-", dir=parent))
+        cleanup.callback(shutil.rmtree, directory, ignore_errors=True)
+    directory.chmod(0o711)
+    return directory
+
+
+def is_public(directory: Path) -> bool:
+    """Whether every user can enter the folder."""
+    return all(part.stat().st_mode & 1 for part in (directory, *directory.parents))
+
+
+def free_port() -> int:
+    """Reserves a port of 127.0.0.1, which stays reserved while its server is down.
+
+    The tests in Rust reserve their ports in the same way. coordinator/sandbox/process/src/port.rs explains it.
+    """
+    for _ in range(10_000):
+        address = "127.0.0.1", 15_000 + secrets.randbelow(15_000)
+        with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as reservation:
+            reservation.bind(address)
+            socket.create_server(address).close()
+            cleanup.enter_context(reservation.dup())
+            return address[1]
+    raise Failure("no port is free")
