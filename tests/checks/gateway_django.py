@@ -7,14 +7,13 @@ A restart must change no answer. In the end, orders, stock and jobs must be thos
 import itertools
 import json
 import sys
-import threading
 from collections import Counter
 from pathlib import Path
 from typing import Any
 
 import requests
 from gateway_django_pair import Pair
-from kit import INHERITED, Postgres, Shop, cleanup, expect, free_port, run, say, start, until
+from kit import INHERITED, Clients, Postgres, Shop, cleanup, expect, free_port, run, say, start, until
 
 PROJECT = Path("tests/oscar")
 LAMP, VASE, CHAIR = 1, 2, 3
@@ -28,23 +27,20 @@ CUSTOMERS = {
 }
 
 
-class Crowd:
+class Crowd(Clients):
     def __init__(self, url: str) -> None:
-        self.url, self.numbers, self.is_over = url, itertools.count(), False
+        super().__init__(*[self.serve_next] * 6)
+        self.url, self.numbers = url, itertools.count()
         self.answers: dict[str, str] = {}
-        self.threads = [threading.Thread(target=self.run, daemon=True) for _ in range(6)]
-        for thread in self.threads:
-            thread.start()
 
-    def run(self) -> None:
-        while not self.is_over:
-            number = next(self.numbers)
-            kind = list(CUSTOMERS)[number % len(CUSTOMERS)]
-            customer = f"{kind}.{number}@example.com"
-            try:
-                self.answers[customer] = self.buy(customer, CUSTOMERS[kind][0])
-            except requests.RequestException:
-                self.answers[customer] = "no answer"
+    def serve_next(self) -> None:
+        number = next(self.numbers)
+        kind = list(CUSTOMERS)[number % len(CUSTOMERS)]
+        customer = f"{kind}.{number}@example.com"
+        try:
+            self.answers[customer] = self.buy(customer, CUSTOMERS[kind][0])
+        except requests.RequestException:
+            self.answers[customer] = "no answer"
 
     def buy(self, customer: str, basket: list[int]) -> str:
         steps = [(f"basket/add/{product}/", {"quantity": "1"}) for product in basket]
@@ -74,11 +70,6 @@ class Crowd:
         enough = len(self.thanked()) + 10
         until("the shop takes orders", self.surprises, lambda _: len(self.thanked()) >= enough)
 
-    def stop(self) -> None:
-        self.is_over = True
-        for thread in self.threads:
-            thread.join()
-
 
 def disturb(pair: Pair, crowd: Crowd, server: Postgres) -> None:
     crowd.wait_for_orders()
@@ -101,9 +92,6 @@ def disturb(pair: Pair, crowd: Crowd, server: Postgres) -> None:
         for number in victims:
             pair.gateways[number].start()
         crowd.wait_for_orders()
-    crowd.stop()
-    say(f"8 kills: {len(crowd.answers)} customers in all; other answers: {dict(crowd.surprises())}")
-    expect("requests without an answer", crowd.surprises()["no answer"], 0)
 
 
 def audit(shop: Shop, thanked: list[str]) -> None:
@@ -136,7 +124,11 @@ def trade(has_peer_ports: bool, log: Path) -> int:
     )
     start([sys.executable, "-m", *gunicorn.split()], log, ready=f"http://{address}", **options)
     crowd = Crowd(f"http://{address}")
-    disturb(pair, crowd, shop.server)
+    with crowd:
+        disturb(pair, crowd, shop.server)
+    say(f"8 kills: {len(crowd.answers)} customers in all; other answers: {dict(crowd.surprises())}")
+    expect("requests without an answer", crowd.surprises()["no answer"], 0)
+
     run([*django, "procrastinate", "worker", "--one-shot"], **options)
     audit(shop, crowd.thanked())
     return len(crowd.thanked())

@@ -10,21 +10,10 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 
 import psycopg
-from kit import (
-    PASSWORD,
-    Gateway,
-    Postgres,
-    attempt,
-    database_options,
-    free_port,
-    postgres,
-    run,
-    server_account,
-    start,
-    temporary_directory,
-)
+from kit import PASSWORD, Gateway, Postgres, attempt, database_options, postgres, run, start
 from kit.bank import ACCOUNTS, CHANGE, audit, start_bank, start_log, transfer_by_hand
 from kit.bench import compare, in_turns
+from kit.resources import free_port, server_account, temporary_directory
 from kit.sql import Connection
 
 ROUNDS, SECONDS = 7, 2

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import psycopg
 from gateway_tenants_stage import Stage, TenantGateway, seconds_until, url
-from kit import ENVIRONMENT, PACTUM, Coordinator, Postgres, Program, attempt, run, say
+from kit import ENVIRONMENT, PACTUM, Coordinator, Postgres, Program, attempt, run, say, side_by_side
 from kit.sql import Connection, value
 
 SESSIONS_MAX = 10
@@ -32,8 +32,7 @@ def write_in_all(stage: Stage, first: TenantGateway, second: TenantGateway) -> N
             for connection in (root, branch):
                 connection.execute("INSERT INTO items VALUES (1)")
 
-    with ThreadPoolExecutor(8) as clients:
-        list(clients.map(write, range(len(stage.names))))
+    side_by_side(8, write, range(len(stage.names)))
 
 
 def idle(stage: Stage) -> tuple[int, float, float]:
@@ -83,8 +82,7 @@ def deadlock(stage: Stage, gateway: TenantGateway) -> None:
             return str(error.sqlstate)
         return "locked"
 
-    with ThreadPoolExecutor(2) as clients:
-        results = sorted(clients.map(lock, branches))
+    results = sorted(side_by_side(2, lock, branches))
     assert results == ["40001", "locked"], f"A deadlock has ended with {results}."
     for connection in roots + branches:
         connection.close()

@@ -13,22 +13,8 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from kit import (
-    ENVIRONMENT,
-    PASSWORD,
-    Failure,
-    Process,
-    binaries,
-    cleanup,
-    free_port,
-    give_to_server,
-    postgres,
-    request,
-    run,
-    server_account,
-    temporary_directory,
-    until,
-)
+from kit import ENVIRONMENT, PASSWORD, Failure, Process, binaries, postgres, request, run, until
+from kit.resources import cleanup, free_port, give_to_server, server_account, temporary_directory
 
 FILES = Path("coordinator/deploy/patroni")
 

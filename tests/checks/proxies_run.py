@@ -13,22 +13,8 @@ from pathlib import Path
 from subprocess import PIPE
 from typing import Any
 
-from kit import (
-    ENVIRONMENT,
-    PACTUM,
-    Coordinator,
-    Failure,
-    Postgres,
-    expect,
-    free_port,
-    give_to_server,
-    say,
-    server_account,
-    start,
-    temporary_directory,
-    until,
-)
-from kit.resources import is_public
+from kit import ENVIRONMENT, PACTUM, Coordinator, Failure, Postgres, expect, say, start, until
+from kit.resources import free_port, give_to_server, is_public, server_account, temporary_directory
 
 import pactum
 

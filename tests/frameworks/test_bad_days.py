@@ -3,11 +3,10 @@
 import itertools
 import signal
 import threading
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from clients import PACKAGES
-from kit import LIMIT, until
+from kit import LIMIT, Clients, side_by_side
 from steps import atomic, both, both_now, caught, each_database, fails, hook, lock, note, transaction
 
 
@@ -21,8 +20,7 @@ def test_nothing_commits_after_a_lost_connection(app, stage, db):
 @pytest.mark.packages
 def test_a_pool_full_of_closed_connections_fails_no_request(app, stage):
     meet = stage.visit(threading.Barrier(8, timeout=LIMIT).wait)
-    with ThreadPoolExecutor(8) as threads:
-        list(threads.map(lambda n: app.run(atomic(*both_now(n), meet)), range(1, 9)))
+    side_by_side(8, lambda n: app.run(atomic(*both_now(n), meet)), range(1, 9))
     stage.balancer.cut()
     assert app.run(atomic(note("run"), *both_now(9), retries=0)) == ["run"]
     stage.expect(range(1, 10), range(1, 10))
@@ -85,27 +83,16 @@ def test_a_gateway_is_killed_before_the_decision(app, stage):
 
 
 def test_a_deploy_of_both_gateways_fails_no_request(app, stage):
-    numbers, committed, is_over = itertools.count(1), [], threading.Event()
+    numbers, committed = itertools.count(1), []
 
-    def customer():
-        while not is_over.wait(0.05):
-            app.run(atomic(*both(n := next(numbers))))
-            committed.append(n)
+    def buy():
+        app.run(atomic(*both(n := next(numbers))))
+        committed.append(n)
 
-    def await_more_sales():
-        goal = len(committed) + 4
-        until("more sales commit", lambda: len(committed) >= goal or any(each.done() for each in customers))
-
-    with ThreadPoolExecutor() as threads:
-        customers = [threads.submit(customer) for _ in range(2)]
-        try:
-            for port in list(stage.balancer.targets):
-                await_more_sales()
-                stage.stop_gateway(port)
-                stage.restore()
-            await_more_sales()
-        finally:
-            is_over.set()
+    with Clients(buy, buy, pause=0.05) as customers:
+        for port in list(stage.balancer.targets):
+            customers.wait_for_more(lambda: len(committed), 4)
+            stage.stop_gateway(port)
+            stage.restore()
+        customers.wait_for_more(lambda: len(committed), 4)
     stage.expect(sorted(committed), sorted(committed))
-    for each in customers:
-        each.result()

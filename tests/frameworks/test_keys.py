@@ -1,10 +1,10 @@
 """Idempotency keys."""
 
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from uuid import uuid4
 
 import pytest
+from kit import side_by_side
 from steps import RAISE, atomic, both, fails, hook, note, write
 
 pytestmark = pytest.mark.packages
@@ -26,8 +26,7 @@ def test_a_repeated_request_gets_the_first_result(app, stage, keyed):
 
 
 def test_concurrent_repetitions_do_the_work_once(app, stage, keyed):
-    with ThreadPoolExecutor(4) as threads:
-        [result] = set(threads.map(lambda n: app.run(keyed(*both(n), text=str(n)))[0], range(1, 5)))
+    [result] = set(side_by_side(4, lambda n: app.run(keyed(*both(n), text=str(n)))[0], range(1, 5)))
     stage.expect([int(result)], [int(result)])
 
 

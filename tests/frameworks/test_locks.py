@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
 import pytest
-from kit import LIMIT
+from kit import LIMIT, side_by_side
 from kit.sql import value
 from steps import (
     DATABASES,
@@ -109,8 +109,7 @@ def test_the_lock_of_a_caller_guards_the_service(app, stage):
 
 def test_concurrent_requests_lose_no_update(app, stage):
     sales = repeat(6, atomic(sql("orders", "SELECT 1"), lock("stock"), next_number("orders")))
-    with ThreadPoolExecutor(4) as threads:
-        list(threads.map(app.run, [sales] * 4))
+    side_by_side(4, app.run, [sales] * 4)
     stage.expect(range(1, 25))
 
 

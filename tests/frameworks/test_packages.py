@@ -1,12 +1,13 @@
 """Each package as a whole: its own checks, its installation, and its speed."""
 
 import os
+import time
 from pathlib import Path
 
 import pytest
 from clients import Driver, built, task
-from kit import INHERITED, ROOT, attempt, run, temporary_directory
-from kit.bench import compare, in_turns, seconds_of_clients
+from kit import INHERITED, ROOT, attempt, run, side_by_side, temporary_directory
+from kit.bench import compare, in_turns
 from kit.sql import value
 from steps import DATABASES, both_now, repeat
 
@@ -51,8 +52,9 @@ def test_speed_beside_the_same_calls_by_hand(variant, stage, capsys):
     warm_up, rounds = int(os.environ.get("WARM_UP", 1)), int(os.environ.get("ROUNDS", 5))
 
     def rate(op):
-        work = [repeat(sales, {"op": op, "steps": both_now("NULL")})] * in_flight
-        return in_flight * sales / seconds_of_clients(app.run, work)
+        began = time.monotonic()
+        side_by_side(in_flight, app.run, [repeat(sales, {"op": op, "steps": both_now("NULL")})] * in_flight)
+        return in_flight * sales / (time.monotonic() - began)
 
     port = stage.add_gateway(server_port=stage.server.port)
     with Driver(variant, stage, port, BENCHMARK="1") as app:

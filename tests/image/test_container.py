@@ -14,20 +14,8 @@ import sys
 import unittest
 from pathlib import Path
 
-from kit import (
-    ENVIRONMENT,
-    LIMIT,
-    PACTUM,
-    ROOT,
-    Answer,
-    attempt,
-    cleanup,
-    free_port,
-    run,
-    start,
-    temporary_directory,
-    until,
-)
+from kit import ENVIRONMENT, LIMIT, PACTUM, ROOT, Answer, attempt, run, start, until
+from kit.resources import cleanup, free_port, temporary_directory
 from runbooks.servers import Server, url
 
 RECIPE = ROOT / "coordinator/deploy/container/Dockerfile"

@@ -10,18 +10,8 @@ from functools import partial
 from unittest import mock
 
 import psycopg
-from kit import (
-    ENVIRONMENT,
-    IS_FULL,
-    LIMIT,
-    Relay,
-    cleanup,
-    database_options,
-    is_empty,
-    pactum,
-    temporary_directory,
-    until,
-)
+from kit import ENVIRONMENT, IS_FULL, LIMIT, Relay, database_options, is_empty, pactum, until
+from kit.resources import cleanup, temporary_directory
 from kit.sql import Connection, value
 
 from .clients import Receiver, Sale

@@ -8,21 +8,8 @@ from functools import partial
 from pathlib import Path
 from unittest import mock
 
-from kit import (
-    ENVIRONMENT,
-    IS_FULL,
-    PACTUM,
-    PASSWORD,
-    Answer,
-    attempt,
-    binaries,
-    cleanup,
-    database_options,
-    pactum,
-    start,
-    try_pactum,
-    until,
-)
+from kit import ENVIRONMENT, IS_FULL, PASSWORD, Answer, attempt, binaries, cleanup, start, until
+from kit.programs import PACTUM, database_options, pactum, try_pactum
 from kit.sql import value
 
 from .clients import Sale

@@ -1,9 +1,7 @@
 """A database or the log is down, refuses writes, or has no free connection."""
 
-from concurrent.futures import ThreadPoolExecutor
-
 import psycopg
-from kit import LIMIT, PASSWORD, Coordinator, until
+from kit import LIMIT, PASSWORD, Coordinator, side_by_side, until
 from kit.sql import value
 
 from .clients import Sale
@@ -56,8 +54,7 @@ class Database(Stage):
         with self.assertRaisesRegex(psycopg.OperationalError, "connection slots|too many"):
             for _ in range(25):
                 clients.append(self.one.connect("stock"))
-        with ThreadPoolExecutor(len(sales)) as threads:
-            self.assertEqual(set(threads.map(Sale.commit, sales)), {"committed"})
+        self.assertEqual(set(side_by_side(len(sales), Sale.commit, sales)), {"committed"})
         self.assertEqual([warning for sale in sales for warning in sale.warnings], [])
         self.settle()
         for client in clients:

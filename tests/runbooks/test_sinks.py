@@ -8,20 +8,8 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from kit import (
-    ENVIRONMENT,
-    LIMIT,
-    Relay,
-    WebServer,
-    cleanup,
-    free_port,
-    give_to_server,
-    pactum,
-    run,
-    server_account,
-    start,
-    until,
-)
+from kit import ENVIRONMENT, LIMIT, Relay, WebServer, pactum, run, start, until
+from kit.resources import cleanup, free_port, give_to_server, server_account
 
 from .servers import Server, url
 from .stage import Stage

@@ -2,12 +2,10 @@
 
 import contextlib
 import os
-import threading
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import psycopg
-from kit import ENVIRONMENT, PACTUM, run, until
+from kit import ENVIRONMENT, PACTUM, Clients, run, until
 
 from .clients import Sale
 from .programs import Gateway
@@ -22,7 +20,9 @@ class Upgrade(Stage):
         run([RELEASED, "outbox", "install", "--database", self.urls["orders"]], env=ENVIRONMENT)
         self.one.command = self.two.command = self.relay.command = [RELEASED]
         self.start()
-        with self.load():
+        self.sold: dict[Gateway, set[int]] = {gateway: set() for gateway in self.gateways}
+        with Clients(*(partial(self.try_to_sell, gateway) for gateway in 2 * self.gateways), pause=0.01):
+            self.wait_for_more()
             self.replace_gateways(PACTUM)
             self.replace_relay(PACTUM)
             self.replace_relay(RELEASED)
@@ -55,25 +55,10 @@ class Upgrade(Stage):
             lambda count: count >= 30,
         )
 
-    @contextlib.contextmanager
-    def load(self) -> Iterator[None]:
-        self.sold: dict[Gateway, set[int]] = {gateway: set() for gateway in self.gateways}
-        stop = threading.Event()
-        with ThreadPoolExecutor(4) as pool:
-            clients = [pool.submit(self.keep_selling, gateway, stop) for gateway in 2 * self.gateways]
-            try:
-                self.wait_for_more()
-                yield
-            finally:
-                stop.set()
-        for client in clients:
-            client.result()
-
-    def keep_selling(self, gateway: Gateway, stop: threading.Event) -> None:
-        """A released gateway with a coordinator inside needs all branches of a transaction."""
-        while not stop.wait(0.01):
-            with contextlib.suppress(psycopg.Error):
-                sale = Sale(next(self._numbers), gateway, gateway)
-                self.sales.append(sale)
-                if sale.commit() == "committed":
-                    self.sold[gateway].add(sale.number)
+    def try_to_sell(self, gateway: Gateway) -> None:
+        """Both branches use one gateway, since a released gateway with a coordinator inside cannot join another's."""
+        with contextlib.suppress(psycopg.Error):
+            sale = Sale(next(self._numbers), gateway, gateway)
+            self.sales.append(sale)
+            if sale.commit() == "committed":
+                self.sold[gateway].add(sale.number)

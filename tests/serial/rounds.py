@@ -2,12 +2,11 @@
 
 import json
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 
-from kit import LIMIT, cleanup, request, until
+from kit import LIMIT, cleanup, request, side_by_side, until
 from kit.runs import emptied
 
 from .checker import violations
@@ -66,8 +65,7 @@ def _play(site: Site, seed: int, first_id: int, is_compared: bool) -> Round:
         site.databases[name].sql(f"INSERT INTO counters VALUES ({key}, 0)")
 
     drawn = _draw(dice, site, locks, is_compared)
-    with ThreadPoolExecutor(AT_ONCE) as clients:
-        answers = list(clients.map(lambda each: _send(each[1], each[2]), drawn))
+    answers = side_by_side(AT_ONCE, lambda each: _send(each[1], each[2]), drawn)
     until("no branch is prepared", lambda: not any(database.prepared() for database in site.databases.values()))
 
     committed, failed, stories = [], 0, dict[str, list[str]]()

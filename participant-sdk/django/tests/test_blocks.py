@@ -2,7 +2,6 @@
 
 import io
 import random
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 
 import pytest
@@ -11,7 +10,7 @@ from django.db import IntegrityError, connections, transaction
 from django.db.backends.postgresql.psycopg_any import is_psycopg3
 from django.db.backends.postgresql.psycopg_any import sql as composed
 from django.db.transaction import TransactionManagementError
-from kit import IS_FULL
+from kit import IS_FULL, side_by_side
 from shop.models import Row, names, write
 from support import No, rows, sql
 
@@ -240,8 +239,7 @@ def test_the_lock_of_an_inner_block_guards_the_other_databases():
                 number()
         connections.close_all()
 
-    with ThreadPoolExecutor(4) as threads:
-        list(threads.map(requests, range(4)))
+    side_by_side(4, requests, range(4))
     assert len(rows()) == 60
     with atomic():
         write("earlier")

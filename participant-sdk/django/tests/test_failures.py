@@ -3,13 +3,12 @@
 import socket
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from unittest import mock
 
 import pytest
 from django.db import DatabaseError, OperationalError, connections, transaction
-from kit import Proxy
+from kit import Proxy, side_by_side
 from shop.models import write
 from support import rows, sql
 
@@ -31,8 +30,7 @@ def test_the_loser_of_a_deadlock_runs_again_although_it_catches_the_error(named)
             write(first)
         transaction.on_commit(connections.close_all)
 
-    with ThreadPoolExecutor(2) as threads:
-        list(threads.map(lock, ["default", "stock"], ["stock", "default"]))
+    side_by_side(2, lock, ["default", "stock"], ["stock", "default"])
     assert len(runs) >= 3 and rows() == {"default", "stock"}
 
 

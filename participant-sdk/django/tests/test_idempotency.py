@@ -21,7 +21,7 @@ from django.template import engines
 from django.template.response import TemplateResponse
 from django.test import RequestFactory
 from django.test.client import encode_multipart
-from kit import until
+from kit import side_by_side, until
 from rest_framework.decorators import api_view, renderer_classes
 from rest_framework.renderers import BaseRenderer
 from rest_framework.response import Response
@@ -59,8 +59,7 @@ def test_a_repetition_gets_the_first_response(kind):
         return response.render() if isinstance(response, Response) else response
 
     assert post(status=409).status_code == 409 and rows() == set()
-    with ThreadPoolExecutor(4) as threads:
-        answers = list(threads.map(lambda _: post(), range(4)))
+    answers = side_by_side(4, lambda _: post(), range(4))
     (name,) = rows()
     assert {(each.status_code, each["Location"], each["Content-Type"]) for each in answers} == {
         (201, f"/{name}", "application/json")

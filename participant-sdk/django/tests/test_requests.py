@@ -2,7 +2,6 @@
 
 import asyncio
 import threading
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import httpx
@@ -14,7 +13,7 @@ from django.core.servers.basehttp import ThreadedWSGIServer, WSGIRequestHandler
 from django.core.wsgi import get_wsgi_application
 from django.db import connections, transaction
 from django.test import Client, modify_settings
-from kit import IS_FULL, until
+from kit import IS_FULL, side_by_side, until
 from shop.models import names, write
 from shop.urls import hooks
 from support import No, rows
@@ -62,8 +61,7 @@ def test_a_request_commits_in_all_databases_or_in_none(client):
 def test_the_lock_of_a_view_guards_another_database(service, lock, post, query):
     write("lock", "stock")
     urls = [f"{service}/number/{lock}{each}?{query}" for each in range(30 if IS_FULL else 6)]
-    with ThreadPoolExecutor(6) as threads:
-        assert all(threads.map(post, urls))
+    assert all(side_by_side(6, post, urls))
 
 
 @pytest.mark.parametrize("query", ["late", "late&bare"])

@@ -11,17 +11,15 @@ import pactum
 
 @pytest.fixture(scope="session")
 def coordinator(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Coordinator]:
-    coordinator = Coordinator(tmp_path_factory.mktemp("coordinator"))
-    yield coordinator
-    coordinator.stop()
+    with Coordinator(tmp_path_factory.mktemp("coordinator")) as coordinator:
+        yield coordinator
 
 
 @pytest.fixture
 def own_coordinator(tmp_path: Path) -> Iterator[Coordinator]:
     """For tests in which a process dies at a step. It must not be a step of an earlier test's transaction."""
-    coordinator = Coordinator(tmp_path)
-    yield coordinator
-    coordinator.stop()
+    with Coordinator(tmp_path) as coordinator:
+        yield coordinator
 
 
 @pytest.fixture(scope="session")

@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
 import psycopg
-from support import add
+from support import add, write
 
 import pactum
 
@@ -74,8 +74,7 @@ if kind == "flask":
 
     @app.post("/after/<key>")
     def fail_after_the_block(key: str) -> str:
-        with database.begin() as connection:
-            add(connection, key)
+        write(database, key)
         if key == "bad":
             raise KeyError(key)
         return "done"
@@ -83,8 +82,7 @@ if kind == "flask":
     @app.post("/crash")
     def crash() -> str:
         """Flask lets the server answer in debug mode."""
-        with database.begin() as connection:
-            add(connection, "crash")
+        write(database, "crash")
         app.config["PROPAGATE_EXCEPTIONS"] = True
         raise RuntimeError("after its work")
 
@@ -116,8 +114,7 @@ else:
 
     @api.post("/thread/{key}")
     def work_in_a_thread(key: str) -> str:
-        with database.begin() as connection:
-            add(connection, key)
+        write(database, key)
         return "done"
 
     def connected() -> Iterator[psycopg.Connection[Any]]:
@@ -183,12 +180,10 @@ else:
     @api.post("/late/{key}")
     def work_after_the_response(key: str, tasks: BackgroundTasks) -> str:
         def late() -> None:
-            with database.begin() as connection:
-                add(connection, "late")
+            write(database, "late")
 
         tasks.add_task(late)
-        with database.begin() as connection:
-            add(connection, key)
+        write(database, key)
         return "done"
 
     uvicorn.run(api, host=host, port=int(port), log_level="critical")

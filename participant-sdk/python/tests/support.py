@@ -12,15 +12,18 @@ import os
 import shutil
 import signal
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+import grpc
 import kit
 import psycopg
 from kit.sql import Session
 from psycopg.conninfo import make_conninfo
+from psycopg_pool import ConnectionPool
 
 import pactum
 
@@ -50,21 +53,21 @@ _session = functools.cache(Session)
 
 
 class Process(kit.Process):
-    """A running child process, whose first line is `ready ADDRESS`."""
+    """A running child process, whose first line is `ready ADDRESS`. The arguments in `trap` make it kill itself."""
 
-    def __init__(self, *command: str) -> None:
+    def __init__(self, *command: str, trap: Sequence[str] = ()) -> None:
         super().__init__(command, talks=True, env=os.environ)
-        self.start()
+        self.start(*trap)
 
     def wait_started(self) -> None:
         word, self.address = self.hear().split()
         assert word == "ready", self.command
 
-    def restart(self, *command: str) -> None:
-        """Waits until the process has killed itself, and starts this command in its place."""
+    def restart(self, *trap: str) -> None:
+        """Waits until the process has ended, and starts it again. The previous trap no longer applies."""
         self.wait()
-        self.command = command
-        self.start()
+        self.spawn(*trap)
+        self.wait_started()
 
     def terminate(self) -> None:
         self.process.terminate()
@@ -75,25 +78,21 @@ def free_address() -> str:
 
 
 def start_service(kind: str, coordinator: Coordinator, name: str, database: Database, *trap: str) -> Process:
-    """Starts service.py with a database, which it takes part with under this name."""
-    return Process(sys.executable, SERVICE, kind, free_address(), coordinator.url, name, database.url, *trap)
+    """Starts service.py, whose docstring explains `kind` and `trap`. `name` is the resource name of its database."""
+    return Process(sys.executable, SERVICE, kind, free_address(), coordinator.url, name, database.url, trap=trap)
 
 
 class Coordinator(Process):
     """A coordinator that can kill itself at a step, and be started again."""
 
     def __init__(self, folder: Path) -> None:
-        self._usual = ROLE, "coordinator", "--listen", free_address(), "--log", f"sqlite:{folder / 'log.db'}"
-        super().__init__(*self._usual)
+        super().__init__(ROLE, "coordinator", "--listen", free_address(), "--log", f"sqlite:{folder / 'log.db'}")
         self.url = f"http://{self.address}"
 
     def kill_at(self, step: str) -> None:
         """Starts the coordinator again, so that it kills itself at this step."""
         self.kill()
         self.restart("--kill-at", step)
-
-    def restart(self, *options: str) -> None:
-        super().restart(*self._usual, *options)
 
     def stop(self, how: int = signal.SIGKILL) -> None:
         self.end(how)
@@ -148,6 +147,54 @@ def add(connection: psycopg.Connection[Any], key: str, amount: int = 1) -> None:
     """Work that leaves a trace each time that it is done."""
     connection.execute("update accounts set balance = balance + %s", [amount])
     connection.execute("insert into ledger values (%s, '0', %s)", [key, amount])
+
+
+def write(database: pactum.Postgres, key: str, context: pactum.Context | None = None) -> None:
+    """Runs `add` in a block of its own, in the given transaction or in the current one."""
+    with database.begin(context) as connection:
+        add(connection, key)
+
+
+async def write_async(database: pactum.Postgres, key: str, context: pactum.Context | None = None) -> None:
+    """Like `write`, but leaves the balance alone, so that it takes no lock."""
+    async with database.begin(context) as connection:
+        await connection.execute("insert into ledger values (%s, '0', 0)", [key])
+
+
+def commit(database: pactum.Postgres, key: str, **options: Any) -> None:
+    """Runs `write` in a transaction of its own."""
+    with pactum.transaction(**options):
+        write(database, key)
+
+
+@contextlib.contextmanager
+def connected(coordinator: Coordinator, url: Any, name: str = "orders", **options: Any) -> Iterator[pactum.Postgres]:
+    """Connects this process to the coordinator, with one database. The options are those of `pactum.Postgres`."""
+    database = pactum.Postgres(name, url, **options)
+    with pactum.connect(coordinator.url, databases=[database]):
+        yield database
+
+
+@contextlib.contextmanager
+def pooled(coordinator: Coordinator, own: str, of_pool: str, size: int = 1) -> Iterator[pactum.Postgres]:
+    """Like `connected`, with a pool for the branches. The SDK's own connections use the URL `own`."""
+    with ConnectionPool(of_pool, min_size=size, max_size=size, open=True) as pool:
+        pool.wait(PATIENCE)
+        with connected(coordinator, own, pool=pool) as database:
+            yield database
+
+
+@contextlib.contextmanager
+def grpc_server(service: grpc.GenericRpcHandler) -> Iterator[str]:
+    """Yields the URL of a server that stands in for a coordinator."""
+    with ThreadPoolExecutor(2) as threads:
+        server = grpc.server(threads, [service])
+        port = server.add_insecure_port("127.0.0.1:0")
+        server.start()
+        try:
+            yield f"http://127.0.0.1:{port}"
+        finally:
+            server.stop(None).wait()
 
 
 def unguarded(connection: psycopg.Connection[Any], query: str) -> None:

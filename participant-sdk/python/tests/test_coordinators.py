@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import grpc
 import pytest
-from support import Coordinator, Database, add
+from support import Coordinator, Database, add, grpc_server
 
 import pactum
 from pactum._channel import CallFailed, Target
@@ -18,8 +16,7 @@ from pactum.v1 import transactions_pb2 as t
 from pactum.v1 import types_pb2 as types
 
 
-@contextlib.contextmanager
-def server(**answers: Any) -> Iterator[str]:
+def server(**answers: Any) -> contextlib.AbstractContextManager[str]:
     """The address of a server that knows only these calls."""
 
     class Calls(grpc.GenericRpcHandler):
@@ -27,14 +24,7 @@ def server(**answers: Any) -> Iterator[str]:
             answer = answers.get(details.method.rpartition("/")[2])
             return answer and grpc.unary_unary_rpc_method_handler(lambda *_: answer.SerializeToString())
 
-    with ThreadPoolExecutor(2) as threads:
-        running = grpc.server(threads, [Calls()])
-        port = running.add_insecure_port("127.0.0.1:0")
-        running.start()
-        try:
-            yield f"http://127.0.0.1:{port}"
-        finally:
-            running.stop(None).wait()
+    return grpc_server(Calls())
 
 
 @pytest.mark.parametrize("is_old", [False, True])

@@ -11,8 +11,8 @@ import psycopg
 import pytest
 from kit import Postgres, Proxy, free_port
 from psycopg.conninfo import make_conninfo
-from support import Coordinator, Database, add, agree, copy_of_the_server, eventually
-from test_surroundings import commit, hosts, pooled
+from support import Coordinator, Database, agree, commit, connected, copy_of_the_server, eventually, pooled, write
+from test_surroundings import hosts
 
 import pactum
 from pactum._channel import Target, short
@@ -45,8 +45,7 @@ def prepare(database: Database) -> types.Evidence:
 def test_a_former_primary_is_never_taken(coordinator: Coordinator, orders: Database, new: Database) -> None:
     promote(orders, new)
     with Proxy(new.port) as proxy:
-        database = pactum.Postgres("orders", hosts(orders, orders.port, proxy.port))
-        with pactum.connect(coordinator.url, databases=[database]):
+        with connected(coordinator, hosts(orders, orders.port, proxy.port)) as database:
             commit(database, "a")
             agree(new, new, ["a"])
             proxy.targets = [orders.port]
@@ -67,8 +66,7 @@ def test_a_pool_at_a_former_primary_is_refused(
         with pooled(coordinator, url, url) as database:
             commit(database, "a")
             with pytest.raises(pactum.Aborted, match="stop the former primary"), pactum.transaction(timeout=600):
-                with database.begin() as connection:
-                    add(connection, "open")
+                write(database, "open")
                 promote(orders, new)
                 eventually(lambda: "two primaries" in caplog.text)
             with database.control() as own:
@@ -115,8 +113,7 @@ def test_a_replacement_ends_an_unfinished_commit(
         with pytest.raises(HookError) as raised:
             pactum.Postgres("orders", url).commit(left.name, left.evidence, False)
         assert f"replaces=[{system}]" in short(raised.value)
-        database = pactum.Postgres("orders", url, replaces=[system])
-        with pactum.connect(own_coordinator.url, databases=[database]):
+        with connected(own_coordinator, url, replaces=[system]) as database:
             assert database._participant is not None
             branches, hazard = database._participant._branches, types.BRANCH_OUTCOME_HEURISTIC_HAZARD
             eventually(lambda: [branch.outcome for branch in list(branches.values())] == [hazard])

@@ -2,15 +2,15 @@
 
 import asyncio
 import os
-import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context
 from pathlib import Path
 
 import pytest
+from kit import side_by_side, start
 from psycopg_pool import ConnectionPool
-from support import add, eventually
+from support import add, eventually, write
 
 import pactum
 
@@ -20,8 +20,7 @@ INSTALL = (SQL / "outbox.sql").read_text() + (SQL / "idempotency.sql").read_text
 
 def test_threads_and_tasks_share_one_run(shop, orders, stock):
     def work(name):
-        with shop.stock.begin() as shelf:
-            add(shelf, name)
+        write(shop.stock, name)
         return [name]
 
     def order(name, key="a", request=None):
@@ -34,8 +33,7 @@ def test_threads_and_tasks_share_one_run(shop, orders, stock):
     with pytest.raises(pactum.Refused, match="--keys"):
         order("early")
     orders.run(INSTALL)
-    with ThreadPoolExecutor(4) as threads:
-        assert list(threads.map(order, "1234")) == [stock.keys()] * 4
+    assert side_by_side(4, order, "1234") == [stock.keys()] * 4
     assert order_async("5", "a") == stock.keys()
     assert order_async("6", "b") == order("7", "b") == ["6"]
     with pytest.raises(pactum.KeyReused):
@@ -99,8 +97,7 @@ def test_a_lock_in_the_outer_database_guards_the_database_of_the_keys(shop, orde
         return seen
 
     orders.run(INSTALL)
-    with ThreadPoolExecutor(4) as threads:
-        assert sorted(threads.map(lambda n: once(shop.orders, f"count {n}", work), range(8))) == [*range(1000, 1008)]
+    assert sorted(side_by_side(4, lambda n: once(shop.orders, f"count {n}", work), range(8))) == [*range(1000, 1008)]
     # This one stands for a transaction whose process has died between the commits of its branches.
     with pactum.transaction() as tx, shop.stock.begin() as shelf:
         (name,) = shelf.execute("show pactum.branch").fetchone()
@@ -158,8 +155,7 @@ def test_work_that_is_overtaken_is_rolled_back(shop, orders, stock, has_turn):
             f"set pactum.has_turn = {has_turn}; select pactum_participant.claim_key('7', '{has_turn}', 'null'), "
             f"pactum_participant.store_result('7', '{has_turn}', '2')"
         )
-        with shop.stock.begin() as shelf:
-            add(shelf, "twice")
+        write(shop.stock, "twice")
 
     orders.run(INSTALL)
     if has_turn == "off":
@@ -180,9 +176,6 @@ pactum.idempotent(orders, lambda: os.kill(os.getpid(), signal.SIGSTOP), scope=7,
 
 def test_the_server_ends_the_turn_of_a_paused_process(shop, coordinator, orders):
     orders.run(INSTALL)
-    with subprocess.Popen([sys.executable, "-c", PAUSED, coordinator.url, orders.url]) as paused:
-        try:
-            assert os.WIFSTOPPED(os.waitpid(paused.pid, os.WUNTRACED)[1])
-            assert once(shop.orders, "paused") == []
-        finally:
-            paused.kill()
+    with start([sys.executable, "-c", PAUSED, coordinator.url, orders.url]) as paused:
+        assert os.WIFSTOPPED(os.waitpid(paused.process.pid, os.WUNTRACED)[1])
+        assert once(shop.orders, "paused") == []

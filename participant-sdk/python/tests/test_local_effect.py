@@ -16,7 +16,7 @@ import pytest
 from conftest import Shop
 from psycopg import sql
 from psycopg_pool import AsyncConnectionPool, ConnectionPool
-from support import PATIENCE, Coordinator, Database, add, agree, call, eventually
+from support import PATIENCE, Coordinator, Database, add, agree, call, commit, connected, eventually, write
 
 import pactum
 
@@ -58,8 +58,7 @@ def test_blocks_of_several_tasks_take_turns(shop: Shop, orders: Database) -> Non
 def test_threads_and_asyncio_continue_each_other(shop: Shop, orders: Database) -> None:
     async def run() -> None:
         async with pactum.transaction():
-            with shop.orders.begin() as order:
-                add(order, "a")
+            write(shop.orders, "a")
             async with shop.orders.begin() as later:
                 await later.execute(RENAME)
             with shop.orders.begin() as order:
@@ -136,8 +135,7 @@ def test_ids_do_not_come_from_the_seed(shop: Shop, orders: Database, stock: Data
     with pactum.transaction():
         for database in (shop.orders, shop.stock):
             random.seed(7)
-            with database.begin() as connection:
-                add(connection, "a")
+            write(database, "a")
     random.seed()
     agree(orders, stock, ["a"])
 
@@ -148,8 +146,7 @@ def test_a_repeated_id_is_refused(
     monkeypatch.setattr(secrets, "randbits", lambda _: 7)
     with pytest.raises(pactum.Refused, match="repeat"), pactum.transaction():
         for database in (shop.orders, shop.stock):
-            with database.begin() as connection:
-                add(connection, "a")
+            write(database, "a")
     agree(orders, stock, [])
 
 
@@ -157,8 +154,7 @@ def test_a_repeated_id_is_refused(
 @pytest.mark.parametrize("why", ["drained", "not connected"])
 def test_a_failed_begin_aborts(why: str, in_a_service: bool, shop: Shop, orders: Database, stock: Database) -> None:
     with pytest.raises(pactum.Aborted), pactum.transaction() as tx:
-        with shop.orders.begin() as order:
-            add(order, "a")
+        write(shop.orders, "a")
         assert shop.pactum._participant is not None
         shop.pactum._participant.draining = True
         database = shop.stock if why == "drained" else pactum.Postgres("stock", stock.url)
@@ -175,8 +171,7 @@ def test_a_begin_that_times_out_aborts(shop: Shop, orders: Database) -> None:
 
     async def run() -> None:
         async with pactum.transaction():
-            with shop.orders.begin() as order:
-                add(order, "a")
+            write(shop.orders, "a")
             task = asyncio.create_task(work())
             await asyncio.sleep(0)
             task.cancel()
@@ -235,8 +230,7 @@ ENDS: dict[str, Callable[[psycopg.Connection[Any]], object]] = {
 @pytest.mark.parametrize("autocommit", [False, True])
 def test_the_local_transaction_cannot_be_ended(autocommit: bool, coordinator: Coordinator, orders: Database) -> None:
     with ConnectionPool(orders.url, min_size=1, max_size=1, kwargs={"autocommit": autocommit}, open=True) as pool:
-        database = pactum.Postgres("orders", orders.url, pool=pool)
-        with pactum.connect(coordinator.url, databases=[database]):
+        with connected(coordinator, orders.url, pool=pool) as database:
             for how, end in ENDS.items():
                 with pytest.raises(pactum.Aborted, match="is refused"), pactum.transaction(), database.begin() as order:
                     add(order, how)
@@ -287,8 +281,7 @@ def test_a_transaction_inside_another(join: bool | None, shop: Shop, orders: Dat
 def test_a_joined_block_that_fails_aborts_all(shop: Shop, orders: Database) -> None:
     with pytest.raises(pactum.Aborted, match="KeyError"), pactum.transaction(join=True):
         with pytest.raises(KeyError), pactum.transaction(join=True):
-            with shop.orders.begin() as order:
-                add(order, "a")
+            write(shop.orders, "a")
             raise KeyError
     assert orders.keys() == []
 
@@ -317,8 +310,7 @@ def test_half_of_a_joined_block_is_not_committed(shop: Shop, orders: Database) -
     joined = pactum.transaction(join=True)
     with pytest.raises(pactum.Aborted, match="had joined it"), pactum.transaction():
         joined.__enter__()
-        with shop.orders.begin() as order:
-            add(order, "a")
+        write(shop.orders, "a")
     assert orders.keys() == []
 
 
@@ -340,8 +332,7 @@ def test_half_of_a_joined_block_of_a_service_is_not_committed(further: bool, sho
 def test_a_connection_with_autocommit_cannot_be_used_too_late(coordinator: Coordinator, orders: Database) -> None:
     late = "insert into ledger values ('late', '0', 0)"
     with ConnectionPool(orders.url, min_size=1, max_size=1, open=True, kwargs={"autocommit": True}) as pool:
-        database = pactum.Postgres("orders", orders.url, pool=pool)
-        with pactum.connect(coordinator.url, databases=[database]):
+        with connected(coordinator, orders.url, pool=pool) as database:
             for key in "ab":
                 with pactum.transaction(), database.begin() as order:
                     add(order, key)
@@ -368,14 +359,12 @@ def test_a_connection_with_autocommit_cannot_be_used_too_late(coordinator: Coord
 
 def test_a_connection_that_is_used_too_late_commits_nothing(coordinator: Coordinator, orders: Database) -> None:
     with ConnectionPool(orders.url, min_size=1, max_size=1, open=True) as pool:
-        database = pactum.Postgres("orders", orders.url, pool=pool)
-        with pactum.connect(coordinator.url, databases=[database]):
+        with connected(coordinator, orders.url, pool=pool) as database:
             with pactum.transaction(), database.begin() as order:
                 add(order, "a")
             eventually(lambda: pool.get_stats()["pool_available"] == 1)
             add(order, "after its transaction")
-            with pactum.transaction(), database.begin() as order:
-                add(order, "b")
+            commit(database, "b")
 
             with pytest.raises(psycopg.OperationalError, match="closed"), pactum.transaction() as tx:
                 with database.begin() as order:

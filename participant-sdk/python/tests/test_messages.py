@@ -10,7 +10,7 @@ from typing import Any, cast
 
 import pytest
 from conftest import Shop
-from support import PATIENCE, Database, add, call, eventually
+from support import PATIENCE, Database, call, eventually, write
 
 import pactum
 from pactum._stream import Stream
@@ -77,8 +77,7 @@ class Script:
 @pytest.fixture
 def script(shop: Shop, orders: Database) -> Iterator[Script]:
     with contextlib.suppress(InterruptedError), pactum.transaction(timeout=600) as tx:
-        with shop.orders.begin() as order:
-            add(order, "a")
+        write(shop.orders, "a")
         yield Script(shop, tx)
         raise InterruptedError
 

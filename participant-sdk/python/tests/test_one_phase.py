@@ -16,15 +16,7 @@ from conftest import Shop
 from kit import Proxy
 from psycopg.conninfo import make_conninfo
 from psycopg_pool import ConnectionPool
-from support import (
-    PATIENCE,
-    Coordinator,
-    Database,
-    add,
-    call,
-    eventually,
-    start_service,
-)
+from support import PATIENCE, Coordinator, Database, add, call, commit, connected, eventually, start_service, write
 from test_idempotency import INSTALL
 from test_messages import COMMITTED, Script
 
@@ -61,8 +53,7 @@ def shop(coordinator: Coordinator, orders: Database, stock: Database) -> Iterato
 def script(shop: Shop) -> Iterator[Script]:
     """Lets the test play the coordinator for one branch. The real coordinator only aborts the transaction later."""
     with contextlib.suppress(InterruptedError), pactum.transaction(timeout=600) as tx:
-        with shop.orders.begin() as order:
-            add(order, "a")
+        write(shop.orders, "a")
         yield (script := Script(shop, tx))
         script.forget()
         raise InterruptedError
@@ -70,11 +61,6 @@ def script(shop: Shop) -> Iterator[Script]:
 
 def markers(database: Database) -> list[bool]:
     return [row[0] for row in database.run("select committed from pactum_participant.marker order by gid")]
-
-
-def write(database: pactum.Postgres, key: str) -> None:
-    with pactum.transaction(timeout=PATIENCE), database.begin() as connection:
-        add(connection, key)
 
 
 def after_each_insert(database: Database, statement: str) -> None:
@@ -104,13 +90,13 @@ def test_the_tables_and_their_guard_are_those_of_rust() -> None:
 
 
 def test_only_a_single_branch_has_a_marker(shop: Shop, orders: Database, stock: Database) -> None:
-    async def write_async() -> None:
+    async def commit_async() -> None:
         async with pactum.transaction(), shop.orders.begin() as order:
             await order.execute("insert into ledger values ('b', '0', 0)")
 
-    write(shop.orders, "a")
-    asyncio.run(write_async())
-    write(shop.stock, "without tables")
+    commit(shop.orders, "a", timeout=PATIENCE)
+    asyncio.run(commit_async())
+    commit(shop.stock, "without tables", timeout=PATIENCE)
     with pactum.transaction(), shop.orders.begin() as order, shop.stock.begin():
         add(order, "c")
 
@@ -118,8 +104,7 @@ def test_only_a_single_branch_has_a_marker(shop: Shop, orders: Database, stock: 
 
 
 def test_the_tables_alone_change_nothing(strict: pactum.Postgres, orders: Database) -> None:
-    with pactum.transaction(), strict.begin() as order:
-        add(order, "a")
+    commit(strict, "a")
     assert not orders.run("select 1 from pactum_participant.marker")
 
 
@@ -203,10 +188,9 @@ def test_a_commit_with_a_warning_is_unknown(script: Script, orders: Database) ->
 
 def test_the_answer_to_a_running_commit_is_lost(coordinator: Coordinator, orders: Database) -> None:
     with Proxy(orders.port) as proxy, ThreadPoolExecutor() as threads:
-        database = pactum.Postgres("orders", orders.at(proxy.port), one_phase=True)
-        with pactum.connect(coordinator.url, databases=[database]):
+        with connected(coordinator, orders.at(proxy.port), one_phase=True) as database:
             with held_commits(orders) as wait_for:
-                writing = threads.submit(write, database, "a")
+                writing = threads.submit(commit, database, "a", timeout=PATIENCE)
                 wait_for("advisory")
                 proxy.cut()
                 wait_for("transactionid")
@@ -236,9 +220,8 @@ def test_another_process_answers_after_a_kill(
 
 def test_a_login_without_the_rights_takes_two_phases(coordinator: Coordinator, orders: Database) -> None:
     def write_with(own: str, key: str) -> None:
-        database = pactum.Postgres("orders", own, pool=pool, one_phase=True)
-        with pactum.connect(coordinator.url, databases=[database]):
-            write(database, key)
+        with connected(coordinator, own, pool=pool, one_phase=True) as database:
+            commit(database, key, timeout=PATIENCE)
 
     orders.run("create role unmarked login password 'secret'; grant all on accounts, ledger to unmarked")
     url = make_conninfo(orders.url, user="unmarked", password="secret")

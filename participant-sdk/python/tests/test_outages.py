@@ -12,7 +12,7 @@ import psycopg
 import pytest
 from kit import Proxy
 from psycopg_pool import ConnectionPool
-from support import PATIENCE, Coordinator, Database, add, agree, eventually
+from support import PATIENCE, Coordinator, Database, add, agree, commit, connected, eventually
 
 import pactum
 
@@ -53,12 +53,10 @@ def test_a_silent_database_fails_only_its_requests(
                     pass
                 with pytest.raises(psycopg.OperationalError, match=DOWN):
                     pactum.idempotent(away, list, scope="s", key="k", request=1)
-                with pactum.transaction(), well.begin() as connection:
-                    add(connection, "a")
+                commit(well, "a")
 
             eventually(lambda: not away._availability.outage)
-            with pactum.transaction(), away.begin() as connection:
-                add(connection, "a")
+            commit(away, "a")
     agree(orders, stock, ["a"])
 
 
@@ -68,17 +66,15 @@ def test_a_statement_at_a_silent_database_ends(own_coordinator: Coordinator, sto
             with silent(proxy):
                 await asyncio.wait_for(connection.execute("select 1"), PATIENCE)
 
-    with Proxy(stock.port) as proxy:
-        away = pactum.Postgres("stock", stock.at(proxy.port))
-        with pactum.connect(own_coordinator.url, databases=[away]), pytest.raises(psycopg.OperationalError, match=DOWN):
+    with Proxy(stock.port) as proxy, connected(own_coordinator, stock.at(proxy.port), "stock") as away:
+        with pytest.raises(psycopg.OperationalError, match=DOWN):
             asyncio.run(work())
 
 
 def test_nothing_waits_for_coordinators_that_are_gone(
     own_coordinator: Coordinator, orders: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    database = pactum.Postgres("orders", orders.url)
-    with pactum.connect(own_coordinator.url, databases=[database]):
+    with connected(own_coordinator, orders.url) as database:
         with pytest.raises(psycopg.errors.QueryCanceled, match="keeps a lock in orders while no coordinator"):
             with pactum.transaction(timeout=PATIENCE), (block := database.begin()) as connection:
                 own_coordinator.stop()
@@ -95,18 +91,13 @@ def test_nothing_waits_for_coordinators_that_are_gone(
 
 
 def test_only_one_request_waits_for_a_pool_that_has_not_reconnected(coordinator: Coordinator, stock: Database) -> None:
-    def write() -> None:
-        with pactum.transaction(timeout=PATIENCE), database.begin() as connection:
-            add(connection, "a")
-
     with ConnectionPool(stock.url, min_size=1, timeout=PATIENCE, open=True) as pool, ThreadPoolExecutor() as threads:
-        database = pactum.Postgres("stock", stock.url, pool=pool)
-        with pactum.connect(coordinator.url, databases=[database]):
+        with connected(coordinator, stock.url, "stock", pool=pool) as database:
             database._availability.is_pool_away = True
             with pool.connection():
-                first = threads.submit(write)
+                first = threads.submit(commit, database, "a", timeout=PATIENCE)
                 eventually(database._availability.waiting_for_pool.locked)
                 with pytest.raises(psycopg.OperationalError, match=DOWN):
-                    write()
+                    commit(database, "a", timeout=PATIENCE)
             first.result()
     assert stock.keys() == ["a"]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -15,19 +14,7 @@ import pytest
 import requests
 from conftest import Shop
 from kit import IS_FULL
-from support import (
-    PATIENCE,
-    ROLE,
-    SERVICE,
-    Coordinator,
-    Database,
-    Process,
-    add,
-    agree,
-    call,
-    free_address,
-    start_service,
-)
+from support import PATIENCE, ROLE, Coordinator, Database, Process, add, agree, call, start_service
 
 import pactum
 
@@ -170,17 +157,16 @@ def test_python_and_rust_commit_together(
     orders: Database,
     stock: Database,
 ) -> None:
-    python = [sys.executable, SERVICE, "flask", free_address(), coordinator.url, "orders", orders.url]
     rust = [ROLE, "bank", "--listen", "127.0.0.1:0", "--name", "stock", "--database", stock.url]
     rust += ["--coordinator", coordinator.url]
     with (
-        Process(*python, *filter(None, [python_dies])) as shop,
-        Process(*rust, *(["--kill-at", rust_dies] if rust_dies else [])) as bank,
+        start_service("flask", coordinator, "orders", orders, *filter(None, [python_dies])) as shop,
+        Process(*rust, trap=["--kill-at", rust_dies] if rust_dies else []) as bank,
         ThreadPoolExecutor() as threads,
     ):
         # Starts the one that dies again, while the application waits for the outcome.
-        restarted = threads.submit(shop.restart, *python) if python_dies else None
-        restarted = threads.submit(bank.restart, *rust) if rust_dies else restarted
+        restarted = threads.submit(shop.restart) if python_dies else None
+        restarted = threads.submit(bank.restart) if rust_dies else restarted
         try:
             with pactum.transaction() as tx, pactum.carry(requests.Session()) as session:
                 session.post(f"http://{shop.address}/a").raise_for_status()

@@ -14,9 +14,9 @@ import grpc
 import psycopg
 import pytest
 from conftest import Shop
-from kit import IS_FULL
+from kit import IS_FULL, Clients, side_by_side
 from psycopg_pool import AsyncConnectionPool, ConnectionPool
-from support import PATIENCE, STANDBY, Coordinator, Database, add, eventually, free_address
+from support import PATIENCE, STANDBY, Coordinator, Database, add, eventually, free_address, grpc_server
 
 import pactum
 from pactum.v1 import snapshots_pb2 as s
@@ -34,44 +34,26 @@ def transfer(shop: Shop, amount: int = 1) -> None:
         add(shelf, "moved", amount)
 
 
-@contextlib.contextmanager
-def scripted(steps: Callable[[Any, Any], Any] | None) -> Iterator[str]:
+def scripted(steps: Callable[[Any, Any], Any] | None) -> contextlib.AbstractContextManager[str]:
     """The address of a stand-in for a coordinator. Without steps it does not know the call."""
     method: Any = steps and grpc.stream_stream_rpc_method_handler(steps, None, s.TakeSnapshotResponse.SerializeToString)
-    service = grpc.method_handlers_generic_handler("pactum.v1.SnapshotsService", {"TakeSnapshot": method})
-    with ThreadPoolExecutor(2) as threads:
-        server = grpc.server(threads, [service])
-        port = server.add_insecure_port("127.0.0.1:0")
-        server.start()
-        try:
-            yield f"http://127.0.0.1:{port}"
-        finally:
-            server.stop(None).wait()
+    return grpc_server(grpc.method_handlers_generic_handler("pactum.v1.SnapshotsService", {"TakeSnapshot": method}))
 
 
 def test_the_sum_is_constant_during_transfers(shop: Shop) -> None:
-    stop = threading.Event()
-
-    def write() -> None:
-        while not stop.is_set():
-            transfer(shop, 1)
-            transfer(shop, -1)
+    def there_and_back() -> None:
+        transfer(shop, 1)
+        transfer(shop, -1)
 
     async def total() -> int:
         async with shop.pactum.snapshot(shop.orders, shop.stock) as both:
             return sum([(await (await each.execute(BALANCE)).fetchall())[0][0] for each in both])
 
-    with ThreadPoolExecutor(2) as threads:
-        writers = [threads.submit(write) for _ in range(2)]
-        try:
-            for _ in range(5 if IS_FULL else 2):
-                with pactum.snapshot(shop.orders, shop.stock) as (order, shelf):
-                    assert balance(order) + balance(shelf) == 2000
-                assert asyncio.run(total()) == 2000
-        finally:
-            stop.set()
-        for writer in writers:
-            writer.result()
+    with Clients(there_and_back, there_and_back):
+        for _ in range(5 if IS_FULL else 2):
+            with pactum.snapshot(shop.orders, shop.stock) as (order, shelf):
+                assert balance(order) + balance(shelf) == 2000
+            assert asyncio.run(total()) == 2000
 
 
 def test_it_keeps_its_moment_and_only_reads(shop: Shop) -> None:
@@ -142,13 +124,10 @@ def test_waiting_readers_keep_one_connection_from_the_writers(shop: Shop, orders
 def test_many_readers_and_writers_share_small_pools(
     coordinator: Coordinator, orders: Database, stock: Database, size: int
 ) -> None:
-    stop = threading.Event()
-
-    def write() -> None:
-        while not stop.is_set():
-            with pactum.transaction(), both[0].begin() as order, both[1].begin() as shelf:
-                add(order, "moved", 0)
-                add(shelf, "moved", 0)
+    def move() -> None:
+        with pactum.transaction(), both[0].begin() as order, both[1].begin() as shelf:
+            add(order, "moved", 0)
+            add(shelf, "moved", 0)
 
     def read(reader: int) -> int:
         with pactum.snapshot(both[reader % 2], both[1 - reader % 2]) as views:
@@ -156,15 +135,9 @@ def test_many_readers_and_writers_share_small_pools(
 
     with ConnectionPool(orders.url, min_size=size) as one, ConnectionPool(stock.url, min_size=size) as other:
         both = pactum.Postgres("orders", orders.url, pool=one), pactum.Postgres("stock", stock.url, pool=other)
-        with pactum.connect(coordinator.url, databases=both), ThreadPoolExecutor(24) as threads:
-            writers = [threads.submit(write) for _ in range(12)]
-            try:
-                eventually(lambda: bool(orders.keys()))
-                assert list(threads.map(read, range(12))) == [2000] * 12
-            finally:
-                stop.set()
-            for writer in writers:
-                writer.result()
+        with pactum.connect(coordinator.url, databases=both), Clients(*[move] * 12):
+            eventually(lambda: bool(orders.keys()))
+            assert side_by_side(12, read, range(12)) == [2000] * 12
 
 
 @pytest.mark.parametrize("in_block", [False, True])

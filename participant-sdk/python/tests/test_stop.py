@@ -10,16 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import requests
 from conftest import Shop
-from support import (
-    PATIENCE,
-    Coordinator,
-    Database,
-    Process,
-    add,
-    agree,
-    eventually,
-    start_service,
-)
+from support import PATIENCE, Coordinator, Database, Process, add, agree, eventually, start_service, write
 
 import pactum
 
@@ -87,8 +78,7 @@ def test_close_lets_a_transaction_go_on_and_refuses_new_calls(
             eventually(lambda: bool(participant._leaving))
             with pytest.raises(pactum.Refused, match="stopping"), caller.transaction(join=False), shop.stock.begin():
                 pass
-            with shop.orders.begin() as order:
-                add(order, "a")
+            write(shop.orders, "a")
         closing.result(PATIENCE)
     agree(orders, orders, ["a"])
 

@@ -82,9 +82,7 @@ def test_only_a_copy_with_the_same_folder_finishes_after_a_kill(flavours: tuple[
 
         def site(name: str) -> Site:
             (root := tmp_path / name.replace(" ", "_")).mkdir()
-            coordinator = Coordinator(root)
-            stack.callback(coordinator.stop)
-            return Site(root, coordinator, Database("kills"))
+            return Site(root, stack.enter_context(Coordinator(root)), Database("kills"))
 
         cases = [threads.submit(replace_by_another_folder, site("another folder"), flavours[1])]
         for hook in ("prepare", "abort", "commit", "recover"):

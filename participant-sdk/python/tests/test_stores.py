@@ -13,7 +13,7 @@ from unittest.mock import DEFAULT, Mock
 
 import pytest
 from stores import Async, Change, Folder
-from support import PATIENCE, Coordinator, Database, add, call, eventually
+from support import PATIENCE, Coordinator, Database, call, eventually, write
 
 import pactum
 from pactum._catch_up import CatchUp
@@ -41,8 +41,7 @@ class Site:
         """Uses the store first. Branches commit in reverse order, so the store commits after the database."""
         with pactum.transaction():
             self.files.add((key, number))
-            with self.orders.begin() as order:
-                add(order, key)
+            write(self.orders, key)
 
 
 @pytest.fixture

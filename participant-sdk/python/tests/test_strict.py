@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from concurrent.futures import ThreadPoolExecutor
-
 import pytest
 from conftest import Shop
-from kit import IS_FULL
-from support import Coordinator, Database, add
+from kit import IS_FULL, side_by_side
+from support import Coordinator, Database, add, write
 
 import pactum
 from pactum._client import _warn_once_of_lax_mode
@@ -22,8 +20,7 @@ def test_a_lock_in_the_outer_database_guards_the_inner_one(shop: Shop, stock: Da
         assert tx.unfinished == ()
 
     times = 60 if IS_FULL else 16
-    with ThreadPoolExecutor(4) as threads:
-        list(threads.map(count, range(times)))
+    side_by_side(4, count, range(times))
     assert stock.run("select balance from accounts") == [(1000 + times,)]
 
 
@@ -39,8 +36,7 @@ def test_a_block_is_joined_or_refused(strict: pactum.Postgres, orders: Database)
 
 def test_work_in_two_processes_aborts(strict: pactum.Postgres, orders: Database) -> None:
     with pytest.raises(pactum.Aborted, match="is split"), pactum.transaction() as tx:
-        with strict.begin() as order:
-            add(order, "a")
+        write(strict, "a")
         tx.header()
         tx.record([f"{1:016x}:orders:{1:032x}:0"])
     assert orders.keys() == []

@@ -29,31 +29,19 @@ from support import (
     Coordinator,
     Database,
     Process,
-    add,
     agree,
+    commit,
+    connected,
     copy_of_the_server,
     eventually,
     free_address,
+    pooled,
     start_service,
 )
 
 import pactum
 from pactum._control import _shares_sessions
 from pactum.v1.types_pb2 import BRANCH_OUTCOME_ABORTED
-
-
-@contextlib.contextmanager
-def pooled(coordinator: Coordinator, own: str, of_pool: str, size: int = 1) -> Iterator[pactum.Postgres]:
-    with ConnectionPool(of_pool, min_size=size, max_size=size, open=True) as pool:
-        pool.wait(PATIENCE)
-        database = pactum.Postgres("orders", own, pool=pool)
-        with pactum.connect(coordinator.url, databases=[database]):
-            yield database
-
-
-def commit(database: pactum.Postgres, key: str) -> None:
-    with pactum.transaction(), database.begin() as connection:
-        add(connection, key)
 
 
 def wait_for_the_standby(database: Database) -> None:
@@ -154,8 +142,7 @@ def test_a_providers_role_is_told_what_it_lacks_and_works_with_only_that(coordin
             provider.execute("grant all on accounts, ledger to customer")
             url += "?" + next(word for word in refusal(url).split() if word.startswith("options="))
             provider.execute(refusal(url).split("in that database: ")[1].encode())
-            database = pactum.Postgres("managed", url)
-            with pactum.connect(coordinator.url, databases=[database]):
+            with connected(coordinator, url, "managed") as database:
                 assert database.check()[1]["pactum.durable_storage"] == "on"
                 commit(database, "a")
                 eventually(lambda: provider.execute("select key from ledger").fetchall() == [("a",)])
@@ -244,8 +231,7 @@ def test_a_switchover(coordinator: Coordinator, orders: Database, monkeypatch: p
 @pytest.mark.parametrize("wanted", ["any", "prefer-standby", "standby", "read-only", "primary", "read-write"])
 def test_of_several_hosts_the_primary_is_taken(wanted: str, coordinator: Coordinator, orders: Database) -> None:
     wait_for_the_standby(orders)
-    database = pactum.Postgres("orders", hosts(orders, STANDBY, orders.port, target_session_attrs=wanted))
-    with pactum.connect(coordinator.url, databases=[database]):
+    with connected(coordinator, hosts(orders, STANDBY, orders.port, target_session_attrs=wanted)) as database:
         commit(database, "a")
         agree(orders, orders, ["a"])
 
@@ -338,8 +324,7 @@ def test_the_password_changes(told_by: str, logins: list[str], coordinator: Coor
     url = make_conninfo(orders.url, user=logins[0], password="old")
     with ConnectionPool(url, min_size=1, max_size=1, open=False) as pool:
         own = url if told_by == "pool" else lambda: pool.conninfo
-        database = pactum.Postgres("orders", own, pool=pool)
-        with pactum.connect(coordinator.url, databases=[database]):
+        with connected(coordinator, own, pool=pool) as database:
             commit(database, "a")
             pool.conninfo = make_conninfo(url, password="new")
             orders.run(f"alter role {logins[0]} password 'new'")

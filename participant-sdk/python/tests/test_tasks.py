@@ -15,14 +15,9 @@ import pytest
 from conftest import Shop
 from starlette.middleware.base import BaseHTTPMiddleware
 from starlette.responses import Response
-from support import PATIENCE, Database, add, agree, eventually
+from support import PATIENCE, Database, agree, eventually, write, write_async
 
 import pactum
-
-
-async def write(database: pactum.Postgres, key: str) -> None:
-    async with database.begin() as connection:
-        await connection.execute("insert into ledger values (%s, '0', 0)", [key])
 
 
 async def post(app: Any) -> None:
@@ -41,13 +36,13 @@ def test_no_half_of_a_task_commits(
     tasks = []
 
     async def work() -> None:
-        await write(strict, "a")
+        await write_async(strict, "a")
         half_done.set()
         await go_on.wait()
         if then == "raises":
             raise KeyError
         with contextlib.suppress(pactum.PactumError):
-            await write(strict, "b")
+            await write_async(strict, "b")
 
     async def start(*request: Any) -> None:
         tasks.append(asyncio.create_task(work()))
@@ -72,7 +67,7 @@ def test_no_half_of_a_task_commits(
 
 def test_an_awaited_task_may_fail_like_a_helper(strict: pactum.Postgres, orders: Database) -> None:
     async def work() -> None:
-        await write(strict, "a")
+        await write_async(strict, "a")
         raise KeyError
 
     async def run() -> None:
@@ -85,7 +80,7 @@ def test_an_awaited_task_may_fail_like_a_helper(strict: pactum.Postgres, orders:
 
 def test_a_middleware_of_starlette_may_have_the_transaction(strict: pactum.Postgres, orders: Database) -> None:
     async def handler(*request: Any) -> None:
-        await write(strict, "a")
+        await write_async(strict, "a")
         await Response("done")(*request)
 
     async def middleware(request: Any, call_next: Any) -> Any:
@@ -99,7 +94,7 @@ def test_a_middleware_of_starlette_may_have_the_transaction(strict: pactum.Postg
 def test_opposite_nestings_are_refused(shop: Shop) -> None:
     async def nest(outer: pactum.Postgres, inner: pactum.Postgres) -> None:
         async with outer.begin():
-            await write(inner, "a")
+            await write_async(inner, "a")
 
     async def run() -> None:
         async with pactum.transaction():
@@ -116,7 +111,7 @@ def test_a_block_does_not_stop_the_loop_that_it_waits_for(strict: pactum.Postgre
 
     async def run() -> None:
         async with pactum.transaction():
-            await asyncio.gather(write(strict, "a"), block(), return_exceptions=True)
+            await asyncio.gather(write_async(strict, "a"), block(), return_exceptions=True)
 
     with pytest.raises(pactum.Aborted, match="needs the event loop"):
         asyncio.run(run())
@@ -158,8 +153,7 @@ def test_no_half_of_a_thread_commits(
 
     def work(context: pactum.Context | None = None) -> None:
         for key in "ab":
-            with strict.begin(context) as connection:
-                add(connection, key)
+            write(strict, key, context)
             half_done.set()
             go_on.wait(PATIENCE)
 
@@ -187,8 +181,7 @@ def test_no_half_of_a_task_commits_that_was_handed_the_transaction(
     half_done = asyncio.Event()
 
     async def work(context: pactum.Context) -> None:
-        async with strict.begin(context) as connection:
-            await connection.execute("insert into ledger values ('a', '0', 0)")
+        await write_async(strict, "a", context)
         half_done.set()
         await asyncio.Event().wait()
 
@@ -209,8 +202,7 @@ def test_a_worker_may_outlive_the_transactions_that_it_serves(strict: pactum.Pos
 
     def serve() -> None:
         while context := jobs.get():
-            with strict.begin(context) as connection:
-                add(connection, "a")
+            write(strict, "a", context)
             jobs.task_done()
 
     with ThreadPoolExecutor(1) as threads, contextlib.ExitStack() as stack:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from unittest.mock import Mock
 
 import pytest
-from support import PATIENCE, Coordinator, Database, add, eventually
+from support import PATIENCE, Coordinator, Database, commit, connected, eventually
 
 import pactum
 from pactum._participant import Participant
@@ -36,13 +36,11 @@ def handler() -> Iterator[FullDisk]:
 def test_a_handler_that_raises_does_not_end_the_stream(
     own_coordinator: Coordinator, orders: Database, handler: FullDisk
 ) -> None:
-    database = pactum.Postgres("orders", orders.url)
-    with pactum.connect(own_coordinator.url, databases=[database]):
+    with connected(own_coordinator, orders.url) as database:
         own_coordinator.stop()
         eventually(lambda: "_stream.py" in handler.files)
         own_coordinator.restart()
-        with pactum.transaction(), database.begin() as connection:
-            add(connection, "after")
+        commit(database, "after")
     assert orders.keys() == ["after"]
     assert "_threads.py" not in handler.files, "a thread has failed"
 

@@ -16,10 +16,22 @@ from urllib.parse import quote
 import psycopg
 import pytest
 from conftest import Shop
-from kit import free_port
+from kit import free_port, side_by_side
 from psycopg.rows import dict_row
 from psycopg_pool import AsyncConnectionPool, ConnectionPool
-from support import PATIENCE, Coordinator, Database, add, agree, eventually, unguarded
+from support import (
+    PATIENCE,
+    Coordinator,
+    Database,
+    add,
+    agree,
+    commit,
+    connected,
+    eventually,
+    unguarded,
+    write,
+    write_async,
+)
 
 import pactum
 from pactum._session import Session
@@ -39,8 +51,7 @@ def test_both_databases_commit(shop: Shop, orders: Database, stock: Database) ->
 
 def test_an_exception_aborts_both(shop: Shop, orders: Database, stock: Database) -> None:
     with pytest.raises(ZeroDivisionError), pactum.transaction():
-        with shop.orders.begin() as order:
-            add(order, "a")
+        write(shop.orders, "a")
         with shop.stock.begin() as shelf:
             add(shelf, "a")
             _ = 1 / 0
@@ -86,8 +97,7 @@ def test_branches_use_pools(coordinator: Coordinator, orders: Database, stock: D
             for key in "abc":
                 async with pactum.transaction(), shelf.begin() as connection:
                     await connection.execute("insert into ledger values (%s, '0', 0)", [key])
-                    with shop.begin() as order:
-                        add(order, key)
+                    write(shop, key)
 
     with ConnectionPool(orders.url, min_size=1, max_size=1, open=True) as pool:
         async_pool = AsyncConnectionPool(stock.url, min_size=1, max_size=1, open=False)
@@ -107,8 +117,7 @@ def test_a_pool_may_have_settings_of_its_own(coordinator: Coordinator, orders: D
 
     settings = {"autocommit": True, "row_factory": dict_row, "prepare_threshold": 0}
     with ConnectionPool(orders.url, min_size=1, max_size=1, kwargs=settings, configure=configure, open=True) as pool:
-        shop = pactum.Postgres("orders", orders.url, pool=pool)
-        with pactum.connect(coordinator.url, databases=[shop]), pactum.transaction(), shop.begin() as order:
+        with connected(coordinator, orders.url, pool=pool) as shop, pactum.transaction(), shop.begin() as order:
             row = order.execute("show transaction_isolation").fetchone()
             assert row == {"transaction_isolation": "serializable"}
             add(order, "a")
@@ -176,8 +185,7 @@ def test_an_interrupted_commit_is_no_abort(shop: Shop, orders: Database, monkeyp
     monkeypatch.setattr(shop.orders, "prepare", kill)
     try:
         with pytest.raises(pactum.OutcomeUnknown, match="takes too long"), pactum.transaction():
-            with shop.orders.begin() as order:
-                add(order, "a")
+            write(shop.orders, "a")
     finally:
         signal.signal(signal.SIGUSR1, before)
     eventually(lambda: orders.keys() == ["a"])
@@ -264,8 +272,7 @@ def test_a_block_may_end_in_another_thread(shop: Shop, orders: Database) -> None
     transaction = pactum.transaction()
     with ThreadPoolExecutor(1) as thread:
         tx = thread.submit(contextvars.copy_context().run, transaction.__enter__).result()
-        with shop.orders.begin(tx) as order:
-            add(order, "a")
+        write(shop.orders, "a", tx)
         thread.submit(contextvars.copy_context().run, transaction.__exit__, None, None, None).result()
     assert orders.keys() == ["a"]
 
@@ -306,11 +313,7 @@ def test_threads_at_once(shop: Shop, orders: Database, stock: Database) -> None:
                 with shop.stock.begin() as shelf:
                     shelf.execute("insert into ledger values (%s, '0', 0)", [f"{thread}.{number}"])
 
-    threads = [threading.Thread(target=work, args=[number]) for number in range(2)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    side_by_side(2, work, range(2))
     expected = sorted(f"{thread}.{number}" for thread in range(2) for number in range(10))
     agree(orders, stock, expected)
 
@@ -318,8 +321,7 @@ def test_threads_at_once(shop: Shop, orders: Database, stock: Database) -> None:
 def test_a_swallowed_database_error_aborts(shop: Shop, orders: Database, stock: Database) -> None:
     """PostgreSQL answers PREPARE TRANSACTION with ROLLBACK then, which is no error."""
     with pytest.raises(psycopg.errors.InFailedSqlTransaction), pactum.transaction():
-        with shop.orders.begin() as order:
-            add(order, "a")
+        write(shop.orders, "a")
         with shop.stock.begin() as shelf:
             add(shelf, "a")
             with pytest.raises(psycopg.errors.UndefinedTable):
@@ -332,8 +334,7 @@ def test_a_block_whose_exception_is_swallowed_aborts(shop: Shop, orders: Databas
         pytest.raises(pactum.Aborted, match="stock: its work failed with KeyError: 'no more lamps'"),
         pactum.transaction(),
     ):
-        with shop.orders.begin() as order:
-            add(order, "a")
+        write(shop.orders, "a")
         with pytest.raises(KeyError), shop.stock.begin() as shelf:
             add(shelf, "a")
             raise KeyError("no more lamps")
@@ -351,8 +352,7 @@ def test_a_conflict_that_is_swallowed_can_be_retried(shop: Shop) -> None:
 
 def test_a_no_at_the_vote_aborts_both(shop: Shop, orders: Database, stock: Database) -> None:
     with pytest.raises(pactum.Aborted, match="odd_number_key") as aborted, pactum.transaction():
-        with shop.orders.begin() as order:
-            add(order, "a")
+        write(shop.orders, "a")
         with shop.stock.begin() as shelf:
             shelf.execute("insert into odd values (1)")  # checked only when it is prepared
     assert not aborted.value.can_retry
@@ -384,8 +384,7 @@ def test_a_database_that_cannot_be_reached_aborts(shop: Shop, orders: Database, 
         pass
     shop.stock.own._given = lambda: stock.at(free_port())
     with pytest.raises(pactum.Aborted, match="stock: its work failed with OperationalError"), pactum.transaction():
-        with shop.orders.begin() as order:
-            add(order, "a")
+        write(shop.orders, "a")
         with pytest.raises(psycopg.OperationalError), shop.stock.begin():
             pass
     agree(orders, stock, [])
@@ -395,8 +394,7 @@ def test_work_in_an_event_loop_that_has_stopped_aborts(shop: Shop, orders: Datab
     """As in a view of Flask with `async def`. The end of the process must not wait for the loop either."""
 
     async def work(tx: pactum.Context) -> None:
-        async with shop.orders.begin(tx) as order:
-            await order.execute("insert into ledger values ('a', '0', 0)")
+        await write_async(shop.orders, "a", tx)
 
     for close in (True, False):
         loop = asyncio.new_event_loop()
@@ -427,23 +425,14 @@ def test_a_deadlock_across_databases_ends(shop: Shop, orders: Database, stock: D
     def work(first: pactum.Postgres, second: pactum.Postgres, key: str) -> None:
         try:
             with pactum.transaction(timeout=3):
-                with first.begin() as connection:
-                    add(connection, key)
+                write(first, key)
                 barrier.wait()
-                with second.begin() as connection:
-                    add(connection, key)
+                write(second, key)
         except (pactum.PactumError, psycopg.Error, threading.BrokenBarrierError) as error:
             barrier.abort()  # if this machine was too slow for the first branch
             failures.append(error)
 
-    threads = [
-        threading.Thread(target=work, args=[shop.orders, shop.stock, "a"]),
-        threading.Thread(target=work, args=[shop.stock, shop.orders, "b"]),
-    ]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    side_by_side(2, work, [shop.orders, shop.stock], [shop.stock, shop.orders], "ab")
     assert failures
     eventually(lambda: not orders.prepared() and not stock.prepared())
     assert orders.keys() == stock.keys() and len(orders.keys()) + len(failures) == 2
@@ -460,15 +449,12 @@ def test_the_coordinator_dies(step: str, own_coordinator: Coordinator, orders: D
     committed = True
     try:
         with pactum.transaction():
-            with shop.orders.begin() as order:
-                add(order, "a")
-            with shop.stock.begin() as shelf:
-                add(shelf, "a")
+            write(shop.orders, "a")
+            write(shop.stock, "a")
     except pactum.Aborted:
         committed = False
     restarting.join()
     agree(orders, stock, ["a"] * committed)
-    with pactum.transaction(), shop.orders.begin() as order:
-        add(order, "b")
+    commit(shop.orders, "b")
     assert "b" in orders.keys()
     shop.pactum.close()

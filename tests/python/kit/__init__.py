@@ -9,6 +9,7 @@
 | programs | the command `pactum` as a coordinator, a gateway, a relay, or an operator's tool |
 | proxy | a TCP proxy that delays, cuts or silences connections |
 | web | an HTTP client and an HTTP server |
+| clients | threads that make load |
 | shop | a server with the databases that the examples use, and gateways in front of it |
 | bench, bank | the driver of the benchmarks, and the accounts that they transfer money between |
 | runs | what the checks share that perform many independent runs side by side |
@@ -18,6 +19,7 @@ Only `sql` needs more than the standard library, so the kit also works with the 
 tests/python/environment and tests/checks/common.sh put the kit on Python's path.
 """
 
+from .clients import Clients, side_by_side
 from .postgres import PASSWORD, Postgres, binaries
 from .processes import ENVIRONMENT, INHERITED, IS_FULL, ROOT, Answer, Process, attempt, run, say, start
 from .programs import PACTUM, Coordinator, Gateway, Program, Relay, code_blocks, database_options, pactum, try_pactum
@@ -31,4 +33,4 @@ __all__ = ["PASSWORD", "Postgres", "binaries", "LateCommits", "Proxy", "Shop", "
 __all__ += ["ENVIRONMENT", "INHERITED", "IS_FULL", "ROOT", "Answer", "Process", "attempt", "run", "say", "start"]
 __all__ += ["PACTUM", "Coordinator", "Gateway", "Program", "Relay", "code_blocks", "database_options", "pactum"]
 __all__ += ["try_pactum", "cleanup", "free_port", "give_to_server", "server_account", "temporary_directory"]
-__all__ += ["LIMIT", "Failure", "expect", "for_seconds", "is_empty", "until"]
+__all__ += ["LIMIT", "Failure", "expect", "for_seconds", "is_empty", "until", "Clients", "side_by_side"]

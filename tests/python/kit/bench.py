@@ -1,9 +1,7 @@
 """The driver of the benchmarks. It measures systems in short rounds, and compares them round by round."""
 
 import statistics
-import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from .processes import say
@@ -42,11 +40,3 @@ def compare(
     if ratio < goal:
         say(f"goal missed: {what}: {ratio:.3f} of {goal}")
     return ratio
-
-
-def seconds_of_clients(client: Callable[[T], object], work: Sequence[T]) -> float:
-    """Runs a client in a thread for each piece of work, all at once. Returns the seconds until all have ended."""
-    with ThreadPoolExecutor(len(work)) as threads:
-        began = time.monotonic()
-        list(threads.map(client, work))
-        return time.monotonic() - began
