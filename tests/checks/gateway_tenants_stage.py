@@ -28,7 +28,7 @@ class TenantGateway(Gateway):
         return self.get("/health/ready")[:2] == (200, "ready\n")
 
     def wait_started(self) -> None:
-        self.start_seconds = seconds_until("the gateway has started", lambda: self.get("/health/live").status)
+        self.start_seconds = seconds_until("the gateway has started", lambda: "ready in" in self.printed())
         self.until("the gateway serves all databases", self.serves_all)
 
     def mebibytes(self) -> int:

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from kit import ENVIRONMENT, LIMIT, ROOT, Failure, Gateway, Process, attempt, database_options, run
+from kit.postgres import url
 
 HERE = Path(__file__).resolve().parent
 # The rows whose decisions are in the second bank's database.
@@ -163,11 +164,11 @@ class Pactum(System):
             log = banks[1]
         if name == "pactum":
             coordinator = start("coordinator", {"coordinator": {"log": log, "prepare_record_after": None}})
-            url, resources = f"http://{coordinator.ready['public']}", ["bank-1", "bank-2"]
+            address, resources = f"http://{coordinator.ready['public']}", ["bank-1", "bank-2"]
             for resource, bank in zip(resources, banks, strict=True):
-                orders = {"resource": resource, "coordinator": url, "database": bank, "connections": connections}
+                orders = {"resource": resource, "coordinator": address, "database": bank, "connections": connections}
                 start(resource, {"bank": orders})
-            self.work = {"transfer": {"coordinator": url, "banks": resources}}
+            self.work = {"transfer": {"coordinator": address, "banks": resources}}
         elif name in ("pactum-gateway", "two-commits"):
             if through_gateway := name == "pactum-gateway":
                 urls = {f"bank-{number}": bank for number, bank in enumerate(banks)}
