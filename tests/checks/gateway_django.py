@@ -18,7 +18,8 @@ from kit import INHERITED, Clients, Postgres, Shop, cleanup, expect, free_port, 
 PROJECT = Path("tests/oscar")
 LAMP, VASE, CHAIR = 1, 2, 3
 
-#: The basket, and the right answer. There is no chair: Oscar catches that error, after the lamp has left the stock.
+#: For each kind of customer: the basket, and the right answer. Chairs are sold out. Oscar catches that error after it
+#: has taken the lamp from the stock, so the lamp must be rolled back.
 CUSTOMERS = {
     "lamp": ([LAMP], "thanked"),
     "vase": ([VASE], "thanked"),

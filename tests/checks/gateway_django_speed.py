@@ -16,7 +16,7 @@ from kit.postgres import url
 
 CLIENT = Path(__file__).with_name("gateway_django_speed_client.py")
 DATABASES = "orders", "stock"
-#: So many that requests rarely wait for each other's rows.
+#: With so many items, two requests rarely wait for the same row.
 ITEMS = 10_000
 SCHEMA = [
     "CREATE TABLE shop_item (id int PRIMARY KEY, sold int) WITH (fillfactor = 50)",
@@ -33,7 +33,7 @@ class View:
     path: str
     #: Each request adds 1 to a row in these databases.
     changes: tuple[str, ...]
-    #: The least part of the old version's rate.
+    #: The least rate of the new version, relative to the old one. 0 means that the view has no goal.
     goal: float
 
 
@@ -60,7 +60,7 @@ class Version:
         client = [sys.executable, "-B", str(CLIENT), str(gateway.port), str(ITEMS)]
         self.clients = [start([*client, str(seed)], talks=True, env=environment) for seed in range(clients)]
 
-        # Otherwise an installed package would be compared with itself.
+        # Check which package the clients have imported. With an installed one, both versions would be the same.
         if not all(Path(each.hear()).resolve().is_relative_to(Path(package).resolve()) for each in self.clients):
             sys.exit(f"The package pactum_django is not in {package}.")
 

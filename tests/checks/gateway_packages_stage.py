@@ -15,7 +15,7 @@ PROJECTS = Path("tests/django_packages").absolute()
 
 #: The names of requests that must commit, in the order in which rows are compared.
 GOOD = [f"good-{number}" for number in range(6)]
-#: Those that must fail, with a part of their error.
+#: The names of requests that must fail, each with a part of its error message.
 BAD = {"fails-in-view": "failed on purpose", "fails-in-default": "only_once", "fails-in-stock": "only_once"}
 NAMES = [*GOOD[:3], *BAD, *GOOD[3:]]
 
@@ -28,7 +28,7 @@ class Site:
         #: How many requests have got the right answer.
         self.answered = 0
         self.shop = Shop(*DATABASES)
-        self.rows, self.commits = self.shop.rows, LateCommits(self.shop.proxy)
+        self.rows, self.commits = self.shop.rows, LateCommits(self.shop.proxy, DATABASES)
         gateway = self.shop.start_gateway("--set=timeout_default=5min", "--set=lease=1min")
         settings = {
             "DJANGO_SETTINGS_MODULE": f"{project}.settings",

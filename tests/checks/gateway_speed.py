@@ -17,7 +17,7 @@ from kit.resources import free_port, server_account, temporary_directory
 from kit.sql import Connection
 
 ROUNDS, SECONDS = 7, 2
-#: The rate of pgbench through the gateway must be at least this part of that through PgBouncer.
+#: The check fails if pgbench's rate through the gateway, relative to its rate through PgBouncer, is below this.
 GUARD = 0.8
 #: A missed goal is reported, and fails nothing.
 PGBENCH_GOAL, TRANSFER_GOAL = 1.0, 0.7
@@ -40,7 +40,7 @@ def start_pgbouncer(server: Postgres) -> int:
         f"[databases]\npostgres = host=127.0.0.1 port={server.port}\n"
         f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\npool_mode = session\n"
         f"auth_type = scram-sha-256\nauth_file = {directory / 'users'}\n"
-        # Each client gets a new server process, as at the gateway. A used one has its memory mapped, and is faster.
+        # Give each client a new server process, as the gateway does. Reused processes would be unfairly fast.
         "server_lifetime = 0\n"
     )
     start(["pgbouncer", "--quiet", directory / "pgbouncer.ini"], ready=port, **server_account())

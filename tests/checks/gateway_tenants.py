@@ -15,7 +15,7 @@ from kit.sql import Connection, value
 SESSIONS_MAX = 10
 IDLE_SECONDS = 20
 
-#: The questions of one round may need one overview more or less.
+#: An idle gateway's statements per second may grow by this factor with the tenants, since the count is noisy.
 GROWTH_MAX = 1.5
 
 
@@ -36,7 +36,7 @@ def write_in_all(stage: Stage, first: TenantGateway, second: TenantGateway) -> N
 
 
 def idle(stage: Stage) -> tuple[int, float, float]:
-    """The most sessions, and the statements per second in the tenants' databases and in the log's."""
+    """Watches an idle gateway. Returns its most sessions, and its statements per second for tenants and for the log."""
     # The log closes its surplus sessions after 10 s.
     time.sleep(13)
     stage.server.psql("ALTER SYSTEM SET log_statement = 'all'", "SELECT pg_reload_conf()")
@@ -115,7 +115,7 @@ def takeover_and_restart(stage: Stage, first: TenantGateway) -> None:
         gateway = stage.gateway()
         say(f"A restarted gateway has ended them after {seconds.result():.1f} s.")
     stage.server.restart()
-    # Its health may still be that of before the restart.
+    # Wait for a new health check, since the gateway may still report its health from before the restart.
     time.sleep(6)
     seconds_until("all are served after a restart of the server", gateway.serves_all)
     write_in_all(stage, gateway, gateway)
@@ -123,7 +123,7 @@ def takeover_and_restart(stage: Stage, first: TenantGateway) -> None:
 
 
 def coordinator_and_failover(stage: Stage) -> None:
-    """The URLs list a standby that never gets any changes. So its promotion loses commits."""
+    """Restarts a separate coordinator. Then promotes a standby that has got no changes, which loses commits."""
     primary, standby = stage.server, Postgres(stage.server.output, in_memory=False)
     primary.stop()
     run(["cp", "-a", primary.data, standby.data])

@@ -69,12 +69,12 @@ class Node(Server):
     def __init__(self, name: str, parent: Path, logs: Path) -> None:
         super().__init__(name, parent, logs, "patroni", parent / "patroni.yml")
         self.port, self.api, self.data = free_port(), free_port(), self.directory / "data"
-        # This runs after Patroni was stopped, which cannot start the server again then.
+        # Registered before Patroni starts, so this runs after Patroni has stopped and cannot restart PostgreSQL.
         cleanup.callback(self.signal_server, signal.SIGKILL)
 
     def signal_server(self, number: int, title: str = "") -> None:
         """Signals the processes that work in the data directory, and have this in their title."""
-        # Twice, since the server may start a process meanwhile.
+        # Make two passes, since the server may start a process during the first.
         for _ in range(2):
             for entry in Path("/proc").glob("[0-9]*"):
                 with contextlib.suppress(OSError):
@@ -96,7 +96,7 @@ class Cluster:
 
     def __init__(self, logs: Path) -> None:
         parent = temporary_directory().resolve()
-        # The other user may be unable to read the checkout.
+        # Copy the files, because the servers' user may be unable to read the checkout.
         shutil.copytree(FILES, parent, dirs_exist_ok=True)
         for path in [parent, *parent.iterdir()]:
             path.chmod(0o755)
@@ -145,7 +145,7 @@ class Cluster:
         return until("etcd has a leader", lambda: next((each for each in self.members if each.is_leader()), None))
 
     def whole(self) -> tuple[Node, int]:
-        """Waits until two standbys follow a primary. Returns that, and its timeline."""
+        """Waits until two standbys follow a primary. Returns the primary and its timeline."""
 
         def look() -> tuple[Node, int] | None:
             for node in self.nodes:

@@ -46,7 +46,7 @@ PROXIES = {
     "haproxy_http2": ("haproxy -db -f proxy.conf", HAPROXY, {"mode": "http", "protocol": "proto h2"}),
     "nginx": ("nginx -e stderr -p . -c proxy.conf", NGINX, {}),
 }
-#: Of the Python SDK.
+#: Collects the warnings that the Python SDK logs.
 WARNINGS = BufferingHandler(1000)
 
 

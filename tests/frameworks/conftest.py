@@ -83,7 +83,7 @@ def driver(variant, stage):
 
 @pytest.fixture
 def app(driver, stage):
-    """A driver. After the test, no unexpected row may exist, and the driver must be able to commit."""
+    """Yields a driver. After the test, checks that no unexpected row exists, and that the driver can still commit."""
     yield driver
     stage.restore()
     stage.expect()

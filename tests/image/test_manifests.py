@@ -1,4 +1,4 @@
-"""Kubernetes' API server admits the manifests, by the commands of the manual. There is no node, so no pod runs."""
+"""Applies the manifests to Kubernetes' API server with the manual's commands. There is no node, so no pod runs."""
 
 import json
 import re

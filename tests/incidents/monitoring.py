@@ -22,7 +22,7 @@ class Notification:
     """One firing alert in a message of Alertmanager."""
 
     receiver: str
-    #: A pager opens one incident for all messages of a group.
+    #: Alertmanager's key for the alert's group. A paging service calls a person once for each group.
     group: str
     labels: Labels
     annotations: Labels

@@ -16,7 +16,7 @@ from kit import ENVIRONMENT, LIMIT, ROOT, Failure, Gateway, Process, attempt, da
 from kit.postgres import url
 
 HERE = Path(__file__).resolve().parent
-# The rows whose decisions are in the second bank's database.
+# The systems whose decisions are in the second bank's database.
 IN_BANK = (
     "pactum-readme",
     "pactum-readme-borrowed",
@@ -26,7 +26,7 @@ IN_BANK = (
 )
 PACTUM = ("pactum", "pactum-one-process", "hand-written-safe", *IN_BANK, "two-commits")
 JAVA = ("narayana", "atomikos", "bitronix")
-# The rows that send a bank's change as one statement with the commit, and so cannot run an order.
+# The systems that send a bank's change as one statement with the commit, and so cannot run an order.
 ONLY_TRANSFERS = ("pactum", "pactum-one-process", "pactum-readme-at-commit")
 RELEASE_BUILD = ROOT / "target/release/pactum"
 
@@ -64,7 +64,7 @@ def jdk_version():
 
 
 def libaio():
-    """Returns the path of libaio, or None. Newer releases of Debian and Ubuntu have it under the second name."""
+    """Returns the path of libaio, or None. Newer releases of Debian and Ubuntu call it libaio.so.1t64."""
     for name in ("libaio.so.1", "libaio.so.1t64"):
         with contextlib.suppress(OSError):
             ctypes.CDLL(name)
@@ -82,7 +82,7 @@ def build(name, directory):
     run(["javac", "-d", directory, "-cp", jars, HERE / "Load.java", HERE / name / f"{main}.java"])
     command = ["java", "-cp", f"{directory}:{jars}", main]
     if name == "narayana":
-        # The journal loads a library from a jar of its own, which needs libaio under the first name.
+        # Narayana's journal needs a native library from a jar. That library looks for the name libaio.so.1.
         native = next(jar for jar in jars.split(":") if "artemis-native" in jar)
         library = zipfile.ZipFile(native).extract("lib/linux-x86_64/libartemis-native-64.so", directory)
         path = os.path.dirname(library)

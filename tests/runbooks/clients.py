@@ -11,10 +11,10 @@ from .programs import Gateway
 
 
 class Sale:
-    """A row and a message in `orders`, the root, and a row in `stock`. It keeps each answer that it was told."""
+    """A transaction with a row and a message in `orders`, and a row in `stock`. `answers` has the outcomes it got."""
 
     def __init__(self, number: int, root: Gateway, branch: Gateway) -> None:
-        """Does all but the root's COMMIT. The branch in `stock` is then prepared."""
+        """Runs the sale up to its COMMIT in `orders`. The branch in `stock` is prepared by then."""
         self.number = number
         self.answers: list[str] = []
         self.warnings: list[str] = []

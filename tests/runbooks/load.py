@@ -57,7 +57,7 @@ class Transfers:
 
 
 def check_amounts(orders: list[int], stock: list[int], earlier: set[int]) -> None:
-    """Each transfer is in both databases or in none, and the earlier ones are in both."""
+    """Checks that each transfer is in both databases or in none, and that those in `earlier` are in both."""
     halves = set(orders) ^ {-amount for amount in stock}
     assert not halves, f"the sum is {sum(orders + stock)}: these are in one database only: {halves}"
     assert earlier <= set(orders), f"these had committed before, and are missing: {earlier - set(orders)}"

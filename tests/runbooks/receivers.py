@@ -10,7 +10,7 @@ from kit.bench import compare, in_turns
 
 from .servers import Server, url
 
-#: The topic, the seconds for each message, their number, and their key in SQL.
+#: Waiting messages: their topic, the webhook's seconds for each, their number, and an SQL expression for their key.
 Backlog = tuple[str, float, int, str]
 
 DEAD: list[Backlog] = [("hangs", 30, 3000, "NULL"), ("sleeps", 30, 300, "'dead' || n % 30"), ("fails", 0, 3000, "NULL")]
@@ -33,7 +33,7 @@ def deliver(server: Server, threads: int, *backlogs: Backlog) -> tuple[float, in
     waiting = "SELECT 1 FROM pactum_participant.outbox WHERE topic = 'healthy' LIMIT 1"
     relay.until("the healthy messages are sent", lambda: not server.sql(waiting), within=300, pause_max=0.2)
     took = time.monotonic() - began
-    # Repetitions may still wait in the webhook's queue.
+    # Repeated requests may still be in the webhook's queue, so wait until their count stops growing.
     seen = None
     while seen != (seen := notes.read_text().count("healthy")):
         time.sleep(1)

@@ -40,7 +40,7 @@ class Server(Postgres):
         return self.sql("SELECT gid FROM pg_prepared_xacts")
 
     def lock_out(self) -> None:
-        """Pactum cannot reach the server any more, but the test can still read its rows."""
+        """Ends Pactum's sessions, and refuses its logins. The test can still read the server's rows."""
         self.sql("ALTER ROLE shop NOLOGIN")
         end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'shop'"
         until("the sessions have ended", lambda: not self.sql(end))

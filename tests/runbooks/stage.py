@@ -23,7 +23,7 @@ repetition = unittest.skipUnless(IS_FULL, "tests/full repetitions")
 
 ASK_AGAIN = ("pending", "unknown")
 
-#: The runbooks wait for these pauses to end. Each only makes a process look or ask again, so it may end at any time.
+#: The tests would wait for these timers, so they are shortened. That is safe, because each only triggers a retry.
 TIMERS = {
     "log::TRY_WRITE_PERIOD": "2s",
     "relay::TRY_AGAIN": "300ms",
@@ -34,10 +34,10 @@ TIMERS = {
 
 
 class Stage(unittest.TestCase):
-    """`orders`, `stock` and `log` are the current primaries. `urls` has what the next process is started with."""
+    """`orders`, `stock` and `log` are the current primaries. New processes connect to the URLs in `urls`."""
 
     def run(self, result: unittest.TestResult | None = None) -> unittest.TestResult | None:
-        """Stops all that the test has started, and prints the logs if it has failed."""
+        """Runs one test, stops everything that it has started, and prints the processes' logs if it has failed."""
         result = result or self.defaultTestResult()
         problems = len(result.failures + result.errors)
         older = cleanup.pop_all()
@@ -53,7 +53,7 @@ class Stage(unittest.TestCase):
         return result
 
     def setUp(self) -> None:
-        # A statement has no time limit of its own.
+        # Limit the whole test, because a single SQL statement could wait for ever.
         signal.signal(signal.SIGALRM, lambda *_: self.fail("the test hangs"))
         signal.alarm(5 * LIMIT)
         self.addCleanup(signal.alarm, 0)
@@ -106,7 +106,7 @@ class Stage(unittest.TestCase):
             gateway.stop()
 
     def kill_gateways(self) -> None:
-        """Kills them at one moment, so that neither ends the other's transactions."""
+        """Pauses both gateways before it kills them, so that neither takes over the other's transactions."""
         for gateway in self.gateways:
             gateway.process.send_signal(signal.SIGSTOP)
         for gateway in self.gateways:
@@ -130,7 +130,7 @@ class Stage(unittest.TestCase):
     # The clients
 
     def begin(self, root: Gateway | None = None) -> Sale:
-        """An undecided sale whose branch is prepared through the other gateway."""
+        """Begins a sale at one gateway, and prepares its branch through the other. The sale stays undecided."""
         first = root or self.gateways[len(self.sales) % len(self.gateways)]
         other = self.gateways[self.gateways.index(first) - 1]
         sale = until("a sale begins", lambda: Sale(next(self._numbers), first, other), ignoring=psycopg.Error)
@@ -141,7 +141,10 @@ class Stage(unittest.TestCase):
         return until("a sale commits", lambda: self.begin(root), lambda sale: sale.commit() == "committed")
 
     def trade(self) -> None:
-        """Commits a sale at each gateway. They take turns at the other ways to end one. In tests/full each has all."""
+        """Commits a sale at each gateway. Further sales end with a rollback, a failed commit and a lost answer.
+
+        The gateways take turns at those further sales. In tests/full, each gateway gets all three.
+        """
         with contextlib.ExitStack() as stack:
             for gateway in self.gateways:
                 stack.enter_context(gateway.pooling())
@@ -153,7 +156,7 @@ class Stage(unittest.TestCase):
         self.settle()
 
     def sell_without_stock(self) -> Sale:
-        """A commit that is finished in `orders`, and stays prepared in `stock` until that lets Pactum in again."""
+        """Commits a sale while Pactum is locked out of `stock`. Its branch stays prepared there until `let_in`."""
         self.orders.sql("ALTER DATABASE postgres SET pactum.commit_order = 'none'")
         sale = self.begin(self.one)
         self.orders.sql("ALTER DATABASE postgres RESET pactum.commit_order")
@@ -166,7 +169,7 @@ class Stage(unittest.TestCase):
     # The checks
 
     def settle(self) -> None:
-        """Waits until all branches have ended, and then for the messages. No sale may be open."""
+        """Waits for all branches and messages, and checks the rows against the answers. Call it with no sale open."""
         until("no branch is prepared", lambda: self.stock.prepared() + self.orders.prepared(), is_empty)
         rows = self.orders.rows()
         self.assertEqual(self.stock.rows(), rows, "the databases differ")
@@ -177,15 +180,16 @@ class Stage(unittest.TestCase):
         self.assertEqual(self.receiver.accepted, rows)
 
     def ask_again(self, without_record: str | None = None, but: Collection[Sale] = ()) -> None:
-        """Each sale has the outcome that `orders` shows. An abort may get the answer `without_record` instead."""
+        """Checks each sale's outcome against the rows of `orders`. An aborted sale may also be `without_record`."""
         rows, sales = self.orders.rows(), [sale for sale in self.sales if sale not in but]
         self.expect([sale for sale in sales if sale.number in rows], "committed")
         self.expect([sale for sale in sales if sale.number not in rows], "aborted", without_record or "aborted")
 
     def expect(self, sales: Sequence[Sale], *right: str) -> None:
-        """Asks each gateway, and then the first one again. In tests/full it asks each three times.
+        """Checks that each gateway gives one of the `right` outcomes for these sales, and keeps doing so.
 
-        Only a gateway's first answer may follow some that say to ask again.
+        A gateway may first answer `pending` or `unknown`. When it is asked again, it must answer at once. CI asks only
+        the first gateway again, and tests/full asks each gateway twice more.
         """
         with contextlib.ExitStack() as stack:
             connections = [
@@ -198,7 +202,7 @@ class Stage(unittest.TestCase):
                 self.assertIn(_outcome(connection, sale, ()), right, sale)
 
     def all_is_well(self, without_record: str | None = None, but: Collection[Sale] = ()) -> None:
-        """The end of a runbook: old answers hold, new sales get definite ones, and no operator is needed."""
+        """Checks after a runbook that old outcomes hold, that new sales work, and that `pactum check` passes."""
         self.settle()
         old = list(self.sales)
         self.ask_again(without_record, but)

@@ -1,6 +1,7 @@
 """Runs the steps of a program with the Python SDK of any version.
 
-One coroutine serves both styles. With threads it uses the SDK's plain `with`, never suspends, and runs without a loop.
+The same coroutine serves asyncio and threads. For threads it uses the SDK's blocking `with`, so it never suspends, and
+needs no event loop.
 """
 
 import asyncio
@@ -60,7 +61,7 @@ class Interpreter:
                     case "execute":
                         await _result(held[name].execute(step["sql"].format(*values)))
                     case "call":
-                        # `carry` knows only the current transaction.
+                        # `pactum.carry` sends only the current transaction. Any other needs its headers by hand.
                         values = await self._call(tx if step["by_hand"] else given, step, values)
                     case "task" if self.is_async:
                         work = self.run(given if step["inherits"] else tx, step["steps"], values)

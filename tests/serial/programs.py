@@ -89,7 +89,7 @@ def draw_program(dice: Random, locks: Sequence[Lock], mariadb: Collection[str]) 
     glanced = dice.sample(DATABASES, dice.randint(0, 2))
     waiting = [Action("glance", name, "SELECT count(*) FROM counters") for name in glanced]
     while ahead or waiting:
-        # Databases above READ COMMITTED must wait for the last lock, because their first query fixes their snapshot.
+        # Above READ COMMITTED, the first query fixes the snapshot. So use such a database only after the last lock.
         allowed = [each for each in waiting if not (ahead and each.database in (*mariadb, isolated))]
         if ahead and (not allowed or dice.random() < 0.4):
             lock = ahead.pop(0)

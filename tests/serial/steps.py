@@ -4,7 +4,7 @@ The key `do` names a step:
 
     begin, end       take and give back the branch of `database`; `options` has READ ONLY and an isolation level
     read, execute    run `sql` on a branch that is held; `read` adds a value, and `{0}` stands for the first value
-    at_commit        declares `sql`
+    at_commit        hands `sql` to the SDK's `at_commit`, which runs it later
     call             sends `steps` to `url`, through the SDK's layer or with headers `by_hand`
     task             runs `steps` in a task or thread, and waits; the task `inherits` the transaction or gets a clone
     fail             returns an error

@@ -1,4 +1,4 @@
-"""Makes branches commit late. Databases have their names at the gateway: orders, stock and third.
+"""Makes branches commit late. Its methods take the gateway's names of databases, such as `orders`, not aliases.
 
 All gateways of the tests reach the server through one proxy, since any of them may finish a branch.
 """
@@ -10,15 +10,15 @@ from unittest import mock
 from django.db import connections
 from kit import ENVIRONMENT, LateCommits
 
-#: The name at the gateway for each alias.
+#: For each of Django's aliases, the database's name at the gateway.
 NAMES = {"default": "orders", "stock": "stock", "third": "third"}
 
 
 class Stalls(LateCommits):
-    """Also has the gateways, which start when they are first needed."""
+    """Delays or holds commits, and has the tests' gateways. Each gateway starts when a test first asks for its port."""
 
     def __init__(self, shop):
-        super().__init__(shop.proxy)
+        super().__init__(shop.proxy, NAMES.values())
         self._shop = shop
 
     @cached_property

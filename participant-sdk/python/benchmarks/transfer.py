@@ -38,7 +38,7 @@ Way = Callable[[int], None]
 
 @contextlib.contextmanager
 def with_threads(urls: list[str], coordinator: str) -> Iterator[tuple[Way, Way]]:
-    """The ways by hand and with the SDK."""
+    """Yields two ways to make transfers: by hand, and with the SDK."""
     size = max(IN_FLIGHT)
     with (
         ConnectionPool(urls[0], min_size=size, open=True) as first,
@@ -79,7 +79,7 @@ def with_threads(urls: list[str], coordinator: str) -> Iterator[tuple[Way, Way]]
 
 @contextlib.contextmanager
 def with_asyncio(urls: list[str], coordinator: str) -> Iterator[tuple[Way, Way]]:
-    """The ways by hand and with the SDK."""
+    """Yields two ways to make transfers: by hand, and with the SDK."""
     size = max(IN_FLIGHT)
     first, second = (AsyncConnectionPool(url, min_size=size, open=False) for url in urls)
     own_first, own_second, log = (

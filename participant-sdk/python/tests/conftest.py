@@ -17,7 +17,7 @@ def coordinator(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Coordinato
 
 @pytest.fixture
 def own_coordinator(tmp_path: Path) -> Iterator[Coordinator]:
-    """For tests in which a process dies at a step. It must not be a step of an earlier test's transaction."""
+    """A coordinator for one test. With a shared one, an earlier test's transaction could trigger a planned crash."""
     with Coordinator(tmp_path) as coordinator:
         yield coordinator
 

@@ -29,9 +29,9 @@ import pactum
 
 #: A program with the roles `coordinator` and `bank`, a participant that uses the Rust SDK.
 ROLE = os.environ["PACTUM_TEST_ROLE"]
-#: A database of a superuser, beside which databases are created.
+#: A superuser's URL. The tests create their databases on that server.
 POSTGRES = os.environ["PACTUM_TEST_POSTGRES"]
-#: The ports of a standby of that server, and of two PgBouncers before it.
+#: The ports of a standby of that server, and of two PgBouncers in front of it.
 STANDBY, SESSION_POOLER, TRANSACTION_POOLER = map(int, os.environ["PACTUM_TEST_PORTS"].split())
 
 SERVICE = str(Path(__file__).with_name("service.py"))
@@ -48,7 +48,7 @@ insert into odd values (1);
 
 _numbers = itertools.count()
 
-#: Returns the one session for a URL. Some tests change a database's URL.
+#: Returns the shared session for a URL. A `Database` does not keep its session, because some tests change its URL.
 _session = functools.cache(Session)
 
 
@@ -110,7 +110,7 @@ class Database:
         self.port = urlsplit(POSTGRES).port or 5432
 
     def at(self, port: int) -> str:
-        """Its address through another port."""
+        """Returns this database's address with another port, such as that of a proxy."""
         return make_conninfo(self.url, port=port)
 
     def clear(self) -> Database:
@@ -144,7 +144,7 @@ def copy_of_the_server(database: Database, *options: str, is_standby: bool = Fal
 
 
 def add(connection: psycopg.Connection[Any], key: str, amount: int = 1) -> None:
-    """Work that leaves a trace each time that it is done."""
+    """Changes the balance, and adds a row with this key to the ledger. Work that runs twice leaves two rows."""
     connection.execute("update accounts set balance = balance + %s", [amount])
     connection.execute("insert into ledger values (%s, '0', %s)", [key, amount])
 
@@ -198,13 +198,13 @@ def grpc_server(service: grpc.GenericRpcHandler) -> Iterator[str]:
 
 
 def unguarded(connection: psycopg.Connection[Any], query: str) -> None:
-    """Runs a statement that the guard does not see."""
+    """Runs a statement through libpq, past the SDK's check that refuses COMMIT and ROLLBACK."""
     connection.pgconn.exec_(query.encode())
 
 
 @contextlib.contextmanager
 def call(tx: pactum.Context, *, answered: bool = True) -> Iterator[pactum.Context]:
-    """The context of a service that is called in this transaction."""
+    """Plays a call to a service, and yields the service's context. Without `answered`, the response is lost."""
     called = pactum.Context.parse(tx.header())
     yield called
     if answered:
@@ -221,6 +221,6 @@ def eventually(holds: Callable[[], bool]) -> None:
 
 
 def agree(one: Database, other: Database, keys: list[str]) -> None:
-    """Checks that both have exactly this work, once all branches have ended."""
+    """Waits until all branches have ended, and checks that the ledgers of both databases have exactly these keys."""
     eventually(lambda: not one.prepared() and not other.prepared())
     assert one.keys() == other.keys() == keys

@@ -1,4 +1,4 @@
-"""A worker that stops lets its branches end, and fails no caller."""
+"""A worker that is told to stop waits until its branches have ended, so its callers' transactions still commit."""
 
 from __future__ import annotations
 

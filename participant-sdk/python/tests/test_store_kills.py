@@ -38,7 +38,7 @@ class Site:
         return Process(sys.executable, SERVICE, flavour, *places, *trap)
 
     def sell(self, service: Process, *, aborts: bool = False) -> pactum.Context | None:
-        """Returns the transaction if it has committed."""
+        """Calls the service in a transaction. Returns that transaction if it has committed, or else None."""
         veto = pactum.Store("veto", Veto(self.folder.root / "veto"))
         with (
             pactum.Pactum([self.coordinator.url], databases=[veto], strict=True) as application,

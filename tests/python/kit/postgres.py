@@ -154,7 +154,7 @@ class Postgres(Process):
         return [*super().command_line(), "-p", str(self.port)]
 
     def wait_started(self) -> None:
-        # After a crash, the file still has the state of the previous process.
+        # Check the process id too, because after a crash postmaster.pid still says that the old process is ready.
         is_ready = re.compile(rf"(?ms)\A{self.process.pid}\n.*^ready\s*$").search
         self.until("PostgreSQL has started", (self.data / "postmaster.pid").read_text, is_ready, ignoring=OSError)
 
@@ -195,14 +195,14 @@ class Postgres(Process):
         self._initdb(secret := scram_secret(PASSWORD), "--wal-segsize=1")
         self.set(shared_buffers="8MB", wal_retrieve_retry_interval="100ms")
 
-        # `template0` has a third of the files that each server and each backup would copy.
+        # Drop `template0`, which has a third of the files that each server and each backup would copy.
         statements = f"""CREATE ROLE shop LOGIN PASSWORD '{secret}'
             ALTER DATABASE postgres OWNER TO shop
             ALTER DATABASE template0 IS_TEMPLATE false
             DROP DATABASE template0"""
         self.tool("postgres", "--single", "-D", self.data, "--exit_on_error=on", "postgres", input=statements)
 
-        # The template gets its name last, so that a process that is killed here leaves no half of a template.
+        # Rename the template as the last step, so that a process that is killed here leaves no incomplete template.
         shutil.rmtree(unfinished := Path(f"{files}.unfinished"), ignore_errors=True)
         run(["mv", self.data, unfinished])
         unfinished.rename(files)

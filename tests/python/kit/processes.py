@@ -1,4 +1,4 @@
-"""Runs child processes. Those that still run when the program ends are stopped."""
+"""Runs child processes, and stops those that still run when this program ends."""
 
 import contextlib
 import os
@@ -23,11 +23,11 @@ ROOT = Path(__file__).resolve().parents[3]
 #: Whether tests make all their repetitions, as in tests/full.
 IS_FULL = os.environ.get("PACTUM_SCALE") == "full"
 
-#: The variables of a `Process`. They leave out the user's settings, which could point a server at other servers.
+#: The default environment of a `Process`. It leaves out the user's variables, which could name real servers.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if name.startswith(("PYTHON", "LD_", "TMPDIR"))}
 ENVIRONMENT |= {"PATH": f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin", "LC_ALL": "C", "TZ": "UTC"}
 
-#: The variables for tools that need the user's settings, such as Maven. Those of Pactum and PostgreSQL are left out.
+#: The default environment of `run`, for tools such as Maven: all the user's variables but Pactum's and PostgreSQL's.
 INHERITED = {name: value for name, value in os.environ.items() if not name.startswith(("PACTUM", "PG"))}
 
 

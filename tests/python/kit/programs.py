@@ -42,11 +42,11 @@ class Program(Process):
         return request(port or self.monitor, path)
 
     def attempt(self, *arguments: str) -> Answer:
-        """Runs `try_pactum` against this server."""
+        """Runs an operator's command against this server. The command may fail."""
         return try_pactum(f"--server=http://127.0.0.1:{self.admin}", *arguments)
 
     def pactum(self, *arguments: str) -> str:
-        """Runs `pactum` against this server."""
+        """Runs an operator's command against this server. The command must succeed."""
         return pactum(f"--server=http://127.0.0.1:{self.admin}", *arguments)
 
     def wait_started(self) -> None:

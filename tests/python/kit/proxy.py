@@ -6,13 +6,14 @@ import socket
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
 from .waiting import until
 
-#: Gets the database of a connection to PostgreSQL without TLS, and a piece of its data. The piece waits meanwhile.
+#: The proxy calls a hook with each piece of data before it passes that piece on, so a hook can delay or cut. The first
+#: argument is the connection's database, which the proxy knows only for PostgreSQL without TLS.
 Hook = Callable[[str, bytes], object]
 
 
@@ -45,7 +46,7 @@ class Proxy:
         self._acceptor = _in_background(self._accept)
 
     def silence(self) -> None:
-        """From now on, the connections that are open now drop all data, as behind a firewall."""
+        """Drops all further data on the connections that are open now, as a firewall would."""
         for link in list(self._links):
             link.is_silent = True
 
@@ -99,15 +100,16 @@ class Proxy:
                 if not link.is_silent:
                     target.sendall(piece)
 
-        # Pass the end on after a reset too. Otherwise an idle session would not notice it.
+        # Close the other side too, even after a reset. Otherwise an idle session would stay open there.
         with suppress(OSError):
             target.shutdown(socket.SHUT_WR)
 
 
 class LateCommits:
-    """Holds back or delays the `COMMIT PREPARED` statements that pass through a proxy."""
+    """Holds back or delays the `COMMIT PREPARED` statements that pass through a proxy to these databases."""
 
-    def __init__(self, proxy: Proxy) -> None:
+    def __init__(self, proxy: Proxy, databases: Collection[str]) -> None:
+        self._databases = set(databases)
         #: How many commits of each database were delayed so far.
         self.late: Counter[str] = Counter()
         self._delays: dict[str, float] = {}
@@ -118,7 +120,7 @@ class LateCommits:
     @contextmanager
     def held(self, database: str) -> Iterator[None]:
         """No commit reaches the database before the block ends."""
-        assert database not in self._holds
+        assert database in self._databases - self._holds.keys()
         self._holds[database] = threading.Event(), threading.Event()
         try:
             yield
@@ -132,6 +134,7 @@ class LateCommits:
     @contextmanager
     def delayed(self, **seconds: float) -> Iterator[None]:
         """During the block, each commit reaches these databases so much later."""
+        assert seconds.keys() <= self._databases
         self._delays = seconds
         try:
             yield

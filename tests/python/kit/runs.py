@@ -1,4 +1,4 @@
-"""For checks that perform many independent runs side by side, each in a process of its own."""
+"""Options, workers and reports for checks that perform many independent runs, each in a process of its own."""
 
 import argparse
 import multiprocessing

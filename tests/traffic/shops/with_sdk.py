@@ -63,7 +63,7 @@ if COORDINATORS:
     for database in databases.values():
         database.install_markers()
     connection = pactum.connect(*COORDINATORS.split(","), databases=list(databases.values()), strict=True)
-    # After SIGUSR1 the program simply ends, like a worker that has reached its limit of requests.
+    # After SIGUSR1 the program ends without calling `close`, like a worker that has reached its request limit.
     if serve(pactum.WsgiMiddleware(application)) == signal.SIGTERM:
         connection.close()
 else:
