@@ -6,6 +6,6 @@ All timers keep their real lengths. rules.yaml tests the alerts for cases that n
 of version 0.3.0.
 """
 
-from kit import ROOT
+from pathlib import Path
 
-SHIPPED = ROOT / "docs/monitoring"
+SHIPPED = Path(__file__).resolve().parents[2] / "docs/monitoring"
