@@ -3,11 +3,10 @@
 import itertools
 import signal
 import threading
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from clients import PACKAGES
-from gateway_stage import processes
+from kit import LIMIT, Clients, side_by_side
 from steps import atomic, both, both_now, caught, each_database, fails, hook, lock, note, transaction
 
 
@@ -20,9 +19,8 @@ def test_nothing_commits_after_a_lost_connection(app, stage, db):
 
 @pytest.mark.packages
 def test_a_pool_full_of_closed_connections_fails_no_request(app, stage):
-    meet = stage.visit(threading.Barrier(8, timeout=processes.LIMIT).wait)
-    with ThreadPoolExecutor(8) as threads:
-        list(threads.map(lambda n: app.run(atomic(*both_now(n), meet)), range(1, 9)))
+    meet = stage.visit(threading.Barrier(8, timeout=LIMIT).wait)
+    side_by_side(8, lambda n: app.run(atomic(*both_now(n), meet)), range(1, 9))
     stage.balancer.cut()
     assert app.run(atomic(note("run"), *both_now(9), retries=0)) == ["run"]
     stage.expect(range(1, 10), range(1, 10))
@@ -66,7 +64,7 @@ def kill_gateway_before(stage, statement):
 def test_a_gateway_is_killed_after_the_decision(app, stage):
     was_killed = kill_gateway_before(stage, "COMMIT PREPARED")
     assert app.run(atomic(note("run"), *both_now(1), hook(note("hook")), retries=3)) == ["run", "hook"]
-    assert was_killed.wait(processes.LIMIT)
+    assert was_killed.wait(LIMIT)
     stage.expect([1], [1])
 
 
@@ -81,31 +79,20 @@ def test_a_gateway_is_killed_before_the_decision(app, stage):
         with fails() as failure:
             app.run(sale)
         assert failure.value.notes == ["run"] and not failure.value.receipt
-    assert was_killed.wait(processes.LIMIT)
+    assert was_killed.wait(LIMIT)
 
 
 def test_a_deploy_of_both_gateways_fails_no_request(app, stage):
-    numbers, committed, is_over = itertools.count(1), [], threading.Event()
+    numbers, committed = itertools.count(1), []
 
-    def customer():
-        while not is_over.wait(0.05):
-            app.run(atomic(*both(n := next(numbers))))
-            committed.append(n)
+    def buy():
+        app.run(atomic(*both(n := next(numbers))))
+        committed.append(n)
 
-    def await_more_sales():
-        goal = len(committed) + 4
-        processes.wait_until(lambda: len(committed) >= goal or any(each.done() for each in customers), "no sales")
-
-    with ThreadPoolExecutor() as threads:
-        customers = [threads.submit(customer) for _ in range(2)]
-        try:
-            for port in list(stage.balancer.targets):
-                await_more_sales()
-                stage.stop_gateway(port)
-                stage.restore()
-            await_more_sales()
-        finally:
-            is_over.set()
+    with Clients(buy, buy, pause=0.05) as customers:
+        for port in list(stage.balancer.targets):
+            customers.wait_for_more(lambda: len(committed), 4)
+            stage.stop_gateway(port)
+            stage.restore()
+        customers.wait_for_more(lambda: len(committed), 4)
     stage.expect(sorted(committed), sorted(committed))
-    for each in customers:
-        each.result()

@@ -6,17 +6,24 @@ import signal
 import sys
 import unittest
 from collections.abc import Collection, Mapping, Sequence
-from pathlib import Path
+from functools import partial
 from unittest import mock
 
+import psycopg
+from kit import ENVIRONMENT, IS_FULL, LIMIT, Relay, database_options, is_empty, pactum, until
+from kit.resources import cleanup, temporary_directory
+from kit.sql import Connection, value
+
 from .clients import Receiver, Sale
-from .programs import Gateway, Relay, pactum
-from .servers import Connection, Server, url, value
-from .support import ENVIRONMENT, IS_FULL, LIMIT, postgres, processes, retried, until
+from .programs import Gateway
+from .servers import Server, url
+
+#: Marks a test that repeats, in another variant, a rule that CI already tests.
+repetition = unittest.skipUnless(IS_FULL, "tests/full repetitions")
 
 ASK_AGAIN = ("pending", "unknown")
 
-#: The runbooks wait for these pauses to end. Each only makes a process look or ask again, so it may end at any time.
+#: The tests would wait for these timers, so they are shortened. That is safe, because each only triggers a retry.
 TIMERS = {
     "log::TRY_WRITE_PERIOD": "2s",
     "relay::TRY_AGAIN": "300ms",
@@ -27,26 +34,26 @@ TIMERS = {
 
 
 class Stage(unittest.TestCase):
-    """`orders`, `stock` and `log` are the current primaries. `urls` has what the next process is started with."""
+    """`orders`, `stock` and `log` are the current primaries. New processes connect to the URLs in `urls`."""
 
     def run(self, result: unittest.TestResult | None = None) -> unittest.TestResult | None:
-        """Stops all that the test has started, and prints the logs if it has failed."""
+        """Runs one test, stops everything that it has started, and prints the processes' logs if it has failed."""
         result = result or self.defaultTestResult()
         problems = len(result.failures + result.errors)
-        older = processes.cleanup.pop_all()
+        older = cleanup.pop_all()
         try:
-            with processes.cleanup:
-                self.home: Path = postgres.temporary_directory()
+            with cleanup:
+                self.home = temporary_directory(in_memory=True)
                 super().run(result)
                 if len(result.failures + result.errors) > problems:
                     for log in sorted(self.home.glob("*.log")):
                         print(f"\n--- {log.name}", *log.read_text().splitlines()[-30:], sep="\n", file=sys.stderr)
         finally:
-            processes.cleanup.push(older)
+            cleanup.push(older)
         return result
 
     def setUp(self) -> None:
-        # A statement has no time limit of its own.
+        # Limit the whole test, because a single SQL statement could wait for ever.
         signal.signal(signal.SIGALRM, lambda *_: self.fail("the test hangs"))
         signal.alarm(5 * LIMIT)
         self.addCleanup(signal.alarm, 0)
@@ -56,9 +63,13 @@ class Stage(unittest.TestCase):
             server.sql("SET ROLE shop; CREATE TABLE sales (number int UNIQUE DEFERRABLE INITIALLY DEFERRED)")
         self.urls = {"orders": url(self.orders), "stock": url(self.stock), "log": url(self.log)}
         pactum("outbox", "install", "--database", self.urls["orders"])
-        self.one, self.two = Gateway(self.home, "one"), Gateway(self.home, "two")
+        self.make_programs()
+
+    def make_programs(self) -> None:
+        """Makes the gateways, the relay and its receiver. Only the receiver runs yet."""
+        self.one, self.two = Gateway(self.home / "one.log"), Gateway(self.home / "two.log")
         self.gateways = [self.one, self.two]
-        self.relay = Relay(self.home, "relay")
+        self.relay = Relay(self.home / "relay.log")
         self.receiver = Receiver(lambda: self.stock.rows())
         self.sales: list[Sale] = []
         self._numbers = itertools.count(1)
@@ -66,12 +77,12 @@ class Stage(unittest.TestCase):
     def choose_timers(self, more: Mapping[str, str]) -> None:
         """Sets the timers of the processes that this test starts from now on. Only a build for tests follows them."""
         chosen = ",".join(f"{name}={length}" for name, length in {**TIMERS, **more}.items())
-        processes.cleanup.enter_context(mock.patch.dict(ENVIRONMENT, TEST_TIMERS=chosen))
+        cleanup.enter_context(mock.patch.dict(ENVIRONMENT, TEST_TIMERS=chosen))
 
     # The operator
 
     def databases(self) -> list[str]:
-        return [f"--database={name}={self.urls[name]}" for name in ("orders", "stock")]
+        return database_options({name: self.urls[name] for name in ("orders", "stock")})
 
     def options(self) -> list[str]:
         return [f"--log={self.urls['log']}", *self.databases()]
@@ -82,7 +93,7 @@ class Stage(unittest.TestCase):
 
     def start_gateways(self, *options: str) -> None:
         for gateway in self.gateways:
-            gateway.start(*self.options(), *options)
+            gateway.spawn(*self.options(), *options)
         for gateway in self.gateways:
             gateway.wait_ready()
 
@@ -95,7 +106,7 @@ class Stage(unittest.TestCase):
             gateway.stop()
 
     def kill_gateways(self) -> None:
-        """Kills them at one moment, so that neither ends the other's transactions."""
+        """Pauses both gateways before it kills them, so that neither takes over the other's transactions."""
         for gateway in self.gateways:
             gateway.process.send_signal(signal.SIGSTOP)
         for gateway in self.gateways:
@@ -106,7 +117,6 @@ class Stage(unittest.TestCase):
         for gateway in self.gateways:
             gateway.stop()
             gateway.start(*self.options(), *options)
-            gateway.wait_ready()
 
     def add_standby(self, name: str, is_synchronous: bool = True) -> Server:
         primary: Server = getattr(self, name)
@@ -120,10 +130,10 @@ class Stage(unittest.TestCase):
     # The clients
 
     def begin(self, root: Gateway | None = None) -> Sale:
-        """An undecided sale whose branch is prepared through the other gateway."""
+        """Begins a sale at one gateway, and prepares its branch through the other. The sale stays undecided."""
         first = root or self.gateways[len(self.sales) % len(self.gateways)]
         other = self.gateways[self.gateways.index(first) - 1]
-        sale = retried("a sale begins", lambda: Sale(next(self._numbers), first, other))
+        sale = until("a sale begins", lambda: Sale(next(self._numbers), first, other), ignoring=psycopg.Error)
         self.sales.append(sale)
         return sale
 
@@ -131,7 +141,10 @@ class Stage(unittest.TestCase):
         return until("a sale commits", lambda: self.begin(root), lambda sale: sale.commit() == "committed")
 
     def trade(self) -> None:
-        """Commits a sale at each gateway. They take turns at the other ways to end one. In tests/full each has all."""
+        """Commits a sale at each gateway. Further sales end with a rollback, a failed commit and a lost answer.
+
+        The gateways take turns at those further sales. In tests/full, each gateway gets all three.
+        """
         with contextlib.ExitStack() as stack:
             for gateway in self.gateways:
                 stack.enter_context(gateway.pooling())
@@ -143,7 +156,7 @@ class Stage(unittest.TestCase):
         self.settle()
 
     def sell_without_stock(self) -> Sale:
-        """A commit that is finished in `orders`, and stays prepared in `stock` until that lets Pactum in again."""
+        """Commits a sale while Pactum is locked out of `stock`. Its branch stays prepared there until `let_in`."""
         self.orders.sql("ALTER DATABASE postgres SET pactum.commit_order = 'none'")
         sale = self.begin(self.one)
         self.orders.sql("ALTER DATABASE postgres RESET pactum.commit_order")
@@ -156,38 +169,40 @@ class Stage(unittest.TestCase):
     # The checks
 
     def settle(self) -> None:
-        """Waits until all branches have ended, and then for the messages. No sale may be open."""
-        until("no branch is prepared", lambda: self.stock.prepared() + self.orders.prepared(), lambda left: not left)
+        """Waits for all branches and messages, and checks the rows against the answers. Call it with no sale open."""
+        until("no branch is prepared", lambda: self.stock.prepared() + self.orders.prepared(), is_empty)
         rows = self.orders.rows()
         self.assertEqual(self.stock.rows(), rows, "the databases differ")
         for sale in self.sales:
             self.assertNotIn("aborted" if sale.number in rows else "committed", sale.answers, f"the rows deny {sale}")
-        until("each message has arrived", lambda: rows - self.receiver.accepted, lambda missing: not missing)
+        until("each message has arrived", lambda: rows - self.receiver.accepted, is_empty)
         self.assertEqual(self.receiver.early, set(), "these messages came before their rows")
         self.assertEqual(self.receiver.accepted, rows)
 
     def ask_again(self, without_record: str | None = None, but: Collection[Sale] = ()) -> None:
-        """Each sale has the outcome that `orders` shows. An abort may get the answer `without_record` instead."""
+        """Checks each sale's outcome against the rows of `orders`. An aborted sale may also be `without_record`."""
         rows, sales = self.orders.rows(), [sale for sale in self.sales if sale not in but]
         self.expect([sale for sale in sales if sale.number in rows], "committed")
         self.expect([sale for sale in sales if sale.number not in rows], "aborted", without_record or "aborted")
 
     def expect(self, sales: Sequence[Sale], *right: str) -> None:
-        """Asks each gateway, and then the first one again. In tests/full it asks each three times.
+        """Checks that each gateway gives one of the `right` outcomes for these sales, and keeps doing so.
 
-        Only a gateway's first answer may follow some that say to ask again.
+        A gateway may first answer `pending` or `unknown`. When it is asked again, it must answer at once. CI asks only
+        the first gateway again, and tests/full asks each gateway twice more.
         """
         with contextlib.ExitStack() as stack:
-            connections = retried(
-                "clients connect", lambda: [stack.enter_context(each.connect("orders")) for each in self.gateways]
-            )
+            connections = [
+                stack.enter_context(until("a client connects", partial(each.connect, "orders"), ignoring=psycopg.Error))
+                for each in self.gateways
+            ]
             for connection, sale in itertools.product(connections, sales):
                 self.assertIn(_outcome(connection, sale, set(ASK_AGAIN) - set(right)), right, sale)
             for connection, sale in itertools.product(2 * connections if IS_FULL else connections[:1], sales):
                 self.assertIn(_outcome(connection, sale, ()), right, sale)
 
     def all_is_well(self, without_record: str | None = None, but: Collection[Sale] = ()) -> None:
-        """The end of a runbook: old answers hold, new sales get definite ones, and no operator is needed."""
+        """Checks after a runbook that old outcomes hold, that new sales work, and that `pactum check` passes."""
         self.settle()
         old = list(self.sales)
         self.ask_again(without_record, but)

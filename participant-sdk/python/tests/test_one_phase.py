@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -14,9 +13,10 @@ import psycopg
 import pytest
 import requests
 from conftest import Shop
+from kit import Proxy
 from psycopg.conninfo import make_conninfo
 from psycopg_pool import ConnectionPool
-from support import PATIENCE, SERVICE, Coordinator, Database, Process, Relay, add, call, eventually, free_address
+from support import PATIENCE, Coordinator, Database, add, call, commit, connected, eventually, start_service, write
 from test_idempotency import INSTALL
 from test_messages import COMMITTED, Script
 
@@ -51,10 +51,9 @@ def shop(coordinator: Coordinator, orders: Database, stock: Database) -> Iterato
 
 @pytest.fixture
 def script(shop: Shop) -> Iterator[Script]:
-    """The real coordinator aborts at the end. It must not hear of a commit that it has never asked for."""
+    """Lets the test play the coordinator for one branch. The real coordinator only aborts the transaction later."""
     with contextlib.suppress(InterruptedError), pactum.transaction(timeout=600) as tx:
-        with shop.orders.begin() as order:
-            add(order, "a")
+        write(shop.orders, "a")
         yield (script := Script(shop, tx))
         script.forget()
         raise InterruptedError
@@ -62,11 +61,6 @@ def script(shop: Shop) -> Iterator[Script]:
 
 def markers(database: Database) -> list[bool]:
     return [row[0] for row in database.run("select committed from pactum_participant.marker order by gid")]
-
-
-def write(database: pactum.Postgres, key: str) -> None:
-    with pactum.transaction(timeout=PATIENCE), database.begin() as connection:
-        add(connection, key)
 
 
 def after_each_insert(database: Database, statement: str) -> None:
@@ -80,7 +74,7 @@ def after_each_insert(database: Database, statement: str) -> None:
 
 @contextlib.contextmanager
 def held_commits(database: Database) -> Iterator[Callable[[str], None]]:
-    """Holds commits back after their markers. Yields a function that waits until a session waits for such a lock."""
+    """Blocks each commit after it has inserted its marker. Yields a function that waits for a session's wait event."""
     after_each_insert(database, "perform pg_advisory_xact_lock(1)")
     waits = "select 1 from pg_stat_activity where datname = current_database() and wait_event = %s"
     with psycopg.connect(database.url, autocommit=True) as holder:
@@ -96,13 +90,13 @@ def test_the_tables_and_their_guard_are_those_of_rust() -> None:
 
 
 def test_only_a_single_branch_has_a_marker(shop: Shop, orders: Database, stock: Database) -> None:
-    async def write_async() -> None:
+    async def commit_async() -> None:
         async with pactum.transaction(), shop.orders.begin() as order:
             await order.execute("insert into ledger values ('b', '0', 0)")
 
-    write(shop.orders, "a")
-    asyncio.run(write_async())
-    write(shop.stock, "without tables")
+    commit(shop.orders, "a", timeout=PATIENCE)
+    asyncio.run(commit_async())
+    commit(shop.stock, "without tables", timeout=PATIENCE)
     with pactum.transaction(), shop.orders.begin() as order, shop.stock.begin():
         add(order, "c")
 
@@ -110,8 +104,7 @@ def test_only_a_single_branch_has_a_marker(shop: Shop, orders: Database, stock: 
 
 
 def test_the_tables_alone_change_nothing(strict: pactum.Postgres, orders: Database) -> None:
-    with pactum.transaction(), strict.begin() as order:
-        add(order, "a")
+    commit(strict, "a")
     assert not orders.run("select 1 from pactum_participant.marker")
 
 
@@ -194,13 +187,12 @@ def test_a_commit_with_a_warning_is_unknown(script: Script, orders: Database) ->
 
 
 def test_the_answer_to_a_running_commit_is_lost(coordinator: Coordinator, orders: Database) -> None:
-    with Relay(orders.port) as relay, ThreadPoolExecutor() as threads:
-        database = pactum.Postgres("orders", orders.at(relay.port), one_phase=True)
-        with pactum.connect(coordinator.url, databases=[database]):
+    with Proxy(orders.port) as proxy, ThreadPoolExecutor() as threads:
+        with connected(coordinator, orders.at(proxy.port), one_phase=True) as database:
             with held_commits(orders) as wait_for:
-                writing = threads.submit(write, database, "a")
+                writing = threads.submit(commit, database, "a", timeout=PATIENCE)
                 wait_for("advisory")
-                relay.cut()
+                proxy.cut()
                 wait_for("transactionid")
                 with pytest.raises(pactum.Refused, match="another transaction"):
                     pactum.Postgres("orders", orders.url).forget_markers_older_than(0)
@@ -213,13 +205,13 @@ def test_another_process_answers_after_a_kill(
     shop: Shop, coordinator: Coordinator, orders: Database, monkeypatch: pytest.MonkeyPatch, trap: str, keys: list[str]
 ) -> None:
     def ignore_once(*_: Any) -> None:
-        """Version 0.3.0 does not answer, so the coordinator must ask again."""
+        """Ignores the coordinator's first question, as version 0.3.0 does. The coordinator must then ask again."""
         monkeypatch.undo()
 
     monkeypatch.setenv("ONE_PHASE", "1")
     monkeypatch.setattr(shop.pactum._participant, "_settle", ignore_once)
-    command = [sys.executable, SERVICE, "flask", free_address(), coordinator.url, "orders", orders.url, trap]
-    with Process(*command) as service, pactum.carry(requests.Session()) as client:
+    service = start_service("flask", coordinator, "orders", orders, trap)
+    with service, pactum.carry(requests.Session()) as client:
         with contextlib.nullcontext() if keys else pytest.raises(pactum.Aborted), pactum.transaction(timeout=PATIENCE):
             client.post(f"http://{service.address}/a").raise_for_status()
         assert service.wait() == -9
@@ -228,9 +220,8 @@ def test_another_process_answers_after_a_kill(
 
 def test_a_login_without_the_rights_takes_two_phases(coordinator: Coordinator, orders: Database) -> None:
     def write_with(own: str, key: str) -> None:
-        database = pactum.Postgres("orders", own, pool=pool, one_phase=True)
-        with pactum.connect(coordinator.url, databases=[database]):
-            write(database, key)
+        with connected(coordinator, own, pool=pool, one_phase=True) as database:
+            commit(database, key, timeout=PATIENCE)
 
     orders.run("create role unmarked login password 'secret'; grant all on accounts, ledger to unmarked")
     url = make_conninfo(orders.url, user="unmarked", password="secret")

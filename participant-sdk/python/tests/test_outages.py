@@ -1,4 +1,4 @@
-"""No request queues behind a part that is down. Without that, these would wait for their long timeouts."""
+"""Requests fail at once if they need a part that is down. If they did not, these tests would time out."""
 
 from __future__ import annotations
 
@@ -10,8 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
+from kit import Proxy
 from psycopg_pool import ConnectionPool
-from support import PATIENCE, Coordinator, Database, Relay, add, agree, eventually
+from support import PATIENCE, Coordinator, Database, add, agree, commit, connected, eventually
 
 import pactum
 
@@ -19,16 +20,16 @@ DOWN = "stock is down"
 
 
 @contextlib.contextmanager
-def silent(relay: Relay) -> Iterator[None]:
-    """Neither open connections nor new ones get an answer."""
+def silent(proxy: Proxy) -> Iterator[None]:
+    """During the block, no connection through the proxy gets an answer, whether it is open already or new."""
     with socket.create_server(("127.0.0.1", 0)) as nobody:
-        usual, relay.target = relay.target, nobody.getsockname()[1]
-        relay.silence()
+        usual, proxy.targets = proxy.targets, [nobody.getsockname()[1]]
+        proxy.silence()
         try:
             yield
         finally:
-            relay.target = usual
-            relay.cut()
+            proxy.targets = usual
+            proxy.cut()
 
 
 def test_a_silent_database_fails_only_its_requests(
@@ -38,12 +39,12 @@ def test_a_silent_database_fails_only_its_requests(
         with pactum.transaction(join=False), away.begin():
             pass
 
-    with Relay(stock.port) as relay, ConnectionPool(stock.at(relay.port), min_size=1, open=True) as pool:
-        well, away = pactum.Postgres("orders", orders.url), pactum.Postgres("stock", stock.at(relay.port), pool=pool)
+    with Proxy(stock.port) as proxy, ConnectionPool(stock.at(proxy.port), min_size=1, open=True) as pool:
+        well, away = pactum.Postgres("orders", orders.url), pactum.Postgres("stock", stock.at(proxy.port), pool=pool)
         with pactum.connect(own_coordinator.url, databases=[well, away]):
             with contextlib.ExitStack() as outage:
                 with pytest.raises((psycopg.Error, pactum.Aborted)), pactum.transaction(), away.begin() as held:
-                    outage.enter_context(silent(relay))
+                    outage.enter_context(silent(proxy))
                     with pytest.raises(psycopg.OperationalError, match=DOWN):
                         wait_for_pool()
                     add(held, "lost")
@@ -52,32 +53,28 @@ def test_a_silent_database_fails_only_its_requests(
                     pass
                 with pytest.raises(psycopg.OperationalError, match=DOWN):
                     pactum.idempotent(away, list, scope="s", key="k", request=1)
-                with pactum.transaction(), well.begin() as connection:
-                    add(connection, "a")
+                commit(well, "a")
 
             eventually(lambda: not away._availability.outage)
-            with pactum.transaction(), away.begin() as connection:
-                add(connection, "a")
+            commit(away, "a")
     agree(orders, stock, ["a"])
 
 
 def test_a_statement_at_a_silent_database_ends(own_coordinator: Coordinator, stock: Database) -> None:
     async def work() -> None:
         async with pactum.transaction(timeout=PATIENCE), away.begin() as connection:
-            with silent(relay):
+            with silent(proxy):
                 await asyncio.wait_for(connection.execute("select 1"), PATIENCE)
 
-    with Relay(stock.port) as relay:
-        away = pactum.Postgres("stock", stock.at(relay.port))
-        with pactum.connect(own_coordinator.url, databases=[away]), pytest.raises(psycopg.OperationalError, match=DOWN):
+    with Proxy(stock.port) as proxy, connected(own_coordinator, stock.at(proxy.port), "stock") as away:
+        with pytest.raises(psycopg.OperationalError, match=DOWN):
             asyncio.run(work())
 
 
 def test_nothing_waits_for_coordinators_that_are_gone(
     own_coordinator: Coordinator, orders: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    database = pactum.Postgres("orders", orders.url)
-    with pactum.connect(own_coordinator.url, databases=[database]):
+    with connected(own_coordinator, orders.url) as database:
         with pytest.raises(psycopg.errors.QueryCanceled, match="keeps a lock in orders while no coordinator"):
             with pactum.transaction(timeout=PATIENCE), (block := database.begin()) as connection:
                 own_coordinator.stop()
@@ -89,23 +86,18 @@ def test_nothing_waits_for_coordinators_that_are_gone(
         for _ in range(2):
             with pytest.raises(pactum.Refused, match="no coordinator"), pactum.transaction(timeout=PATIENCE):
                 pass
-            # The second request makes no pause.
+            # The second request must fail without a backoff, so remove the function that a backoff would call.
             monkeypatch.delattr("pactum._coordinators.jitter", raising=False)
 
 
 def test_only_one_request_waits_for_a_pool_that_has_not_reconnected(coordinator: Coordinator, stock: Database) -> None:
-    def write() -> None:
-        with pactum.transaction(timeout=PATIENCE), database.begin() as connection:
-            add(connection, "a")
-
     with ConnectionPool(stock.url, min_size=1, timeout=PATIENCE, open=True) as pool, ThreadPoolExecutor() as threads:
-        database = pactum.Postgres("stock", stock.url, pool=pool)
-        with pactum.connect(coordinator.url, databases=[database]):
+        with connected(coordinator, stock.url, "stock", pool=pool) as database:
             database._availability.is_pool_away = True
             with pool.connection():
-                first = threads.submit(write)
+                first = threads.submit(commit, database, "a", timeout=PATIENCE)
                 eventually(database._availability.waiting_for_pool.locked)
                 with pytest.raises(psycopg.OperationalError, match=DOWN):
-                    write()
+                    commit(database, "a", timeout=PATIENCE)
             first.result()
     assert stock.keys() == ["a"]

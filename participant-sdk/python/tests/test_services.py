@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -14,7 +13,8 @@ import httpx
 import pytest
 import requests
 from conftest import Shop
-from support import IS_FULL, PATIENCE, ROLE, SERVICE, Coordinator, Database, Process, add, agree, call, free_address
+from kit import IS_FULL
+from support import PATIENCE, ROLE, Coordinator, Database, Process, add, agree, call, start_service
 
 import pactum
 
@@ -36,10 +36,9 @@ def application(coordinator: Coordinator) -> Iterator[None]:
 
 @pytest.mark.usefixtures("application")
 def test_flask_and_fastapi_commit_together(coordinator: Coordinator, orders: Database, stock: Database) -> None:
-    service = [sys.executable, SERVICE]
     with (
-        Process(*service, "flask", free_address(), coordinator.url, "orders", orders.url) as flask,
-        Process(*service, "fastapi", free_address(), coordinator.url, "stock", stock.url) as fastapi,
+        start_service("flask", coordinator, "orders", orders) as flask,
+        start_service("fastapi", coordinator, "stock", stock) as fastapi,
         pactum.carry(requests.Session()) as session,
         pactum.carry(httpx.Client(timeout=PATIENCE)) as client,
     ):
@@ -82,7 +81,7 @@ def test_flask_and_fastapi_commit_together(coordinator: Coordinator, orders: Dat
 @pytest.mark.parametrize("kind", ["fastapi", "fastapi-with-middleware"])
 def test_the_response_waits_for_a_dependency(kind: str, coordinator: Coordinator, stock: Database) -> None:
     with (
-        Process(sys.executable, SERVICE, kind, free_address(), coordinator.url, "stock", stock.url) as service,
+        start_service(kind, coordinator, "stock", stock) as service,
         pactum.carry(httpx.Client(timeout=PATIENCE)) as client,
     ):
         for path in ("dependency", "empty", "joined", "streamed"):
@@ -99,7 +98,7 @@ def test_the_response_waits_for_a_dependency(kind: str, coordinator: Coordinator
 @pytest.mark.parametrize("kind", ["flask", "fastapi"])
 def test_a_request_that_fails_takes_its_work_along(kind: str, coordinator: Coordinator, stock: Database) -> None:
     with (
-        Process(sys.executable, SERVICE, kind, free_address(), coordinator.url, "stock", stock.url) as service,
+        start_service(kind, coordinator, "stock", stock) as service,
         pactum.carry(requests.Session()) as session,
     ):
         with pytest.raises(pactum.Aborted, match="the request failed"), pactum.transaction():
@@ -158,17 +157,16 @@ def test_python_and_rust_commit_together(
     orders: Database,
     stock: Database,
 ) -> None:
-    python = [sys.executable, SERVICE, "flask", free_address(), coordinator.url, "orders", orders.url]
     rust = [ROLE, "bank", "--listen", "127.0.0.1:0", "--name", "stock", "--database", stock.url]
     rust += ["--coordinator", coordinator.url]
     with (
-        Process(*python, *filter(None, [python_dies])) as shop,
-        Process(*rust, *(["--kill-at", rust_dies] if rust_dies else [])) as bank,
+        start_service("flask", coordinator, "orders", orders, *filter(None, [python_dies])) as shop,
+        Process(*rust, trap=["--kill-at", rust_dies] if rust_dies else []) as bank,
         ThreadPoolExecutor() as threads,
     ):
         # Starts the one that dies again, while the application waits for the outcome.
-        restarted = threads.submit(shop.restart, *python) if python_dies else None
-        restarted = threads.submit(bank.restart, *rust) if rust_dies else restarted
+        restarted = threads.submit(shop.restart) if python_dies else None
+        restarted = threads.submit(bank.restart) if rust_dies else restarted
         try:
             with pactum.transaction() as tx, pactum.carry(requests.Session()) as session:
                 session.post(f"http://{shop.address}/a").raise_for_status()

@@ -1,4 +1,4 @@
-"""A worker that stops lets its branches end, and fails no caller."""
+"""A worker that is told to stop waits until its branches have ended, so its callers' transactions still commit."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import requests
 from conftest import Shop
-from support import PATIENCE, SERVICE, Coordinator, Database, Process, add, agree, eventually, free_address
+from support import PATIENCE, Coordinator, Database, Process, add, agree, eventually, start_service, write
 
 import pactum
 
-#: How long a caller works on after the service was told to stop.
+#: For so many seconds, the caller keeps its transaction open after the service was told to stop.
 WORKS_ON = 0.7
 
 WORKER = """
@@ -58,7 +58,7 @@ def test_a_worker_ends_after_its_caller_has_committed(how: str, coordinator: Coo
 
 @pytest.mark.parametrize("kind", ["flask", "fastapi"])
 def test_sigterm_after_the_answer_fails_no_caller(kind: str, coordinator: Coordinator, stock: Database) -> None:
-    with Process(sys.executable, SERVICE, kind, free_address(), coordinator.url, "stock", stock.url) as service:
+    with start_service(kind, coordinator, "stock", stock) as service:
         with pactum.connect(coordinator.url), pactum.carry(requests.Session()) as session, pactum.transaction():
             session.post(f"http://{service.address}/a").raise_for_status()
             service.terminate()
@@ -78,8 +78,7 @@ def test_close_lets_a_transaction_go_on_and_refuses_new_calls(
             eventually(lambda: bool(participant._leaving))
             with pytest.raises(pactum.Refused, match="stopping"), caller.transaction(join=False), shop.stock.begin():
                 pass
-            with shop.orders.begin() as order:
-                add(order, "a")
+            write(shop.orders, "a")
         closing.result(PATIENCE)
     agree(orders, orders, ["a"])
 

@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 import requests
+from kit import IS_FULL
 from stores import Change, Folder
-from support import IS_FULL, Coordinator, Database, Process, eventually
+from support import Coordinator, Database, Process, eventually
 
 import pactum
 
@@ -37,7 +38,7 @@ class Site:
         return Process(sys.executable, SERVICE, flavour, *places, *trap)
 
     def sell(self, service: Process, *, aborts: bool = False) -> pactum.Context | None:
-        """Returns the transaction if it has committed."""
+        """Calls the service in a transaction. Returns that transaction if it has committed, or else None."""
         veto = pactum.Store("veto", Veto(self.folder.root / "veto"))
         with (
             pactum.Pactum([self.coordinator.url], databases=[veto], strict=True) as application,
@@ -81,9 +82,7 @@ def test_only_a_copy_with_the_same_folder_finishes_after_a_kill(flavours: tuple[
 
         def site(name: str) -> Site:
             (root := tmp_path / name.replace(" ", "_")).mkdir()
-            coordinator = Coordinator(root)
-            stack.callback(coordinator.stop)
-            return Site(root, coordinator, Database("kills"))
+            return Site(root, stack.enter_context(Coordinator(root)), Database("kills"))
 
         cases = [threads.submit(replace_by_another_folder, site("another folder"), flavours[1])]
         for hook in ("prepare", "abort", "commit", "recover"):
