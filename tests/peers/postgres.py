@@ -1,13 +1,6 @@
 """What the comparisons do with their PostgreSQL servers between and during the measurements."""
 
-import sys
-from pathlib import Path
-
-sys.path.append(str(Path(__file__).resolve().parents[1] / "python"))
-
-from kit import Postgres, binaries, until  # noqa: E402
-
-__all__ = ["binaries", "empty", "forced_writes", "writers"]
+from kit import Postgres, until
 
 
 def forced_writes(server: Postgres) -> int:
