@@ -2,7 +2,6 @@
 
 It compares the SDK with two-phase commit by hand, with threads and with asyncio. It starts two temporary servers and a
 coordinator, whose time is not counted. It needs psycopg_pool, PostgreSQL's server programs, and the command `pactum`.
-The variable PACTUM_POSTGRES_BIN may name the folder of those programs.
 """
 
 from __future__ import annotations
@@ -10,6 +9,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import os
 import sys
 import time
 import uuid
@@ -147,7 +147,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--pactum", default="pactum", help="the command pactum")
     parser.add_argument("--rounds", type=int, default=7)
+    parser.add_argument("--postgres", help="the folder of initdb and postgres")
     options = parser.parse_args()
+    if options.postgres:
+        os.environ["PACTUM_POSTGRES_BIN"] = options.postgres
+
     banks = [start_bank(max(IN_FLIGHT)) for _ in range(2)]
     coordinator = Coordinator(temporary_directory() / "coordinator.log", [options.pactum])
     coordinator.start(f"--log=sqlite:{temporary_directory()}/log.db")
