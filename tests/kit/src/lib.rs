@@ -28,3 +28,10 @@ pub use sql::{Psql, Sql};
 pub fn scale<T>(ordinary: T, full: T) -> T {
     if std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full") { full } else { ordinary }
 }
+
+/// Checks that a result is an error whose message contains these words.
+#[track_caller]
+pub fn assert_fails<T, E: std::fmt::Display>(result: Result<T, E>, words: &str) {
+    let Err(error) = result else { panic!("expected an error with {words:?}, but the call succeeded") };
+    assert!(error.to_string().contains(words), "expected {words:?} in: {error}");
+}
