@@ -1,10 +1,8 @@
 //! A participant or the log is unavailable: callers learn it soon, and what is known is still answered.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 use std::time::Duration;
 
-use crate::common::{Node, Participant, config, soon, until};
+use crate::common::{Node, answer, config, soon, until, yes};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_proto::error::{ErrorCode, ErrorFacts};
@@ -14,7 +12,7 @@ use tonic_health::pb::health_client::HealthClient;
 use v1::OutcomeState;
 
 async fn node(grace: Duration) -> Node {
-    Node::with(Config { participant_grace: grace, ..config() }, MemoryLog::new()).await
+    Node::with_config(Config { participant_grace: grace, ..config() }).await
 }
 
 const SHORT: Duration = Duration::from_millis(200);
@@ -23,15 +21,13 @@ const SHORT: Duration = Duration::from_millis(200);
 #[tokio::test]
 async fn c1_a_participant_that_goes_before_its_vote_aborts_soon() {
     let node = node(SHORT).await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Decision);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, _], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Decision).await;
     a.vote_commit().await;
     b.prepare().await;
     drop(b);
     a.ack_abort(&id, &in_a).await;
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap();
+    let outcome = answer(commit).await;
     assert_eq!(outcome.state(), OutcomeState::Aborted);
     assert_eq!(outcome.reason.unwrap().kind(), v1::AbortKind::NotAttached);
     node.end().await;
@@ -41,28 +37,20 @@ async fn c1_a_participant_that_goes_before_its_vote_aborts_soon() {
 #[tokio::test]
 async fn c3_a_participant_that_goes_after_its_vote_is_waited_for() {
     let node = node(SHORT).await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     let prepare = a.prepare().await;
     b.vote_commit().await;
-    let gid = uuid::Uuid::from_slice(&id.gid).unwrap().simple().to_string();
-    until("its vote", async || {
-        let request = v1::InspectTransactionRequest { gid: gid.clone(), examine: false };
-        let shown = node.admin.clone().inspect_transaction(request).await.unwrap().into_inner();
-        shown.transaction.unwrap().waits_for.starts_with("votes of bank-a;")
-    })
-    .await;
+    until("its vote", async || node.inspect(&id).await.waits_for.starts_with("votes of bank-a;")).await;
     let instance = b.instance;
     b.leave(&node).await;
     // Longer than the grace, with the other vote still missing.
     tokio::time::sleep(SHORT * 3).await;
-    a.vote(&prepare, v1::vote::Vote::Commit(crate::common::evidence("1"))).await;
+    a.vote(&prepare, yes()).await;
     a.ack_commit(&id, &in_a).await;
-    let mut b = Participant::attach(&node, instance, &[("bank-b", false)]).await.unwrap();
+    let mut b = node.reattach(instance, "bank-b").await;
     b.ack_commit(&id, &in_b).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), OutcomeState::Committed);
+    assert_eq!(answer(commit).await.state(), OutcomeState::Committed);
     node.end().await;
 }
 
@@ -70,21 +58,19 @@ async fn c3_a_participant_that_goes_after_its_vote_is_waited_for() {
 #[tokio::test]
 async fn a_participant_that_is_back_within_the_grace_has_missed_nothing() {
     let node = node(Duration::from_secs(2)).await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     a.vote_commit().await;
     b.prepare().await;
     let instance = b.instance;
     b.leave(&node).await;
-    let mut b = Participant::attach(&node, instance, &[("bank-b", false)]).await.unwrap();
+    let mut b = node.reattach(instance, "bank-b").await;
     // Longer than the grace, which must have no effect any more.
     tokio::time::sleep(Duration::from_millis(2500)).await;
     b.vote_commit().await;
     a.ack_commit(&id, &in_a).await;
     b.ack_commit(&id, &in_b).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), OutcomeState::Committed);
+    assert_eq!(answer(commit).await.state(), OutcomeState::Committed);
     node.end().await;
 }
 
@@ -100,25 +86,22 @@ async fn is_healthy(node: &Node, service: &str) -> bool {
 async fn b3_while_the_log_cannot_be_written_all_else_is_served() {
     let log = MemoryLog::new();
     let node = Node::with(config(), log.clone()).await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
+    let (mut a, mut b) = node.banks().await;
     let mut slow = node.participant("bank-c").await;
     let mut committed = Vec::new();
     for other in [&mut b, &mut slow] {
-        let id = node.draw().await;
-        let (in_a, in_other) = (a.enlist(&id, 1).await, other.enlist(&id, 2).await);
-        let commit = node.commit(&id, &[&in_a, &in_other], v1::Wait::Decision);
+        let (id, [in_a, in_other], commit) = node.begin_commit([&mut a, other], v1::Wait::Decision).await;
         a.vote_commit().await;
         other.vote_commit().await;
         a.ack_commit(&id, &in_a).await;
-        assert_eq!(soon("the decision", commit).await.unwrap().unwrap().state(), OutcomeState::Committed);
+        assert_eq!(answer(commit).await.state(), OutcomeState::Committed);
         committed.push((id, in_a, in_other));
     }
     let (ended, _, in_b) = &committed[0];
     b.ack_commit(ended, in_b).await;
     until("its end", async || node.coordinator.transactions_open() == 1).await;
 
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
+    let (id, [in_a, in_b]) = node.begin([&mut a, &mut b]).await;
     log.faults().refuse_connections(true);
     until("the news", async || !is_healthy(&node, "pactum.ready").await).await;
     assert!(is_healthy(&node, "pactum.v1.TransactionsService").await, "outcomes are still told");
@@ -128,7 +111,7 @@ async fn b3_while_the_log_cannot_be_written_all_else_is_served() {
     assert_eq!(facts.known(), Some(ErrorCode::LogUnavailable));
     assert!(facts.retry_after.is_some(), "{facts:?}");
     assert!(facts.message.contains("as ordered"), "the log's own words: {facts:?}");
-    let info = node.admin.clone().get_server_info(v1::GetServerInfoRequest {}).await.unwrap().into_inner();
+    let info = node.info().await;
     assert!(!info.log_available && info.log_problem.contains("as ordered"), "{info:?}");
 
     // One that has ended, one that has not, and a repeated Commit of the first (A5).
@@ -145,35 +128,21 @@ async fn b3_while_the_log_cannot_be_written_all_else_is_served() {
     until("the good news", async || is_healthy(&node, "pactum.ready").await).await;
     let in_a = a.branch(1);
     let in_b = b.branch(2);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
-    a.vote_commit().await;
-    b.vote_commit().await;
-    a.ack_commit(&id, &in_a).await;
-    b.ack_commit(&id, &in_b).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), OutcomeState::Committed);
+    node.commits(&id, [(&mut a, &in_a), (&mut b, &in_b)]).await;
     node.end().await;
 }
 
 /// A5, A13: a coordinator that stops or is overloaded still answers from memory.
 #[tokio::test]
 async fn a5_a_repeated_commit_is_answered_from_memory_while_draining_and_when_full() {
-    let node = Node::with(Config { transactions_open_max: 1, shards: 1, ..config() }, MemoryLog::new()).await;
+    let node = Node::with_config(Config { transactions_open_max: 1, shards: 1, ..config() }).await;
     let mut a = node.participant("bank-a").await;
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
-    let commit = node.commit(&id, &[&in_a], v1::Wait::Finished);
-    a.vote_commit().await;
-    a.ack_commit(&id, &in_a).await;
-    soon("the outcome", commit).await.unwrap().unwrap();
+    let (id, [in_a]) = node.transaction([&mut a]).await;
     // The only open transaction that is allowed. It also keeps the drain from finishing.
-    let open = node.draw().await;
-    let in_open = a.enlist(&open, 1).await;
+    let (open, [in_open]) = node.begin([&mut a]).await;
     let ask = |id: &v1::TransactionId| {
-        let request = v1::CommitRequest {
-            id: Some(id.clone()),
-            branches: vec![in_a.clone()],
-            ..v1::CommitRequest::default()
-        };
+        let (id, branches) = (Some(id.clone()), vec![in_a.clone()]);
+        let request = v1::CommitRequest { id, branches, ..v1::CommitRequest::default() };
         let mut application = node.application();
         async move { application.commit(request).await.map(|answer| answer.into_inner().outcome.unwrap()) }
     };
@@ -193,6 +162,6 @@ async fn a5_a_repeated_commit_is_answered_from_memory_while_draining_and_when_fu
     let request = v1::AbortRequest { id: Some(open.clone()), ..v1::AbortRequest::default() };
     let abort = tokio::spawn(async move { begin.clone().abort(request).await });
     a.ack_abort(&open, &in_open).await;
-    soon("the answer", abort).await.unwrap().unwrap();
+    answer(abort).await;
     soon("the stop", stop).await.unwrap().unwrap();
 }

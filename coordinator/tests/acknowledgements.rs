@@ -1,7 +1,7 @@
 //! Participants' reports that branches have ended: accepted only for their registered resources, and stored even if the
 //! transaction is no longer open.
 
-use crate::common::{Node, Participant, until};
+use crate::common::{Node, Participant, answer, finished, until};
 use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_core::id::Gid;
 use pactum_core::outcome::HeuristicOutcome;
@@ -16,10 +16,6 @@ async fn refusal(participant: &mut Participant) -> v1::CallError {
             return refused.error.unwrap();
         }
     }
-}
-
-fn finished(id: &v1::TransactionId, branch: &v1::Branch, outcome: v1::BranchOutcome) -> Up {
-    Up::Finished(v1::Finished { id: Some(id.clone()), branch: Some(branch.clone()), outcome: outcome.into() })
 }
 
 #[tokio::test]
@@ -54,17 +50,15 @@ async fn g6_a_participant_acknowledges_only_for_resources_that_it_registered() {
 #[tokio::test]
 async fn another_instance_of_the_resource_may_acknowledge() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     a.vote_commit().await;
     b.vote_commit().await;
     a.ack_commit(&id, &in_a).await;
     let other = node.participant("bank-b").await;
     assert_ne!(other.instance, b.instance);
     other.finished(&id, &in_b, v1::BranchOutcome::Committed).await;
-    let outcome = crate::common::soon("the outcome", commit).await.unwrap().unwrap();
+    let outcome = answer(commit).await;
     assert_eq!((outcome.state(), outcome.unfinished.len()), (v1::OutcomeState::Committed, 0));
     node.end().await;
 }

@@ -1,7 +1,5 @@
 //! Operators' acts: what a plan says, what is done or refused, and what the audit records.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 mod doubt;
 mod ending;
 mod lists;
@@ -14,11 +12,12 @@ mod unblocking;
 use std::time::Duration;
 
 use crate::common::database::Database;
-use crate::common::{Node, soon, until};
+use crate::common::{Node, Pending, answer, owned_by, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
-use pactum_coordinator::decision_log::{DecisionLog as _, ListPage};
-use pactum_core::id::Gid;
+use pactum_coordinator::decision_log::{DecisionLog as _, HeuristicRecord, ListPage};
+use pactum_core::id::{Gid, Incarnation};
+use pactum_core::outcome::HeuristicOutcome;
 use pactum_proto::v1;
 use v1::BranchPresence as Presence;
 
@@ -39,15 +38,16 @@ struct Scene {
     b: Database,
 }
 
-type Outcome = tokio::task::JoinHandle<Result<v1::Outcome, tonic::Status>>;
-
 impl Scene {
     async fn new() -> Self {
         Self::on(MemoryLog::new()).await
     }
 
     async fn on(log: MemoryLog) -> Self {
-        let node = Node::with(config(), log).await;
+        Self::at(Node::with(config(), log).await).await
+    }
+
+    async fn at(node: Node) -> Self {
         let (a, b) = (Database::attach(&node, "bank-a").await, Database::attach(&node, "bank-b").await);
         Self { node, a, b }
     }
@@ -59,12 +59,41 @@ impl Scene {
         Self { node, a, b }
     }
 
-    /// A transaction with a vote from `bank-a`, and none from `bank-b`. Its commit was requested.
-    async fn undecided(&mut self) -> (v1::TransactionId, Outcome) {
-        self.b.habits(|habits| habits.votes = false);
+    /// Enlists branch 1 at `bank-a` and branch 2 at `bank-b`, and requests the commit.
+    async fn commit(&mut self, wait: v1::Wait) -> (v1::TransactionId, Pending) {
         let id = self.node.draw().await;
         let (in_a, in_b) = (self.a.enlist(&id, 1).await, self.b.enlist(&id, 2).await);
-        let commit = self.node.commit(&id, &[&in_a, &in_b], v1::Wait::Decision);
+        let commit = self.node.commit(&id, &[&in_a, &in_b], wait);
+        (id, commit)
+    }
+
+    /// The heuristic outcomes that the log keeps for a transaction.
+    async fn kept(&self, id: &v1::TransactionId) -> Vec<HeuristicOutcome> {
+        let kept = self.node.log.heuristics(&[Gid::from_slice(&id.gid).unwrap()]).await.unwrap();
+        kept.into_iter().map(|record| record.outcome).collect()
+    }
+
+    /// Writes a heuristic outcome of a branch at `bank-a` into the log.
+    async fn keep(&self, id: &v1::TransactionId, branch: u64, outcome: HeuristicOutcome) {
+        let (id, branch) = (id.clone().try_into().unwrap(), self.a.branch(branch).try_into().unwrap());
+        self.node.log.record_heuristics(&[HeuristicRecord { id, branch, outcome }]).await.unwrap();
+    }
+
+    /// A log with one doubted incarnation, which has left a prepared branch at `bank-b`.
+    async fn doubted() -> (Self, Incarnation, v1::TransactionId) {
+        let log = MemoryLog::new();
+        let owner = log.start_incarnation("10.0.0.7:7600").await.unwrap();
+        log.go_back(0);
+
+        let (scene, id) = (Self::on(log).await, owned_by(owner));
+        scene.b.put(&id, 2, Presence::Prepared);
+        (scene, owner, id)
+    }
+
+    /// A transaction with a vote from `bank-a`, and none from `bank-b`. Its commit was requested.
+    async fn undecided(&mut self) -> (v1::TransactionId, Pending) {
+        self.b.habits(|habits| habits.votes = false);
+        let (id, commit) = self.commit(v1::Wait::Decision).await;
         self.a.stands(&id, 1, Presence::Prepared).await;
         (id, commit)
     }
@@ -80,22 +109,16 @@ impl Scene {
     /// A committed transaction that `bank-b` cannot finish.
     async fn committing(&mut self) -> v1::TransactionId {
         self.b.habits(|habits| habits.finishes = false);
-        let id = self.node.draw().await;
-        let (in_a, in_b) = (self.a.enlist(&id, 1).await, self.b.enlist(&id, 2).await);
-        let commit = self.node.commit(&id, &[&in_a, &in_b], v1::Wait::Decision);
-        let outcome = soon("the outcome", commit).await.unwrap().unwrap();
-        assert_eq!(outcome.state(), v1::OutcomeState::Committed);
+        let (id, commit) = self.commit(v1::Wait::Decision).await;
+        assert_eq!(answer(commit).await.state(), v1::OutcomeState::Committed);
         self.a.stands(&id, 1, Presence::Committed).await;
         id
     }
 
     /// A committed transaction that is finished in the log.
     async fn committed(&mut self) -> v1::TransactionId {
-        let id = self.node.draw().await;
-        let (in_a, in_b) = (self.a.enlist(&id, 1).await, self.b.enlist(&id, 2).await);
-        let commit = self.node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
-        let outcome = soon("the outcome", commit).await.unwrap().unwrap();
-        assert_eq!(outcome.state(), v1::OutcomeState::Committed);
+        let (id, commit) = self.commit(v1::Wait::Finished).await;
+        assert_eq!(answer(commit).await.state(), v1::OutcomeState::Committed);
         self.ended(&id, v1::TransactionState::Committed).await;
         id
     }
@@ -106,21 +129,14 @@ impl Scene {
         self.b.put(&id, 2, Presence::Prepared);
         self.b.habits(|habits| habits.finishes = false);
         self.node.act(crate::common::acts::resolve(&id.gid), "stuck").await.unwrap();
-        let outcome = soon("the outcome", commit).await.unwrap().unwrap();
-        assert_eq!(outcome.state(), v1::OutcomeState::Aborted);
+        assert_eq!(answer(commit).await.state(), v1::OutcomeState::Aborted);
         self.ended(&id, v1::TransactionState::Aborted).await;
         self.b.habits(|habits| habits.votes = true);
         id
     }
 
     async fn ended(&self, id: &v1::TransactionId, state: v1::TransactionState) {
-        let gid = crate::common::acts::digits(&id.gid);
-        until("its end", async || {
-            let request = v1::InspectTransactionRequest { gid: gid.clone(), examine: false };
-            let shown = self.node.admin.clone().inspect_transaction(request).await.unwrap().into_inner();
-            shown.transaction.unwrap().state() == state
-        })
-        .await;
+        until("its end", async || self.node.inspect(id).await.state() == state).await;
     }
 
     /// Waits until everything has finished.

@@ -1,8 +1,6 @@
 //! What operators see, and what they may do.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-use crate::common::{Node, config, evidence, soon};
+use crate::common::{Node, Participant, answer, config, hex, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::{DecisionLog as _, Release};
@@ -12,67 +10,46 @@ use pactum_proto::v1;
 use tonic::Code;
 use v1::TransactionState;
 use v1::coordinator_message::Message as Down;
-use v1::participant_message::Message as Up;
-
-fn hex(bytes: &[u8]) -> String {
-    uuid::Uuid::from_slice(bytes).unwrap().simple().to_string()
-}
-
-async fn inspect(node: &Node, gid: &str) -> Result<v1::Transaction, tonic::Status> {
-    let request = v1::InspectTransactionRequest { gid: gid.to_owned(), examine: false };
-    Ok(node.admin.clone().inspect_transaction(request).await?.into_inner().transaction.unwrap())
-}
 
 #[tokio::test]
 async fn a_transaction_is_shown_by_a_part_of_its_gid_with_what_it_waits_for() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b]) = node.begin([&mut a, &mut b]).await;
     let gid = hex(&id.gid);
-    let shown = inspect(&node, &gid[20..]).await.unwrap();
+    let shown = node.find(&gid[20..]).await.unwrap();
     assert_eq!((shown.id.as_ref(), shown.state()), (Some(&id), TransactionState::Active));
     let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
     a.vote_commit().await;
-    crate::common::until("one vote", async || {
-        let shown = inspect(&node, &gid).await.unwrap();
+    until("one vote", async || {
+        let shown = node.inspect(&id).await;
         shown.waits_for.starts_with("votes of bank-b") && shown.state() == TransactionState::Preparing
     })
     .await;
     b.vote_commit().await;
     a.ack_commit(&id, &in_a).await;
     b.ack_commit(&id, &in_b).await;
-    soon("the outcome", commit).await.unwrap().unwrap();
-    crate::common::until("the record", async || {
-        inspect(&node, &gid).await.unwrap().state() == TransactionState::Committed
-    })
-    .await;
-    let shown = inspect(&node, &gid).await.unwrap();
+    answer(commit).await;
+    until("the record", async || node.inspect(&id).await.state() == TransactionState::Committed).await;
+    let shown = node.inspect(&id).await;
     assert!(shown.decided_at.is_some() && shown.waits_for.is_empty(), "{shown:?}");
-    assert_eq!(inspect(&node, "0123abcd").await.unwrap_err().code(), Code::NotFound);
-    assert_eq!(inspect(&node, "012").await.unwrap_err().code(), Code::InvalidArgument);
+    assert_eq!(node.find("0123abcd").await.unwrap_err().code(), Code::NotFound);
+    assert_eq!(node.find("012").await.unwrap_err().code(), Code::InvalidArgument);
     node.end().await;
 }
 
 #[tokio::test]
 async fn operators_see_a_branch_that_waits_for_its_turn_and_one_that_has_not_waited() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
+    let (mut a, mut b) = node.banks().await;
     for (order, overtaken) in [("unlimited", 0), ("bounded", 1)] {
-        let id = node.draw().await;
-        let (outer, inner) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
+        let (id, [outer, inner]) = node.begin([&mut a, &mut b]).await;
         let labels = [("pactum.order".to_owned(), order.to_owned())].into();
-        let request = v1::CommitRequest {
-            id: Some(id.clone()),
-            branches: vec![outer.clone(), inner.clone()],
-            wait: v1::Wait::Decision.into(),
-            details: Some(v1::Details { labels, ..v1::Details::default() }),
-            timeout: None,
-        };
-        let mut application = node.application();
-        tokio::join!(application.commit(request), a.vote_commit(), b.vote_commit()).0.unwrap();
+        let details = v1::Details { labels, ..v1::Details::default() };
+        let commit = node.commit_with(&id, &[&outer, &inner], v1::Wait::Decision, details);
+        tokio::join!(answer(commit), a.vote_commit(), b.vote_commit());
         if overtaken == 0 {
-            let shown = inspect(&node, &hex(&id.gid)).await.unwrap();
+            let shown = node.inspect(&id).await;
             assert!(shown.waits_for.contains("bank-a (commits after bank-b"), "{}", shown.waits_for);
             b.ack_commit(&id, &inner).await;
             a.ack_commit(&id, &outer).await;
@@ -82,7 +59,7 @@ async fn operators_see_a_branch_that_waits_for_its_turn_and_one_that_has_not_wai
             b.ack_commit(&id, &inner).await;
         }
         let counted = format!("pactum_commits_out_of_order_total {overtaken}\n");
-        crate::common::until("the count", async || node.coordinator.metrics().contains(&counted)).await;
+        until("the count", async || node.coordinator.metrics().contains(&counted)).await;
     }
     node.end().await;
 }
@@ -96,14 +73,10 @@ async fn a_part_that_fits_several_is_refused() {
     for id in [&first, &second] {
         opened.push((id, a.enlist(id, 1).await));
     }
-    let error = inspect(&node, &hex(&first.gid)[..6]).await.unwrap_err();
+    let error = node.find(&hex(&first.gid)[..6]).await.unwrap_err();
     assert_eq!(error.code(), Code::FailedPrecondition);
     for (id, branch) in opened {
-        let request = v1::AbortRequest { id: Some(id.clone()), ..v1::AbortRequest::default() };
-        let mut application = node.application();
-        let abort = tokio::spawn(async move { application.abort(request).await });
-        a.ack_abort(id, &branch).await;
-        soon("the answer", abort).await.unwrap().unwrap();
+        node.aborts(id, [(&mut a, &branch)]).await;
     }
     node.end().await;
 }
@@ -114,13 +87,9 @@ async fn a_listing_pages_through_open_and_finished_transactions_newest_first() {
     let mut a = node.participant("bank-a").await;
     let mut ids = Vec::new();
     for number in 0..7 {
-        let id = node.draw().await;
-        let branch = a.enlist(&id, 1).await;
+        let (id, [branch]) = node.begin([&mut a]).await;
         if number < 4 {
-            let commit = node.commit(&id, &[&branch], v1::Wait::Finished);
-            a.vote_commit().await;
-            a.ack_commit(&id, &branch).await;
-            soon("the outcome", commit).await.unwrap().unwrap();
+            node.commits(&id, [(&mut a, &branch)]).await;
         }
         ids.push(id);
     }
@@ -144,14 +113,10 @@ async fn a_listing_pages_through_open_and_finished_transactions_newest_first() {
     };
     ids.reverse();
     assert_eq!(list(true).await, ids);
-    crate::common::until("lazy end records", async || list(false).await == ids[..3]).await;
+    until("lazy end records", async || list(false).await == ids[..3]).await;
     for id in &ids[..3] {
-        let request = v1::AbortRequest { id: Some(id.clone()), ..v1::AbortRequest::default() };
-        let mut application = node.application();
-        let abort = tokio::spawn(async move { application.abort(request).await });
         let branch = a.branch(1);
-        a.ack_abort(id, &branch).await;
-        soon("the answer", abort).await.unwrap().unwrap();
+        node.aborts(id, [(&mut a, &branch)]).await;
     }
     node.end().await;
 }
@@ -160,28 +125,21 @@ async fn a_listing_pages_through_open_and_finished_transactions_newest_first() {
 async fn g1_resolve_aborts_an_undecided_transaction_and_never_a_committed_one() {
     // These participants do not answer the questions of a plan.
     let examine_timeout = std::time::Duration::from_millis(50);
-    let node = Node::with(Config { examine_timeout, ..config() }, MemoryLog::new()).await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
+    let node = Node::with_config(Config { examine_timeout, ..config() }).await;
+    let (mut a, mut b) = node.banks().await;
     let resolve = async |gid: &[u8]| node.act(crate::common::acts::resolve(gid), "stuck").await;
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
+    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     a.vote_commit().await;
     let done = resolve(&id.gid).await.unwrap();
     let shown = done.transaction.unwrap();
     assert!(matches!(shown.state(), TransactionState::Aborting | TransactionState::Aborted), "{shown:?}");
     a.ack_abort(&id, &in_a).await;
     b.ack_abort(&id, &in_b).await;
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap();
+    let outcome = answer(commit).await;
     let reason = outcome.reason.unwrap();
     assert_eq!((reason.kind(), reason.message.as_str()), (v1::AbortKind::Resolved, "stuck"));
 
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
-    let commit = node.commit(&id, &[&in_a], v1::Wait::Finished);
-    a.vote_commit().await;
-    a.ack_commit(&id, &in_a).await;
-    soon("the outcome", commit).await.unwrap().unwrap();
+    let (id, _) = node.transaction([&mut a]).await;
     let plan = node.plan(crate::common::acts::resolve(&id.gid)).await.unwrap();
     assert_eq!(crate::common::acts::refusal(&plan), Some(ErrorCode::AlreadyCommitted));
     // The end may be recorded in between, which changes the state.
@@ -194,16 +152,12 @@ async fn g1_resolve_aborts_an_undecided_transaction_and_never_a_committed_one() 
 async fn a_watch_follows_a_transaction_to_its_end() {
     let node = Node::start().await;
     let mut a = node.participant("bank-a").await;
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
+    let (id, [in_a]) = node.begin([&mut a]).await;
     let request = v1::WatchTransactionRequest { gid: hex(&id.gid) };
     let mut states = node.admin.clone().watch_transaction(request).await.unwrap().into_inner();
     let first = soon("a state", states.message()).await.unwrap().unwrap().transaction.unwrap();
     assert_eq!(first.state(), TransactionState::Active);
-    let commit = node.commit(&id, &[&in_a], v1::Wait::Finished);
-    a.vote_commit().await;
-    a.ack_commit(&id, &in_a).await;
-    soon("the outcome", commit).await.unwrap().unwrap();
+    node.commits(&id, [(&mut a, &in_a)]).await;
     let mut last = first;
     while let Some(state) = soon("a state", states.message()).await.unwrap() {
         last = state.transaction.unwrap();
@@ -217,15 +171,13 @@ async fn participants_are_listed_with_their_registration() {
     let node = Node::start().await;
     let instance = uuid::Uuid::now_v7();
     let resources = [("bank-a", false), ("bank-b", true)];
-    let _both = crate::common::Participant::attach(&node, instance, &resources).await.unwrap();
-    let list =
-        node.admin.clone().list_participants(v1::ListParticipantsRequest {}).await.unwrap().into_inner();
-    let shown: Vec<_> =
-        list.participants.iter().map(|shown| (shown.resource.as_str(), shown.marker)).collect();
+    let _both = Participant::attach(&node, instance, &resources).await.unwrap();
+    let list = node.participants().await;
+    let shown: Vec<_> = list.iter().map(|shown| (shown.resource.as_str(), shown.marker)).collect();
     assert_eq!(shown, resources);
-    assert!(list.participants.iter().all(|shown| shown.instance == instance.as_bytes()));
-    assert!(list.participants[0].peer.starts_with("127.0.0.1:"), "{:?}", list.participants[0]);
-    let info = node.admin.clone().get_server_info(v1::GetServerInfoRequest {}).await.unwrap().into_inner();
+    assert!(list.iter().all(|shown| shown.instance == instance.as_bytes()));
+    assert!(list[0].peer.starts_with("127.0.0.1:"), "{:?}", list[0]);
+    let info = node.info().await;
     assert_eq!((info.participants_attached, info.log.as_str(), info.log_available), (1, "memory", true));
     node.end().await;
 }
@@ -239,12 +191,10 @@ async fn b5_a_transaction_of_a_doubted_owner_says_that_it_waits_for_a_release() 
     let node = Node::with(config(), log.clone()).await;
     let mut a = node.participant("bank-a").await;
     let id = v1::TransactionId { incarnation: owner.as_uuid().as_bytes().to_vec(), ..node.draw().await };
-    let branch = a.branch(1);
-    let inquiry = v1::Inquiry { id: Some(id.clone()), branch: Some(branch), evidence: Some(evidence("1")) };
-    a.send(Up::Inquiry(inquiry)).await;
+    a.inquire(&id, &a.branch(1)).await;
     let Down::InquiryAnswer(answer) = a.next().await else { panic!("an inquiry is answered") };
     assert!(matches!(answer.answer, Some(v1::inquiry_answer::Answer::Quarantine(_))), "{answer:?}");
-    let shown = inspect(&node, &hex(&id.gid)).await.unwrap();
+    let shown = node.inspect(&id).await;
     assert!(shown.waits_for.starts_with("an operator: the log went back in time"), "{}", shown.waits_for);
     assert!(shown.waits_for.contains("pactum quarantine release"), "{}", shown.waits_for);
     log.release(Release::All, "the copy is whole").await.unwrap();

@@ -1,17 +1,14 @@
 //! The list of prepared branches in all databases: what is known of each, and which participants did not answer.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
-use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::{Node, Participant, config, evidence, soon, until};
+use crate::common::{Node, Participant, answer, config, decided_commit, evidence, soon};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::{DecisionLog, Proposal};
-use pactum_core::id::{Branch, BranchId, Gid, Incarnation, InstanceId, ResourceName, TransactionId};
-use pactum_core::outcome::{DecidedBranch, Decision, DecisionRecord, ProposalResult};
-use pactum_core::vote::{AbortKind, AbortReason, Evidence};
+use pactum_core::id::{Gid, Incarnation, TransactionId};
+use pactum_core::outcome::{Decision, DecisionRecord, ProposalResult};
+use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::v1;
 use tonic::Code;
 use uuid::Uuid;
@@ -30,23 +27,6 @@ fn finding(id: impl Into<v1::TransactionId>, execution: &str) -> v1::BranchFindi
         presence: v1::BranchPresence::Prepared.into(),
         evidence: Some(evidence(execution)),
         ..v1::BranchFinding::default()
-    }
-}
-
-/// A commit with branch 1 at bank-b, by execution 1.
-fn commit(id: TransactionId) -> DecisionRecord {
-    let branch = Branch {
-        id: BranchId::new(1),
-        resource: ResourceName::new("bank-b").unwrap(),
-        instance: InstanceId::from_uuid(Uuid::from_u128(7)),
-        marker: false,
-    };
-    DecisionRecord {
-        id,
-        decision: Decision::Commit,
-        reason: None,
-        branches: Arc::new([DecidedBranch { branch, evidence: Evidence::new("1", "here") }]),
-        details: Arc::default(),
     }
 }
 
@@ -71,13 +51,7 @@ async fn list(
     let mut admin = node.admin.clone();
     let listed = tokio::spawn(async move { admin.list_branches(request).await.unwrap().into_inner() });
     for (participant, examined) in answering {
-        let asked = loop {
-            match participant.next().await {
-                Down::Examine(examine) => break examine,
-                Down::Commit(_) | Down::Abort(_) | Down::Prepare(_) => {}
-                other => panic!("a question was expected, not {other:?}"),
-            }
-        };
+        let asked = participant.question().await;
         assert!(asked.branches.is_empty(), "all that is prepared is asked for");
         let (call_id, resource) = (asked.call_id, asked.resource);
         participant.send(Up::Examined(v1::Examined { call_id, resource, ..examined.clone() })).await;
@@ -100,7 +74,11 @@ async fn every_prepared_branch_has_a_verdict_and_a_sentence() {
     let ended = log.start_incarnation("10.0.0.3:7600").await.unwrap();
     let (decided, other_execution, aborted) = (id(ended), id(ended), id(ended));
     let reason = AbortReason::new(AbortKind::Deadline, "late");
-    let records = vec![commit(decided), commit(other_execution), DecisionRecord::abort(aborted, reason)];
+    let records = vec![
+        decided_commit(decided, "bank-b"),
+        decided_commit(other_execution, "bank-b"),
+        DecisionRecord::abort(aborted, reason),
+    ];
     write(&log, ended, records).await;
     log.end_incarnation(ended).await.unwrap();
     let doubted = log.start_incarnation("10.0.0.4:7600").await.unwrap();
@@ -110,9 +88,8 @@ async fn every_prepared_branch_has_a_verdict_and_a_sentence() {
     let node = Node::with(config(), log.clone()).await;
     let other = Node::with(config(), log.clone()).await;
     // These attach to `node`. The recovered commits are driven by `other`, where no participant finishes them.
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let open = node.draw().await;
-    let in_a = a.enlist(&open, 1).await;
+    let (mut a, mut b) = node.banks().await;
+    let (open, [in_a]) = node.begin([&mut a]).await;
     let commit_open = node.commit(&open, &[&in_a, &v1::Branch { id: 2, ..in_a.clone() }], v1::Wait::Decision);
     let (orphan, missing) = (id(ended), id(doubted));
     let never_seen = id(Incarnation::from_uuid(Uuid::from_u128(77)));
@@ -177,9 +154,7 @@ async fn every_prepared_branch_has_a_verdict_and_a_sentence() {
 async fn a_commit_that_is_driven_here_is_told_from_another_execution_of_its_branch() {
     let node = Node::start().await;
     let mut a = node.participant("bank-a").await;
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
-    let commit = node.commit(&id, &[&in_a], v1::Wait::Finished);
+    let (id, [in_a], commit) = node.begin_commit([&mut a], v1::Wait::Finished).await;
     a.vote_commit().await;
     let Down::Commit(_) = a.next().await else { panic!("commit is decided") };
     let findings = vec![finding(id.clone(), "1"), finding(id.clone(), "2")];
@@ -187,14 +162,14 @@ async fn a_commit_that_is_driven_here_is_told_from_another_execution_of_its_bran
     assert_eq!(verdicts(&listed), [Verdict::Commit, Verdict::Abort]);
     assert!(listed.branches[0].explanation.contains("this coordinator delivers it"), "{listed:?}");
     a.finished(&id, &in_a, v1::BranchOutcome::Committed).await;
-    soon("the outcome", commit).await.unwrap().unwrap();
+    answer(commit).await;
     node.end().await;
 }
 
 #[tokio::test]
 async fn resources_that_do_not_say_all_are_named() {
     let config = Config { examine_timeout: Duration::from_millis(300), ..config() };
-    let node = Node::with(config, MemoryLog::new()).await;
+    let node = Node::with_config(config).await;
     let mut full = node.participant("bank-full").await;
     let mut refusing = node.participant("bank-refusing").await;
     let _silent = node.participant("bank-silent").await;
@@ -235,6 +210,6 @@ async fn a_list_of_branches_that_is_asked_for_wrongly_is_refused() {
     assert!(refused(limit).await.starts_with("limit"));
     let resource = v1::ListBranchesRequest { resource: "Bank A".to_owned(), ..Default::default() };
     assert!(refused(resource).await.starts_with("resource"));
-    until("nothing", async || node.coordinator.transactions_open() == 0).await;
+    node.until_idle().await;
     node.end().await;
 }

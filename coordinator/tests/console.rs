@@ -1,11 +1,8 @@
 //! The admin address as seen by browsers, scripts and pages of other sites. The tests use plain sockets to control
 //! every header.
 
-mod exchange;
-
 use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use pactum_coordinator::config::Tls;
@@ -14,15 +11,17 @@ use pactum_coordinator::{Config, Coordinator, Listeners};
 use pactum_proto::error::{ErrorCode, ErrorFacts};
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
+use pactum_test_kit::wait;
 use rustls::pki_types::ServerName;
-use sha2::{Digest as _, Sha256};
+use tempfile::NamedTempFile;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::Code;
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 
-use exchange::{exchange, get, post, request};
+use crate::common::exchange::{exchange, get, post, request};
+use crate::common::{file_with, serve, sha256};
 
 const OPERATOR: &str = "operator-token-0123456789abcdef0123456789abcdef";
 const VIEWER: &str = "viewer-token-0123456789abcdef0123456789abcdef00";
@@ -36,26 +35,18 @@ fn config() -> Config {
 }
 
 async fn start(config: Config) -> Coordinator {
-    let listeners = Listeners::bind(&config).await.unwrap();
-    let coordinator = Coordinator::start(listeners, Arc::new(MemoryLog::new()), config).unwrap();
-    coordinator.ready().await;
-    coordinator
+    serve(config, Arc::new(MemoryLog::new())).await
 }
 
-/// A file with these tokens. It exists as long as the returned directory.
-fn tokens(entries: &[(&str, &str, &str)]) -> (tempfile::TempDir, PathBuf) {
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("tokens.toml");
-    std::fs::write(&path, tokens_text(entries)).unwrap();
-    (directory, path)
+/// Starts a coordinator that asks for these tokens. Also returns their file.
+async fn start_with_tokens(entries: &[(&str, &str, &str)], config: Config) -> (Coordinator, NamedTempFile) {
+    let file = file_with(&tokens_text(entries));
+    (start(Config { admin_tokens: Some(file.path().to_owned()), ..config }).await, file)
 }
 
 fn tokens_text(entries: &[(&str, &str, &str)]) -> String {
     entries.iter().fold(String::new(), |mut text, (name, role, token)| {
-        let hash = Sha256::digest(token.as_bytes()).iter().fold(String::new(), |mut hash, byte| {
-            write!(hash, "{byte:02x}").unwrap();
-            hash
-        });
+        let hash = sha256(token);
         writeln!(text, "[[token]]\nname = \"{name}\"\nrole = \"{role}\"\nsha256 = \"{hash}\"").unwrap();
         text
     })
@@ -157,8 +148,8 @@ async fn a_form_is_taken_from_our_own_pages_only() {
 
 #[tokio::test]
 async fn where_tokens_are_asked_for_nothing_is_shown_without_one_but_the_way_in() {
-    let (_directory, path) = tokens(&[("alice", "operator", OPERATOR), ("wall", "viewer", VIEWER)]);
-    let coordinator = start(Config { admin_tokens: Some(path), ..config() }).await;
+    let (coordinator, _file) =
+        start_with_tokens(&[("alice", "operator", OPERATOR), ("wall", "viewer", VIEWER)], config()).await;
     let address = coordinator.admin_addr();
     for page in ["/", "/transactions/0199?examine=1", "/audit/export"] {
         let answer = get(address, page, &[HTML]).await;
@@ -183,8 +174,8 @@ async fn where_tokens_are_asked_for_nothing_is_shown_without_one_but_the_way_in(
 
 #[tokio::test]
 async fn a_session_lasts_until_its_logout_or_until_its_token_is_revoked() {
-    let (_directory, path) = tokens(&[("alice", "operator", OPERATOR), ("bob", "operator", VIEWER)]);
-    let coordinator = start(Config { admin_tokens: Some(path.clone()), ..config() }).await;
+    let (coordinator, file) =
+        start_with_tokens(&[("alice", "operator", OPERATOR), ("bob", "operator", VIEWER)], config()).await;
     let address = coordinator.admin_addr();
     let form = get(address, "/login?next=/audit", &[HTML]).await;
     let set = form.headers.iter().find(|(key, _)| key == "set-cookie").unwrap();
@@ -213,19 +204,15 @@ async fn a_session_lasts_until_its_logout_or_until_its_token_is_revoked() {
     );
 
     assert_eq!(get(address, "/", &[HTML, ("Cookie", &bob)]).await.status, 200);
-    std::fs::write(&path, tokens_text(&[("alice", "operator", OPERATOR)])).unwrap();
-    let deadline = tokio::time::Instant::now() + std::time::Duration::from_mins(1);
-    while get(address, "/", &[HTML, ("Cookie", &bob)]).await.status == 200 {
-        assert!(tokio::time::Instant::now() < deadline, "a revoked token still opens the door");
-        tokio::task::yield_now().await;
-    }
+    std::fs::write(&file, tokens_text(&[("alice", "operator", OPERATOR)])).unwrap();
+    let is_revoked = async || get(address, "/", &[HTML, ("Cookie", &bob)]).await.status != 200;
+    wait::within(std::time::Duration::from_mins(1), "the end of the revoked session", is_revoked).await;
     coordinator.stop().await.unwrap();
 }
 
 #[tokio::test]
 async fn whoever_guesses_is_soon_not_listened_to() {
-    let (_directory, path) = tokens(&[("alice", "operator", OPERATOR)]);
-    let coordinator = start(Config { admin_tokens: Some(path), ..config() }).await;
+    let (coordinator, _file) = start_with_tokens(&[("alice", "operator", OPERATOR)], config()).await;
     let address = coordinator.admin_addr();
     let form = get(address, "/login", &[HTML]).await;
     let (cookie, seal) = (form.cookie("pactum-form"), form.seal().to_owned());
@@ -246,8 +233,7 @@ async fn whoever_guesses_is_soon_not_listened_to() {
 
 #[tokio::test]
 async fn after_a_login_one_goes_to_a_page_of_ours_and_nowhere_else() {
-    let (_directory, path) = tokens(&[("alice", "operator", OPERATOR)]);
-    let coordinator = start(Config { admin_tokens: Some(path), ..config() }).await;
+    let (coordinator, _file) = start_with_tokens(&[("alice", "operator", OPERATOR)], config()).await;
     let address = coordinator.admin_addr();
     let form = get(address, "/login?next=//evil.example", &[HTML]).await;
     let (cookie, seal) = (form.cookie("pactum-form"), form.seal().to_owned());
@@ -294,8 +280,8 @@ async fn release(channel: Channel, token: &str) -> tonic::Status {
 
 #[tokio::test]
 async fn calls_need_a_token_where_one_is_asked_for_and_an_act_an_operators() {
-    let (_directory, path) = tokens(&[("alice", "operator", OPERATOR), ("wall", "viewer", VIEWER)]);
-    let coordinator = start(Config { admin_tokens: Some(path), ..config() }).await;
+    let (coordinator, _file) =
+        start_with_tokens(&[("alice", "operator", OPERATOR), ("wall", "viewer", VIEWER)], config()).await;
     let channel = client(coordinator.admin_addr()).connect().await.unwrap();
     for token in [None, Some("nonsense"), Some(&VIEWER[1..])] {
         let status = info(channel.clone(), token).await.unwrap_err();
@@ -319,8 +305,8 @@ async fn calls_need_a_token_where_one_is_asked_for_and_an_act_an_operators() {
 
 #[tokio::test]
 async fn a_read_only_address_refuses_every_act_whoever_asks() {
-    let (_directory, path) = tokens(&[("alice", "operator", OPERATOR)]);
-    let coordinator = start(Config { admin_tokens: Some(path), admin_read_only: true, ..config() }).await;
+    let config = Config { admin_read_only: true, ..config() };
+    let (coordinator, _file) = start_with_tokens(&[("alice", "operator", OPERATOR)], config).await;
     let channel = client(coordinator.admin_addr()).connect().await.unwrap();
     assert!(info(channel.clone(), Some(OPERATOR)).await.is_ok());
     let status = release(channel, OPERATOR).await;
@@ -378,8 +364,8 @@ fn certificate(directory: &std::path::Path) -> (Tls, rustls::RootCertStore) {
 async fn under_tls_old_and_new_http_are_spoken_and_cookies_stay_under_it() {
     let directory = tempfile::tempdir().unwrap();
     let (tls, roots) = certificate(directory.path());
-    let (_tokens, path) = tokens(&[("alice", "operator", OPERATOR)]);
-    let coordinator = start(Config { tls: Some(tls), admin_tokens: Some(path), ..config() }).await;
+    let config = Config { tls: Some(tls), ..config() };
+    let (coordinator, _file) = start_with_tokens(&[("alice", "operator", OPERATOR)], config).await;
     let address = coordinator.admin_addr();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     for offered in [vec![], vec![b"http/1.1".to_vec()]] {

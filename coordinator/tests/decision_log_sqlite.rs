@@ -12,6 +12,7 @@ use pactum_coordinator::decision_log::{
 };
 use pactum_core::id::Gid;
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_test_kit::{Sql as _, assert_fails};
 use tempfile::TempDir;
 
 struct Fixture {
@@ -38,6 +39,14 @@ fn directory() -> (TempDir, PathBuf) {
     let directory = TempDir::new().unwrap();
     let path = directory.path().join("log.db");
     (directory, path)
+}
+
+/// Runs statements in the file as another program would, and closes it.
+pub(crate) async fn change(path: &Path, sql: &str) {
+    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(path).create_if_missing(true);
+    let mut connection = sqlx::ConnectOptions::connect(&options).await.unwrap();
+    connection.run(sql).await;
+    sqlx::Connection::close(connection).await.unwrap();
 }
 
 #[tokio::test]
@@ -182,7 +191,7 @@ async fn the_audit_is_only_added_to_and_stands_after_a_restart() {
             "does not follow",
         ),
     ] {
-        let refused = sqlx::raw_sql(sql).execute(&mut meddler).await.unwrap_err().to_string();
+        let refused = meddler.try_run(sql).await.unwrap_err().to_string();
         assert!(refused.contains("the audit is") && refused.contains(word), "{sql}: {refused}");
     }
     sqlx::Connection::close(meddler).await.unwrap();
@@ -193,10 +202,7 @@ async fn the_audit_is_only_added_to_and_stands_after_a_restart() {
     drop(log);
     // The file's owner can drop the triggers, but the hash chain shows it.
     let_go(&path).await;
-    let mut owner = sqlx::ConnectOptions::connect(&options).await.unwrap();
-    let sql = "DROP TRIGGER audit_refuses_delete; DELETE FROM audit WHERE number = 2";
-    sqlx::raw_sql(sql).execute(&mut owner).await.unwrap();
-    sqlx::Connection::close(owner).await.unwrap();
+    change(&path, "DROP TRIGGER audit_refuses_delete; DELETE FROM audit WHERE number = 2").await;
     let log = SqliteLog::open(&path).await.unwrap();
     let left = log.audit(AuditPage::After(0), 10).await.unwrap();
     assert_eq!(verify(left.iter(), None).unwrap_err().number, 3);
@@ -204,16 +210,13 @@ async fn the_audit_is_only_added_to_and_stands_after_a_restart() {
 
 /// Makes a COMMIT fail after its statements have succeeded: a deferred foreign key is only checked at the end.
 async fn fail_commits_of(path: &Path, gid: Gid) {
-    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(path);
-    let mut connection = sqlx::ConnectOptions::connect(&options).await.unwrap();
     let sql = format!(
         "CREATE TABLE parents (id INTEGER PRIMARY KEY);
          CREATE TABLE children (parent INTEGER REFERENCES parents DEFERRABLE INITIALLY DEFERRED);
          CREATE TRIGGER fail AFTER INSERT ON decisions WHEN new.gid = '{gid}'
          BEGIN INSERT INTO children VALUES (1); END"
     );
-    sqlx::raw_sql(sqlx::AssertSqlSafe(sql)).execute(&mut connection).await.unwrap();
-    sqlx::Connection::close(connection).await.unwrap();
+    change(path, &sql).await;
 }
 
 #[tokio::test]
@@ -236,8 +239,7 @@ async fn an_error_on_commit_is_unknown_and_the_file_is_opened_again_with_a_barri
     let options =
         sqlx::sqlite::SqliteConnectOptions::new().filename(&path).busy_timeout(Duration::from_secs(5));
     let mut connection = sqlx::ConnectOptions::connect(&options).await.unwrap();
-    let barriers: i64 =
-        sqlx::query_scalar("SELECT barriers FROM log_state").fetch_one(&mut connection).await.unwrap();
+    let barriers: i64 = connection.value("SELECT barriers FROM log_state").await;
     assert_eq!(barriers, 1);
 }
 
@@ -249,13 +251,9 @@ async fn reading_where_there_is_no_log_makes_none() {
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
     }
     // A file of another program.
-    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(&path).create_if_missing(true);
-    let mut connection = sqlx::ConnectOptions::connect(&options).await.unwrap();
-    sqlx::raw_sql("CREATE TABLE theirs (n INTEGER)").execute(&mut connection).await.unwrap();
-    sqlx::Connection::close(connection).await.unwrap();
+    change(&path, "CREATE TABLE theirs (n INTEGER)").await;
     let before = std::fs::read(&path).unwrap();
-    let refused = SqliteLog::open_for(&path, Access::Read).await.unwrap_err().to_string();
-    assert!(refused.contains("check the address"), "{refused}");
+    assert_fails(SqliteLog::open_for(&path, Access::Read).await, "check the address");
     assert_eq!(std::fs::read(&path).unwrap(), before);
 }
 
@@ -264,11 +262,8 @@ async fn a_log_that_takes_no_decision_is_not_called_ready() {
     let (_directory, path) = directory();
     drop(SqliteLog::open(&path).await.unwrap());
     let_go(&path).await;
-    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(&path);
-    let mut connection = sqlx::ConnectOptions::connect(&options).await.unwrap();
     let full = "CREATE TRIGGER full BEFORE INSERT ON decisions BEGIN SELECT RAISE(ABORT, 'disk full'); END";
-    sqlx::raw_sql(full).execute(&mut connection).await.unwrap();
-    sqlx::Connection::close(connection).await.unwrap();
+    change(&path, full).await;
     sqlite::migrate(&path).await.unwrap_err();
     let log = SqliteLog::open(&path).await.unwrap();
     log.open_writer().await.unwrap_err();

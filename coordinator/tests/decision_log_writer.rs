@@ -10,6 +10,7 @@ use pactum_coordinator::decision_log::writer::{Answer, LogWriter, Reply, WriterC
 use pactum_coordinator::decision_log::{DecisionLog, ListPage, Proposal, UndecidedRecord};
 use pactum_core::id::{Gid, Incarnation};
 use pactum_core::outcome::{Details, LookUpResult, ProposalResult};
+use pactum_test_kit::wait::within;
 use tokio::sync::mpsc;
 
 /// Longer than any test needs, so reaching it is a failure.
@@ -38,6 +39,13 @@ impl Fixture {
         self.writer.try_submit(self.own, proposals, &self.reply).map_err(|rest| rest.len())
     }
 
+    /// Pauses the log, submits gid 1, and waits until a lane has taken it.
+    async fn hold_first_write(&self) {
+        self.log.faults().pause();
+        self.submit(1..=1).unwrap();
+        within(LIMIT, "the first write", async || self.log.faults().writes() > 0).await;
+    }
+
     async fn answers(&mut self, count: usize) -> Vec<Answer> {
         let mut all = Vec::new();
         while all.len() < count {
@@ -60,12 +68,7 @@ fn one_lane() -> WriterConfig {
 #[tokio::test]
 async fn what_waits_while_a_write_runs_becomes_one_batch() {
     let mut fixture = Fixture::new(one_lane()).await;
-    fixture.log.faults().pause();
-    fixture.submit(1..=1).unwrap();
-    // The lane has taken it, and waits.
-    while fixture.log.faults().writes() == 0 {
-        tokio::task::yield_now().await;
-    }
+    fixture.hold_first_write().await;
     for n in 2..=500 {
         fixture.submit(n..=n).unwrap();
     }
@@ -78,11 +81,7 @@ async fn what_waits_while_a_write_runs_becomes_one_batch() {
 #[tokio::test]
 async fn a_full_queue_gives_back_what_it_did_not_take_and_loses_nothing() {
     let mut fixture = Fixture::new(WriterConfig { queue_rows: 10, ..one_lane() }).await;
-    fixture.log.faults().pause();
-    fixture.submit(1..=1).unwrap();
-    while fixture.log.faults().writes() == 0 {
-        tokio::task::yield_now().await;
-    }
+    fixture.hold_first_write().await;
     assert_eq!(fixture.submit(2..=20), Err(9));
     assert!(!fixture.writer.has_room());
     fixture.log.faults().resume();
@@ -135,11 +134,7 @@ async fn shutting_down_writes_what_waits_and_takes_no_more() {
 #[tokio::test]
 async fn what_cannot_be_written_in_time_is_answered_unknown_at_the_end() {
     let mut fixture = Fixture::new(one_lane()).await;
-    fixture.log.faults().pause();
-    fixture.submit(1..=1).unwrap();
-    while fixture.log.faults().writes() == 0 {
-        tokio::task::yield_now().await;
-    }
+    fixture.hold_first_write().await;
     fixture.submit(2..=5).unwrap();
     fixture.writer.shut_down(Duration::from_millis(10)).await;
     assert!(fixture.answers(4).await.iter().all(|answer| answer.result == ProposalResult::Unknown));
@@ -176,11 +171,7 @@ async fn prepare_records_are_written_after_the_decisions_and_removed_when_forgot
         let page = ListPage { limit: 100, unfinished_only: true, ..ListPage::default() };
         log.list(&page).await.unwrap().iter().map(|stored| stored.id.gid).collect()
     };
-    fixture.log.faults().pause();
-    fixture.submit(1..=1).unwrap();
-    while fixture.log.faults().writes() == 0 {
-        tokio::task::yield_now().await;
-    }
+    fixture.hold_first_write().await;
     fixture.submit(2..=2).unwrap();
     fixture.writer.record_undecided(record(10));
     fixture.writer.record_undecided(record(11));
@@ -188,16 +179,9 @@ async fn prepare_records_are_written_after_the_decisions_and_removed_when_forgot
     assert_eq!(listed(&fixture.log).await, [], "a decision waits");
     fixture.log.faults().resume();
     fixture.answers(2).await;
-    let written = async {
-        while listed(&fixture.log).await != [gid(10)] {
-            tokio::task::yield_now().await;
-        }
-        fixture.writer.forget_undecided(gid(10));
-        while !listed(&fixture.log).await.is_empty() {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(LIMIT, written).await.unwrap();
+    within(LIMIT, "the record", async || listed(&fixture.log).await == [gid(10)]).await;
+    fixture.writer.forget_undecided(gid(10));
+    within(LIMIT, "its removal", async || listed(&fixture.log).await.is_empty()).await;
 }
 
 #[tokio::test]

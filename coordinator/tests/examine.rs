@@ -1,58 +1,24 @@
 //! Operators' questions to participants. The databases' reports are shown beside what is known here. Missing answers,
 //! and answers that were not asked for, change nothing.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 use std::time::Duration;
 
-use crate::common::{Node, Participant, config, evidence, soon, until};
+use crate::common::{Node, Participant, answer, config, evidence, no, operation, soon, until, vote};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_proto::v1;
-use pactum_proto::v1::participants_service_client::ParticipantsServiceClient;
-use tokio::task::JoinHandle;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 use v1::BranchPresence as Presence;
 use v1::coordinator_message::Message as Down;
 use v1::participant_message::Message as Up;
-
-fn hex(bytes: &[u8]) -> String {
-    uuid::Uuid::from_slice(bytes).unwrap().simple().to_string()
-}
-
-async fn inspect(node: &Node, id: &v1::TransactionId) -> v1::Transaction {
-    let request = v1::InspectTransactionRequest { gid: hex(&id.gid), examine: false };
-    node.admin.clone().inspect_transaction(request).await.unwrap().into_inner().transaction.unwrap()
-}
-
-/// Inspects a transaction, with questions to the participants, in a separate task.
-fn examine(node: &Node, id: &v1::TransactionId) -> JoinHandle<v1::Transaction> {
-    let request = v1::InspectTransactionRequest { gid: hex(&id.gid), examine: true };
-    let mut admin = node.admin.clone();
-    tokio::spawn(async move {
-        admin.inspect_transaction(request).await.unwrap().into_inner().transaction.unwrap()
-    })
-}
-
-/// The next question. Repeated orders are skipped.
-async fn question(participant: &mut Participant) -> v1::Examine {
-    loop {
-        match participant.next().await {
-            Down::Examine(examine) => return examine,
-            Down::Prepare(_) | Down::Commit(_) | Down::Abort(_) => {}
-            other => panic!("a question was expected, not {other:?}"),
-        }
-    }
-}
 
 fn finding(id: &v1::TransactionId, branch: u64, presence: Presence) -> v1::BranchFinding {
     let id = Some(id.clone());
     v1::BranchFinding { id, branch, presence: presence.into(), ..v1::BranchFinding::default() }
 }
 
-async fn answer(participant: &Participant, question: &v1::Examine, findings: Vec<v1::BranchFinding>) {
+async fn tell(participant: &Participant, question: &v1::Examine, findings: Vec<v1::BranchFinding>) {
     let examined = v1::Examined {
         call_id: question.call_id,
         resource: question.resource.clone(),
@@ -60,21 +26,6 @@ async fn answer(participant: &Participant, question: &v1::Examine, findings: Vec
         ..v1::Examined::default()
     };
     participant.send(Up::Examined(examined)).await;
-}
-
-async fn participants(node: &Node) -> Vec<v1::Participant> {
-    let list = node.admin.clone().list_participants(v1::ListParticipantsRequest {}).await.unwrap();
-    list.into_inner().participants
-}
-
-async fn abort(node: &Node, id: &v1::TransactionId, ending: &mut [(&mut Participant, &v1::Branch)]) {
-    let request = v1::AbortRequest { id: Some(id.clone()), ..v1::AbortRequest::default() };
-    let mut application = node.application();
-    let abort = tokio::spawn(async move { application.abort(request).await });
-    for (participant, branch) in ending {
-        participant.ack_abort(id, branch).await;
-    }
-    soon("the answer", abort).await.unwrap().unwrap();
 }
 
 fn report<'a>(shown: &'a v1::Transaction, resource: &str) -> &'a v1::BranchReport {
@@ -91,22 +42,20 @@ fn presence(shown: &v1::Transaction, resource: &str) -> Presence {
 #[tokio::test]
 async fn a_transaction_is_shown_with_what_each_database_says_of_its_branch() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     a.vote_commit().await;
     b.prepare().await;
     until("one vote", async || {
-        let shown = inspect(&node, &id).await;
+        let shown = node.inspect(&id).await;
         assert!(shown.branches.iter().all(|branch| branch.report.is_none()), "nobody was asked");
         shown.branches.iter().any(|branch| branch.vote == "commit")
     })
     .await;
 
-    let shown = examine(&node, &id);
+    let shown = node.examine(&id);
     // Both are asked before either has answered.
-    let (of_a, of_b) = (question(&mut a).await, question(&mut b).await);
+    let (of_a, of_b) = (a.question().await, b.question().await);
     assert_eq!(of_a.branches.len(), 1);
     assert_eq!(of_a.branches[0].id.as_ref(), Some(&id));
     assert_eq!(of_a.branches[0].branch.as_ref(), Some(&in_a));
@@ -120,8 +69,8 @@ async fn a_transaction_is_shown_with_what_each_database_says_of_its_branch() {
         ..finding(&id, 1, Presence::Prepared)
     };
     // Findings that were not asked for are not shown.
-    answer(&a, &of_a, vec![finding(&id, 2, Presence::Committed), prepared.clone()]).await;
-    answer(&b, &of_b, vec![finding(&id, 2, Presence::Open)]).await;
+    tell(&a, &of_a, vec![finding(&id, 2, Presence::Committed), prepared.clone()]).await;
+    tell(&b, &of_b, vec![finding(&id, 2, Presence::Open)]).await;
     let shown = soon("the transaction", shown).await.unwrap();
     assert_eq!(report(&shown, "bank-a").finding.as_ref(), Some(&prepared));
     assert_eq!(presence(&shown, "bank-b"), Presence::Open);
@@ -129,22 +78,17 @@ async fn a_transaction_is_shown_with_what_each_database_says_of_its_branch() {
     assert!(shown.waits_for.starts_with(said), "{}", shown.waits_for);
     assert!(shown.time_left.is_some() && shown.driven_by.is_empty());
 
-    b.send(Up::Vote(v1::Vote {
-        id: Some(id.clone()),
-        branch: Some(in_b.clone()),
-        vote: Some(v1::vote::Vote::Commit(evidence("2"))),
-    }))
-    .await;
+    b.send(vote(&id, &in_b, v1::vote::Vote::Commit(evidence("2")))).await;
     a.ack_commit(&id, &in_a).await;
     b.ack_commit(&id, &in_b).await;
-    soon("the outcome", commit).await.unwrap().unwrap();
+    answer(commit).await;
 
     // The record has the branches, and the evidence to ask their databases with.
-    let shown = examine(&node, &id);
-    let (of_a, of_b) = (question(&mut a).await, question(&mut b).await);
+    let shown = node.examine(&id);
+    let (of_a, of_b) = (a.question().await, b.question().await);
     assert_eq!(of_b.branches[0].evidence, Some(evidence("2")));
-    answer(&a, &of_a, vec![finding(&id, 1, Presence::Committed)]).await;
-    answer(&b, &of_b, vec![finding(&id, 2, Presence::Aborted)]).await;
+    tell(&a, &of_a, vec![finding(&id, 1, Presence::Committed)]).await;
+    tell(&b, &of_b, vec![finding(&id, 2, Presence::Aborted)]).await;
     let shown = soon("the transaction", shown).await.unwrap();
     assert_eq!(presence(&shown, "bank-a"), Presence::Committed);
     assert_eq!(presence(&shown, "bank-b"), Presence::Aborted);
@@ -160,19 +104,18 @@ async fn who_does_not_answer_is_shown_so_and_never_as_gone() {
         finished_bound: Duration::from_millis(300),
         ..config()
     };
-    let node = Node::with(config, MemoryLog::new()).await;
+    let node = Node::with_config(config).await;
     let mut silent = node.participant("silent").await;
     let mut refusing = node.participant("refusing").await;
     let mut away = node.participant("away").await;
-    let id = node.draw().await;
-    let in_silent = silent.enlist(&id, 1).await;
+    let (id, [in_silent]) = node.begin([&mut silent]).await;
     let in_refusing = refusing.enlist(&id, 2).await;
     away.enlist(&id, 3).await;
     away.leave(&node).await;
 
-    let shown = examine(&node, &id);
-    question(&mut silent).await;
-    let asked = question(&mut refusing).await;
+    let shown = node.examine(&id);
+    silent.question().await;
+    let asked = refusing.question().await;
     let problem = "no connection to the database".to_owned();
     let (call_id, resource) = (asked.call_id, asked.resource.clone());
     refusing.send(Up::Examined(v1::Examined { call_id, resource, problem, ..v1::Examined::default() })).await;
@@ -187,7 +130,7 @@ async fn who_does_not_answer_is_shown_so_and_never_as_gone() {
     assert!(!not_there.answered && not_there.finding.is_none(), "{not_there:?}");
     assert!(not_there.problem.contains("no participant"), "{not_there:?}");
 
-    abort(&node, &id, &mut [(&mut silent, &in_silent), (&mut refusing, &in_refusing)]).await;
+    node.aborts(&id, [(&mut silent, &in_silent), (&mut refusing, &in_refusing)]).await;
     node.end().await;
 }
 
@@ -197,17 +140,17 @@ async fn an_answer_of_another_participant_than_was_asked_is_dropped() {
     let (mut own, mut other) = (node.participant("bank-a").await, node.participant("bank-a").await);
     let (id, next) = (node.draw().await, node.draw().await);
     let in_own = own.enlist(&id, 1).await;
-    let shown = examine(&node, &id);
-    let asked = question(&mut own).await;
-    answer(&other, &asked, vec![finding(&id, 1, Presence::Committed)]).await;
+    let shown = node.examine(&id);
+    let asked = own.question().await;
+    tell(&other, &asked, vec![finding(&id, 1, Presence::Committed)]).await;
     // The answer to the next message shows that the previous one was handled, and that the stream still works.
     let in_other = other.enlist(&next, 1).await;
-    answer(&own, &v1::Examine { call_id: asked.call_id + 1_000, ..asked.clone() }, vec![]).await;
-    answer(&own, &asked, vec![finding(&id, 1, Presence::Open)]).await;
+    tell(&own, &v1::Examine { call_id: asked.call_id + 1_000, ..asked.clone() }, vec![]).await;
+    tell(&own, &asked, vec![finding(&id, 1, Presence::Open)]).await;
     let shown = soon("the transaction", shown).await.unwrap();
     assert_eq!(presence(&shown, "bank-a"), Presence::Open);
-    abort(&node, &id, &mut [(&mut own, &in_own)]).await;
-    abort(&node, &next, &mut [(&mut other, &in_other)]).await;
+    node.aborts(&id, [(&mut own, &in_own)]).await;
+    node.aborts(&next, [(&mut other, &in_other)]).await;
     node.end().await;
 }
 
@@ -253,20 +196,20 @@ async fn a_question_ends_at_once_with_the_stream_of_whom_it_went_to() {
         finished_bound: Duration::from_millis(300),
         ..config()
     };
-    let node = Node::with(config, MemoryLog::new()).await;
-    let (mut own, mut other) = (node.participant("bank-a").await, node.participant("bank-b").await);
+    let node = Node::with_config(config).await;
+    let (mut own, mut other) = node.banks().await;
     let id = node.draw().await;
     own.enlist(&id, 1).await;
     let in_other = other.enlist(&id, 2).await;
-    let shown = examine(&node, &id);
-    question(&mut own).await;
-    let asked = question(&mut other).await;
-    answer(&other, &asked, vec![finding(&id, 2, Presence::Open)]).await;
+    let shown = node.examine(&id);
+    own.question().await;
+    let asked = other.question().await;
+    tell(&other, &asked, vec![finding(&id, 2, Presence::Open)]).await;
     drop(own);
     let shown = soon("the transaction", shown).await.unwrap();
     assert!(!report(&shown, "bank-a").answered);
     assert_eq!(presence(&shown, "bank-b"), Presence::Open);
-    abort(&node, &id, &mut [(&mut other, &in_other)]).await;
+    node.aborts(&id, [(&mut other, &in_other)]).await;
     node.end().await;
 }
 
@@ -278,18 +221,13 @@ async fn one_that_drains_is_shown_so_and_gets_nothing_new_while_another_one_is_t
         participant.send(Up::Draining(v1::Draining { draining })).await;
         let instance = participant.instance.as_bytes().to_vec();
         until("its word", async || {
-            let list = participants(&node).await;
+            let list = node.participants().await;
             list.iter().find(|shown| shown.instance == instance).unwrap().draining == draining
         })
         .await;
     };
     let submit = |id: &v1::TransactionId| {
-        let operation = v1::Operation {
-            branch: 1,
-            resource: "bank-a".to_owned(),
-            name: "pay".to_owned(),
-            payload: Vec::new(),
-        };
+        let operation = operation(1, "bank-a");
         let request =
             v1::SubmitRequest { id: Some(id.clone()), operations: vec![operation], ..Default::default() };
         let mut application = node.application();
@@ -321,40 +259,16 @@ async fn one_that_drains_is_shown_so_and_gets_nothing_new_while_another_one_is_t
         prepare = one.prepare() => (&one, prepare),
         prepare = two.prepare() => (&two, prepare),
     };
-    let reason = v1::AbortReason { message: "it drains".to_owned(), ..v1::AbortReason::default() };
-    let reason = v1::AbortReason { kind: v1::AbortKind::VotedNo.into(), ..reason };
-    asked.vote(&prepare, v1::vote::Vote::Abort(reason)).await;
+    asked.vote(&prepare, no("it drains")).await;
     let outcome = soon("the outcome", submitted).await.unwrap().outcome.unwrap();
     assert_eq!(outcome.state(), v1::OutcomeState::Aborted);
     node.end().await;
 }
 
-/// Attaches with these settings. Returns the first message, or the error.
-async fn attach_with(
-    node: &Node,
-    settings: Vec<(String, String)>,
-) -> Result<tonic::Streaming<v1::AttachResponse>, tonic::Status> {
-    let registration = v1::Registration {
-        resource: "bank-a".to_owned(),
-        settings: settings.into_iter().collect(),
-        ..v1::Registration::default()
-    };
-    let hello = v1::Hello {
-        instance: uuid::Uuid::now_v7().as_bytes().to_vec(),
-        resources: vec![registration],
-        version: "test".to_owned(),
-        ..v1::Hello::default()
-    };
-    let first =
-        v1::AttachRequest { messages: vec![v1::ParticipantMessage { message: Some(Up::Hello(hello)) }] };
-    let (up, requests) = tokio::sync::mpsc::channel(1);
-    up.send(first).await.unwrap();
-    let mut client = ParticipantsServiceClient::new(node.channel.clone());
-    let mut down = client.attach(ReceiverStream::new(requests)).await?.into_inner();
-    down.message().await?;
-    // The sender must live as long as the answers are read.
-    tokio::spawn(async move { up.closed().await });
-    Ok(down)
+/// Attaches with these settings.
+async fn attach_with(node: &Node, settings: Vec<(String, String)>) -> Result<Participant, tonic::Status> {
+    let with_settings = |hello: &mut v1::Hello| hello.resources[0].settings = settings.into_iter().collect();
+    Participant::attach_saying(node, uuid::Uuid::now_v7(), &[("bank-a", false)], with_settings).await
 }
 
 #[tokio::test]
@@ -363,15 +277,15 @@ async fn settings_of_a_registration_are_shown_and_too_many_are_refused() {
     let setting = |key: &str, value: &str| (key.to_owned(), value.to_owned());
     let given = vec![setting("server_version", "17.2"), setting("max_prepared_transactions", "64")];
     let stream = attach_with(&node, given.clone()).await.unwrap();
-    until("its registration", async || participants(&node).await.len() == 1).await;
-    let shown = participants(&node).await.remove(0);
+    until("its registration", async || node.participants().await.len() == 1).await;
+    let shown = node.participants().await.remove(0);
     assert_eq!(shown.settings, given.into_iter().collect());
     assert!(!shown.draining);
     let many = (0..33).map(|number| setting(&number.to_string(), "")).collect();
     let long_key = vec![setting(&"k".repeat(65), "")];
     let long_value = vec![setting("k", &"v".repeat(257))];
     for bad in [many, long_key, long_value] {
-        let status = attach_with(&node, bad).await.unwrap_err();
+        let status = attach_with(&node, bad).await.map(drop).unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
         assert!(status.message().starts_with("hello.resources.settings"), "{status:?}");
     }
@@ -387,24 +301,19 @@ async fn a_transaction_of_another_living_coordinator_says_who_drives_it() {
     let first = Node::with(config(), log.clone()).await;
     let second = Node::with(config(), log.clone()).await;
     let owner = first.coordinator.public_addr().to_string();
-    until("knowledge of the other one", async || {
-        let info = second.admin.clone().get_server_info(v1::GetServerInfoRequest {}).await.unwrap();
-        info.into_inner().coordinators.len() == 2
-    })
-    .await;
+    until("knowledge of the other one", async || second.info().await.coordinators.len() == 2).await;
     let mut a = first.participant("bank-a").await;
-    let id = first.draw().await;
-    let branch = a.enlist(&id, 1).await;
+    let (id, [branch]) = first.begin([&mut a]).await;
     until("its prepare record", async || {
         let page = pactum_coordinator::decision_log::ListPage { limit: 1, ..Default::default() };
         !log.list(&page).await.unwrap().is_empty()
     })
     .await;
-    let shown = inspect(&second, &id).await;
+    let shown = second.inspect(&id).await;
     assert_eq!((shown.state(), &shown.driven_by), (v1::TransactionState::Undecided, &owner));
     assert_eq!(shown.waits_for, format!("its coordinator at {owner}, which is working on it"));
     assert!(shown.time_left.is_none());
-    abort(&first, &id, &mut [(&mut a, &branch)]).await;
+    first.aborts(&id, [(&mut a, &branch)]).await;
     second.end().await;
     first.end().await;
 }

@@ -1,12 +1,10 @@
 //! Failures: the log, a participant, a caller or the coordinator itself is gone for a while.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::common::{Node, Participant, config, soon, until};
+use crate::common::{DEADLINE, Node, answer, config, operation, owner_of, soon, until, yes};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::observe::{Observer, Step};
@@ -17,9 +15,8 @@ use v1::OutcomeState;
 /// B2: an answer of the log is lost. The caller is told *unknown*, and later the outcome.
 async fn a_lost_answer_of_the_log_is_made_up_for(was_written: bool) {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b]) = node.begin([&mut a, &mut b]).await;
     node.log.faults().fail_next_writes(1, was_written);
     let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
     a.vote_commit().await;
@@ -27,7 +24,7 @@ async fn a_lost_answer_of_the_log_is_made_up_for(was_written: bool) {
     // No outcome may be sent before the log has answered. Then the first order is Commit.
     a.ack_commit(&id, &in_a).await;
     b.ack_commit(&id, &in_b).await;
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap();
+    let outcome = answer(commit).await;
     assert_eq!(outcome.state(), OutcomeState::Committed);
     node.end().await;
 }
@@ -45,15 +42,14 @@ async fn b2_an_unwritten_record_whose_answer_was_lost_is_written_again() {
 #[tokio::test]
 async fn b2_a_caller_is_told_unknown_and_asks_again() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b]) = node.begin([&mut a, &mut b]).await;
     // With this retry delay, the failures last longer than the bound.
     node.log.faults().fail_next_writes(8, false);
     let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
     a.vote_commit().await;
     b.vote_commit().await;
-    assert_eq!(soon("the answer", commit).await.unwrap().unwrap().state(), OutcomeState::Unknown);
+    assert_eq!(answer(commit).await.state(), OutcomeState::Unknown);
     a.ack_commit(&id, &in_a).await;
     b.ack_commit(&id, &in_b).await;
     until("the outcome", async || node.outcome(&id, &[&in_a, &in_b]).await == OutcomeState::Committed).await;
@@ -63,14 +59,10 @@ async fn b2_a_caller_is_told_unknown_and_asks_again() {
 #[tokio::test]
 async fn with_the_log_down_new_commits_are_refused_and_later_served() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b]) = node.begin([&mut a, &mut b]).await;
     node.log.faults().refuse_connections(true);
-    let available = async || {
-        let info = node.admin.clone().get_server_info(v1::GetServerInfoRequest {}).await.unwrap();
-        info.into_inner().log_available
-    };
+    let available = async || node.info().await.log_available;
     until("the news", async || !available().await).await;
     let refused =
         soon("a refusal", node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished)).await.unwrap().unwrap_err();
@@ -79,12 +71,7 @@ async fn with_the_log_down_new_commits_are_refused_and_later_served() {
     assert!(facts.retry_after.is_some(), "{facts:?}");
     node.log.faults().refuse_connections(false);
     until("the good news", async || available().await).await;
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
-    a.vote_commit().await;
-    b.vote_commit().await;
-    a.ack_commit(&id, &in_a).await;
-    b.ack_commit(&id, &in_b).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), OutcomeState::Committed);
+    node.commits(&id, [(&mut a, &in_a), (&mut b, &in_b)]).await;
     node.end().await;
 }
 
@@ -92,8 +79,8 @@ async fn with_the_log_down_new_commits_are_refused_and_later_served() {
 async fn a_participant_that_is_not_attached_aborts_the_transaction_by_the_deadline() {
     // The abort waits this long for the absent participant.
     let finished_bound = Duration::from_millis(300);
-    let node = Node::with(Config { finished_bound, ..config() }, MemoryLog::new()).await;
-    let (mut a, b) = (node.participant("bank-a").await, node.participant("bank-b").await);
+    let node = Node::with_config(Config { finished_bound, ..config() }).await;
+    let (mut a, b) = node.banks().await;
     let id = node.draw().await;
     let begun = std::time::Instant::now();
     let request = v1::CommitRequest {
@@ -108,7 +95,7 @@ async fn a_participant_that_is_not_attached_aborts_the_transaction_by_the_deadli
     let commit = tokio::spawn(async move { application.commit(request).await });
     a.vote_commit().await;
     a.ack_abort(&id, &in_a).await;
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap().into_inner().outcome.unwrap();
+    let outcome = answer(commit).await.into_inner().outcome.unwrap();
     assert_eq!(outcome.state(), OutcomeState::Aborted);
     assert_eq!(outcome.reason.unwrap().kind(), v1::AbortKind::NotAttached);
     assert!(begun.elapsed() >= Duration::from_millis(400), "not before the deadline");
@@ -118,31 +105,27 @@ async fn a_participant_that_is_not_attached_aborts_the_transaction_by_the_deadli
 #[tokio::test]
 async fn c5_another_instance_of_the_resource_finishes_a_commit() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     a.vote_commit().await;
     b.vote_commit().await;
     b.ack_commit(&id, &in_b).await;
     drop(a);
     let mut other = node.participant("bank-a").await;
     other.ack_commit(&id, &in_a).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), OutcomeState::Committed);
+    assert_eq!(answer(commit).await.state(), OutcomeState::Committed);
     node.end().await;
 }
 
 #[tokio::test]
 async fn e14_a_caller_that_hangs_up_cancels_nothing() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     let prepare = a.prepare().await;
     commit.abort();
     assert!(commit.await.unwrap_err().is_cancelled());
-    a.vote(&prepare, v1::vote::Vote::Commit(crate::common::evidence("1"))).await;
+    a.vote(&prepare, yes()).await;
     b.vote_commit().await;
     a.ack_commit(&id, &in_a).await;
     b.ack_commit(&id, &in_b).await;
@@ -161,10 +144,8 @@ async fn a_successor_ends_what_was_begun(kill_at: &'static str, expected: Outcom
         }
     });
     let node = Node::with(Config { observer, ..config() }, log.clone()).await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     a.vote_commit().await;
     b.vote_commit().await;
     let mut seen = seen;
@@ -173,8 +154,8 @@ async fn a_successor_ends_what_was_begun(kill_at: &'static str, expected: Outcom
     assert!(soon("the end of the call", commit).await.unwrap().is_err(), "nobody was told an outcome");
 
     let node = Node::with(config(), log).await;
-    let mut a = Participant::attach(&node, a.instance, &[("bank-a", false)]).await.unwrap();
-    let mut b = Participant::attach(&node, b.instance, &[("bank-b", false)]).await.unwrap();
+    let mut a = node.reattach(a.instance, "bank-a").await;
+    let mut b = node.reattach(b.instance, "bank-b").await;
     if expected == OutcomeState::Committed {
         a.ack_commit(&id, &in_a).await;
         b.ack_commit(&id, &in_b).await;
@@ -198,14 +179,9 @@ async fn every_step_of_a_commit_is_told_in_order() {
     let steps = Arc::new(std::sync::Mutex::new(Vec::new()));
     let record = Arc::clone(&steps);
     let observer = Observer::new(move |step: &Step| record.lock().unwrap().push(step.name()));
-    let node = Node::with(Config { observer, ..config() }, MemoryLog::new()).await;
+    let node = Node::with_config(Config { observer, ..config() }).await;
     let mut a = node.participant("bank-a").await;
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
-    let commit = node.commit(&id, &[&in_a], v1::Wait::Finished);
-    a.vote_commit().await;
-    a.ack_commit(&id, &in_a).await;
-    soon("the outcome", commit).await.unwrap().unwrap();
+    node.transaction([&mut a]).await;
     node.end().await;
     let mut told = steps.lock().unwrap().clone();
     told.dedup();
@@ -229,9 +205,8 @@ async fn h10_an_owner_that_was_ended_aborts_and_takes_a_new_incarnation() {
     use pactum_coordinator::decision_log::DecisionLog;
     let node = Node::start().await;
     let mut a = node.participant("bank-a").await;
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
-    let own = pactum_core::id::Incarnation::from_slice(&id.incarnation).unwrap();
+    let (id, [in_a]) = node.begin([&mut a]).await;
+    let own = owner_of(&id);
     node.log.end_incarnation(own).await.unwrap();
     a.ack_abort(&id, &in_a).await;
     until("a new incarnation", async || node.draw().await.incarnation != id.incarnation).await;
@@ -263,20 +238,13 @@ async fn a_one_shot_call_that_waits_its_turn_meets_who_has_attached_meanwhile() 
             tokio::task::block_in_place(|| released.wait());
         }
     });
-    let node = Node::with(Config { observer, shards: 1, ..config() }, MemoryLog::new()).await;
+    let node = Node::with_config(Config { observer, shards: 1, ..config() }).await;
     let mut a = node.participant("bank-a").await;
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
-    let commit = node.commit(&id, &[&in_a], v1::Wait::Finished);
+    let (id, [in_a], commit) = node.begin_commit([&mut a], v1::Wait::Finished).await;
     let request = v1::SubmitRequest {
         id: Some(node.draw().await),
-        operations: vec![v1::Operation {
-            branch: 1,
-            resource: "bank-b".to_owned(),
-            name: "debit".to_owned(),
-            payload: Vec::new(),
-        }],
-        timeout: Some(crate::common::DEADLINE.try_into().unwrap()),
+        operations: vec![operation(1, "bank-b")],
+        timeout: Some(DEADLINE.try_into().unwrap()),
         ..v1::SubmitRequest::default()
     };
     a.vote_commit().await;
@@ -286,18 +254,14 @@ async fn a_one_shot_call_that_waits_its_turn_meets_who_has_attached_meanwhile() 
     let submit = tokio::spawn(async move { application.submit(request).await });
     tokio::time::sleep(Duration::from_millis(100)).await;
     let mut b = node.participant("bank-b").await;
-    until("the attachment", async || {
-        let list = node.admin.clone().get_server_info(v1::GetServerInfoRequest {}).await.unwrap();
-        list.into_inner().participants_attached == 2
-    })
-    .await;
+    until("the attachment", async || node.info().await.participants_attached == 2).await;
     tokio::task::block_in_place(|| release.wait());
     a.ack_commit(&id, &in_a).await;
-    soon("the outcome", commit).await.unwrap().unwrap();
+    answer(commit).await;
     b.vote_commit().await;
     let in_b = b.branch(1);
     b.ack_commit(&one_shot, &in_b).await;
-    let outcome = soon("the outcome", submit).await.unwrap().unwrap().into_inner().outcome.unwrap();
+    let outcome = answer(submit).await.into_inner().outcome.unwrap();
     assert_eq!(outcome.state(), OutcomeState::Committed);
     node.end().await;
 }

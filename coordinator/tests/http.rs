@@ -5,13 +5,11 @@ mod owners;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use crate::common::{Node, config, until};
+use crate::common::exchange::{Answer, exchange};
+use crate::common::{Node, config, file_with, sha256, until};
 use pactum_coordinator::Config;
-use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_proto::v1;
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 /// The description of the calls for programs.
@@ -41,19 +39,19 @@ fn assert_described(schema: &'static Value, value: &Value) {
     }
 }
 
+/// The text of a request. Each of the `headers` ends with a line break.
+fn post(path: &str, headers: &str, body: &str) -> String {
+    let length = body.len();
+    format!(
+        "POST {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {length}\r\n{headers}\r\n{body}"
+    )
+}
+
 /// Sends a request over HTTP/1.1, and returns the status and the JSON of the answer.
 async fn send(node: &Node, path: &str, headers: &str, body: &str) -> (u16, Value) {
-    let mut stream = TcpStream::connect(node.coordinator.public_addr()).await.unwrap();
-    let length = body.len();
-    let text = format!(
-        "POST {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {length}\r\n{headers}\r\n{body}"
-    );
-    stream.write_all(text.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    let answer = serde_json::from_str(body).unwrap_or(Value::Null);
+    let stream = TcpStream::connect(node.coordinator.public_addr()).await.unwrap();
+    let Answer { status, body, .. } = exchange(stream, &post(path, headers, body)).await;
+    let answer = serde_json::from_str(&body).unwrap_or(Value::Null);
     if let Some(described) = OPENAPI["paths"].get(path) {
         let response = resolved(
             &described["post"]["responses"]
@@ -182,9 +180,7 @@ async fn every_printed_id_is_read_by_the_calls_and_by_operators() {
     }
     let short = ["..", "…"].map(|gap| format!("{}{gap}{}", &digits[..6], &digits[20..]));
     for spelling in whole.into_iter().chain(short.iter().map(String::as_str)) {
-        let request = v1::InspectTransactionRequest { gid: spelling.to_owned(), examine: false };
-        let shown = node.admin.clone().inspect_transaction(request).await.unwrap().into_inner();
-        assert_eq!(shown.transaction.unwrap().id, Some(id.into()), "{spelling}");
+        assert_eq!(node.find(spelling).await.unwrap().id, Some(id.into()), "{spelling}");
     }
     // The owner of an unknown gid is not guessed.
     let unknown = json!({ "transaction": uuid::Uuid::now_v7().to_string(), "enlisted": [] });
@@ -252,16 +248,10 @@ async fn what_is_no_call_is_refused_with_a_reason() {
 #[tokio::test]
 async fn strangers_are_refused_and_applications_let_in() {
     let token = "0123456789abcdef".repeat(3);
-    let hash =
-        Sha256::digest(token.as_bytes()).iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(
-        file.path(),
-        format!("[[identity]]\nname = \"shop\"\napplication = true\nsha256 = \"{hash}\"\n"),
-    )
-    .unwrap();
-    let node =
-        Node::with(Config { identities: Some(file.path().to_owned()), ..config() }, MemoryLog::new()).await;
+    let hash = sha256(&token);
+    let file =
+        file_with(&format!("[[identity]]\nname = \"shop\"\napplication = true\nsha256 = \"{hash}\"\n"));
+    let node = Node::with_config(Config { identities: Some(file.path().to_owned()), ..config() }).await;
     let (status, answer) = send(&node, "/v1/begin", JSON, "").await;
     assert_eq!((status, &answer["error"]["reason"]), (401, &json!("UNAUTHENTICATED")));
     let known = format!("{JSON}Authorization: Bearer {token}\r\n");

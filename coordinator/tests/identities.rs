@@ -1,14 +1,14 @@
 //! Who may do what, once a file of identities is set: each call, each message of a participant, each transaction.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 use std::fmt::Write as _;
 
-use crate::common::{Node, Participant, config, soon, until};
+use crate::common::{
+    Node, Participant, answer, config, evidence, file_with, finished, operation, sha256, soon, until, vote,
+    yes,
+};
 use pactum_console::calls::needed;
 use pactum_console::identities::Identities;
 use pactum_coordinator::Config;
-use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_proto::limits::BATCH_MESSAGES_MAX;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
@@ -17,7 +17,6 @@ use pactum_proto::v1::relays_service_client::RelaysServiceClient;
 use pactum_proto::v1::snapshots_service_client::SnapshotsServiceClient;
 use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
 use prost::Message as _;
-use sha2::{Digest as _, Sha256};
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 use uuid::Uuid;
@@ -38,8 +37,7 @@ fn token(name: &str) -> String {
 
 fn listed(who: &[(&str, &str)]) -> String {
     who.iter().fold(String::new(), |mut all, (name, rights)| {
-        let hash = Sha256::digest(token(name).as_bytes());
-        let hash = hash.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
+        let hash = sha256(&token(name));
         writeln!(all, "[[identity]]\nname = \"{name}\"\n{rights}\nsha256 = \"{hash}\"").unwrap();
         all
     })
@@ -53,11 +51,10 @@ struct Guarded {
 
 impl Guarded {
     async fn start(change: impl FnOnce(&mut Config)) -> Self {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), listed(&WHO)).unwrap();
+        let file = file_with(&listed(&WHO));
         let mut config = Config { identities: Some(file.path().to_owned()), ..config() };
         change(&mut config);
-        Self { node: Node::with(config, MemoryLog::new()).await, file }
+        Self { node: Node::with_config(config).await, file }
     }
 
     /// From now on this one speaks.
@@ -151,21 +148,9 @@ async fn a_participant_cannot_vote_for_end_or_learn_of_anothers_branch() {
     let (id_of, branch_of) = (Some(id.clone()), Some(branch.clone()));
     let reason = v1::AbortReason { message: "no".into(), ..v1::AbortReason::default() };
     let forged: [Up; 7] = [
-        Up::Vote(v1::Vote {
-            id: id_of.clone(),
-            branch: branch_of.clone(),
-            vote: Some(v1::vote::Vote::Abort(reason.clone())),
-        }),
-        Up::Vote(v1::Vote {
-            id: id_of.clone(),
-            branch: branch_of.clone(),
-            vote: Some(v1::vote::Vote::Commit(crate::common::evidence("forged"))),
-        }),
-        Up::Finished(v1::Finished {
-            id: id_of.clone(),
-            branch: branch_of.clone(),
-            outcome: v1::BranchOutcome::Committed.into(),
-        }),
+        vote(&id, &branch, v1::vote::Vote::Abort(reason.clone())),
+        vote(&id, &branch, v1::vote::Vote::Commit(evidence("forged"))),
+        finished(&id, &branch, v1::BranchOutcome::Committed),
         Up::Failed(v1::Failed { id: id_of.clone(), branch: branch_of.clone(), message: "forged".into() }),
         Up::RegisterAnswer(v1::RegisterAnswer {
             id: id_of.clone(),
@@ -175,7 +160,7 @@ async fn a_participant_cannot_vote_for_end_or_learn_of_anothers_branch() {
         Up::Inquiry(v1::Inquiry {
             id: id_of.clone(),
             branch: branch_of.clone(),
-            evidence: Some(crate::common::evidence("forged")),
+            evidence: Some(evidence("forged")),
         }),
         Up::Enlist(v1::Enlist { call_id: 9, id: id_of, branch: branch_of, time_left: None }),
     ];
@@ -193,11 +178,10 @@ async fn a_participant_cannot_vote_for_end_or_learn_of_anothers_branch() {
     let examined = v1::Examined { call_id: 1, resource: "bank-a".into(), ..v1::Examined::default() };
     other.send(Up::Examined(examined)).await;
 
-    owner.vote(&prepare, v1::vote::Vote::Commit(crate::common::evidence("1"))).await;
+    owner.vote(&prepare, yes()).await;
     let told = owner.ack_commit(&id, &branch).await;
-    assert_eq!(told.evidence, Some(crate::common::evidence("1")), "the owner's vote counts");
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap();
-    assert_eq!(outcome.state(), v1::OutcomeState::Committed);
+    assert_eq!(told.evidence, Some(evidence("1")), "the owner's vote counts");
+    assert_eq!(answer(commit).await.state(), v1::OutcomeState::Committed);
     guarded.end().await;
 }
 
@@ -214,12 +198,7 @@ async fn an_application_uses_only_its_own_transactions() {
         other
             .submit(v1::SubmitRequest {
                 id: of(),
-                operations: vec![v1::Operation {
-                    branch: 1,
-                    resource: "bank-a".into(),
-                    name: "x".into(),
-                    payload: Vec::new(),
-                }],
+                operations: vec![operation(1, "bank-a")],
                 ..Default::default()
             })
             .await
@@ -298,13 +277,7 @@ async fn streams_end_when_their_identity_is_removed_and_others_stay() {
     let mut removed = guarded.speak_as("bank-a").participant("bank-a").await;
     let mut stays = guarded.speak_as("bank-b").participant("bank-b").await;
     std::fs::write(guarded.file.path(), listed(&WHO[3..])).unwrap();
-    let status = loop {
-        match removed.receive().await {
-            Ok(Some(_)) => {}
-            Ok(None) => panic!("the stream ended without a reason"),
-            Err(status) => break status,
-        }
-    };
+    let status = removed.end_of_stream().await;
     assert_eq!(status.code(), Code::Unauthenticated);
     assert!(status.message().contains("bank-a was removed or changed"), "{status:?}");
     let again = Participant::attach(guarded.speak_as("bank-a"), Uuid::now_v7(), &[("bank-a", false)]).await;

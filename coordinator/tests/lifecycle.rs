@@ -1,11 +1,9 @@
 //! Start and stop, and what unknown clients can do.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::common::{Node, config, soon, until};
+use crate::common::{Node, answer, config, owner_of, soon, until, yes};
 use pactum_coordinator::config::ConfigError;
 use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_coordinator::decision_log::memory::MemoryLog;
@@ -18,9 +16,7 @@ use tonic_health::pb::health_client::HealthClient;
 async fn a_drain_finishes_what_is_in_flight_and_starts_nothing_new() {
     let node = Node::start().await;
     let mut a = node.participant("bank-a").await;
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
-    let commit = node.commit(&id, &[&in_a], v1::Wait::Finished);
+    let (id, [in_a], commit) = node.begin_commit([&mut a], v1::Wait::Finished).await;
     let prepare = a.prepare().await;
     let (application, log) = (node.application(), node.log.clone());
     let fresh = node.draw().await;
@@ -34,20 +30,20 @@ async fn a_drain_finishes_what_is_in_flight_and_starts_nothing_new() {
         v1::CommitRequest { id: Some(fresh), branches: vec![in_a.clone()], ..v1::CommitRequest::default() };
     let refused = application.clone().commit(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable);
-    a.vote(&prepare, v1::vote::Vote::Commit(crate::common::evidence("1"))).await;
+    a.vote(&prepare, yes()).await;
     a.ack_commit(&id, &in_a).await;
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap();
+    let outcome = answer(commit).await;
     assert_eq!(outcome.state(), v1::OutcomeState::Committed);
     soon("the stop", stop).await.unwrap().unwrap();
     // The incarnation was ended, so the successor need not wait for the lease.
-    let own = pactum_core::id::Incarnation::from_slice(&id.incarnation).unwrap();
+    let own = owner_of(&id);
     assert!(!log.heartbeat(own).await.unwrap().live);
 }
 
 #[tokio::test]
 async fn a_silent_connection_does_not_hold_up_the_stop() {
     let quick = Config { drain: Duration::from_secs(2), stop_within: Duration::from_secs(4), ..config() };
-    let node = Node::with(Config { listen: pactum_process::free_address(), ..quick }, MemoryLog::new()).await;
+    let node = Node::with_config(Config { listen: pactum_process::free_address(), ..quick }).await;
     let _silent = tokio::net::TcpStream::connect(node.coordinator.public_addr()).await.unwrap();
     let mut half = tokio::net::TcpStream::connect(node.coordinator.public_addr()).await.unwrap();
     tokio::io::AsyncWriteExt::write_all(&mut half, b"PRI * HT").await.unwrap();

@@ -1,18 +1,13 @@
 //! Lists of transactions: filters, pages, and watched lists.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::{Node, config, evidence, soon, until};
+use crate::common::{Node, answer, config, decided_commit, soon, until, yes};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::{DecisionLog, Proposal};
-use pactum_core::id::{Branch, BranchId, Gid, InstanceId, ResourceName, TransactionId};
-use pactum_core::outcome::{DecidedBranch, Decision, DecisionRecord};
-use pactum_core::vote::Evidence;
+use pactum_core::id::{Gid, TransactionId};
 use pactum_proto::v1;
 use tonic::Code;
 use uuid::Uuid;
@@ -45,7 +40,7 @@ async fn begin(node: &Node, name: &str, label: &str) -> v1::TransactionId {
 async fn a_list_holds_what_every_condition_of_its_filter_and_its_fields_allows() {
     // Immediate prepare records, so that each open transaction is also in the log.
     let config = Config { prepare_record_after: Duration::ZERO, ..config() };
-    let node = Node::with(config, MemoryLog::new()).await;
+    let node = Node::with_config(config).await;
     let mut a = node.participant("bank-a").await;
     let mut b = node.participant("bank-b").await;
     let active = begin(&node, "active", "pay").await;
@@ -64,10 +59,10 @@ async fn a_list_holds_what_every_condition_of_its_filter_and_its_fields_allows()
             break prepare;
         }
     };
-    a.vote(&prepare, v1::vote::Vote::Commit(evidence("1"))).await;
+    a.vote(&prepare, yes()).await;
     b.vote_commit().await;
     a.ack_commit(&deciding, &in_a).await;
-    soon("the decision", commit).await.unwrap().unwrap();
+    answer(commit).await;
 
     let cases: [(&str, &[&str]); 13] = [
         ("", &["active", "the last", "voting"]),
@@ -110,14 +105,10 @@ async fn a_list_holds_what_every_condition_of_its_filter_and_its_fields_allows()
     assert_eq!(names(&node, filter("heuristic=hazard")).await, [""; 0]);
     until("its end record", async || names(&node, filter("in-doubt=true")).await.is_empty()).await;
 
-    a.vote(&voting_prepare, v1::vote::Vote::Commit(evidence("1"))).await;
+    a.vote(&voting_prepare, yes()).await;
     a.ack_commit(&voting, &in_voting).await;
-    soon("the outcome", commit_voting).await.unwrap().unwrap();
-    let request = v1::AbortRequest { id: Some(active.clone()), ..v1::AbortRequest::default() };
-    let mut application = node.application();
-    let abort = tokio::spawn(async move { application.abort(request).await });
-    a.ack_abort(&active, &in_active).await;
-    soon("the answer", abort).await.unwrap().unwrap();
+    answer(commit_voting).await;
+    node.aborts(&active, [(&mut a, &in_active)]).await;
     node.end().await;
 }
 
@@ -150,24 +141,12 @@ async fn a_filter_that_is_wrong_is_refused_with_what_is_known() {
 async fn many_in_doubt(count: u64) -> (Node, BTreeSet<Vec<u8>>) {
     let log = MemoryLog::new();
     let incarnation = log.start_incarnation("").await.unwrap();
-    let branch = Branch {
-        id: BranchId::new(1),
-        resource: ResourceName::new("bank-away").unwrap(),
-        instance: InstanceId::from_uuid(Uuid::from_u128(7)),
-        marker: false,
-    };
     let proposal = |number| Proposal {
         number,
-        record: DecisionRecord {
-            id: TransactionId { incarnation, gid: Gid::from_uuid(Uuid::now_v7()) },
-            decision: Decision::Commit,
-            reason: None,
-            branches: Arc::new([DecidedBranch {
-                branch: branch.clone(),
-                evidence: Evidence::new("1", "here"),
-            }]),
-            details: Arc::default(),
-        },
+        record: decided_commit(
+            TransactionId { incarnation, gid: Gid::from_uuid(Uuid::now_v7()) },
+            "bank-away",
+        ),
     };
     let proposals: Vec<Proposal> = (1..=count).map(proposal).collect();
     log.open_writer().await.unwrap().write(incarnation, &proposals).await;
@@ -271,7 +250,7 @@ async fn a_watched_list_is_told_at_each_change_and_not_because_time_goes_by() {
     assert_eq!(next().await, (vec![("second".to_owned(), TransactionState::Active)], true));
     a.vote_commit().await;
     a.ack_commit(&first, &branch).await;
-    soon("the outcome", commit).await.unwrap().unwrap();
+    answer(commit).await;
     assert_eq!(next().await, active("second"));
     drop(states);
     node.coordinator.kill();

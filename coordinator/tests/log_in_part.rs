@@ -1,14 +1,12 @@
 //! A log that serves some calls, and fails or delays others. Only work that needs the missing answers waits.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::common::{Node, Participant, config, evidence, soon, until};
-use async_trait::async_trait;
+use crate::common::pass_on::pass_on;
+use crate::common::{Node, Participant, answer, config, owner_of, soon, until};
 use pactum_coordinator::decision_log::contract::{branch, commit, gid};
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::{
@@ -17,11 +15,10 @@ use pactum_coordinator::decision_log::{
     StoredTransaction, UndecidedRecord,
 };
 use pactum_coordinator::{Coordinator, Listeners};
-use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
+use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{HeuristicOutcome, LookUpResult, ProposalResult};
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
-use pactum_proto::v1::participant_message::Message as Up;
 use uuid::Uuid;
 use v1::OutcomeState;
 
@@ -49,154 +46,71 @@ fn unless(broken: &AtomicBool) -> Result<(), DecisionLogError> {
     if broken.load(Ordering::Relaxed) { Err(DecisionLogError::Database("as ordered".into())) } else { Ok(()) }
 }
 
-#[async_trait]
-impl DecisionLog for Partial {
-    fn kind(&self) -> &'static str {
-        self.log.kind()
-    }
-
-    fn cluster(&self) -> &Cluster {
-        self.log.cluster()
-    }
-
-    async fn start_incarnation(&self, address: &str) -> Result<Incarnation, DecisionLogError> {
-        self.log.start_incarnation(address).await
-    }
-
-    async fn heartbeat(&self, incarnation: Incarnation) -> Result<LogView, DecisionLogError> {
-        unless(&self.part.no_heartbeats)?;
-        self.part.beats.fetch_add(1, Ordering::Relaxed);
-        self.log.heartbeat(incarnation).await
-    }
-
-    async fn end_incarnation(&self, incarnation: Incarnation) -> Result<(), DecisionLogError> {
-        self.log.end_incarnation(incarnation).await
-    }
-
-    async fn open_writer(&self) -> Result<Box<dyn DecisionWriter>, DecisionLogError> {
-        self.log.open_writer().await
-    }
-
-    async fn look_up(&self, gids: &[Gid]) -> Result<Vec<LookUpResult>, DecisionLogError> {
-        self.log.look_up(gids).await
-    }
-
-    async fn unrecovered_incarnations(&self) -> Result<Vec<Incarnation>, DecisionLogError> {
-        self.log.unrecovered_incarnations().await
-    }
-
-    async fn unfinished_commits(
-        &self,
-        incarnation: Incarnation,
-        after: Option<u64>,
-        limit: u32,
-    ) -> Result<Vec<NumberedCommit>, DecisionLogError> {
-        if self.part.slow_pages.load(Ordering::Relaxed) {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            self.part.pages.fetch_add(1, Ordering::Relaxed);
-            return self.log.unfinished_commits(incarnation, after, limit.min(2)).await;
+pass_on! {
+    impl DecisionLog for Partial {
+        async fn heartbeat(&self, incarnation: Incarnation) -> Result<LogView, DecisionLogError> {
+            unless(&self.part.no_heartbeats)?;
+            self.part.beats.fetch_add(1, Ordering::Relaxed);
+            self.log.heartbeat(incarnation).await
         }
-        self.log.unfinished_commits(incarnation, after, limit).await
+
+        async fn unfinished_commits(
+            &self,
+            incarnation: Incarnation,
+            after: Option<u64>,
+            limit: u32,
+        ) -> Result<Vec<NumberedCommit>, DecisionLogError> {
+            if self.part.slow_pages.load(Ordering::Relaxed) {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                self.part.pages.fetch_add(1, Ordering::Relaxed);
+                return self.log.unfinished_commits(incarnation, after, limit.min(2)).await;
+            }
+            self.log.unfinished_commits(incarnation, after, limit).await
+        }
+
+        async fn record_heuristics(&self, heuristics: &[HeuristicRecord]) -> Result<(), DecisionLogError> {
+            unless(&self.part.no_heuristics)?;
+            self.log.record_heuristics(heuristics).await
+        }
+
+        async fn heuristics(&self, gids: &[Gid]) -> Result<Vec<HeuristicRecord>, DecisionLogError> {
+            unless(&self.part.no_heuristics)?;
+            self.log.heuristics(gids).await
+        }
+
+        async fn hear_committed(
+            &self,
+            told: &[TransactionId],
+            _by: &str,
+        ) -> Result<Vec<TransactionId>, DecisionLogError> {
+            unless(&self.part.no_hearing)?;
+            self.part.heard.lock().unwrap().extend(told);
+            Ok(Vec::new())
+        }
     }
 
-    async fn mark_recovered(&self, incarnation: Incarnation) -> Result<(), DecisionLogError> {
-        self.log.mark_recovered(incarnation).await
-    }
-
-    async fn record_finished(&self, update: &FinishUpdate) -> Result<(), DecisionLogError> {
-        self.log.record_finished(update).await
-    }
-
-    async fn record_undecided(
-        &self,
-        add: &[UndecidedRecord],
-        remove: &[Gid],
-    ) -> Result<(), DecisionLogError> {
-        self.log.record_undecided(add, remove).await
-    }
-
-    async fn record_heuristics(&self, heuristics: &[HeuristicRecord]) -> Result<(), DecisionLogError> {
-        unless(&self.part.no_heuristics)?;
-        self.log.record_heuristics(heuristics).await
-    }
-
-    async fn heuristics(&self, gids: &[Gid]) -> Result<Vec<HeuristicRecord>, DecisionLogError> {
-        unless(&self.part.no_heuristics)?;
-        self.log.heuristics(gids).await
-    }
-
-    async fn raise_floor(&self, to: Gid) -> Result<Gid, DecisionLogError> {
-        self.log.raise_floor(to).await
-    }
-
-    async fn delete_below_floor(&self, limit: u32) -> Result<u64, DecisionLogError> {
-        self.log.delete_below_floor(limit).await
-    }
-
-    async fn newest_older_than(&self, age: Duration) -> Result<Option<Gid>, DecisionLogError> {
-        self.log.newest_older_than(age).await
-    }
-
-    async fn list(&self, page: &ListPage) -> Result<Vec<StoredTransaction>, DecisionLogError> {
-        self.log.list(page).await
-    }
-
-    async fn status(&self) -> Result<LogStatus, DecisionLogError> {
-        self.log.status().await
-    }
-
-    async fn release(&self, which: Release, reason: &str) -> Result<u64, DecisionLogError> {
-        self.log.release(which, reason).await
-    }
-
-    async fn doubt_all(&self, reason: &str) -> Result<(), DecisionLogError> {
-        self.log.doubt_all(reason).await
-    }
-
-    async fn hear_committed(
-        &self,
-        told: &[TransactionId],
-        _by: &str,
-    ) -> Result<Vec<TransactionId>, DecisionLogError> {
-        unless(&self.part.no_hearing)?;
-        self.part.heard.lock().unwrap().extend(told);
-        Ok(Vec::new())
-    }
-
-    async fn doubted_of(
-        &self,
-        incarnations: &[Incarnation],
-    ) -> Result<BTreeSet<Incarnation>, DecisionLogError> {
-        self.log.doubted_of(incarnations).await
-    }
-
-    async fn list_heuristics(
-        &self,
-        before: Option<Gid>,
-        limit: u32,
-    ) -> Result<Vec<StoredHeuristic>, DecisionLogError> {
-        self.log.list_heuristics(before, limit).await
-    }
-
-    async fn forget_heuristics(&self, gid: Gid) -> Result<u64, DecisionLogError> {
-        self.log.forget_heuristics(gid).await
-    }
-
-    async fn clear_agreeing_heuristics(&self) -> Result<Vec<HeuristicRecord>, DecisionLogError> {
-        self.log.clear_agreeing_heuristics().await
-    }
-
-    async fn append_audit(&self, draft: &AuditDraft) -> Result<AuditEntry, DecisionLogError> {
-        self.log.append_audit(draft).await
-    }
-
-    async fn audit(&self, page: AuditPage, limit: u32) -> Result<Vec<AuditEntry>, DecisionLogError> {
-        self.log.audit(page, limit).await
-    }
-
-    async fn unended_audits(&self) -> Result<Vec<AuditEntry>, DecisionLogError> {
-        self.log.unended_audits().await
-    }
+    start_incarnation(address: &str) -> Incarnation;
+    end_incarnation(incarnation: Incarnation) -> ();
+    open_writer() -> Box<dyn DecisionWriter>;
+    look_up(gids: &[Gid]) -> Vec<LookUpResult>;
+    unrecovered_incarnations() -> Vec<Incarnation>;
+    mark_recovered(incarnation: Incarnation) -> ();
+    record_finished(update: &FinishUpdate) -> ();
+    record_undecided(add: &[UndecidedRecord], remove: &[Gid]) -> ();
+    raise_floor(to: Gid) -> Gid;
+    delete_below_floor(limit: u32) -> u64;
+    newest_older_than(age: Duration) -> Option<Gid>;
+    list(page: &ListPage) -> Vec<StoredTransaction>;
+    status() -> LogStatus;
+    release(which: Release, reason: &str) -> u64;
+    doubt_all(reason: &str) -> ();
+    doubted_of(incarnations: &[Incarnation]) -> BTreeSet<Incarnation>;
+    list_heuristics(before: Option<Gid>, limit: u32) -> Vec<StoredHeuristic>;
+    forget_heuristics(gid: Gid) -> u64;
+    clear_agreeing_heuristics() -> Vec<HeuristicRecord>;
+    append_audit(draft: &AuditDraft) -> AuditEntry;
+    audit(page: AuditPage, limit: u32) -> Vec<AuditEntry>;
+    unended_audits() -> Vec<AuditEntry>;
 }
 
 impl Partial {
@@ -272,10 +186,7 @@ async fn an_outcome_whose_heuristics_cannot_be_read_is_unknown_law_5() {
     log.log.record_finished(&update).await.unwrap();
     log.part.no_heuristics.store(true, Ordering::Relaxed);
     let node = log.node().await;
-    let name = v1::TransactionId {
-        incarnation: dead.as_uuid().as_bytes().to_vec(),
-        gid: id.gid.as_uuid().as_bytes().to_vec(),
-    };
+    let name = v1::TransactionId::from(id);
     assert_eq!(node.outcome(&name, &[]).await, OutcomeState::Unknown);
     log.part.no_heuristics.store(false, Ordering::Relaxed);
     assert_eq!(node.outcome(&name, &[]).await, OutcomeState::Committed);
@@ -287,9 +198,9 @@ async fn an_outcome_whose_heuristics_cannot_be_read_is_unknown_law_5() {
 async fn a_commit_is_not_recorded_as_finished_before_its_heuristic_outcome_g2() {
     let log = Partial::default();
     let node = log.node().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
+    let (mut a, mut b) = node.banks().await;
     let id = node.draw().await;
-    let own = Incarnation::from_slice(&id.incarnation).unwrap();
+    let own = owner_of(&id);
     let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
     log.part.no_heuristics.store(true, Ordering::Relaxed);
     let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
@@ -297,7 +208,7 @@ async fn a_commit_is_not_recorded_as_finished_before_its_heuristic_outcome_g2() 
     b.vote_commit().await;
     a.ack_commit(&id, &in_a).await;
     b.finished(&id, &in_b, v1::BranchOutcome::HeuristicAborted).await;
-    soon("the outcome", commit).await.unwrap().unwrap();
+    answer(commit).await;
     let unfinished = async || log.log.unfinished_commits(own, None, 10).await.unwrap().len();
     // Longer than several rounds of end records.
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -316,17 +227,12 @@ async fn a_coordinator_that_cannot_reach_the_log_starts_nothing_and_comes_back_a
     let log = Partial::default();
     let node = log.node().await;
     let mut a = node.participant("bank-a").await;
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
+    let (id, [in_a]) = node.begin([&mut a]).await;
     log.part.no_heartbeats.store(true, Ordering::Relaxed);
-    until("the news", async || {
-        let info = node.admin.clone().get_server_info(v1::GetServerInfoRequest {}).await.unwrap();
-        !info.into_inner().log_available
-    })
-    .await;
+    until("the news", async || !node.info().await.log_available).await;
     let refused = soon("a refusal", node.commit(&id, &[&in_a], v1::Wait::Finished)).await.unwrap();
     assert_eq!(refused.unwrap_err().code(), tonic::Code::Unavailable);
-    log.end_incarnation(Incarnation::from_slice(&id.incarnation).unwrap()).await.unwrap();
+    log.end_incarnation(owner_of(&id)).await.unwrap();
     log.part.no_heartbeats.store(false, Ordering::Relaxed);
     a.ack_abort(&id, &in_a).await;
     until("a new incarnation", async || {
@@ -336,10 +242,7 @@ async fn a_coordinator_that_cannot_reach_the_log_starts_nothing_and_comes_back_a
     .await;
     let again = node.draw().await;
     let in_a = a.enlist(&again, 2).await;
-    let commit = node.commit(&again, &[&in_a], v1::Wait::Finished);
-    a.vote_commit().await;
-    a.ack_commit(&again, &in_a).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), OutcomeState::Committed);
+    node.commits(&again, [(&mut a, &in_a)]).await;
     node.end().await;
 }
 
@@ -374,13 +277,8 @@ async fn inquiries_wait_until_the_log_has_heard_what_their_participant_was_told_
     let dead = Incarnation::from_uuid(Uuid::from_u128(7));
     let in_doubt = commit(dead, gid(1), 1).record.id;
     let mut bank = who_was_told(&node, log.cluster().as_str(), &[commit(dead, gid(2), 2).record.id]).await;
-    let asks = Up::Inquiry(v1::Inquiry {
-        id: Some(in_doubt.into()),
-        branch: Some(bank.branch(1)),
-        evidence: Some(evidence("1")),
-    });
     let ask = async |bank: &mut Participant| {
-        bank.send(asks.clone()).await;
+        bank.inquire(&in_doubt.into(), &bank.branch(1)).await;
         loop {
             match bank.next().await {
                 Down::InquiryAnswer(answer) => return answer.answer.unwrap(),
@@ -392,10 +290,7 @@ async fn inquiries_wait_until_the_log_has_heard_what_their_participant_was_told_
     assert_eq!(ask(&mut bank).await, v1::inquiry_answer::Answer::Wait(true));
     let id = node.draw().await;
     let branch = bank.enlist(&id, 2).await;
-    let commit = node.commit(&id, &[&branch], v1::Wait::Finished);
-    bank.vote_commit().await;
-    bank.ack_commit(&id, &branch).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), OutcomeState::Committed);
+    node.commits(&id, [(&mut bank, &branch)]).await;
     assert_eq!(ask(&mut bank).await, v1::inquiry_answer::Answer::Wait(true));
     log.part.no_hearing.store(false, Ordering::Relaxed);
     until("a decision", async || ask(&mut bank).await == v1::inquiry_answer::Answer::Abort(true)).await;

@@ -1,6 +1,7 @@
 //! The tests of the coordinator, as one program: each more would take seconds to compile and link.
 
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
+#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
 
 mod absent;
 mod acknowledgements;

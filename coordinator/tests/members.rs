@@ -1,7 +1,5 @@
 //! Several coordinators on one log: each tells its peers which others are alive.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 use std::collections::BTreeSet;
 
 use crate::common::{Node, Participant, config, soon, until};
@@ -51,10 +49,6 @@ async fn pipeline_hears_of(answers: &mut Streaming<v1::PipelineResponse>, nodes:
     .await;
 }
 
-async fn info(node: &Node) -> v1::GetServerInfoResponse {
-    node.admin.clone().get_server_info(v1::GetServerInfoRequest {}).await.unwrap().into_inner()
-}
-
 #[tokio::test]
 async fn a_coordinator_names_itself_in_its_first_welcome() {
     let node = Node::start().await;
@@ -80,7 +74,7 @@ async fn both_streams_are_told_who_comes_and_who_goes() {
     pipeline_hears_of(&mut answers, &[&first, &second]).await;
     for node in [&first, &second] {
         until("the operator's view", async || {
-            addresses(&info(node).await.coordinators) == addresses_of(&[&first, &second])
+            addresses(&node.info().await.coordinators) == addresses_of(&[&first, &second])
         })
         .await;
     }
@@ -101,8 +95,7 @@ async fn both_streams_are_told_who_comes_and_who_goes() {
 async fn who_drains_is_not_named_by_itself_any_more() {
     let node = Node::start().await;
     let mut a = node.participant("bank-a").await;
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
+    let (id, [in_a]) = node.begin([&mut a]).await;
     let stop = tokio::spawn(node.coordinator.stop());
     soon("the news", async {
         loop {
@@ -129,7 +122,7 @@ async fn an_address_that_means_any_is_told_to_nobody_and_another_one_as_it_was_s
     assert!(a.welcome.coordinators.is_empty(), "{:?}", a.welcome);
     drop(a);
     // Operators see it all the same.
-    let shown = info(&silent).await;
+    let shown = silent.info().await;
     assert_eq!(shown.coordinators.len(), 1, "{shown:?}");
     assert_eq!(shown.coordinators[0].address, "");
 

@@ -1,35 +1,24 @@
 //! A scrape after one event of every kind, and the answers to probes. Also checks that the documentation, the alerts
 //! and the dashboard only name metrics that exist.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::common::database::Database;
-use crate::common::{Node, Participant, config, soon, until};
+use crate::common::exchange::get;
+use crate::common::{Node, Participant, acts, answer, config, no, soon, until};
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::observe::{Observer, Step};
 use pactum_coordinator::{Config, Coordinator};
 use pactum_postgres_server::PostgresServer;
 use pactum_proto::v1;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use pactum_test_kit::postgres;
 use v1::participant_message::Message as Up;
 
 /// A page of the admin address: status, content type, body.
 async fn page(coordinator: &Coordinator, path: &str, accept: &str) -> (u16, String, String) {
-    let address = coordinator.admin_addr();
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    let request =
-        format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nAccept: {accept}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    soon("the page", stream.read_to_string(&mut answer)).await.unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    let mut headers = head.lines().filter_map(|line| line.split_once(": "));
-    let kind = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-type")).unwrap().1;
-    (status, kind.to_owned(), body.to_owned())
+    let page = get(coordinator.admin_addr(), path, &[("Accept", accept)]).await;
+    assert_ne!(page.header("content-type"), "", "{page:?}");
+    (page.status, page.header("content-type").to_owned(), page.body)
 }
 
 /// The samples of a scrape: name with labels, and value.
@@ -53,76 +42,37 @@ fn value(node: &Node, series: &str) -> f64 {
     samples(&node.coordinator.metrics()).get(series).copied().unwrap_or(0.0)
 }
 
-/// Commits one transaction with both participants.
-async fn transfer(node: &Node, a: &mut Participant, b: &mut Participant) -> v1::TransactionId {
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
-    a.vote_commit().await;
-    b.vote_commit().await;
-    a.ack_commit(&id, &in_a).await;
-    b.ack_commit(&id, &in_b).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), v1::OutcomeState::Committed);
-    id
-}
-
 /// One event of each kind: a commit, a branch that fails before it finishes, a heuristic end, a read-only transaction,
 /// and aborts by vote, by request, and because of an absent participant.
 async fn one_of_everything(node: &Node) -> (Participant, Participant) {
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    transfer(node, &mut a, &mut b).await;
+    let (mut a, mut b) = node.banks().await;
+    node.transaction([&mut a, &mut b]).await;
 
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
+    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     a.vote_commit().await;
     b.vote_commit().await;
     a.ack_commit(&id, &in_a).await;
     let failed = v1::Failed { id: Some(id.clone()), branch: Some(in_b.clone()), message: "no disk".into() };
     b.send(Up::Failed(failed)).await;
     b.finished(&id, &in_b, v1::BranchOutcome::HeuristicAborted).await;
-    soon("the outcome", commit).await.unwrap().unwrap();
+    answer(commit).await;
 
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
-    let commit = node.commit(&id, &[&in_a], v1::Wait::Finished);
-    let prepare = a.prepare().await;
-    a.vote(&prepare, v1::vote::Vote::ReadOnly(true)).await;
-    assert!(soon("the outcome", commit).await.unwrap().unwrap().read_only);
+    let (_, _, commit) = node.begin_commit([&mut a], v1::Wait::Finished).await;
+    a.answer_prepare(v1::vote::Vote::ReadOnly(true)).await;
+    assert!(answer(commit).await.read_only);
 
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
-    let prepare = a.prepare().await;
-    let no = v1::AbortReason {
-        kind: v1::AbortKind::VotedNo.into(),
-        message: "no money".to_owned(),
-        exact_kind: 0,
-    };
-    a.vote(&prepare, v1::vote::Vote::Abort(no)).await;
+    let (id, [_, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
+    a.answer_prepare(no("no money")).await;
     b.ack_abort(&id, &in_b).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), v1::OutcomeState::Aborted);
+    assert_eq!(answer(commit).await.state(), v1::OutcomeState::Aborted);
     (a, b)
-}
-
-/// An operator's act.
-async fn act(node: &Node, act: v1::act::Act) -> Result<v1::PerformActResponse, tonic::Status> {
-    let act = Some(v1::Act { act: Some(act) });
-    let planned = node.admin.clone().plan_act(v1::PlanActRequest { act: act.clone() }).await?.into_inner();
-    let request = v1::PerformActRequest {
-        act,
-        plan_hash: planned.plan.unwrap().hash,
-        reason: "to see it counted".to_owned(),
-        ..v1::PerformActRequest::default()
-    };
-    Ok(node.admin.clone().perform_act(request).await?.into_inner())
 }
 
 #[tokio::test]
 async fn a_scrape_counts_what_happened() {
     let node = Node::start().await;
     let (a, b) = one_of_everything(&node).await;
-    until("the last end", async || node.coordinator.transactions_open() == 0).await;
+    node.until_idle().await;
     let text = node.coordinator.metrics();
     let shown = samples(&text);
     let mut expected = BTreeMap::from([
@@ -184,17 +134,15 @@ async fn a_scrape_counts_what_happened() {
 #[tokio::test]
 async fn in_doubt_and_unfinished_are_shown_until_the_last_branch_has_ended() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Decision);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Decision).await;
     let shown = |series| value(&node, series);
     a.vote_commit().await;
     let is = |value: f64, expected: f64| (value - expected).abs() < f64::EPSILON;
     assert!(is(shown("pactum_transactions_in_flight"), 1.0));
     until("a branch in doubt", async || is(value(&node, "pactum_transactions_in_doubt"), 1.0)).await;
     b.vote_commit().await;
-    soon("the outcome", commit).await.unwrap().unwrap();
+    answer(commit).await;
     a.ack_commit(&id, &in_a).await;
     let of = |resource: &str| format!(r#"pactum_branches_unfinished{{resource="{resource}"}}"#);
     until("the end at one", async || is(value(&node, &of("bank-a")), 0.0)).await;
@@ -226,8 +174,8 @@ async fn a_scraper_gets_the_format_that_it_asks_for() {
 #[tokio::test]
 async fn two_coordinators_of_one_process_count_apart() {
     let (one, other) = (Node::start().await, Node::start().await);
-    let (mut a, mut b) = (one.participant("bank-a").await, one.participant("bank-b").await);
-    transfer(&one, &mut a, &mut b).await;
+    let (mut a, mut b) = one.banks().await;
+    one.transaction([&mut a, &mut b]).await;
     let committed = r#"pactum_transactions_total{outcome="committed"}"#;
     assert!((value(&one, committed) - 1.0).abs() < f64::EPSILON);
     assert!(value(&other, committed).abs() < f64::EPSILON);
@@ -238,11 +186,9 @@ async fn two_coordinators_of_one_process_count_apart() {
 #[tokio::test]
 async fn a_coordinator_whose_task_panics_lets_its_participants_go_and_fails_all_probes() {
     let observer = Observer::new(|step| assert!(!matches!(step, Step::VoteReceived { .. }), "a defect"));
-    let node = Node::with(Config { observer, ..config() }, MemoryLog::new()).await;
+    let node = Node::with_config(Config { observer, ..config() }).await;
     let mut bank = node.participant("bank-a").await;
-    let id = node.draw().await;
-    let branch = bank.enlist(&id, 1).await;
-    let _commit = node.commit(&id, &[&branch], v1::Wait::default());
+    let (_, _, _commit) = node.begin_commit([&mut bank], v1::Wait::default()).await;
     bank.vote_commit().await;
     soon("the failure", node.coordinator.failed()).await;
     for path in ["/health/live", "/health/ready"] {
@@ -286,14 +232,11 @@ async fn a_transaction_tells_its_steps() {
     // Retries are so slow that nothing is sent twice.
     let patient =
         Config { retry_first: crate::common::DEADLINE, retry_cap: crate::common::DEADLINE, ..config() };
-    let node = Node::with(patient, MemoryLog::new()).await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = transfer(&node, &mut a, &mut b).await;
-    until("the end", async || node.coordinator.transactions_open() == 0).await;
-    let gid = uuid::Uuid::from_slice(&id.gid).unwrap().simple().to_string();
-    let request = v1::InspectTransactionRequest { gid, ..v1::InspectTransactionRequest::default() };
-    let shown = node.admin.clone().inspect_transaction(request).await.unwrap().into_inner();
-    let steps = shown.transaction.unwrap().steps;
+    let node = Node::with_config(patient).await;
+    let (mut a, mut b) = node.banks().await;
+    let (id, _) = node.transaction([&mut a, &mut b]).await;
+    node.until_idle().await;
+    let steps = node.inspect(&id).await.steps;
     let times: Vec<_> = steps.iter().map(|step| step.at.unwrap()).map(|at| (at.seconds, at.nanos)).collect();
     assert!(times.is_sorted() && times[0] == (0, 0), "{times:?}");
     let mut told: BTreeSet<(String, u64, String)> = BTreeSet::new();
@@ -330,24 +273,21 @@ async fn acts_are_counted_by_what_came_of_them() {
         finished_bound: std::time::Duration::from_millis(50),
         ..config()
     };
-    let node = Node::with(config, MemoryLog::new()).await;
+    let node = Node::with_config(config).await;
     let mut a = node.participant("bank-a").await;
     let id = node.draw().await;
     a.enlist(&id, 1).await;
     a.leave(&node).await;
-    let gid = uuid::Uuid::from_slice(&id.gid).unwrap().simple().to_string();
-    let resolve = v1::act::Act::Resolve(v1::ResolveAct { gid });
-    soon("the act", act(&node, resolve.clone())).await.unwrap();
+    soon("the act", node.act(acts::resolve(&id.gid), "to see it counted")).await.unwrap();
     let count = |act: &str, result: &str| {
         value(&node, &format!(r#"pactum_acts_total{{act="{act}",result="{result}"}}"#))
     };
     assert!((count("resolve", "done") - 1.0).abs() < f64::EPSILON);
-    until("the end", async || node.coordinator.transactions_open() == 0).await;
+    node.until_idle().await;
     let aborts = value(&node, r#"pactum_aborts_total{reason="resolved"}"#);
     assert!((aborts - 1.0).abs() < f64::EPSILON, "{aborts}");
-    let drain =
-        v1::act::Act::Drain(v1::DrainAct { resource: "bank-a".to_owned(), ..v1::DrainAct::default() });
-    soon("a refusal", act(&node, drain)).await.unwrap_err();
+    let drain = acts::drain("bank-a");
+    soon("a refusal", node.act(drain, "to see it counted")).await.unwrap_err();
     assert!((count("drain", "refused") - 1.0).abs() < f64::EPSILON);
     node.end().await;
 }
@@ -416,9 +356,8 @@ fn queries(value: &serde_json::Value, found: &mut Vec<String>) {
 async fn every_metric_that_is_written_about_exists_and_every_one_that_exists_is_written_about() {
     let node = Node::start().await;
     let (a, b) = one_of_everything(&node).await;
-    let drain =
-        v1::act::Act::Drain(v1::DrainAct { resource: "bank-z".to_owned(), ..v1::DrainAct::default() });
-    act(&node, drain).await.unwrap_err();
+    let drain = acts::drain("bank-z");
+    node.act(drain, "to see it counted").await.unwrap_err();
     // A scrape asks what waits, but `metrics()` only shows the last answer.
     let c = Database::attach(&node, "bank-c").await;
     node.admin.clone().get_waiting(v1::GetWaitingRequest::default()).await.unwrap();
@@ -454,7 +393,7 @@ async fn every_metric_that_is_written_about_exists_and_every_one_that_exists_is_
 
 #[tokio::test]
 async fn each_server_of_a_log_on_several_has_samples() {
-    let servers: [PostgresServer; 3] = std::array::from_fn(|_| PostgresServer::start().unwrap());
+    let servers: [PostgresServer; 3] = std::array::from_fn(|_| postgres::own(&[]));
     let urls = servers.each_ref().map(|server| server.create_database("log").unwrap());
     let log = pactum_coordinator::open_log(&urls.join(" ")).await.unwrap();
     let node = Node::over(config(), log, MemoryLog::new()).await;

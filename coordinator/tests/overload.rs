@@ -1,13 +1,12 @@
 //! Overload: excess calls are refused with a time to wait, nothing accepted is lost, and open transactions are served.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::common::{Node, Participant, clock, config, evidence, soon, until};
+use crate::common::{
+    DEADLINE, Node, Participant, answer, clock, config, file_with, operation, sha256, soon, until, yes,
+};
 use pactum_coordinator::Config;
-use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_proto::error::{ErrorCode, ErrorFacts};
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
@@ -15,7 +14,6 @@ use pactum_proto::v1::participant_message::Message as Up;
 use pactum_proto::v1::participants_service_client::ParticipantsServiceClient;
 use pactum_proto::v1::pipeline_answer::Answer;
 use pactum_proto::v1::pipeline_call::Call;
-use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
@@ -44,7 +42,7 @@ async fn willing(node: &Node) -> tokio::task::JoinHandle<()> {
         while let Some(batch) = down.message().await.unwrap() {
             let answers = batch.messages.into_iter().filter_map(|order| match order.message? {
                 Down::Prepare(v1::Prepare { id, branch, .. }) => {
-                    let vote = Some(v1::vote::Vote::Commit(evidence("1")));
+                    let vote = Some(yes());
                     Some(message(Up::Vote(v1::Vote { id, branch, vote })))
                 }
                 Down::Commit(v1::Commit { id, branch, .. }) => {
@@ -94,7 +92,7 @@ impl Application {
         let (open, begun) = (node.coordinator.transactions_open() + count, std::time::Instant::now());
         clock::stop();
         self.submit(count).await;
-        while node.coordinator.transactions_open() < open && begun.elapsed() < crate::common::DEADLINE {
+        while node.coordinator.transactions_open() < open && begun.elapsed() < DEADLINE {
             tokio::task::yield_now().await;
         }
         clock::go_on();
@@ -107,12 +105,7 @@ impl Application {
                 call_id: *number as u64,
                 call: Some(Call::Submit(v1::SubmitRequest {
                     id: Some(self.id(*number)),
-                    operations: vec![v1::Operation {
-                        branch: 1,
-                        resource: RESOURCE.to_owned(),
-                        name: "nothing".to_owned(),
-                        payload: Vec::new(),
-                    }],
+                    operations: vec![operation(1, RESOURCE)],
                     timeout: Some(Duration::from_mins(1).try_into().unwrap()),
                     ..v1::SubmitRequest::default()
                 })),
@@ -162,7 +155,7 @@ const SHED: &str = r#"pactum_shed_total{reason="overload"}"#;
 async fn start() -> Node {
     let Config { retry_first, retry_cap, .. } = Config::default();
     let config = Config { retry_first, retry_cap, pipeline_in_flight_max: FULL_PIPELINE, ..config() };
-    Node::with(config, MemoryLog::new()).await
+    Node::with_config(config).await
 }
 
 #[tokio::test]
@@ -172,8 +165,7 @@ async fn the_excess_is_shed_and_what_was_accepted_commits_when_the_log_goes_on()
     let mut application = Application::start(&node).await;
     // Enlisted before the overload, so it is served to its end (A5).
     let mut bank = node.participant("bank").await;
-    let id = node.draw().await;
-    let branch = bank.enlist(&id, 1).await;
+    let (id, [branch]) = node.begin([&mut bank]).await;
 
     node.log.faults().pause();
     application.submit_at_once(&node, FULL_PIPELINE).await;
@@ -209,7 +201,7 @@ async fn the_excess_is_shed_and_what_was_accepted_commits_when_the_log_goes_on()
 
     node.log.faults().resume();
     ack_both(&mut bank, &id).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), v1::OutcomeState::Committed);
+    assert_eq!(answer(commit).await.state(), v1::OutcomeState::Committed);
     let mut committed = BTreeSet::new();
     while committed.len() < FULL_PIPELINE {
         for (number, told) in application.answers().await {
@@ -240,7 +232,7 @@ async fn the_excess_is_shed_and_what_was_accepted_commits_when_the_log_goes_on()
             application.submit_these(&again).await;
         }
     }
-    until("the end of every transaction", async || node.coordinator.transactions_open() == 0).await;
+    node.until_idle().await;
     assert_eq!(
         value(&node, r#"pactum_transactions_total{outcome="committed"}"#),
         (FULL_PIPELINE + excess) as u64 + 1
@@ -299,18 +291,16 @@ async fn an_identity_that_asks_for_too_much_does_not_harm_others() {
     let token = |name: &str| format!("{name}-").repeat(10);
     let list = ["application = true", "application = true", "resources = [\"willing\"]"];
     let list = ["flood", "quiet", "willing"].iter().zip(list).map(|(name, rights)| {
-        let hash = Sha256::digest(token(name).as_bytes());
-        let hash = hash.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
+        let hash = sha256(&token(name));
         format!("[[identity]]\nname = \"{name}\"\nrole = \"viewer\"\n{rights}\nsha256 = \"{hash}\"\n")
     });
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), list.collect::<String>()).unwrap();
+    let file = file_with(&list.collect::<String>());
     let config = Config {
         pipeline_in_flight_max: FULL_PIPELINE,
         identities: Some(file.path().to_owned()),
         ..config()
     };
-    let node = Node::with(config, MemoryLog::new()).await;
+    let node = Node::with_config(config).await;
     node.speak_as(Some(&token("willing")));
     let willing = willing(&node).await;
     node.speak_as(Some(&token("flood")));
@@ -340,32 +330,26 @@ async fn whoever_is_slow_to_answer_in_an_overload_is_not_told_again_at_once() {
     let willing = willing(&node).await;
     let mut application = Application::start(&node).await;
     let mut bank = node.participant("bank").await;
-    let id = node.draw().await;
-    let branch = bank.enlist(&id, 1).await;
+    let (id, [branch]) = node.begin([&mut bank]).await;
     node.log.faults().pause();
     application.submit_at_once(&node, FULL_PIPELINE).await;
     let excess = 1500;
     application.submit(excess).await;
     until("the excess to be shed, by all shards", async || value(&node, SHED) == excess as u64).await;
 
-    let abort = v1::AbortRequest { id: Some(id.clone()), ..v1::AbortRequest::default() };
-    let mut caller = node.application();
-    let aborted = tokio::spawn(async move { caller.abort(abort).await });
+    let aborted = node.abort(&id);
     for _ in 0..2 {
         let told = bank.next().await;
         assert!(matches!(&told, Down::Abort(abort) if abort.id.as_ref() == Some(&id)), "{told:?}");
     }
-    let gid = Uuid::from_slice(&id.gid).unwrap().simple().to_string();
-    let request = v1::InspectTransactionRequest { gid, examine: false };
-    let shown = node.admin.clone().inspect_transaction(request).await.unwrap().into_inner();
-    let attempts = shown.transaction.unwrap().branches[0].attempts;
+    let attempts = node.inspect(&id).await.branches[0].attempts;
     assert!(attempts > 4, "the Abort was repeated with attempt {attempts}");
 
     bank.finished(&id, &branch, v1::BranchOutcome::Aborted).await;
     soon("the abort", aborted).await.unwrap().unwrap();
     node.log.faults().resume();
     drop(application);
-    until("the end of every transaction", async || node.coordinator.transactions_open() == 0).await;
+    node.until_idle().await;
     willing.abort();
     node.end().await;
 }
@@ -375,7 +359,7 @@ async fn whoever_is_slow_to_answer_in_an_overload_is_not_told_again_at_once() {
 #[tokio::test]
 async fn open_transactions_are_bounded() {
     let config = Config { transactions_open_max: 2, shards: 1, ..config() };
-    let node = Node::with(config, MemoryLog::new()).await;
+    let node = Node::with_config(config).await;
     let mut bank = node.participant("bank").await;
     let (one, two) = (node.draw().await, node.draw().await);
     let branch = bank.enlist(&one, 1).await;
@@ -385,20 +369,12 @@ async fn open_transactions_are_bounded() {
     assert!(is_shed(&ErrorFacts::from_call_error(&error)), "{error:?}");
     assert_eq!(node.coordinator.transactions_open(), 2);
     assert_eq!(value(&node, r#"pactum_shed_total{reason="transactions"}"#), 1);
-    let abort = v1::AbortRequest { id: Some(one.clone()), ..v1::AbortRequest::default() };
-    let mut application = node.application();
-    let aborted = tokio::spawn(async move { application.abort(abort).await });
-    bank.ack_abort(&one, &branch).await;
-    soon("the abort", aborted).await.unwrap().unwrap();
+    node.aborts(&one, [(&mut bank, &branch)]).await;
     until("room", async || node.coordinator.transactions_open() < 2).await;
     bank.enlist(&three, 1).await;
     for (id, number) in [(&two, 1), (&three, 1)] {
         let branch = bank.branch(number);
-        let abort = v1::AbortRequest { id: Some(id.clone()), ..v1::AbortRequest::default() };
-        let mut application = node.application();
-        let aborted = tokio::spawn(async move { application.abort(abort).await });
-        bank.ack_abort(id, &branch).await;
-        soon("the abort", aborted).await.unwrap().unwrap();
+        node.aborts(id, [(&mut bank, &branch)]).await;
     }
     node.end().await;
 }

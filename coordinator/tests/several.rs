@@ -1,15 +1,12 @@
 //! Two coordinators handle the same transaction. The log makes them agree.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 use std::sync::{Arc, Barrier};
 
-use crate::common::{Node, soon, until};
+use crate::common::{Node, answer, hex, no, owner_of, soon, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::observe::{Observer, Step};
-use pactum_core::id::Incarnation;
 use pactum_core::outcome::{Decision, LookUpResult};
 use pactum_core::vote::AbortKind;
 use pactum_proto::error::ErrorCode;
@@ -37,20 +34,18 @@ async fn a10_an_owner_that_slept_through_its_end_loses_and_says_aborted() {
     let log = MemoryLog::new();
     let owner = Node::with(Config { observer, shards: 1, ..patient() }, log.clone()).await;
     let other = Node::with(patient(), log.clone()).await;
-    let (mut a, mut b) = (owner.participant("bank-a").await, owner.participant("bank-b").await);
-    let id = owner.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = owner.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
+    let (mut a, mut b) = owner.banks().await;
+    let (id, [in_a, in_b], commit) = owner.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     a.vote_commit().await;
     b.vote_commit().await;
     soon("the pause", sleeps.wait_for(|asleep| *asleep)).await.unwrap();
     assert_eq!(other.outcome(&id, &[&in_a, &in_b]).await, OutcomeState::Pending, "its owner lives");
-    log.end_incarnation(Incarnation::from_slice(&id.incarnation).unwrap()).await.unwrap();
+    log.end_incarnation(owner_of(&id)).await.unwrap();
     until("the closing", async || other.outcome(&id, &[&in_a, &in_b]).await == OutcomeState::Aborted).await;
     tokio::task::block_in_place(|| awake.wait());
     a.ack_abort(&id, &in_a).await;
     b.ack_abort(&id, &in_b).await;
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap();
+    let outcome = answer(commit).await;
     assert_eq!(outcome.state(), OutcomeState::Aborted);
     // It has a new incarnation, and works again.
     until("a new incarnation", async || {
@@ -70,9 +65,7 @@ async fn a2_an_outcome_asked_elsewhere_becomes_definite_once_the_owner_has_lapse
     let owner = Node::with(config(), log.clone()).await;
     let other = Node::with(config(), log).await;
     let mut a = owner.participant("bank-a").await;
-    let id = owner.draw().await;
-    let in_a = a.enlist(&id, 1).await;
-    let commit = owner.commit(&id, &[&in_a], v1::Wait::Finished);
+    let (id, [in_a], commit) = owner.begin_commit([&mut a], v1::Wait::Finished).await;
     a.prepare().await;
     // A repeated Commit at another coordinator is only a look-up: it never prepares (H4).
     let retried = async || {
@@ -100,9 +93,7 @@ async fn a_transaction_of_a_coordinator_that_has_just_started_is_not_closed() {
     let owner = Node::with(Config { heartbeat, lease, ..config() }, log).await;
     let (mut working, id) = (owner.participant("bank-a").await, owner.draw().await);
     let branch = working.enlist(&id, 1).await;
-    let inquiry =
-        v1::Inquiry { id: Some(id), branch: Some(branch), evidence: Some(crate::common::evidence("1")) };
-    scanning.send(v1::participant_message::Message::Inquiry(inquiry)).await;
+    scanning.inquire(&id, &branch).await;
     let answer = scanning.next().await;
     let Down::InquiryAnswer(answer) = answer else { panic!("an answer was expected, not {answer:?}") };
     assert!(matches!(answer.answer, Some(v1::inquiry_answer::Answer::Wait(_))), "{answer:?}");
@@ -114,30 +105,20 @@ async fn a_transaction_of_a_coordinator_that_has_just_started_is_not_closed() {
 #[tokio::test]
 async fn a9_a_branch_left_in_an_abort_is_let_go_by_another_coordinator() {
     use v1::coordinator_message::Message as Down;
-    use v1::participant_message::Message as Up;
     let log = MemoryLog::new();
     let owner = Node::with(config(), log.clone()).await;
     let other = Node::with(config(), log).await;
-    let (mut a, mut b) = (owner.participant("bank-a").await, owner.participant("bank-b").await);
-    let id = owner.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = owner.commit(&id, &[&in_a, &in_b], v1::Wait::Decision);
+    let (mut a, mut b) = owner.banks().await;
+    let (id, [in_a, _], commit) = owner.begin_commit([&mut a, &mut b], v1::Wait::Decision).await;
     a.vote_commit().await;
-    let prepare = b.prepare().await;
-    let no = v1::AbortReason { kind: v1::AbortKind::VotedNo.into(), message: "no".to_owned(), exact_kind: 0 };
-    b.vote(&prepare, v1::vote::Vote::Abort(no)).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), OutcomeState::Aborted);
+    b.answer_prepare(no("no")).await;
+    assert_eq!(answer(commit).await.state(), OutcomeState::Aborted);
     owner.coordinator.kill();
     // The participant never received the abort, and asks the other coordinator.
-    let mut a = crate::common::Participant::attach(&other, a.instance, &[("bank-a", false)]).await.unwrap();
+    let mut a = other.reattach(a.instance, "bank-a").await;
     soon("the answer", async {
         loop {
-            let inquiry = v1::Inquiry {
-                id: Some(id.clone()),
-                branch: Some(in_a.clone()),
-                evidence: Some(crate::common::evidence("1")),
-            };
-            a.send(Up::Inquiry(inquiry)).await;
+            a.inquire(&id, &in_a).await;
             match a.next().await {
                 Down::InquiryAnswer(answer) => match answer.answer.unwrap() {
                     v1::inquiry_answer::Answer::Wait(_) => {}
@@ -165,11 +146,9 @@ async fn g5_two_concurrent_resolves_agree() {
     let owner = Node::with(recorded, log.clone()).await;
     let (first, second) = (Node::with(config(), log.clone()).await, Node::with(config(), log.clone()).await);
     let mut a = owner.participant("bank-a").await;
-    let id = owner.draw().await;
-    let in_a = a.enlist(&id, 1).await;
-    let commit = owner.commit(&id, &[&in_a], v1::Wait::Finished);
+    let (id, [in_a], commit) = owner.begin_commit([&mut a], v1::Wait::Finished).await;
     a.prepare().await;
-    let gid = uuid::Uuid::from_slice(&id.gid).unwrap().simple().to_string();
+    let gid = hex(&id.gid);
     until("the prepare record", async || {
         let page = pactum_coordinator::decision_log::ListPage {
             limit: 1,
@@ -181,7 +160,7 @@ async fn g5_two_concurrent_resolves_agree() {
     .await;
     owner.coordinator.kill();
     assert!(soon("the end of the call", commit).await.unwrap().is_err());
-    log.end_incarnation(Incarnation::from_slice(&id.incarnation).unwrap()).await.unwrap();
+    log.end_incarnation(owner_of(&id)).await.unwrap();
     // The first one causes the decision, and everyone is told that operator's reason.
     let resolve = async |node: &Node, reason: &'static str| {
         node.act(crate::common::acts::resolve(&id.gid), reason).await
@@ -200,7 +179,7 @@ async fn g5_two_concurrent_resolves_agree() {
     assert!(["one", "other"].contains(&&*reason.message), "{reason:?}");
     for node in [&first, &second] {
         // Otherwise the abort may end between the plan and the act, which changes the plan.
-        until("the end of the abort", async || node.coordinator.transactions_open() == 0).await;
+        node.until_idle().await;
         let again = resolve(node, "again").await.unwrap_err();
         assert_eq!(crate::common::acts::code(&again), ErrorCode::NothingToDo);
         assert_eq!(node.outcome(&id, &[&in_a]).await, OutcomeState::Aborted);

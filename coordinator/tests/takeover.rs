@@ -1,19 +1,16 @@
 //! The other coordinators take over what a dead one left. Each takes a share, at a limited rate.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use crate::common::{Node, Participant, config, soon, until};
+use crate::common::{Node, Participant, answer, config, decided_commit, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::contract::gid;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::{DecisionLog, Proposal};
 use pactum_coordinator::observe::{Observer, Step};
-use pactum_core::id::{Branch, BranchId, Gid, Incarnation, InstanceId, ResourceName, TransactionId};
-use pactum_core::outcome::{DecidedBranch, Decision, DecisionRecord, ProposalResult};
-use pactum_core::vote::Evidence;
+use pactum_core::id::{Gid, Incarnation, TransactionId};
+use pactum_core::outcome::ProposalResult;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
 
@@ -21,20 +18,7 @@ use pactum_proto::v1::coordinator_message::Message as Down;
 async fn orphans(log: &MemoryLog, dead: Incarnation, commits: impl Iterator<Item = (u64, &str)>) {
     let proposals: Vec<Proposal> = commits
         .map(|(number, resource)| {
-            let branch = Branch {
-                id: BranchId::new(1),
-                resource: ResourceName::new(resource).unwrap(),
-                instance: InstanceId::from_uuid(uuid::Uuid::from_u128(1)),
-                marker: false,
-            };
-            let decided = DecidedBranch { branch, evidence: Evidence::new("1", "here") };
-            let record = DecisionRecord {
-                id: TransactionId { incarnation: dead, gid: gid(number) },
-                decision: Decision::Commit,
-                reason: None,
-                branches: Arc::new([decided]),
-                details: Arc::default(),
-            };
+            let record = decided_commit(TransactionId { incarnation: dead, gid: gid(number) }, resource);
             Proposal { record, number }
         })
         .collect();
@@ -207,12 +191,7 @@ async fn f5_f6_a_backlog_is_paced_and_delays_neither_others_nor_what_is_new() {
     let b = Committer::at(&node, "bank-b").await;
     until("the other resource's commits", async || b.committed().len() == 300).await;
     let mut c = node.participant("bank-c").await;
-    let id = node.draw().await;
-    let in_c = c.enlist(&id, 1).await;
-    let commit = node.commit(&id, &[&in_c], v1::Wait::Finished);
-    c.vote_commit().await;
-    c.ack_commit(&id, &in_c).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), v1::OutcomeState::Committed);
+    node.transaction([&mut c]).await;
     // Now it reads, on the same stream, which was never closed.
     let a = Committer::start(unread);
     for count in (100..=2700).step_by(100) {
@@ -231,26 +210,24 @@ async fn f5_a_participant_that_comes_back_to_more_than_its_outbox_holds_is_not_c
     // No timer repeats messages, so further ones are only sent because there is room.
     let never = std::time::Duration::from_mins(10);
     let patient = Config { outbox_messages_max: 16, retry_first: never, retry_cap: never, ..config() };
-    let node = Node::with(patient, MemoryLog::new()).await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
+    let node = Node::with_config(patient).await;
+    let (mut a, mut b) = node.banks().await;
     let instance = a.instance;
     let mut commits = Vec::new();
     for _ in 0..200 {
-        let id = node.draw().await;
-        let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-        let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Decision);
+        let (id, [_, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Decision).await;
         a.vote_commit().await;
         b.vote_commit().await;
         b.ack_commit(&id, &in_b).await;
-        assert_eq!(soon("the decision", commit).await.unwrap().unwrap().state(), v1::OutcomeState::Committed);
+        assert_eq!(answer(commit).await.state(), v1::OutcomeState::Committed);
         // It does not carry out its order, so all of them remain.
         assert!(matches!(a.next().await, Down::Commit(_)));
         commits.push(Gid::from_slice(&id.gid).unwrap());
     }
     drop(a);
-    let back = Participant::attach(&node, instance, &[("bank-a", false)]).await.unwrap();
+    let back = node.reattach(instance, "bank-a").await;
     let a = Committer::start(back);
-    until("every commit's end", async || node.coordinator.transactions_open() == 0).await;
+    node.until_idle().await;
     assert_eq!(a.committed(), commits.into_iter().collect());
     assert!(!a.task.is_finished(), "cut off");
     drop((a, b));
@@ -262,19 +239,17 @@ async fn f5_a_participant_that_comes_back_to_more_than_its_outbox_holds_is_not_c
 async fn c5_an_instance_that_hangs_is_passed_over() {
     pactum_timers::coordinator::LEFT_TO_HOLDER.set(std::time::Duration::from_millis(200));
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
+    let (mut a, mut b) = node.banks().await;
     let second = Committer::at(&node, "bank-a").await;
     let third = Committer::at(&node, "bank-a").await;
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
+    let (id, [_, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     a.vote_commit().await;
     b.vote_commit().await;
     b.ack_commit(&id, &in_b).await;
     // It is asked first, and never answers.
     assert!(matches!(a.next().await, Down::Commit(_)));
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), v1::OutcomeState::Committed);
-    until("the end", async || node.coordinator.transactions_open() == 0).await;
+    assert_eq!(answer(commit).await.state(), v1::OutcomeState::Committed);
+    node.until_idle().await;
     assert!(second.committed().len() + third.committed().len() >= 1);
     drop((a, b, second, third));
     node.end().await;

@@ -1,11 +1,9 @@
 //! Tracing: one trace from the application through this coordinator to its participants, and a link to it from the
 //! coordinator that recovers the transaction.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 use std::sync::{Arc, Mutex};
 
-use crate::common::{Node, config, soon, until};
+use crate::common::{Node, Pending, answer, config, no, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::trace::{Span, Tracer};
@@ -49,33 +47,20 @@ fn attribute<'a>(span: &'a Span, key: &str) -> &'a str {
 }
 
 /// Commits these branches as part of a trace.
-fn commit(
-    node: &Node,
-    id: &v1::TransactionId,
-    branches: &[&v1::Branch],
-    traceparent: &str,
-) -> tokio::task::JoinHandle<Result<tonic::Response<v1::CommitResponse>, tonic::Status>> {
-    let request = v1::CommitRequest {
-        id: Some(id.clone()),
-        branches: branches.iter().copied().cloned().collect(),
-        wait: v1::Wait::Decision.into(),
-        details: Some(v1::Details { traceparent: traceparent.to_owned(), ..v1::Details::default() }),
-        ..v1::CommitRequest::default()
-    };
-    let mut application = node.application();
-    tokio::spawn(async move { application.commit(request).await })
+fn commit(node: &Node, id: &v1::TransactionId, branches: &[&v1::Branch], traceparent: &str) -> Pending {
+    let details = v1::Details { traceparent: traceparent.to_owned(), ..v1::Details::default() };
+    node.commit_with(id, branches, v1::Wait::Decision, details)
 }
 
 #[tokio::test]
 async fn a_transaction_is_one_trace_from_its_application_to_its_participants() {
     let kept = Kept::default();
-    let node = Node::with(kept.config(), MemoryLog::new()).await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
+    let node = Node::with_config(kept.config()).await;
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b]) = node.begin([&mut a, &mut b]).await;
     let committed = commit(&node, &id, &[&in_a, &in_b], APPLICATION);
     let asked = [a.vote_commit().await, b.vote_commit().await];
-    soon("the outcome", committed).await.unwrap().unwrap();
+    answer(committed).await;
     b.ack_commit(&id, &in_b).await;
     a.ack_commit(&id, &in_a).await;
 
@@ -104,19 +89,12 @@ async fn a_transaction_is_one_trace_from_its_application_to_its_participants() {
 #[tokio::test]
 async fn a_no_vote_is_an_error_of_its_branch_and_not_of_the_transaction() {
     let kept = Kept::default();
-    let node = Node::with(kept.config(), MemoryLog::new()).await;
+    let node = Node::with_config(kept.config()).await;
     let mut a = node.participant("bank-a").await;
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
+    let (id, [in_a]) = node.begin([&mut a]).await;
     let aborted = commit(&node, &id, &[&in_a], APPLICATION);
-    let prepare = a.prepare().await;
-    let no = v1::AbortReason {
-        kind: v1::AbortKind::VotedNo.into(),
-        message: "no money".to_owned(),
-        exact_kind: 0,
-    };
-    a.vote(&prepare, v1::vote::Vote::Abort(no)).await;
-    soon("the outcome", aborted).await.unwrap().unwrap();
+    a.answer_prepare(no("no money")).await;
+    answer(aborted).await;
     assert_eq!(kept.named("prepare", 1).await[0].error.as_deref(), Some("no money"));
     assert_eq!(kept.named("pactum transaction", 1).await[0].error, None);
     node.end().await;
@@ -137,7 +115,7 @@ async fn assert_aborted_without_prepare(kept: &Kept, reason: &str) {
 async fn an_abort_before_any_prepare_has_spans_after_a_begin_or_a_description() {
     for is_begun in [true, false] {
         let kept = Kept::default();
-        let node = Node::with(kept.config(), MemoryLog::new()).await;
+        let node = Node::with_config(kept.config()).await;
         let (mut a, mut application) = (node.participant("bank-a").await, node.application());
         let mut details = v1::Details { traceparent: APPLICATION.to_owned(), ..v1::Details::default() };
         let id = if is_begun {
@@ -165,33 +143,31 @@ async fn an_abort_before_any_prepare_has_spans_after_a_begin_or_a_description() 
 #[tokio::test]
 async fn a_commit_that_aborts_at_once_has_spans() {
     let kept = Kept::default();
-    let node = Node::with(kept.config(), MemoryLog::new()).await;
+    let node = Node::with_config(kept.config()).await;
     let mut a = node.participant("bank-a").await;
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
+    let (id, [in_a]) = node.begin([&mut a]).await;
 
     let without_its_branch = commit(&node, &id, &[], APPLICATION);
     a.ack_abort(&id, &in_a).await;
-    let outcome = soon("the outcome", without_its_branch).await.unwrap().unwrap().into_inner().outcome;
-    assert_aborted_without_prepare(&kept, &outcome.unwrap().reason.unwrap().message).await;
+    let outcome = answer(without_its_branch).await;
+    assert_aborted_without_prepare(&kept, &outcome.reason.unwrap().message).await;
     node.end().await;
 }
 
 #[tokio::test]
 async fn what_is_not_sampled_is_not_traced() {
     let kept = Kept::default();
-    let node = Node::with(kept.config(), MemoryLog::new()).await;
+    let node = Node::with_config(kept.config()).await;
     let mut a = node.participant("bank-a").await;
     let unsampled = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00";
     for traceparent in [unsampled, ""] {
-        let id = node.draw().await;
-        let in_a = a.enlist(&id, 1).await;
+        let (id, [in_a]) = node.begin([&mut a]).await;
         let committed = commit(&node, &id, &[&in_a], traceparent);
         assert_eq!(a.vote_commit().await.traceparent, traceparent, "handed on as it came");
-        soon("the outcome", committed).await.unwrap().unwrap();
+        answer(committed).await;
         a.ack_commit(&id, &in_a).await;
     }
-    until("the end", async || node.coordinator.transactions_open() == 0).await;
+    node.until_idle().await;
     assert!(kept.0.lock().unwrap().is_empty());
     node.end().await;
 }
@@ -201,11 +177,10 @@ async fn recovery_is_a_trace_of_its_own_linked_to_the_original_one() {
     let log = MemoryLog::new();
     let before = Node::with(Kept::default().config(), log.clone()).await;
     let mut a = before.participant("bank-a").await;
-    let id = before.draw().await;
-    let in_a = a.enlist(&id, 1).await;
+    let (id, [in_a]) = before.begin([&mut a]).await;
     let committed = commit(&before, &id, &[&in_a], APPLICATION);
     a.vote_commit().await;
-    soon("the outcome", committed).await.unwrap().unwrap();
+    answer(committed).await;
     before.coordinator.kill();
 
     let kept = Kept::default();

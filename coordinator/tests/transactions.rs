@@ -1,10 +1,8 @@
 //! The course of one transaction over real gRPC: which messages each peer gets, and in which order.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::common::{Node, config, evidence, soon, until};
+use crate::common::{Node, Participant, answer, config, evidence, no, operation, soon, until, yes};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_coordinator::decision_log::memory::MemoryLog;
@@ -19,24 +17,19 @@ use v1::OutcomeState;
 #[tokio::test]
 async fn two_branches_commit_after_the_decision_is_in_the_log() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     a.vote_commit().await;
     b.vote_commit().await;
     let decided = a.ack_commit(&id, &in_a).await;
     assert_eq!(node.log.faults().writes(), 1, "one force for one committed transaction (law 3)");
     assert_eq!(decided.evidence, Some(evidence("1")));
     b.ack_commit(&id, &in_b).await;
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap();
+    let outcome = answer(commit).await;
     assert_eq!(outcome.state(), OutcomeState::Committed);
     assert_eq!((outcome.read_only, outcome.unfinished), (false, vec![]));
     // A5: a repeated Commit gets the same answer.
-    let again = soon("the same outcome", node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished))
-        .await
-        .unwrap()
-        .unwrap();
+    let again = answer(node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished)).await;
     assert_eq!(again.state(), OutcomeState::Committed);
     assert_eq!(node.log.faults().writes(), 1);
     node.end().await;
@@ -45,13 +38,11 @@ async fn two_branches_commit_after_the_decision_is_in_the_log() {
 #[tokio::test]
 async fn with_wait_decision_the_answer_comes_before_any_branch_has_finished() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Decision);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Decision).await;
     a.vote_commit().await;
     b.vote_commit().await;
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap();
+    let outcome = answer(commit).await;
     assert_eq!(outcome.state(), OutcomeState::Committed);
     assert_eq!(outcome.unfinished.len(), 2);
     a.ack_commit(&id, &in_a).await;
@@ -62,15 +53,12 @@ async fn with_wait_decision_the_answer_comes_before_any_branch_has_finished() {
 #[tokio::test]
 async fn read_only_branches_write_no_log_and_hear_nothing_more() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
+    let (mut a, mut b) = node.banks().await;
+    let (_, _, commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     for participant in [&mut a, &mut b] {
-        let prepare = participant.prepare().await;
-        participant.vote(&prepare, v1::vote::Vote::ReadOnly(true)).await;
+        participant.answer_prepare(v1::vote::Vote::ReadOnly(true)).await;
     }
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap();
+    let outcome = answer(commit).await;
     assert_eq!((outcome.state(), outcome.read_only), (OutcomeState::Committed, true));
     assert_eq!(node.log.faults().writes(), 0);
     node.end().await;
@@ -79,20 +67,12 @@ async fn read_only_branches_write_no_log_and_hear_nothing_more() {
 #[tokio::test]
 async fn one_no_aborts_the_other_branch_with_its_reason_and_without_a_write() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, _], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     a.vote_commit().await;
-    let prepare = b.prepare().await;
-    let reason = v1::AbortReason {
-        kind: v1::AbortKind::VotedNo.into(),
-        message: "no funds".to_owned(),
-        exact_kind: 0,
-    };
-    b.vote(&prepare, v1::vote::Vote::Abort(reason)).await;
+    b.answer_prepare(no("no funds")).await;
     a.ack_abort(&id, &in_a).await;
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap();
+    let outcome = answer(commit).await;
     assert_eq!(outcome.state(), OutcomeState::Aborted);
     let reason = outcome.reason.unwrap();
     assert_eq!(reason.kind(), v1::AbortKind::VotedNo);
@@ -105,16 +85,15 @@ async fn one_no_aborts_the_other_branch_with_its_reason_and_without_a_write() {
 async fn an_application_aborts_and_a_later_commit_hears_so() {
     let node = Node::start().await;
     let mut a = node.participant("bank-a").await;
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
+    let (id, [in_a]) = node.begin([&mut a]).await;
     let request =
         v1::AbortRequest { id: Some(id.clone()), branches: vec![], message: "changed my mind".to_owned() };
     let mut application = node.application();
     let abort = tokio::spawn(async move { application.abort(request).await });
     a.ack_abort(&id, &in_a).await;
-    let outcome = soon("the answer", abort).await.unwrap().unwrap().into_inner().outcome.unwrap();
+    let outcome = answer(abort).await.into_inner().outcome.unwrap();
     assert_eq!(outcome.state(), OutcomeState::Aborted);
-    let outcome = soon("the outcome", node.commit(&id, &[&in_a], v1::Wait::Finished)).await.unwrap().unwrap();
+    let outcome = answer(node.commit(&id, &[&in_a], v1::Wait::Finished)).await;
     assert_eq!(outcome.state(), OutcomeState::Aborted);
     node.end().await;
 }
@@ -122,29 +101,26 @@ async fn an_application_aborts_and_a_later_commit_hears_so() {
 #[tokio::test]
 async fn e10_enlisting_after_commit_was_asked_is_refused() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
-    let commit = node.commit(&id, &[&in_a], v1::Wait::Finished);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a], commit) = node.begin_commit([&mut a], v1::Wait::Finished).await;
     let prepare = a.prepare().await;
     let (_, error) = b.try_enlist(&id, 2).await;
     assert_eq!(error.unwrap().code, tonic::Code::FailedPrecondition as i32);
-    a.vote(&prepare, v1::vote::Vote::Commit(evidence("1"))).await;
+    a.vote(&prepare, yes()).await;
     a.ack_commit(&id, &in_a).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), OutcomeState::Committed);
+    assert_eq!(answer(commit).await.state(), OutcomeState::Committed);
     node.end().await;
 }
 
 #[tokio::test]
 async fn law_9_a_branch_that_is_not_named_aborts_the_transaction() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b]) = node.begin([&mut a, &mut b]).await;
     let commit = node.commit(&id, &[&in_a], v1::Wait::Finished);
     a.ack_abort(&id, &in_a).await;
     b.ack_abort(&id, &in_b).await;
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap();
+    let outcome = answer(commit).await;
     assert_eq!(outcome.reason.unwrap().kind(), v1::AbortKind::BranchSetDiffers);
     node.end().await;
 }
@@ -153,15 +129,13 @@ async fn law_9_a_branch_that_is_not_named_aborts_the_transaction() {
 async fn one_branch_with_a_marker_commits_in_one_phase_and_writes_no_log() {
     let node = Node::start().await;
     let instance = Uuid::now_v7();
-    let mut a = crate::common::Participant::attach(&node, instance, &[("bank-a", true)]).await.unwrap();
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
-    let commit = node.commit(&id, &[&in_a], v1::Wait::Finished);
+    let mut a = Participant::attach(&node, instance, &[("bank-a", true)]).await.unwrap();
+    let (id, [in_a], commit) = node.begin_commit([&mut a], v1::Wait::Finished).await;
     assert!(a.prepare().await.one_phase);
     let register = Some(v1::register_answer::Register::Committed(true));
-    let answer = v1::RegisterAnswer { id: Some(id.clone()), branch: Some(in_a.clone()), register };
-    a.send(Up::RegisterAnswer(answer)).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), OutcomeState::Committed);
+    let told = v1::RegisterAnswer { id: Some(id.clone()), branch: Some(in_a.clone()), register };
+    a.send(Up::RegisterAnswer(told)).await;
+    assert_eq!(answer(commit).await.state(), OutcomeState::Committed);
     assert_eq!(node.log.faults().writes(), 0);
     node.end().await;
 }
@@ -169,13 +143,9 @@ async fn one_branch_with_a_marker_commits_in_one_phase_and_writes_no_log() {
 #[tokio::test]
 async fn a_one_shot_transaction_carries_its_operations_and_may_be_repeated() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let operation = |branch, resource: &str| v1::Operation {
-        branch,
-        resource: resource.to_owned(),
-        name: "debit".to_owned(),
-        payload: b"12".to_vec(),
-    };
+    let (mut a, mut b) = node.banks().await;
+    let operation =
+        |branch, resource: &str| v1::Operation { payload: b"12".to_vec(), ..operation(branch, resource) };
     let request = v1::SubmitRequest {
         id: Some(node.draw().await),
         operations: vec![operation(1, "bank-a"), operation(2, "bank-b")],
@@ -196,8 +166,8 @@ async fn a_one_shot_transaction_carries_its_operations_and_may_be_repeated() {
     let (in_a, in_b) = (a.branch(1), b.branch(2));
     a.ack_commit(&id, &in_a).await;
     b.ack_commit(&id, &in_b).await;
-    for answer in [first, submit(&request)] {
-        let outcome = soon("the outcome", answer).await.unwrap().unwrap().into_inner().outcome.unwrap();
+    for call in [first, submit(&request)] {
+        let outcome = answer(call).await.into_inner().outcome.unwrap();
         assert_eq!(outcome.state(), OutcomeState::Committed);
     }
     let other = v1::SubmitRequest { operations: vec![operation(1, "bank-a")], ..request };
@@ -209,33 +179,29 @@ async fn a_one_shot_transaction_carries_its_operations_and_may_be_repeated() {
 #[tokio::test]
 async fn an_inquiry_waits_while_the_owner_works_and_is_answered_by_what_stands() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Decision);
+    let (mut a, mut b) = node.banks().await;
+    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Decision).await;
     a.vote_commit().await;
-    let inquiry =
-        v1::Inquiry { id: Some(id.clone()), branch: Some(in_a.clone()), evidence: Some(evidence("1")) };
-    a.send(Up::Inquiry(inquiry.clone())).await;
-    let answer = loop {
+    a.inquire(&id, &in_a).await;
+    let told = loop {
         match a.next().await {
             Down::InquiryAnswer(answer) => break answer.answer,
             Down::Prepare(_) => {}
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(answer, Some(v1::inquiry_answer::Answer::Wait(true)));
+    assert_eq!(told, Some(v1::inquiry_answer::Answer::Wait(true)));
     b.vote_commit().await;
-    soon("the outcome", commit).await.unwrap().unwrap();
-    a.send(Up::Inquiry(inquiry)).await;
-    let answer = loop {
+    answer(commit).await;
+    a.inquire(&id, &in_a).await;
+    let told = loop {
         match a.next().await {
             Down::InquiryAnswer(answer) => break answer.answer,
             Down::Commit(_) | Down::Prepare(_) => {}
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(answer, Some(v1::inquiry_answer::Answer::Commit(evidence("1"))));
+    assert_eq!(told, Some(v1::inquiry_answer::Answer::Commit(evidence("1"))));
     a.finished(&id, &in_a, v1::BranchOutcome::Committed).await;
     b.ack_commit(&id, &in_b).await;
     node.end().await;
@@ -262,7 +228,7 @@ async fn begin_is_idempotent_by_its_request_id_and_hands_out_a_context() {
 #[tokio::test]
 async fn a_pipeline_welcomes_first_and_answers_many_calls_in_flight() {
     let node = Node::start().await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
+    let (mut a, mut b) = node.banks().await;
     let (calls, requests) = tokio::sync::mpsc::channel(8);
     let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
     let mut answers = node.application().pipeline(requests).await.unwrap().into_inner();
@@ -286,14 +252,14 @@ async fn a_pipeline_welcomes_first_and_answers_many_calls_in_flight() {
         .calls
         .push(v1::PipelineCall { call_id: 100, call: Some(v1::pipeline_call::Call::Commit(malformed)) });
     calls.send(batch).await.unwrap();
-    let serve = async |participant: &mut crate::common::Participant, number| {
+    let serve = async |participant: &mut Participant, number| {
         let branch = participant.branch(number);
         // A set, because a Commit may come twice.
         let mut finished = std::collections::BTreeSet::new();
         while finished.len() < 100 {
             match participant.next().await {
                 Down::Prepare(prepare) => {
-                    participant.vote(&prepare, v1::vote::Vote::Commit(evidence("1"))).await;
+                    participant.vote(&prepare, yes()).await;
                 }
                 Down::Commit(commit) => {
                     let id = commit.id.unwrap();
@@ -330,8 +296,7 @@ async fn a_timeout_above_an_hour_is_taken_as_an_hour() {
     let request = v1::BeginRequest { timeout, ..v1::BeginRequest::default() };
     let interactive = node.application().begin(request).await.unwrap().into_inner().id.unwrap();
     let mut bank = node.participant("bank-a").await;
-    let operation =
-        v1::Operation { branch: 1, resource: "bank-a".into(), name: "debit".into(), payload: vec![] };
+    let operation = operation(1, "bank-a");
     let submitted = node.draw().await;
     let submit = v1::SubmitRequest {
         id: Some(submitted.clone()),
@@ -343,10 +308,7 @@ async fn a_timeout_above_an_hour_is_taken_as_an_hour() {
     let submitting = tokio::spawn(async move { application.submit(submit).await });
     let prepare = bank.prepare().await;
     for id in [interactive, submitted] {
-        let gid = Uuid::from_slice(&id.gid).unwrap().simple().to_string();
-        let request = v1::InspectTransactionRequest { gid, examine: false };
-        let shown = node.admin.clone().inspect_transaction(request).await.unwrap().into_inner();
-        let left = shown.transaction.unwrap().time_left.unwrap();
+        let left = node.inspect(&id).await.time_left.unwrap();
         assert!((3000..=3600).contains(&left.seconds), "{left:?}");
     }
     bank.vote(&prepare, v1::vote::Vote::ReadOnly(true)).await;
@@ -360,8 +322,7 @@ async fn a_submit_under_the_floor_runs_nothing_and_is_forgotten_law_7() {
     log.raise_floor(Gid::from_uuid(Uuid::now_v7())).await.unwrap();
     let node = Node::with(config(), log).await;
     let bank = node.participant("bank-a").await;
-    let operation =
-        v1::Operation { branch: 1, resource: "bank-a".into(), name: "debit".into(), payload: vec![] };
+    let operation = operation(1, "bank-a");
     let id = v1::TransactionId { gid: old.as_bytes().to_vec(), ..node.draw().await };
     let submit = v1::SubmitRequest { id: Some(id), operations: vec![operation], ..Default::default() };
     let outcome = node.application().submit(submit).await.unwrap().into_inner().outcome.unwrap();
@@ -375,8 +336,8 @@ async fn a_submit_under_the_floor_runs_nothing_and_is_forgotten_law_7() {
 #[tokio::test]
 async fn transactions_of_a_clock_that_is_a_year_behind_commit_and_are_forgotten_in_time() {
     let config = Config { retention: Duration::from_millis(100), ..config() };
-    let node = Node::with(config, MemoryLog::new()).await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
+    let node = Node::with_config(config).await;
+    let (mut a, mut b) = node.banks().await;
     let floor = Gid::from_slice(&a.welcome.floor).unwrap();
     let clock = SystemTime::now() - Duration::from_hours(24 * 365);
     let clock = clock.duration_since(UNIX_EPOCH).unwrap();
@@ -384,12 +345,7 @@ async fn transactions_of_a_clock_that_is_a_year_behind_commit_and_are_forgotten_
     let gid = uuid::Builder::from_unix_timestamp_millis(millis, &rand::random()).into_uuid();
     let id = v1::TransactionId { gid: gid.as_bytes().to_vec(), ..node.draw().await };
     let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
-    a.vote_commit().await;
-    b.vote_commit().await;
-    a.ack_commit(&id, &in_a).await;
-    b.ack_commit(&id, &in_b).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), OutcomeState::Committed);
+    node.commits(&id, [(&mut a, &in_a), (&mut b, &in_b)]).await;
     until("the log forgetting it", async || {
         node.log.look_up(&[Gid::from_uuid(gid)]).await.unwrap() == [LookUpResult::Forgotten]
     })
@@ -403,13 +359,11 @@ async fn the_cause_of_a_no_does_not_depend_on_its_resource_or_its_length() {
     let mut participant = node.participant("deadlock").await;
     let lone_commit = v1::AbortCause::LoneCommit.into();
     for (kind, exact_kind) in [(v1::AbortKind::LockTimeout, 0), (v1::AbortKind::LocalFailure, lone_commit)] {
-        let id = node.draw().await;
-        let branch = participant.enlist(&id, 1).await;
-        let commit = node.commit(&id, &[&branch], v1::Wait::Finished);
+        let (_, _, commit) = node.begin_commit([&mut participant], v1::Wait::Finished).await;
         let prepare = participant.prepare().await;
         let reason = v1::AbortReason { kind: kind.into(), message: "x".repeat(512), exact_kind };
         participant.vote(&prepare, v1::vote::Vote::Abort(reason)).await;
-        let told = soon("the outcome", commit).await.unwrap().unwrap().reason.unwrap();
+        let told = answer(commit).await.reason.unwrap();
         assert_eq!((told.kind(), told.exact_kind), (kind, exact_kind), "{told:?}");
     }
     node.end().await;
@@ -428,11 +382,10 @@ async fn branches_for_calls_do_not_count_against_the_limit() {
     let commit = node.commit(&id, &named, v1::Wait::Finished);
     assert_eq!(bank.vote_commit().await.branch.unwrap().id, 1);
     for _ in 1..branches.len() {
-        let prepare = bank.prepare().await;
-        bank.vote(&prepare, v1::vote::Vote::ReadOnly(true)).await;
+        bank.answer_prepare(v1::vote::Vote::ReadOnly(true)).await;
     }
     bank.ack_commit(&id, &branches[0]).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), OutcomeState::Committed);
+    assert_eq!(answer(commit).await.state(), OutcomeState::Committed);
     assert_eq!(node.outcome(&id, &named).await, OutcomeState::Committed);
     node.end().await;
 }

@@ -1,6 +1,6 @@
 //! Two databases with one resource name: during a migration of a service, or by mistake.
 
-use crate::common::{Node, Participant, soon, until};
+use crate::common::{Node, Participant, answer, until};
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
 use pactum_proto::v1::participant_message::Message as Up;
@@ -18,12 +18,7 @@ async fn on_another(node: &Node, resource: (&str, bool), replaces: &[&str]) -> P
 
 /// Waits until a decision was sent several times.
 async fn attempts(node: &Node, id: &v1::TransactionId) {
-    until("further attempts", async || {
-        let request = v1::InspectTransactionRequest { gid: hex(&id.gid), examine: false };
-        let shown = node.admin.clone().inspect_transaction(request).await.unwrap().into_inner();
-        shown.transaction.unwrap().branches[0].attempts > 4
-    })
-    .await;
+    until("further attempts", async || node.inspect(id).await.branches[0].attempts > 4).await;
 }
 
 #[tokio::test]
@@ -31,29 +26,18 @@ async fn a_decision_goes_to_no_other_database_of_the_same_name() {
     let node = Node::start().await;
     let mut enlisted = node.participant("bank").await;
     let mut other = on_another(&node, ("bank", false), &[]).await;
-    let id = node.draw().await;
-    let branch = enlisted.enlist(&id, 1).await;
-    let commit = node.commit(&id, &[&branch], v1::Wait::Decision);
+    let (id, [branch], commit) = node.begin_commit([&mut enlisted], v1::Wait::Decision).await;
     enlisted.vote_commit().await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), v1::OutcomeState::Committed);
+    assert_eq!(answer(commit).await.state(), v1::OutcomeState::Committed);
     // Its process ends before it has committed the branch. The decision is sent again and again.
     drop(enlisted);
     attempts(&node, &id).await;
     // The first message to the other database's participant is about a branch of its own.
-    let own = node.draw().await;
-    let own_branch = other.enlist(&own, 1).await;
-    let own_commit = node.commit(&own, &[&own_branch], v1::Wait::Finished);
-    other.vote_commit().await;
-    other.ack_commit(&own, &own_branch).await;
-    soon("the outcome", own_commit).await.unwrap().unwrap();
+    node.transaction([&mut other]).await;
     // Another process with the right database finishes the branch.
     let mut same = node.participant("bank").await;
     same.ack_commit(&id, &branch).await;
     node.end().await;
-}
-
-fn hex(gid: &[u8]) -> String {
-    Uuid::from_slice(gid).unwrap().simple().to_string()
 }
 
 #[tokio::test]
@@ -62,11 +46,9 @@ async fn a_database_that_has_taken_the_place_of_another_gets_its_decisions_once_
     let mut enlisted = node.participant("bank").await;
     let former = node.participant("bank").await;
     let mut next = on_another(&node, ("bank", false), &["bank-id"]).await;
-    let id = node.draw().await;
-    let branch = enlisted.enlist(&id, 1).await;
-    let commit = node.commit(&id, &[&branch], v1::Wait::Decision);
+    let (id, [branch], commit) = node.begin_commit([&mut enlisted], v1::Wait::Decision).await;
     enlisted.vote_commit().await;
-    soon("the outcome", commit).await.unwrap().unwrap();
+    answer(commit).await;
     drop(enlisted);
     attempts(&node, &id).await;
     // Its first message is about a branch of its own.

@@ -1,13 +1,11 @@
 //! The rule of `pactum/v1/types.proto` for messages that a coordinator cannot accept: only that message is refused, its
 //! sender is told why, and no other peer is affected.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "a test fails at whatever it does not expect")]
-
 mod any_sequence;
 mod calls;
 mod of_participants;
 
-use crate::common::{Node, Participant, soon};
+use crate::common::{Node, Participant, answer, vote, yes};
 use pactum_proto::frames::write;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
@@ -37,11 +35,7 @@ fn of_a_later_version() -> Vec<u8> {
 async fn commits(node: &Node, participant: &mut Participant) {
     let id = node.draw().await;
     let branch = participant.enlist(&id, rand::random()).await;
-    let commit = node.commit(&id, &[&branch], v1::Wait::Finished);
-    participant.vote_commit().await;
-    participant.ack_commit(&id, &branch).await;
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap();
-    assert_eq!(outcome.state(), v1::OutcomeState::Committed, "{outcome:?}");
+    node.commits(&id, [(participant, &branch)]).await;
 }
 
 async fn refused(participant: &mut Participant) -> v1::Refused {
@@ -92,17 +86,13 @@ async fn a_malformed_vote_aborts_its_transaction_with_the_cause_and_no_other() {
     bank.vote(&asked, v1::vote::Vote::Commit(evidence)).await;
     let told = refused(&mut bank).await;
     assert_eq!((told.kind.as_str(), &told.id, &told.branch), ("vote", &Some(bad.clone()), &Some(bad_branch)));
-    let outcome = soon("the outcome", bad_commit).await.unwrap().unwrap();
+    let outcome = answer(bad_commit).await;
     assert_eq!(outcome.state(), v1::OutcomeState::Aborted);
     let reason = outcome.reason.unwrap().message;
     assert!(reason.contains("bank-a") && reason.contains("evidence.execution"), "{reason}");
     bank.finished(&bad, &asked.branch.unwrap(), v1::BranchOutcome::Aborted).await;
     // The stream's open transaction continues.
-    let commit = node.commit(&good, &[&good_branch], v1::Wait::Finished);
-    bank.vote_commit().await;
-    bank.ack_commit(&good, &good_branch).await;
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap();
-    assert_eq!(outcome.state(), v1::OutcomeState::Committed);
+    node.commits(&good, [(&mut bank, &good_branch)]).await;
     node.end().await;
 }
 
@@ -110,14 +100,8 @@ async fn a_malformed_vote_aborts_its_transaction_with_the_cause_and_no_other() {
 async fn who_votes_for_a_branch_that_is_not_part_of_its_transaction_hears_why_not() {
     let node = Node::start().await;
     let mut bank = node.participant("bank-a").await;
-    let id = node.draw().await;
-    let branch = bank.enlist(&id, 1).await;
-    let vote = v1::Vote {
-        id: Some(id.clone()),
-        branch: Some(bank.branch(2)),
-        vote: Some(v1::vote::Vote::Commit(crate::common::evidence("1"))),
-    };
-    bank.send(Up::Vote(vote)).await;
+    let (id, [branch]) = node.begin([&mut bank]).await;
+    bank.send(vote(&id, &bank.branch(2), yes())).await;
     let told = refused(&mut bank).await;
     assert_eq!((told.kind.as_str(), told.id.as_ref()), ("vote", Some(&id)));
     assert_eq!(told.branch, Some(bank.branch(2)));
@@ -126,10 +110,7 @@ async fn who_votes_for_a_branch_that_is_not_part_of_its_transaction_hears_why_no
     // An unreadable message does not abort the transaction either.
     bank.send(Up::Vote(v1::Vote { id: Some(id.clone()), branch: Some(bank.branch(2)), vote: None })).await;
     assert_eq!(refused(&mut bank).await.error.unwrap().reason, "INVALID_ARGUMENT");
-    let commit = node.commit(&id, &[&branch], v1::Wait::Finished);
-    bank.vote_commit().await;
-    bank.ack_commit(&id, &branch).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), v1::OutcomeState::Committed);
+    node.commits(&id, [(&mut bank, &branch)]).await;
 }
 
 #[tokio::test]

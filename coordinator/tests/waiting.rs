@@ -5,17 +5,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::common::acts::{digits, resolve};
 use crate::common::database::Database;
-use crate::common::{Node, config, soon, until};
+use crate::common::{Node, answer, config, owned_by, stored_branch, until};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::sqlite::SqliteLog;
 use pactum_coordinator::decision_log::{DecisionLog, HeuristicRecord, UndecidedRecord};
-use pactum_core::id::{Branch, BranchId, Gid, Incarnation, InstanceId, ResourceName, TransactionId};
+use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{Details, HeuristicOutcome};
 use pactum_proto::v1;
 use pactum_timers::coordinator::{FINISHED_WITHIN, ORDINARY_DOUBT};
 use pactum_timers::log::{IDLE_CHECK, TRY_WRITE_PERIOD};
-use sqlx::{ConnectOptions as _, Connection as _};
 use uuid::Uuid;
 use v1::{Concern, WaitingKind};
 
@@ -42,24 +41,19 @@ fn absent(told: &v1::GetWaitingResponse) -> Vec<&str> {
 /// The participant votes, its process dies, and the transaction aborts. Its database keeps the locks.
 #[tokio::test]
 async fn a_branch_that_an_abort_left_prepared_is_told_until_its_participant_is_back() {
-    let node = Node::with(impatient(), MemoryLog::new()).await;
+    let node = Node::with_config(impatient()).await;
     let (mut a, mut b) = (Database::attach(&node, "bank-a").await, node.participant("bank-b").await);
     let id = node.draw().await;
     let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
     let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
     let prepare = b.prepare().await;
-    until("its vote", async || {
-        let request = v1::InspectTransactionRequest { gid: digits(&id.gid), examine: false };
-        let shown = node.admin.clone().inspect_transaction(request).await.unwrap().into_inner();
-        shown.transaction.unwrap().branches[0].vote == "commit"
-    })
-    .await;
+    until("its vote", async || node.inspect(&id).await.branches[0].vote == "commit").await;
     drop(a);
     let no = v1::AbortReason { message: "too little money".to_owned(), ..Default::default() };
     b.vote(&prepare, v1::vote::Vote::Abort(no)).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), v1::OutcomeState::Aborted);
+    assert_eq!(answer(commit).await.state(), v1::OutcomeState::Aborted);
     drop(b);
-    until("its end", async || node.coordinator.transactions_open() == 0).await;
+    node.until_idle().await;
     until("what is left", async || absent(&now(&node).await) == ["bank-a"]).await;
     assert!(now(&node).await.summary.contains("1 resource has no participant"));
 
@@ -72,21 +66,19 @@ async fn a_branch_that_an_abort_left_prepared_is_told_until_its_participant_is_b
 /// The process may have prepared the branch before it died. Only its database can tell.
 #[tokio::test]
 async fn a_branch_whose_process_died_before_its_vote_is_told_too() {
-    let node = Node::with(impatient(), MemoryLog::new()).await;
-    let (mut a, mut b) = (node.participant("bank-a").await, node.participant("bank-b").await);
-    let id = node.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
+    let node = Node::with_config(impatient()).await;
+    let (mut a, mut b) = node.banks().await;
+    let (id, [_, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     a.prepare().await;
     b.prepare().await;
     drop(a);
     b.ack_abort(&id, &in_b).await;
-    assert_eq!(soon("the outcome", commit).await.unwrap().unwrap().state(), v1::OutcomeState::Aborted);
+    assert_eq!(answer(commit).await.state(), v1::OutcomeState::Aborted);
     // Its transaction was still active, so it has no prepared branch.
     let active = node.draw().await;
     b.enlist(&active, 1).await;
     drop(b);
-    until("its end", async || node.coordinator.transactions_open() == 0).await;
+    node.until_idle().await;
     until("what is left", async || absent(&now(&node).await) == ["bank-a"]).await;
     node.end().await;
 }
@@ -99,14 +91,12 @@ async fn every_coordinator_tells_of_a_commit_that_does_not_finish() {
     }
     let log = MemoryLog::new();
     let (owner, other) = (Node::with(impatient(), log.clone()).await, Node::with(impatient(), log).await);
-    let (mut a, mut b) = (owner.participant("bank-a").await, owner.participant("bank-b").await);
-    let id = owner.draw().await;
-    let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
-    let commit = owner.commit(&id, &[&in_a, &in_b], v1::Wait::Decision);
+    let (mut a, mut b) = owner.banks().await;
+    let (id, [in_a, in_b], commit) = owner.begin_commit([&mut a, &mut b], v1::Wait::Decision).await;
     a.vote_commit().await;
     b.vote_commit().await;
     a.ack_commit(&id, &in_a).await;
-    assert_eq!(soon("the decision", commit).await.unwrap().unwrap().state(), v1::OutcomeState::Committed);
+    assert_eq!(answer(commit).await.state(), v1::OutcomeState::Committed);
     drop(b);
     for node in [&owner, &other] {
         until("the news", async || {
@@ -117,7 +107,7 @@ async fn every_coordinator_tells_of_a_commit_that_does_not_finish() {
         })
         .await;
     }
-    let mut b = node_b(&owner, &in_b).await;
+    let mut b = owner.reattach(Uuid::from_slice(&in_b.instance).unwrap(), "bank-b").await;
     b.ack_commit(&id, &in_b).await;
     until("the end of it", async || now(&other).await.waiting.is_empty()).await;
     drop((a, b));
@@ -125,32 +115,20 @@ async fn every_coordinator_tells_of_a_commit_that_does_not_finish() {
     other.end().await;
 }
 
-/// Attaches the same instance again.
-async fn node_b(node: &Node, branch: &v1::Branch) -> crate::common::Participant {
-    let instance = Uuid::from_slice(&branch.instance).unwrap();
-    crate::common::Participant::attach(node, instance, &[(&branch.resource, false)]).await.unwrap()
-}
-
 #[tokio::test]
 async fn a_coordinator_that_only_sheds_load_is_a_warning_and_not_out_of_service() {
-    let node =
-        Node::with(Config { transactions_open_max: 1, shards: 1, ..impatient() }, MemoryLog::new()).await;
+    let node = Node::with_config(Config { transactions_open_max: 1, shards: 1, ..impatient() }).await;
     let trial = v1::GetWaitingRequest { try_commit: true, ..Default::default() };
     assert_eq!(ask(&node, trial).await.concern(), Concern::None);
     let mut a = node.participant("bank-a").await;
-    let id = node.draw().await;
-    let in_a = a.enlist(&id, 1).await;
+    let (id, [in_a]) = node.begin([&mut a]).await;
     let told = ask(&node, trial).await;
     // Its participant does not answer questions, which is a warning of its own.
     let load = told.waiting.iter().find(|one| one.kind() == WaitingKind::NotReady).unwrap();
     assert_eq!((load.concern(), told.concern()), (Concern::Warning, Concern::Warning));
     assert!(load.text.contains("was refused"), "{load:?}");
     assert!(told.summary.starts_with("refuses some new transactions"), "{}", told.summary);
-    let abort = v1::AbortRequest { id: Some(id.clone()), ..v1::AbortRequest::default() };
-    let mut application = node.application();
-    let abort = tokio::spawn(async move { application.abort(abort).await });
-    a.ack_abort(&id, &in_a).await;
-    soon("the abort", abort).await.unwrap().unwrap();
+    node.aborts(&id, [(&mut a, &in_a)]).await;
     drop(a);
     node.end().await;
 }
@@ -165,11 +143,7 @@ async fn each_database_of_a_name_is_looked_at_and_what_is_said_to_help_does() {
     // The coordinator is gone and left no record.
     let gone = log.start_incarnation("").await.unwrap();
     log.end_incarnation(gone).await.unwrap();
-    let orphan = |_| v1::TransactionId {
-        incarnation: gone.as_uuid().as_bytes().to_vec(),
-        gid: Uuid::now_v7().as_bytes().to_vec(),
-    };
-    let [one, two] = [1, 2].map(orphan);
+    let [one, two] = [gone; 2].map(owned_by);
     first.put(&one, 1, v1::BranchPresence::Prepared);
     second.put(&two, 1, v1::BranchPresence::Prepared);
     let told = now(&node).await;
@@ -180,8 +154,7 @@ async fn each_database_of_a_name_is_looked_at_and_what_is_said_to_help_does() {
         let gid = digits(&id.gid);
         assert_eq!(waits.next, format!("`pactum tx resolve {gid} --reason TEXT`"));
         assert!(waits.branches_only);
-        let request = v1::InspectTransactionRequest { gid, examine: false };
-        node.admin.clone().inspect_transaction(request).await.unwrap_err();
+        node.find(&gid).await.unwrap_err();
         node.act(resolve(&id.gid), "its coordinator has gone").await.unwrap();
     }
     drop((first, second));
@@ -196,12 +169,7 @@ async fn an_undecided_transaction_without_a_coordinator_waits_only_if_a_database
     let begun = (SystemTime::now() - Duration::from_mins(10)).duration_since(UNIX_EPOCH).unwrap();
     let id =
         TransactionId { incarnation: gone, gid: Gid::last_of(u64::try_from(begun.as_millis()).unwrap()) };
-    let branch = Branch {
-        id: BranchId::new(1),
-        resource: ResourceName::new("bank-a").unwrap(),
-        instance: InstanceId::from_uuid(Uuid::now_v7()),
-        marker: false,
-    };
+    let branch = stored_branch("bank-a");
     let age = Duration::from_secs(1);
     let record = UndecidedRecord { id, branches: vec![branch], details: Details::default(), age };
     log.record_undecided(&[record], &[]).await.unwrap();
@@ -224,22 +192,14 @@ async fn a_running_coordinator_whose_embedded_log_is_full_is_not_ready() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log.db");
     pactum_coordinator::decision_log::sqlite::migrate(&path).await.unwrap();
-    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(&path);
-    let mut connection = options.busy_timeout(Duration::from_secs(5)).connect().await.unwrap();
     let full = "CREATE TRIGGER full BEFORE INSERT ON decisions WHEN EXISTS (SELECT 1 FROM heuristics) \
                 BEGIN SELECT RAISE(ABORT, 'database or disk is full'); END";
-    sqlx::raw_sql(full).execute(&mut connection).await.unwrap();
-    connection.close().await.unwrap();
+    crate::decision_log_sqlite::change(&path, full).await;
     let log = Arc::new(SqliteLog::open(&path).await.unwrap());
     let node = Node::over(config(), log.clone(), MemoryLog::new()).await;
     assert!(!now(&node).await.summary.contains("takes no new transactions"));
 
-    let branch = Branch {
-        id: BranchId::new(1),
-        resource: ResourceName::new("bank-a").unwrap(),
-        instance: InstanceId::from_uuid(Uuid::now_v7()),
-        marker: false,
-    };
+    let branch = stored_branch("bank-a");
     let id = TransactionId { incarnation: Incarnation::NIL, gid: Gid::from_uuid(Uuid::now_v7()) };
     log.record_heuristics(&[HeuristicRecord { id, branch, outcome: HeuristicOutcome::Hazard }])
         .await

@@ -1,7 +1,6 @@
 //! Release from doubt, and what is refused during the doubt.
 
 use pactum_coordinator::decision_log::DecisionLog as _;
-use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_core::id::Incarnation;
 use pactum_proto::error::ErrorCode;
 use pactum_proto::v1;
@@ -12,20 +11,6 @@ use v1::BranchPresence as Presence;
 use super::Scene;
 use crate::common::acts::{self, digits, refusal};
 
-/// A log with one doubted incarnation, which left a prepared branch at `bank-b`.
-async fn doubted() -> (Scene, Incarnation, v1::TransactionId) {
-    let log = MemoryLog::new();
-    let owner = log.start_incarnation("10.0.0.7:7600").await.unwrap();
-    log.go_back(0);
-    let scene = Scene::on(log).await;
-    let id = v1::TransactionId {
-        incarnation: owner.as_uuid().as_bytes().to_vec(),
-        gid: Uuid::now_v7().as_bytes().to_vec(),
-    };
-    scene.b.put(&id, 2, Presence::Prepared);
-    (scene, owner, id)
-}
-
 fn release(incarnation: Option<Incarnation>) -> Act {
     let incarnation = incarnation.map(|one| one.as_uuid().as_bytes().to_vec()).unwrap_or_default();
     Act::Release(v1::ReleaseAct { incarnation })
@@ -33,7 +18,7 @@ fn release(incarnation: Option<Incarnation>) -> Act {
 
 #[tokio::test]
 async fn b5_nothing_is_closed_while_its_owner_is_in_doubt_and_a_release_ends_that() {
-    let (mut scene, owner, id) = doubted().await;
+    let (mut scene, owner, id) = Scene::doubted().await;
     let resolve = scene.node.plan(acts::resolve(&id.gid)).await.unwrap();
     assert_eq!(refusal(&resolve), Some(ErrorCode::InQuarantine));
     let retry = scene.node.plan(acts::retry(&id.gid)).await.unwrap();
@@ -69,7 +54,7 @@ async fn b5_nothing_is_closed_while_its_owner_is_in_doubt_and_a_release_ends_tha
 
 #[tokio::test]
 async fn all_doubts_are_released_at_once_those_of_lost_rows_too() {
-    let (scene, owner, _) = doubted().await;
+    let (scene, owner, _) = Scene::doubted().await;
     let plan = scene.node.plan(release(None)).await.unwrap();
     assert_eq!(plan.refusal, None);
     assert_eq!(
@@ -92,7 +77,7 @@ async fn all_doubts_are_released_at_once_those_of_lost_rows_too() {
 
 #[tokio::test]
 async fn an_orphan_is_found_by_its_whole_gid_and_not_by_a_part() {
-    let (scene, owner, id) = doubted().await;
+    let (scene, owner, id) = Scene::doubted().await;
     let part = Act::Resolve(v1::ResolveAct { gid: digits(&id.gid)[24..].to_owned() });
     let status = scene.node.plan(part).await.unwrap_err();
     assert_eq!(acts::code(&status), ErrorCode::TransactionNotFound);

@@ -1,7 +1,6 @@
 //! Retry, resolve, forget, drain and resume: each is done once, and refused for every possible reason.
 
-use pactum_coordinator::decision_log::{DecisionLog as _, HeuristicRecord};
-use pactum_core::id::Incarnation;
+use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_core::outcome::HeuristicOutcome;
 use pactum_proto::error::ErrorCode;
 use pactum_proto::v1;
@@ -9,8 +8,8 @@ use pactum_proto::v1::act::Act;
 use v1::BranchPresence as Presence;
 
 use super::{Scene, config};
-use crate::common::acts::{self, code, refusal};
-use crate::common::{soon, until};
+use crate::common::acts::{self, code, drain, refusal};
+use crate::common::{Node, answer, owner_of, until};
 
 #[tokio::test]
 async fn a_retry_has_unfinished_branches_tried_at_once() {
@@ -20,17 +19,10 @@ async fn a_retry_has_unfinished_branches_tried_at_once() {
         retry_cap: std::time::Duration::from_mins(10),
         ..config()
     };
-    let log = pactum_coordinator::decision_log::memory::MemoryLog::new();
-    let node = super::Node::with(slow, log).await;
-    let a = super::Database::attach(&node, "bank-a").await;
-    let b = super::Database::attach(&node, "bank-b").await;
-    let mut scene = Scene { node, a, b };
+    let mut scene = Scene::at(Node::with_config(slow).await).await;
     let id = scene.committing().await;
-    let gid = acts::digits(&id.gid);
     until("the first try", async || {
-        let request = v1::InspectTransactionRequest { gid: gid.clone(), examine: false };
-        let shown = scene.node.admin.clone().inspect_transaction(request).await.unwrap().into_inner();
-        shown.transaction.unwrap().branches.iter().any(|branch| branch.last_error.contains("disk is full"))
+        scene.node.inspect(&id).await.branches.iter().any(|branch| branch.last_error.contains("disk is full"))
     })
     .await;
     scene.b.habits(|habits| habits.finishes = true);
@@ -86,7 +78,7 @@ async fn what_cannot_be_retried_is_told_with_what_to_do() {
     let Scene { node, a, b } = scene;
     node.coordinator.kill();
     assert!(commit.await.unwrap().is_err());
-    let owner = Incarnation::from_slice(&undecided.incarnation).unwrap();
+    let owner = owner_of(&undecided);
     another.node.log.end_incarnation(owner).await.unwrap();
     until("its owner's end", async || {
         let plan = another.node.plan(acts::retry(&undecided.gid)).await.unwrap();
@@ -106,7 +98,7 @@ async fn g1_a_resolve_closes_an_undecided_transaction_and_says_why_it_may_not() 
     let (id, commit) = scene.undecided().await;
     let done = scene.node.act(acts::resolve(&id.gid), "bank-b does not vote").await.unwrap();
     assert!(done.audit_number > 0 && done.summary.contains("abort"), "{done:?}");
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap();
+    let outcome = answer(commit).await;
     let reason = outcome.reason.unwrap();
     assert_eq!((reason.kind(), reason.message.as_str()), (v1::AbortKind::Resolved, "bank-b does not vote"));
     scene.a.stands(&id, 1, Presence::Aborted).await;
@@ -145,7 +137,7 @@ async fn a_transaction_is_resolved_from_another_coordinator_while_its_owner_live
     if retry.refusal.is_none() {
         drop(scene.node.perform(&retry, "so that it is asked again").await);
     }
-    let outcome = soon("the outcome", commit).await.unwrap().unwrap();
+    let outcome = answer(commit).await;
     assert_eq!(outcome.state(), v1::OutcomeState::Aborted);
     scene.a.stands(&id, 1, Presence::Aborted).await;
     scene.end().await;
@@ -159,12 +151,7 @@ async fn g4_what_is_kept_is_forgotten_only_when_no_branch_may_be_prepared() {
         async |scene: &Scene, id: &v1::TransactionId| scene.node.plan(acts::forget(&id.gid)).await.unwrap();
     let id = scene.committing().await;
     assert_eq!(refusal(&plan(&scene, &id).await), Some(ErrorCode::NothingToDo));
-    let record = HeuristicRecord {
-        id: id.clone().try_into().unwrap(),
-        branch: scene.a.branch(1).try_into().unwrap(),
-        outcome: HeuristicOutcome::Hazard,
-    };
-    scene.node.log.record_heuristics(&[record]).await.unwrap();
+    scene.keep(&id, 1, HeuristicOutcome::Hazard).await;
     assert_eq!(refusal(&plan(&scene, &id).await), Some(ErrorCode::BranchMayBePrepared), "it is unfinished");
     scene.b.habits(|habits| habits.finishes = true);
     scene.ended(&id, v1::TransactionState::Committed).await;
@@ -188,15 +175,7 @@ async fn g4_what_is_kept_is_forgotten_only_when_no_branch_may_be_prepared() {
     assert_eq!((now.refusal.clone(), now.heuristic()), (None, v1::BranchOutcome::HeuristicHazard));
     let done = scene.node.perform(&now, "the books were mended").await.unwrap();
     assert_eq!(done.summary, "1 heuristic outcome was forgotten");
-    assert!(
-        scene
-            .node
-            .log
-            .heuristics(&[id.clone().try_into().map(|id: pactum_core::id::TransactionId| id.gid).unwrap()])
-            .await
-            .unwrap()
-            .is_empty()
-    );
+    assert_eq!(scene.kept(&id).await, []);
     assert_eq!(refusal(&plan(&scene, &id).await), Some(ErrorCode::NothingToDo));
     scene.end().await;
 }
@@ -205,8 +184,6 @@ async fn g4_what_is_kept_is_forgotten_only_when_no_branch_may_be_prepared() {
 async fn participants_drain_and_resume() {
     let scene = Scene::new().await;
     let node = &scene.node;
-    let drain =
-        |resource: &str| Act::Drain(v1::DrainAct { resource: resource.to_owned(), instance: Vec::new() });
     let resume =
         |resource: &str| Act::Resume(v1::ResumeAct { resource: resource.to_owned(), instance: Vec::new() });
     assert_eq!(refusal(&node.plan(resume("bank-a")).await.unwrap()), Some(ErrorCode::NothingToDo));
@@ -218,9 +195,11 @@ async fn participants_drain_and_resume() {
     );
     node.perform(&plan, "an update").await.unwrap();
     let draining = async || {
-        let list = node.admin.clone().list_participants(v1::ListParticipantsRequest {}).await.unwrap();
-        let list = list.into_inner().participants;
-        list.into_iter().map(|shown| (shown.resource, shown.draining)).collect::<Vec<_>>()
+        node.participants()
+            .await
+            .into_iter()
+            .map(|shown| (shown.resource, shown.draining))
+            .collect::<Vec<_>>()
     };
     assert_eq!(draining().await, [("bank-a".to_owned(), true), ("bank-b".to_owned(), false)]);
     // The state has changed since the plan was made.

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use pactum_coordinator::decision_log::audit::verify;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::sqlite::SqliteLog;
-use pactum_coordinator::decision_log::{AuditDraft, AuditKind, AuditPage, DecisionLog, HeuristicRecord};
+use pactum_coordinator::decision_log::{AuditDraft, AuditKind, AuditPage, DecisionLog};
 use pactum_core::outcome::HeuristicOutcome;
 use pactum_proto::v1;
 use tonic::Code;
 
 use super::{Scene, config};
-use crate::common::database::Database;
-use crate::common::{Node, acts, soon};
+use crate::common::{Node, acts, until};
 
 #[tokio::test]
 async fn heuristic_outcomes_are_listed_newest_first_page_by_page() {
@@ -20,12 +19,7 @@ async fn heuristic_outcomes_are_listed_newest_first_page_by_page() {
     let mut expected = Vec::new();
     for number in 0..5 {
         let id = scene.node.draw().await;
-        let record = HeuristicRecord {
-            id: id.clone().try_into().unwrap(),
-            branch: scene.a.branch(number).try_into().unwrap(),
-            outcome: HeuristicOutcome::Aborted,
-        };
-        scene.node.log.record_heuristics(&[record]).await.unwrap();
+        scene.keep(&id, number, HeuristicOutcome::Aborted).await;
         expected.insert(0, id);
     }
     let list = async |page_size: u32, page_token: String| {
@@ -114,33 +108,22 @@ async fn acts_are_audited_in_a_log_that_is_a_file_and_survive_it_being_opened_ag
     let path = directory.path().join("log.db");
     let log = Arc::new(SqliteLog::open(&path).await.unwrap());
     let node = Node::over(config(), Arc::clone(&log) as Arc<dyn DecisionLog>, MemoryLog::new()).await;
-    let (a, b) = (Database::attach(&node, "bank-a").await, Database::attach(&node, "bank-b").await);
     let told = node.admin.clone().get_log_status(v1::GetLogStatusRequest {}).await.unwrap().into_inner();
     assert!(told.write_latency.is_some(), "{told:?}");
-    let mut scene = Scene { node, a, b };
+    let mut scene = Scene::at(node).await;
     let (id, commit) = scene.undecided().await;
     scene.node.act(acts::resolve(&id.gid), "stuck").await.unwrap();
     commit.await.unwrap().unwrap();
     scene.a.stands(&id, 1, v1::BranchPresence::Aborted).await;
-    let committing = {
-        scene.b.habits(|habits| habits.votes = true);
-        scene.committing().await
-    };
+    scene.b.habits(|habits| habits.votes = true);
+    let committing = scene.committing().await;
     scene.node.act(acts::overrule(&committing.gid, "bank-b", false), "its disk is lost").await.unwrap();
     scene.ended(&committing, v1::TransactionState::Committed).await;
     scene.node.act(acts::forget(&committing.gid), "the books were mended").await.unwrap();
     let before = scene.node.audit().await;
     scene.end().await;
     drop(log);
-    let log = soon("the file", async {
-        loop {
-            match SqliteLog::open(&path).await {
-                Ok(log) => return log,
-                Err(_) => tokio::task::yield_now().await,
-            }
-        }
-    })
-    .await;
+    let log = until("the file", async || SqliteLog::open(&path).await).await;
     let entries = log.audit(AuditPage::After(0), 100).await.unwrap();
     verify(entries.iter(), None).unwrap();
     let acts: Vec<(&str, &str)> =

@@ -1,8 +1,8 @@
 //! Law 11: an operator ends one branch against the decision, or before there is one. This is always recorded.
 
+use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_coordinator::decision_log::memory::MemoryLog;
-use pactum_coordinator::decision_log::{DecisionLog as _, HeuristicRecord};
-use pactum_core::id::{Gid, TransactionId};
+use pactum_core::id::Gid;
 use pactum_core::outcome::HeuristicOutcome;
 use pactum_proto::error::ErrorCode;
 use pactum_proto::v1;
@@ -15,7 +15,7 @@ use v1::BranchPresence as Presence;
 use super::Scene;
 use crate::common::acts::{self, code, digits, refusal};
 use crate::common::database::Overrules;
-use crate::common::{soon, until};
+use crate::common::{answer, owned_by, until};
 
 /// The decision for the prepared branch of `bank-b`.
 #[derive(Clone, Copy, Debug)]
@@ -62,10 +62,7 @@ async fn prepared(decided: Decided) -> (Scene, v1::TransactionId) {
         Decided::Doubted | Decided::Forgotten => {
             let log = MemoryLog::new();
             let owner = log.start_incarnation("127.0.0.1:7600").await.unwrap();
-            let id = v1::TransactionId {
-                incarnation: owner.as_uuid().as_bytes().to_vec(),
-                gid: Uuid::now_v7().as_bytes().to_vec(),
-            };
+            let id = owned_by(owner);
             if matches!(decided, Decided::Doubted) {
                 log.go_back(0);
             } else {
@@ -123,7 +120,7 @@ async fn g2_what_may_be_ended_by_hand_follows_from_what_the_log_says() {
                 scene.node.perform(&plan, "please").await.unwrap();
                 scene.b.stands(&id, 2, Presence::Aborted).await;
                 assert_eq!(scene.b.overruled(), 0, "{row}: as decided, and not by hand");
-                assert_eq!(kept(&scene, &id).await, [], "{row}");
+                assert_eq!(scene.kept(&id).await, [], "{row}");
             }
             ByHand(heuristic) => {
                 assert_eq!((refusal(&plan), plan.heuristic()), (None, heuristic), "{row}");
@@ -135,7 +132,7 @@ async fn g2_what_may_be_ended_by_hand_follows_from_what_the_log_says() {
                     (Presence::Aborted, HeuristicOutcome::Aborted)
                 };
                 assert_eq!(scene.b.presence(&id, 2), Some(presence), "{row}");
-                assert_eq!(kept(&scene, &id).await, [outcome], "{row}");
+                assert_eq!(scene.kept(&id).await, [outcome], "{row}");
                 assert_eq!(scene.b.overruled(), 1, "{row}");
             }
         }
@@ -149,12 +146,6 @@ async fn g2_what_may_be_ended_by_hand_follows_from_what_the_log_says() {
     }
 }
 
-async fn kept(scene: &Scene, id: &v1::TransactionId) -> Vec<HeuristicOutcome> {
-    let id = TransactionId::try_from(id.clone()).unwrap();
-    let kept = scene.node.log.heuristics(&[id.gid]).await.unwrap();
-    kept.into_iter().map(|record| record.outcome).collect()
-}
-
 #[tokio::test]
 async fn what_a_person_ended_is_kept_beside_the_decision_until_it_is_forgotten() {
     let mut scene = Scene::new().await;
@@ -162,13 +153,11 @@ async fn what_a_person_ended_is_kept_beside_the_decision_until_it_is_forgotten()
     scene.node.act(acts::overrule(&id.gid, "bank-b", false), "its disk is lost").await.unwrap();
     // The participant reports this when the decision reaches it. Then the transaction has ended.
     scene.ended(&id, v1::TransactionState::Committed).await;
-    let request = v1::InspectTransactionRequest { gid: digits(&id.gid), examine: false };
-    let shown = scene.node.admin.clone().inspect_transaction(request).await.unwrap().into_inner();
-    assert_eq!(shown.transaction.unwrap().heuristic(), HeuristicMixed);
+    assert_eq!(scene.node.inspect(&id).await.heuristic(), HeuristicMixed);
     let forget = scene.node.plan(acts::forget(&id.gid)).await.unwrap();
     assert_eq!((refusal(&forget), forget.heuristic()), (None, HeuristicMixed));
     scene.node.perform(&forget, "the books were mended").await.unwrap();
-    assert_eq!(kept(&scene, &id).await, []);
+    assert_eq!(scene.kept(&id).await, []);
     scene.end().await;
 }
 
@@ -210,7 +199,7 @@ async fn of_several_branches_at_one_resource_one_must_be_named() {
     let id = scene.node.draw().await;
     let (one, other) = (scene.b.enlist(&id, 2).await, scene.b.enlist(&id, 3).await);
     let commit = scene.node.commit(&id, &[&one, &other], v1::Wait::Decision);
-    soon("the outcome", commit).await.unwrap().unwrap();
+    answer(commit).await;
     let status = scene.node.plan(acts::overrule(&id.gid, "bank-b", false)).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::InvalidArgument);
     let named =
@@ -233,7 +222,7 @@ async fn a_participants_no_is_a_refusal_and_its_silence_is_unknown() {
     scene.b.habits(|habits| habits.overrules = Overrules::Not);
     let status = scene.node.act(act(), "please").await.unwrap_err();
     assert_eq!(code(&status), ErrorCode::OutcomeUnknown);
-    assert_eq!(kept(&scene, &id).await, []);
+    assert_eq!(scene.kept(&id).await, []);
     let kinds: Vec<String> = scene.node.trail().await.into_iter().map(|(kind, _)| kind).collect();
     assert_eq!(kinds, ["begun", "refused", "begun", "failed"]);
     // The branch was ended, but the answer was lost. The evidence shows this when the decision is delivered.
@@ -241,7 +230,7 @@ async fn a_participants_no_is_a_refusal_and_its_silence_is_unknown() {
     let status = scene.node.act(act(), "please").await.unwrap_err();
     assert_eq!(code(&status), ErrorCode::OutcomeUnknown);
     scene.ended(&id, v1::TransactionState::Committed).await;
-    until("what was discovered", async || kept(&scene, &id).await == [HeuristicOutcome::Aborted]).await;
+    until("what was discovered", async || scene.kept(&id).await == [HeuristicOutcome::Aborted]).await;
     scene.end().await;
 }
 
@@ -250,13 +239,13 @@ async fn a_participants_no_is_a_refusal_and_its_silence_is_unknown() {
 async fn g3_a_heuristic_outcome_that_agrees_with_the_decision_is_cleared() {
     let (scene, id) = prepared(Decided::Doubted).await;
     scene.node.act(acts::overrule(&id.gid, "bank-b", false), "it was never committed").await.unwrap();
-    assert_eq!(kept(&scene, &id).await, [HeuristicOutcome::Aborted]);
+    assert_eq!(scene.kept(&id).await, [HeuristicOutcome::Aborted]);
     // After the release, it is resolved to abort.
     let release = Act::Release(v1::ReleaseAct { incarnation: id.incarnation.clone() });
     scene.node.act(release, "the copy is whole").await.unwrap();
-    assert_eq!(kept(&scene, &id).await, [HeuristicOutcome::Aborted], "nothing is decided yet");
+    assert_eq!(scene.kept(&id).await, [HeuristicOutcome::Aborted], "nothing is decided yet");
     scene.node.act(acts::resolve(&id.gid), "nobody else will").await.unwrap();
-    until("its end", async || kept(&scene, &id).await.is_empty()).await;
+    until("its end", async || scene.kept(&id).await.is_empty()).await;
     scene.end().await;
 }
 
@@ -265,12 +254,7 @@ async fn g3_a_heuristic_outcome_that_agrees_with_the_decision_is_cleared() {
 async fn what_is_only_kept_is_found_by_a_part_of_its_gid() {
     let scene = Scene::new().await;
     let id = scene.node.draw().await;
-    let record = HeuristicRecord {
-        id: id.clone().try_into().unwrap(),
-        branch: scene.a.branch(1).try_into().unwrap(),
-        outcome: HeuristicOutcome::Committed,
-    };
-    scene.node.log.record_heuristics(&[record]).await.unwrap();
+    scene.keep(&id, 1, HeuristicOutcome::Committed).await;
     let part = digits(&id.gid)[24..].to_owned();
     let plan = scene.node.plan(Act::Forget(v1::ForgetAct { gid: part })).await.unwrap();
     assert_eq!(plan.act.unwrap().act, Some(acts::forget(&id.gid)));
@@ -289,13 +273,13 @@ async fn a_slow_coordinator_does_not_bring_a_forgotten_outcome_back() {
     // Outcomes are stored in order. Another one of the same transaction is news.
     other.b.report(&forgotten, 2, HeuristicAborted).await;
     other.b.report(&forgotten, 3, v1::BranchOutcome::HeuristicHazard).await;
-    until("the news", async || kept(&scene, &forgotten).await.contains(&HeuristicOutcome::Hazard)).await;
-    assert_eq!(kept(&scene, &forgotten).await, [HeuristicOutcome::Hazard]);
+    until("the news", async || scene.kept(&forgotten).await.contains(&HeuristicOutcome::Hazard)).await;
+    assert_eq!(scene.kept(&forgotten).await, [HeuristicOutcome::Hazard]);
 
     // Later the same outcome is news too, as after a restore.
     HEURISTICS_ECHO.set(std::time::Duration::ZERO);
     other.b.report(&forgotten, 2, HeuristicAborted).await;
-    until("its return", async || kept(&scene, &forgotten).await.contains(&HeuristicOutcome::Aborted)).await;
+    until("its return", async || scene.kept(&forgotten).await.contains(&HeuristicOutcome::Aborted)).await;
     other.end().await;
     scene.end().await;
 }

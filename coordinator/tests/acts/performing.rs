@@ -120,17 +120,7 @@ async fn an_end_that_cannot_be_written_is_written_later_and_once() {
     let id = scene.committing().await;
     let plan = scene.node.plan(acts::overrule(&id.gid, "bank-b", false)).await.unwrap();
     scene.b.habits(|habits| habits.overrules = Overrules::Not);
-    let performing = {
-        let (node, plan) = (scene.node.admin.clone(), plan.clone());
-        let request = v1::PerformActRequest {
-            act: plan.act,
-            plan_hash: plan.hash,
-            reason: "please".to_owned(),
-            who: String::new(),
-        };
-        let mut node = node;
-        tokio::spawn(async move { node.perform_act(request).await })
-    };
+    let performing = scene.node.start_act(&plan, "please", "");
     until("the beginning", async || scene.node.trail().await.len() == 1).await;
     // Two answers of the log are lost. One of the two entries was written.
     scene.node.log.faults().fail_next_audits(1, false);
@@ -151,14 +141,7 @@ async fn an_act_ends_although_its_caller_has_hung_up() {
     let id = scene.committing().await;
     let plan = scene.node.plan(acts::overrule(&id.gid, "bank-b", false)).await.unwrap();
     scene.b.habits(|habits| habits.overrules = Overrules::Not);
-    let mut admin = scene.node.admin.clone();
-    let request = v1::PerformActRequest {
-        act: plan.act,
-        plan_hash: plan.hash,
-        reason: "please".to_owned(),
-        who: String::new(),
-    };
-    let caller = tokio::spawn(async move { admin.perform_act(request).await });
+    let caller = scene.node.start_act(&plan, "please", "");
     until("the beginning", async || scene.node.trail().await.len() == 1).await;
     caller.abort();
     until("the end", async || scene.node.trail().await.len() == 2).await;

@@ -106,8 +106,7 @@ async fn what_is_malformed_or_names_nothing_is_told_so() {
     assert_eq!(refused(Act::Release(release)).await.code(), Code::InvalidArgument);
     let nothing = node.admin.clone().plan_act(v1::PlanActRequest::default()).await.unwrap_err();
     assert_eq!(nothing.code(), Code::InvalidArgument);
-    let drain = v1::DrainAct { resource: "bank-c".to_owned(), instance: Vec::new() };
-    let plan = node.plan(Act::Drain(drain)).await.unwrap();
+    let plan = node.plan(acts::drain("bank-c")).await.unwrap();
     assert_eq!(refusal(&plan), Some(ErrorCode::ParticipantSilent));
     let request = |reason: &str, hash: &str| v1::PerformActRequest {
         act: plan.act.clone(),

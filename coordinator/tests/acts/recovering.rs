@@ -1,15 +1,14 @@
 //! Acts whose coordinator dies in the middle: another one records the result.
 
 use pactum_coordinator::decision_log::DecisionLog as _;
-use pactum_core::id::{Gid, Incarnation};
 use pactum_core::outcome::HeuristicOutcome;
 use pactum_proto::v1;
 use v1::BranchPresence as Presence;
 
 use super::Scene;
-use crate::common::acts;
 use crate::common::database::Overrules;
 use crate::common::until;
+use crate::common::{acts, owner_of};
 
 /// Starts to overrule `bank-b`'s branch, and kills the coordinator while it waits for the answer. Returns the other
 /// coordinator, before that has noticed.
@@ -17,17 +16,10 @@ async fn died_over(scene: Scene, id: &v1::TransactionId, overrules: Overrules) -
     let another = scene.another().await;
     scene.b.habits(|habits| habits.overrules = overrules);
     let plan = scene.node.plan(acts::overrule(&id.gid, "bank-b", false)).await.unwrap();
-    let request = v1::PerformActRequest {
-        act: plan.act,
-        plan_hash: plan.hash,
-        reason: "please".to_owned(),
-        who: "olga".to_owned(),
-    };
-    let mut admin = scene.node.admin.clone();
-    let performing = tokio::spawn(async move { admin.perform_act(request).await });
+    let performing = scene.node.start_act(&plan, "please", "olga");
     let before = scene.b.overruled();
     until("the order", async || scene.b.overruled() > before || scene.b.overruled() == 1).await;
-    let owner = another.owner_of(&scene).await;
+    let owner = owner_of(&scene.node.draw().await);
     let Scene { node, a, b } = scene;
     node.coordinator.kill();
     assert!(performing.await.unwrap().is_err());
@@ -37,30 +29,10 @@ async fn died_over(scene: Scene, id: &v1::TransactionId, overrules: Overrules) -
     another
 }
 
-impl Scene {
-    /// The incarnation of another scene's coordinator.
-    async fn owner_of(&self, other: &Scene) -> Incarnation {
-        Incarnation::from_slice(&other.node.draw().await.incarnation).unwrap()
-    }
-
-    async fn kept(&self, id: &v1::TransactionId) -> Vec<HeuristicOutcome> {
-        let kept = self.node.log.heuristics(&[Gid::from_slice(&id.gid).unwrap()]).await.unwrap();
-        kept.into_iter().map(|record| record.outcome).collect()
-    }
-}
-
 #[tokio::test]
 async fn what_was_ended_by_hand_is_found_and_kept_by_another_coordinator() {
     // A quarantined transaction is not driven, so nothing else would report its end.
-    let log = pactum_coordinator::decision_log::memory::MemoryLog::new();
-    let owner = log.start_incarnation("10.0.0.7:7600").await.unwrap();
-    log.go_back(0);
-    let scene = Scene::on(log).await;
-    let id = v1::TransactionId {
-        incarnation: owner.as_uuid().as_bytes().to_vec(),
-        gid: uuid::Uuid::now_v7().as_bytes().to_vec(),
-    };
-    scene.b.put(&id, 2, Presence::Prepared);
+    let (scene, _, id) = Scene::doubted().await;
     let another = died_over(scene, &id, Overrules::Silently).await;
     assert_eq!(another.kept(&id).await, []);
     // Nothing is recorded while its database does not answer.

@@ -6,7 +6,7 @@ use pactum_timers::coordinator::UNBLOCK_CONFIRMED;
 use v1::BranchPresence as Presence;
 
 use super::Scene;
-use crate::common::acts::{self, code, digits, refusal};
+use crate::common::acts::{self, code, refusal};
 use crate::common::database::Database;
 use crate::common::{Node, until};
 
@@ -27,8 +27,7 @@ async fn blocked(scene: &mut Scene, around: Option<&mut Database>) -> v1::Transa
 }
 
 async fn offered(node: &Node, id: &v1::TransactionId) -> Option<u64> {
-    let request = v1::InspectTransactionRequest { gid: digits(&id.gid), examine: true };
-    let shown = node.admin.clone().inspect_transaction(request).await.unwrap().into_inner().transaction?;
+    let shown = node.examine(id).await.unwrap();
     shown.steps.iter().find(|step| step.step == "blocked").map(|step| step.branch)
 }
 
@@ -60,7 +59,7 @@ async fn any_coordinator_unblocks_an_outer_branch_and_reports_it_d20() {
         assert_eq!(offered(&scene.node, &id).await, None);
 
         scene.b.habits(|habits| habits.finishes = true);
-        until("its end", async || node.coordinator.transactions_open() == 0).await;
+        node.until_idle().await;
         assert!(node.coordinator.metrics().contains("pactum_commits_out_of_order_total 1\n"));
         let warns =
             |one: &v1::Waiting| one.concern() == v1::Concern::Warning && one.text.contains("out of order");

@@ -3,6 +3,7 @@
 use pactum_proto::error::{ErrorCode, ErrorFacts};
 use pactum_proto::v1;
 use pactum_proto::v1::act::Act;
+use tokio::task::JoinHandle;
 use tonic::Status;
 
 use super::Node;
@@ -22,6 +23,10 @@ pub fn resolve(gid: &[u8]) -> Act {
 
 pub fn forget(gid: &[u8]) -> Act {
     Act::Forget(v1::ForgetAct { gid: digits(gid) })
+}
+
+pub fn drain(resource: &str) -> Act {
+    Act::Drain(v1::DrainAct { resource: resource.to_owned(), instance: Vec::new() })
 }
 
 pub fn overrule(gid: &[u8], resource: &str, commit: bool) -> Act {
@@ -48,13 +53,21 @@ impl Node {
     }
 
     pub async fn perform(&self, plan: &v1::Plan, reason: &str) -> Result<v1::PerformActResponse, Status> {
-        let request = v1::PerformActRequest {
-            act: plan.act.clone(),
-            plan_hash: plan.hash.clone(),
-            reason: reason.to_owned(),
-            who: "olga".to_owned(),
-        };
-        Ok(self.admin.clone().perform_act(request).await?.into_inner())
+        self.start_act(plan, reason, "olga").await.unwrap()
+    }
+
+    /// Performs a plan in a separate task.
+    pub fn start_act(
+        &self,
+        plan: &v1::Plan,
+        reason: &str,
+        who: &str,
+    ) -> JoinHandle<Result<v1::PerformActResponse, Status>> {
+        let (act, plan_hash) = (plan.act.clone(), plan.hash.clone());
+        let request =
+            v1::PerformActRequest { act, plan_hash, reason: reason.to_owned(), who: who.to_owned() };
+        let mut admin = self.admin.clone();
+        tokio::spawn(async move { Ok(admin.perform_act(request).await?.into_inner()) })
     }
 
     /// Plans an act, and performs it.

@@ -12,7 +12,7 @@ use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 use uuid::Uuid;
 
-use super::{Node, Participant, evidence, soon};
+use super::{Node, Participant, evidence, finished, soon};
 
 /// Which messages the participant handles, and how.
 #[derive(Clone, Copy, Debug)]
@@ -168,10 +168,7 @@ impl Database {
 
     /// Tells the coordinator how a branch has ended, without being asked.
     pub async fn report(&self, id: &v1::TransactionId, number: u64, outcome: v1::BranchOutcome) {
-        let mut finished =
-            v1::Finished { id: Some(id.clone()), branch: Some(self.branch(number)), ..Default::default() };
-        finished.set_outcome(outcome);
-        self.orders.send(Up::Finished(finished)).await.unwrap();
+        self.orders.send(finished(id, &self.branch(number), outcome)).await.unwrap();
     }
 
     /// The state of a branch in the database.

@@ -1,14 +1,13 @@
 //! A coordinator with the in-memory log, and scripted peers that send and receive the protocol's messages.
 
 #![allow(dead_code, unreachable_pub, reason = "each test binary uses its own part of this")]
-#![allow(
-    clippy::wildcard_enum_match_arm,
-    reason = "a message that is not expected fails the test, whatever it is"
-)]
 
 pub mod acts;
 pub mod clock;
 pub mod database;
+pub mod exchange;
+pub mod pass_on;
+pub mod records;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::future::Future;
@@ -25,14 +24,21 @@ use pactum_proto::v1::coordinator_message::Message as Down;
 use pactum_proto::v1::participant_message::Message as Up;
 use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
 use pactum_proto::{features, v1};
+use pactum_test_kit::wait;
+use pactum_test_kit::wait::Check;
 use prost::Message as _;
+use sha2::{Digest as _, Sha256};
+use tempfile::NamedTempFile;
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 use uuid::Uuid;
+
+pub use self::records::*;
 
 /// Time limit for everything that a test waits for.
 pub const DEADLINE: Duration = Duration::from_secs(30);
@@ -42,9 +48,14 @@ pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(DEADLINE, future).await.unwrap_or_else(|_| panic!("{what} did not come in time"))
 }
 
+/// Waits for the answer to a call that runs in its own task, and that must succeed.
+pub async fn answer<T>(call: JoinHandle<Result<T, Status>>) -> T {
+    soon("the answer", call).await.unwrap().unwrap()
+}
+
 /// Checks repeatedly until a condition holds.
-pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    soon(what, pactum_process::wait::within(DEADLINE, what, async || holds().await.then_some(()))).await;
+pub async fn until<C: Check>(what: &str, condition: impl AsyncFnMut() -> C) -> C::Value {
+    wait::within(DEADLINE, what, condition).await
 }
 
 /// Settings for tests: free ports, and short times where a test waits.
@@ -62,6 +73,29 @@ pub fn config() -> Config {
     }
 }
 
+/// Starts a coordinator, and waits until it serves.
+pub async fn serve(config: Config, log: Arc<dyn DecisionLog>) -> Coordinator {
+    let listeners = Listeners::bind(&config).await.unwrap();
+    let coordinator = Coordinator::start(listeners, log, config).unwrap();
+    soon("an incarnation", coordinator.ready()).await;
+    coordinator
+}
+
+/// A temporary file with this text.
+pub fn file_with(text: &str) -> NamedTempFile {
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(&file, text).unwrap();
+    file
+}
+
+/// The hash of a token, as files of tokens and identities have it.
+pub fn sha256(token: &str) -> String {
+    hex::encode(Sha256::digest(token))
+}
+
+/// A commit or abort that was requested in a separate task.
+pub type Pending = JoinHandle<Result<v1::Outcome, Status>>;
+
 /// A connection that sends the token of whoever speaks now.
 pub type Calls = InterceptedService<Channel, Speaker>;
 
@@ -78,6 +112,9 @@ impl Interceptor for Speaker {
     }
 }
 
+/// A participant and its branch.
+type Part<'a> = (&'a mut Participant, &'a v1::Branch);
+
 /// A running coordinator.
 pub struct Node {
     pub coordinator: Coordinator,
@@ -89,7 +126,11 @@ pub struct Node {
 
 impl Node {
     pub async fn start() -> Self {
-        Self::with(config(), MemoryLog::new()).await
+        Self::with_config(config()).await
+    }
+
+    pub async fn with_config(config: Config) -> Self {
+        Self::with(config, MemoryLog::new()).await
     }
 
     pub async fn with(config: Config, log: MemoryLog) -> Self {
@@ -99,9 +140,7 @@ impl Node {
     /// Starts a coordinator whose log is `around`, a wrapper of `log`.
     pub async fn over(config: Config, around: Arc<dyn DecisionLog>, log: MemoryLog) -> Self {
         clock::leave_out_stalls();
-        let listeners = Listeners::bind(&config).await.unwrap();
-        let coordinator = Coordinator::start(listeners, around, config).unwrap();
-        soon("an incarnation", coordinator.ready()).await;
+        let coordinator = serve(config, around).await;
         let speaker = Speaker::default();
         let connect = async |url: String| {
             let channel = Channel::from_shared(url).unwrap().connect().await.unwrap();
@@ -128,31 +167,107 @@ impl Node {
 
     /// The id of a new transaction, made as by the SDK.
     pub async fn draw(&self) -> v1::TransactionId {
-        let info =
-            self.admin.clone().get_server_info(v1::GetServerInfoRequest {}).await.unwrap().into_inner();
-        v1::TransactionId { incarnation: info.incarnation, gid: Uuid::now_v7().as_bytes().to_vec() }
+        v1::TransactionId {
+            incarnation: self.info().await.incarnation,
+            gid: Uuid::now_v7().as_bytes().to_vec(),
+        }
     }
 
     pub async fn participant(&self, resource: &str) -> Participant {
-        Participant::attach(self, Uuid::now_v7(), &[(resource, false)]).await.unwrap()
+        self.reattach(Uuid::now_v7(), resource).await
+    }
+
+    /// Attaches an instance that has been attached before, here or at another coordinator.
+    pub async fn reattach(&self, instance: Uuid, resource: &str) -> Participant {
+        Participant::attach(self, instance, &[(resource, false)]).await.unwrap()
+    }
+
+    /// Attaches participants of `bank-a` and `bank-b`.
+    pub async fn banks(&self) -> (Participant, Participant) {
+        (self.participant("bank-a").await, self.participant("bank-b").await)
+    }
+
+    /// Draws an id, and enlists a branch at each participant. The branches are numbered from 1.
+    pub async fn begin<const N: usize>(
+        &self,
+        at: [&mut Participant; N],
+    ) -> (v1::TransactionId, [v1::Branch; N]) {
+        let (id, mut branches) = (self.draw().await, Vec::new());
+        for (number, participant) in (1..).zip(at) {
+            branches.push(participant.enlist(&id, number).await);
+        }
+        (id, branches.try_into().unwrap())
+    }
+
+    /// Like [`begin`](Self::begin), and then requests the commit. No participant has voted yet.
+    pub async fn begin_commit<const N: usize>(
+        &self,
+        at: [&mut Participant; N],
+        wait: v1::Wait,
+    ) -> (v1::TransactionId, [v1::Branch; N], Pending) {
+        let (id, branches) = self.begin(at).await;
+        let commit = self.commit(&id, &branches.each_ref(), wait);
+        (id, branches, commit)
+    }
+
+    /// Runs a whole transaction with a branch at each participant, and checks that it commits.
+    pub async fn transaction<const N: usize>(
+        &self,
+        mut at: [&mut Participant; N],
+    ) -> (v1::TransactionId, [v1::Branch; N]) {
+        let (id, branches) = self.begin(at.each_mut().map(|participant| &mut **participant)).await;
+        self.commits(&id, at.into_iter().zip(&branches)).await;
+        (id, branches)
+    }
+
+    /// Requests the commit, lets all branches vote commit and finish, and checks the outcome.
+    pub async fn commits<'a>(&self, id: &v1::TransactionId, parts: impl IntoIterator<Item = Part<'a>>) {
+        let (mut participants, branches): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
+        let commit = self.commit(id, &branches, v1::Wait::Finished);
+        for participant in &mut participants {
+            participant.vote_commit().await;
+        }
+        for (participant, branch) in participants.into_iter().zip(branches) {
+            participant.ack_commit(id, branch).await;
+        }
+        assert_eq!(answer(commit).await.state(), v1::OutcomeState::Committed);
+    }
+
+    /// Requests the abort, lets these branches finish, and waits for the answer.
+    pub async fn aborts<'a>(&self, id: &v1::TransactionId, parts: impl IntoIterator<Item = Part<'a>>) {
+        let abort = self.abort(id);
+        for (participant, branch) in parts {
+            participant.ack_abort(id, branch).await;
+        }
+        answer(abort).await;
+    }
+
+    /// Requests the abort in a separate task.
+    pub fn abort(&self, id: &v1::TransactionId) -> Pending {
+        let request = v1::AbortRequest { id: Some(id.clone()), ..v1::AbortRequest::default() };
+        let mut application = self.application();
+        tokio::spawn(async move { Ok(application.abort(request).await?.into_inner().outcome.unwrap()) })
     }
 
     /// Requests the commit in a separate task.
     /// All branches get the decision at once, so that a test can let them answer in any order.
-    pub fn commit(
+    pub fn commit(&self, id: &v1::TransactionId, branches: &[&v1::Branch], wait: v1::Wait) -> Pending {
+        let labels = [("pactum.order".to_owned(), "none".to_owned())].into();
+        self.commit_with(id, branches, wait, v1::Details { labels, ..v1::Details::default() })
+    }
+
+    /// Like [`commit`](Self::commit), with the commit order and the trace of these details.
+    pub fn commit_with(
         &self,
         id: &v1::TransactionId,
         branches: &[&v1::Branch],
         wait: v1::Wait,
-    ) -> tokio::task::JoinHandle<Result<v1::Outcome, Status>> {
+        details: v1::Details,
+    ) -> Pending {
+        let (id, branches) = (Some(id.clone()), branches.iter().copied().cloned().collect());
+        let request =
+            v1::CommitRequest { id, branches, wait: wait.into(), details: Some(details), timeout: None };
         let mut application = self.application();
-        let request = v1::CommitRequest {
-            id: Some(id.clone()),
-            branches: branches.iter().copied().cloned().collect(),
-            wait: wait.into(),
-            details: Some(unordered()),
-            ..v1::CommitRequest::default()
-        };
         tokio::spawn(async move { Ok(application.commit(request).await?.into_inner().outcome.unwrap()) })
     }
 
@@ -163,9 +278,42 @@ impl Node {
         answer.outcome.unwrap().state()
     }
 
+    pub async fn info(&self) -> v1::GetServerInfoResponse {
+        self.admin.clone().get_server_info(v1::GetServerInfoRequest {}).await.unwrap().into_inner()
+    }
+
+    pub async fn participants(&self) -> Vec<v1::Participant> {
+        let list = self.admin.clone().list_participants(v1::ListParticipantsRequest {}).await;
+        list.unwrap().into_inner().participants
+    }
+
+    /// Looks a transaction up as an operator does, by its gid or a part of it.
+    pub async fn find(&self, gid: &str) -> Result<v1::Transaction, Status> {
+        let request = v1::InspectTransactionRequest { gid: gid.to_owned(), examine: false };
+        Ok(self.admin.clone().inspect_transaction(request).await?.into_inner().transaction.unwrap())
+    }
+
+    pub async fn inspect(&self, id: &v1::TransactionId) -> v1::Transaction {
+        self.find(&hex(&id.gid)).await.unwrap()
+    }
+
+    /// Like [`inspect`](Self::inspect), with questions to the participants, in a separate task.
+    pub fn examine(&self, id: &v1::TransactionId) -> JoinHandle<v1::Transaction> {
+        let request = v1::InspectTransactionRequest { gid: hex(&id.gid), examine: true };
+        let mut admin = self.admin.clone();
+        tokio::spawn(async move {
+            admin.inspect_transaction(request).await.unwrap().into_inner().transaction.unwrap()
+        })
+    }
+
+    /// Waits until no transaction is open.
+    pub async fn until_idle(&self) {
+        until("the end of every transaction", async || self.coordinator.transactions_open() == 0).await;
+    }
+
     /// Stops the coordinator, and checks that there were no violations.
     pub async fn end(self) {
-        until("the end of every transaction", async || self.coordinator.transactions_open() == 0).await;
+        self.until_idle().await;
         assert_eq!(self.coordinator.violations(), 0);
         soon("the stop", Box::pin(self.coordinator.stop())).await.unwrap();
     }
@@ -343,18 +491,47 @@ impl Participant {
         self.voted.lock().unwrap().iter().any(|vote| vote.id == prepare.id && vote.branch == prepare.branch)
     }
 
-    /// Waits for Prepare, and votes commit.
-    pub async fn vote_commit(&mut self) -> v1::Prepare {
+    /// Waits for Prepare, and sends this vote.
+    pub async fn answer_prepare(&mut self, vote: v1::vote::Vote) -> v1::Prepare {
         let prepare = self.prepare().await;
-        self.vote(&prepare, v1::vote::Vote::Commit(evidence("1"))).await;
+        self.vote(&prepare, vote).await;
         prepare
     }
 
+    pub async fn vote_commit(&mut self) -> v1::Prepare {
+        self.answer_prepare(yes()).await
+    }
+
+    /// Asks for the decision about a branch that is prepared as execution 1.
+    pub async fn inquire(&self, id: &v1::TransactionId, branch: &v1::Branch) {
+        let (id, branch) = (Some(id.clone()), Some(branch.clone()));
+        self.send(Up::Inquiry(v1::Inquiry { id, branch, evidence: Some(evidence("1")) })).await;
+    }
+
+    /// Waits for an operator's question. Repeated orders are skipped.
+    pub async fn question(&mut self) -> v1::Examine {
+        loop {
+            match self.next().await {
+                Down::Examine(examine) => return examine,
+                Down::Prepare(_) | Down::Commit(_) | Down::Abort(_) => {}
+                other => panic!("a question was expected, not {other:?}"),
+            }
+        }
+    }
+
+    /// Reads the stream until its error.
+    pub async fn end_of_stream(&mut self) -> Status {
+        loop {
+            match self.receive().await {
+                Ok(message) => assert!(message.is_some(), "the stream ended without a reason"),
+                Err(status) => return status,
+            }
+        }
+    }
+
     pub async fn finished(&self, id: &v1::TransactionId, branch: &v1::Branch, outcome: v1::BranchOutcome) {
-        let finished =
-            v1::Finished { id: Some(id.clone()), branch: Some(branch.clone()), outcome: outcome.into() };
         self.ended.lock().unwrap().insert(id.gid.clone());
-        self.send(Up::Finished(finished)).await;
+        self.send(finished(id, branch, outcome)).await;
     }
 
     /// Waits for Commit, and acknowledges it.
@@ -386,25 +563,14 @@ impl Participant {
     }
 }
 
-/// Evidence of this execution.
-pub fn evidence(execution: &str) -> v1::Evidence {
-    v1::Evidence { execution: execution.to_owned(), anchor: "here".to_owned() }
-}
-
 impl Participant {
     /// Disconnects, and waits until the coordinator has noticed.
     pub async fn leave(self, node: &Node) {
         let resource = self.resource.clone();
         drop(self);
         until("the participant's leave", async || {
-            let list = node.admin.clone().list_participants(v1::ListParticipantsRequest {}).await.unwrap();
-            list.into_inner().participants.iter().all(|participant| participant.resource != resource)
+            node.participants().await.iter().all(|participant| participant.resource != resource)
         })
         .await;
     }
-}
-
-/// The details of a transaction without a commit order.
-pub fn unordered() -> v1::Details {
-    v1::Details { labels: [("pactum.order".to_owned(), "none".to_owned())].into(), ..v1::Details::default() }
 }

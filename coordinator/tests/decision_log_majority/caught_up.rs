@@ -14,14 +14,15 @@ use pactum_coordinator::decision_log::{
     HeuristicRecord, ListPage, LogProbe, LogStatus, LogView, NumberedCommit, Proposal, Release,
     StoredHeuristic, StoredTransaction, UndecidedRecord,
 };
-use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
+use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{Decision, DecisionRecord, LookUpResult, ProposalResult};
 use pactum_core::proof::History;
 use pactum_core::snapshot::Standing;
-use pactum_process::wait::eventually;
+use pactum_test_kit::wait::eventually;
 
 use super::fixture::{ALL, open};
 use super::servers::{Sessions, migrated_databases};
+use crate::common::pass_on::pass_on;
 
 /// It lists no [servers](DecisionLog::servers), so the contract expects each answer at the first question.
 #[derive(Debug)]
@@ -71,31 +72,13 @@ impl DecisionWriter for Writer {
     }
 }
 
-/// Implements the log, and passes these calls on unchanged.
-macro_rules! pass_on {
-    ($($call:ident($($argument:ident: $kind:ty),*) -> $answer:ty;)*) => {
-        #[async_trait]
-        impl DecisionLog for CaughtUp {
-            fn kind(&self) -> &'static str {
-                self.log.kind()
-            }
-
-            fn cluster(&self) -> &Cluster {
-                self.log.cluster()
-            }
-
-            async fn open_writer(&self) -> Result<Box<dyn DecisionWriter>, DecisionLogError> {
-                Ok(Box::new(Writer { inner: self.log.open_writer().await?, sessions: self.sessions.clone() }))
-            }
-
-            $(async fn $call(&self, $($argument: $kind),*) -> Result<$answer, DecisionLogError> {
-                self.log.$call($($argument),*).await
-            })*
-        }
-    };
-}
-
 pass_on! {
+    impl DecisionLog for CaughtUp {
+        async fn open_writer(&self) -> Result<Box<dyn DecisionWriter>, DecisionLogError> {
+            Ok(Box::new(Writer { inner: self.log.open_writer().await?, sessions: self.sessions.clone() }))
+        }
+    }
+
     start_incarnation(address: &str) -> Incarnation;
     heartbeat(incarnation: Incarnation) -> LogView;
     end_incarnation(incarnation: Incarnation) -> ();

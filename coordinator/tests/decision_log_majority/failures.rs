@@ -10,14 +10,13 @@ use super::fixture::{Fixture, PAUSE, holds, look_up, settled, write, write_once}
 
 #[tokio::test]
 async fn any_one_server_may_be_away() {
-    let fixture = Fixture::new().await;
-    let (own, _) = fixture.started().await;
+    let (fixture, own) = Fixture::running().await;
     for place in 0..3_u64 {
         fixture.away(usize::try_from(place).unwrap()).await;
         let (committed, closed) =
             (commit(own, gid(2 * place + 1), place + 1), abort(own, gid(2 * place + 2)));
-        assert_eq!(write(&fixture.log, own, &committed).await, ProposalResult::Won);
-        assert_eq!(write(&fixture.log, own, &closed).await, ProposalResult::Won);
+        fixture.wins(own, &committed).await;
+        fixture.wins(own, &closed).await;
         assert!(fixture.beat_until(own, |_| true).await.live);
         fixture.back(usize::try_from(place).unwrap()).await;
         fixture.whole(own).await;
@@ -53,21 +52,20 @@ async fn a_majority_goes_on_without_a_server_that_hangs() {
 async fn a_server_hears_later_of_an_incarnation_that_started_without_it() {
     let fixture = Fixture::new().await;
     fixture.away(2).await;
-    let (own, _) = fixture.started().await;
+    let own = fixture.incarnation().await;
     fixture.back(2).await;
     fixture.whole(own).await;
     fixture.away(0).await;
-    assert_eq!(write(&fixture.log, own, &commit(own, gid(1), 1)).await, ProposalResult::Won);
+    fixture.wins(own, &commit(own, gid(1), 1)).await;
 }
 
 /// Law 1: whatever became of a commit that reached one server only, everybody is told the same.
 #[tokio::test]
 async fn a_commit_on_one_server_is_settled_for_good() {
-    let fixture = Fixture::new().await;
-    let (dead, _) = fixture.started().await;
+    let (fixture, dead) = Fixture::running().await;
     let alone = commit(dead, gid(1), 1);
     fixture.away(1).await;
-    assert_eq!(write(&fixture.log, dead, &alone).await, ProposalResult::Won);
+    fixture.wins(dead, &alone).await;
     // The third server loses the row, as if the insert had never reached it.
     fixture.sql(2, "DELETE FROM pactum.decisions").await;
     fixture.back(1).await;
@@ -80,7 +78,7 @@ async fn a_commit_on_one_server_is_settled_for_good() {
     );
     fixture.back(2).await;
     fixture.away(0).await;
-    let (own, _) = fixture.started().await;
+    let own = fixture.incarnation().await;
     let result = write(&fixture.log, own, &abort(dead, gid(1))).await;
     assert_eq!(result, ProposalResult::Lost(Box::new(alone.record)), "it was written to the others");
 }
@@ -88,12 +86,11 @@ async fn a_commit_on_one_server_is_settled_for_good() {
 /// Rule 7: what a majority has committed is found, whichever server is away, and what is finished is not driven again.
 #[tokio::test]
 async fn a_recovery_finds_all_commits_without_any_one_server() {
-    let fixture = Fixture::new().await;
-    let (dead, _) = fixture.started().await;
+    let (fixture, dead) = Fixture::running().await;
     for number in 1..=6_u64 {
         let away = usize::try_from(number % 3).unwrap();
         fixture.away(away).await;
-        assert_eq!(write(&fixture.log, dead, &commit(dead, gid(number), number)).await, ProposalResult::Won);
+        fixture.wins(dead, &commit(dead, gid(number), number)).await;
         fixture.back(away).await;
         fixture.whole(dead).await;
     }
@@ -102,7 +99,7 @@ async fn a_recovery_finds_all_commits_without_any_one_server() {
     settled(async || fixture.log.record_finished(&update).await).await;
     settled(async || fixture.log.end_incarnation(dead).await).await;
     fixture.back(0).await;
-    let (own, _) = fixture.started().await;
+    let own = fixture.incarnation().await;
     // The first server gets the mark that it has missed.
     fixture
         .beat_until_true(own, &[0], "SELECT count(*) = 1 FROM pactum.progress WHERE finished_through = 2")
@@ -126,23 +123,22 @@ async fn a_recovery_finds_all_commits_without_any_one_server() {
 /// Rule 4: a new server joins by itself, and has no vote on the transactions before it.
 #[tokio::test]
 async fn an_empty_server_joins_and_does_not_speak_for_the_old_one() {
-    let fixture = Fixture::new().await;
-    let (old, _) = fixture.started().await;
-    assert_eq!(write(&fixture.log, old, &commit(old, gid(1), 1)).await, ProposalResult::Won);
+    let (fixture, old) = Fixture::running().await;
+    fixture.wins(old, &commit(old, gid(1), 1)).await;
     fixture.replace(2).await;
     // The coordinator takes a new incarnation, which all servers vote on.
     fixture.beat_until(old, |view| !view.live).await;
-    let (own, _) = fixture.started().await;
+    let own = fixture.incarnation().await;
     fixture.whole(own).await;
-    assert_eq!(write(&fixture.log, own, &commit(own, gid(2), 1)).await, ProposalResult::Won);
+    fixture.wins(own, &commit(own, gid(2), 1)).await;
     fixture.away(0).await;
     let committed = commit(old, gid(1), 1);
-    assert_eq!(write(&fixture.log, own, &commit(own, gid(3), 2)).await, ProposalResult::Won);
+    fixture.wins(own, &commit(own, gid(3), 2)).await;
     // Only one server that answers knows the old incarnation, and one is not enough to say that nothing was decided.
     assert_eq!(write_once(&fixture.log, own, &abort(old, gid(4))).await, ProposalResult::Unknown);
     fixture.back(0).await;
     fixture.whole(own).await;
-    assert_eq!(write(&fixture.log, own, &abort(old, gid(4))).await, ProposalResult::Won);
+    fixture.wins(own, &abort(old, gid(4))).await;
     let found = write(&fixture.log, own, &abort(old, gid(1))).await;
     assert_eq!(found, ProposalResult::Lost(Box::new(committed.record)));
 }
@@ -150,22 +146,20 @@ async fn an_empty_server_joins_and_does_not_speak_for_the_old_one() {
 /// One server may have lost its promises although the others have not, so those that had ended are in doubt as well.
 #[tokio::test]
 async fn if_all_servers_went_back_nobody_is_closed_before_a_release() {
-    let fixture = Fixture::new().await;
-    let (ended, _) = fixture.started().await;
+    let (fixture, ended) = Fixture::running().await;
     fixture.log.end_incarnation(ended).await.unwrap();
     fixture.log.doubt_all("restored from last night's copies").await.unwrap();
-    let (own, _) = fixture.started().await;
+    let own = fixture.incarnation().await;
     assert_eq!(write(&fixture.log, own, &abort(ended, gid(1))).await, ProposalResult::Doubted);
     let release = pactum_coordinator::decision_log::Release::All;
     assert_eq!(fixture.log.release(release, "compared with the banks").await.unwrap(), 1);
-    assert_eq!(write(&fixture.log, own, &abort(ended, gid(1))).await, ProposalResult::Won);
+    fixture.wins(own, &abort(ended, gid(1))).await;
 }
 
 /// A lost decision may have been carried out in one database only, so no snapshot can be trusted.
 #[tokio::test]
 async fn a_log_is_held_only_if_a_majority_is_not_in_doubt() {
-    let fixture = Fixture::new().await;
-    let (own, _) = fixture.started().await;
+    let (fixture, own) = Fixture::running().await;
     fixture.whole(own).await;
     let doubt = "UPDATE pactum.incarnations SET doubted = true, ended_at = now()";
     let hold = async || {
@@ -187,16 +181,14 @@ async fn a_log_is_held_only_if_a_majority_is_not_in_doubt() {
 /// A lost disk and another server that is away leave one vote. That is too little to say that there is no record.
 #[tokio::test]
 async fn a_replaced_server_does_not_deny_a_commit() {
-    let fixture = Fixture::new().await;
-    let (old, _) = fixture.started().await;
+    let (fixture, old) = Fixture::running().await;
     fixture.away(2).await;
     let committed = commit(old, gid(1), 1);
-    assert_eq!(write(&fixture.log, old, &committed).await, ProposalResult::Won);
+    fixture.wins(old, &committed).await;
     fixture.back(2).await;
     fixture.whole(old).await;
-    fixture.replace(0).await;
-    fixture.beat_until(old, |view| !view.live).await;
-    let (own, _) = fixture.started().await;
+    fixture.replace_beside(0, old).await;
+    let own = fixture.incarnation().await;
     fixture.whole(own).await;
     fixture.away(1).await;
     let found = settled(async || fixture.log.look_up_owned(&[committed.record.id]).await).await;
@@ -213,18 +205,17 @@ async fn a_replaced_server_does_not_deny_a_commit() {
 async fn a_commit_that_a_replaced_server_took_along_stops_nothing_else() {
     let dead = Fixture::new().await;
     dead.away(2).await;
-    let (old, _) = dead.started().await;
+    let old = dead.incarnation().await;
     let lost = commit(old, gid(1), 1);
-    assert_eq!(write(&dead.log, old, &lost).await, ProposalResult::Won);
+    dead.wins(old, &lost).await;
 
     let fixture = dead.reopened().await;
     settled(async || fixture.log.end_incarnation(old).await).await;
     fixture.back(2).await;
-    let (own, _) = fixture.started().await;
+    let own = fixture.incarnation().await;
     fixture.whole(own).await;
-    fixture.replace(0).await;
-    fixture.beat_until(own, |view| !view.live).await;
-    let (own, _) = fixture.started().await;
+    fixture.replace_beside(0, own).await;
+    let own = fixture.incarnation().await;
     fixture.whole(own).await;
 
     let recover = async || fixture.log.unfinished_commits(old, None, 10).await;
@@ -243,22 +234,21 @@ async fn a_commit_that_a_replaced_server_took_along_stops_nothing_else() {
 async fn a_transaction_can_be_closed_with_a_server_that_heard_late_of_its_owner() {
     let dead = Fixture::new().await;
     dead.away(2).await;
-    let (old, _) = dead.started().await;
+    let old = dead.incarnation().await;
     dead.back(2).await;
     dead.whole(old).await;
 
     let fixture = dead.reopened().await;
     fixture.replace(0).await;
     settled(async || fixture.log.end_incarnation(old).await).await;
-    let (own, _) = fixture.started().await;
-    assert_eq!(write(&fixture.log, own, &abort(old, gid(1))).await, ProposalResult::Won);
+    let own = fixture.incarnation().await;
+    fixture.wins(own, &abort(old, gid(1))).await;
 }
 
 /// A coordinator that starts while too few servers answer is known to one of them. It has decided nothing.
 #[tokio::test]
 async fn a_start_that_failed_leaves_no_doubt() {
-    let fixture = Fixture::new().await;
-    let (old, _) = fixture.started().await;
+    let (fixture, old) = Fixture::running().await;
     fixture.away(1).await;
     fixture.away(2).await;
     assert!(fixture.log.start_incarnation("here").await.is_err());

@@ -8,7 +8,8 @@ use pactum_coordinator::decision_log::postgres::PostgresLogOptions;
 use pactum_coordinator::decision_log::{DecisionLog, DecisionLogError, DecisionWriter, LogView, Proposal};
 use pactum_core::id::{Incarnation, TransactionId};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
-use pactum_process::wait::SOON;
+use pactum_test_kit::wait;
+use pactum_test_kit::wait::SOON;
 use pactum_timers::NEVER;
 use pactum_timers::log::TRUSTED_IDLE_MAX;
 use pactum_timers::majority::COMPARE_SOON;
@@ -58,13 +59,8 @@ impl Fixture {
         let log = open(urls).await.unwrap();
         // Without this, the first heartbeat would start to heal in the background, whatever the timers are.
         log.status().await.unwrap();
-        Self {
-            name: name.to_owned(),
-            urls: urls.to_vec(),
-            log: Arc::new(log),
-            inside: Sessions::to(name),
-            outside: Sessions::to("postgres"),
-        }
+        let (inside, outside) = (Sessions::to(name), Sessions::to("postgres"));
+        Self { name: name.to_owned(), urls: urls.to_vec(), log: Arc::new(log), inside, outside }
     }
 
     /// The same servers, as the next process has them.
@@ -79,6 +75,23 @@ impl Fixture {
     pub(crate) async fn started(&self) -> (Incarnation, Box<dyn DecisionWriter>) {
         let incarnation = self.log.start_incarnation("here").await.unwrap();
         (incarnation, self.log.open_writer().await.unwrap())
+    }
+
+    /// A new log, and the incarnation of a coordinator on it.
+    pub(crate) async fn running() -> (Self, Incarnation) {
+        let fixture = Self::new().await;
+        let own = fixture.incarnation().await;
+        (fixture, own)
+    }
+
+    /// Starts an incarnation as a coordinator does, which also opens a writer.
+    pub(crate) async fn incarnation(&self) -> Incarnation {
+        self.started().await.0
+    }
+
+    /// Writes a proposal, and checks that it becomes the decision.
+    pub(crate) async fn wins(&self, by: Incarnation, proposal: &Proposal) {
+        assert_eq!(write(&self.log, by, proposal).await, ProposalResult::Won, "{proposal:?}");
     }
 
     /// Runs statements on one server's database.
@@ -111,6 +124,12 @@ impl Fixture {
     pub(crate) async fn replace(&self, place: usize) {
         self.outside.run(place, &format!("DROP DATABASE {} WITH (FORCE)", self.name)).await;
         servers()[place].create_database(&self.name).unwrap();
+    }
+
+    /// Replaces a server, and sends heartbeats until the log has ended the incarnation `own` because of that.
+    pub(crate) async fn replace_beside(&self, place: usize, own: Incarnation) {
+        self.replace(place).await;
+        self.beat_until(own, |view| !view.live).await;
     }
 
     /// Sends heartbeats until `is` holds, and returns the last answer.
@@ -150,19 +169,8 @@ impl Fixture {
 }
 
 /// Asks until there is an answer.
-pub(crate) async fn settled<T>(mut ask: impl AsyncFnMut() -> Result<T, DecisionLogError>) -> T {
-    let mut last_error = None;
-    let asking = async {
-        loop {
-            match ask().await {
-                Ok(answer) => return answer,
-                Err(error) => last_error = Some(error),
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
-    };
-    let answer = tokio::time::timeout(SOON, asking).await;
-    answer.unwrap_or_else(|_| panic!("waited in vain: {last_error:?}"))
+pub(crate) async fn settled<T>(ask: impl AsyncFnMut() -> Result<T, DecisionLogError>) -> T {
+    wait::until("an answer of the log", ask).await
 }
 
 /// For [`settled`]: asks again unless the condition holds.
@@ -172,13 +180,11 @@ pub(crate) fn holds(condition: bool) -> Result<(), DecisionLogError> {
 
 /// Looks up again while some outcome cannot be told yet.
 pub(crate) async fn look_up(log: &MajorityLog, ids: &[TransactionId]) -> Vec<LookUpResult> {
-    let known = async || match log.look_up_owned(ids).await? {
-        found if found.contains(&LookUpResult::Unknown) => {
-            Err(DecisionLogError::Database("ask again".into()))
-        }
-        found => Ok(found),
-    };
-    settled(known).await
+    settled(async || {
+        let found = log.look_up_owned(ids).await?;
+        holds(!found.contains(&LookUpResult::Unknown)).map(|()| found)
+    })
+    .await
 }
 
 /// Writes one proposal, again as long as the answer is unknown.

@@ -53,7 +53,7 @@ async fn a_log_of_one_server_does_not_become_one_of_three_by_mistake() {
 #[tokio::test]
 async fn servers_that_share_no_majority_with_a_running_coordinator_are_refused() {
     let running = Fixture::new().await;
-    let (own, _) = running.started().await;
+    let own = running.incarnation().await;
     let (_, mut others) = new_databases();
     others[0].clone_from(&running.urls[0]);
     STRANGER_SILENT.set(NEVER);

@@ -43,7 +43,7 @@ async fn a_log_of_one_server_grows_with_all_that_it_has() {
     assert!(matches!(single.start_incarnation("here").await, Err(DecisionLogError::Database(_))));
 
     let fixture = Fixture::open(&name, &urls).await;
-    let (own, _) = fixture.started().await;
+    let own = fixture.incarnation().await;
     fixture.away(0).await;
     let found = look_up(&fixture.log, &[committed.record.id, aborted.record.id]).await;
     let stands = |record| LookUpResult::Stands(Box::new(record));
@@ -75,9 +75,9 @@ async fn a_repeated_founding_does_not_replace_what_was_decided_since() {
     let not_admitted = "UPDATE pactum.log_state SET servers = NULL, audit_from = NULL";
     fixture.sql(0, not_admitted).await;
     fixture.away(0).await;
-    let (own, _) = fixture.started().await;
+    let own = fixture.incarnation().await;
     let late = commit(own, gid(2), 1);
-    assert_eq!(write(&fixture.log, own, &late).await, ProposalResult::Won);
+    fixture.wins(own, &late).await;
     fixture.back(0).await;
 
     found(options(&urls)).await.unwrap();

@@ -17,7 +17,7 @@ pub(super) async fn recovered(fixture: &Fixture, old: Incarnation, left: Option<
     settled(async || fixture.log.end_incarnation(old).await).await;
     settled(async || fixture.log.record_finished(&update).await).await;
     settled(async || fixture.log.mark_recovered(old).await).await;
-    fixture.started().await.0
+    fixture.incarnation().await
 }
 
 /// Asks a server whether it votes on this coordinator.
@@ -33,25 +33,23 @@ pub(super) async fn all_vote_on(fixture: &Fixture, own: Incarnation, old: Incarn
 /// Otherwise the second loss takes along what the third server has missed.
 #[tokio::test]
 async fn all_servers_can_be_replaced_one_after_the_other() {
-    let fixture = Fixture::new().await;
-    let (old, _) = fixture.started().await;
+    let (fixture, old) = Fixture::running().await;
     let mut commits: Vec<Proposal> = Vec::new();
     for number in 1..=6_u64 {
         let away = usize::try_from(number % 3).unwrap();
         fixture.away(away).await;
         let committed = commit(old, gid(number), number);
-        assert_eq!(write(&fixture.log, old, &committed).await, ProposalResult::Won);
+        fixture.wins(old, &committed).await;
         commits.push(committed);
         fixture.back(away).await;
         fixture.whole(old).await;
     }
     let closed = abort(old, gid(7));
-    assert_eq!(write(&fixture.log, old, &closed).await, ProposalResult::Won);
+    fixture.wins(old, &closed).await;
     let mut own = recovered(&fixture, old, commits.last()).await;
     for place in 0..3 {
         all_vote_on(&fixture, own, old).await;
-        fixture.replace(place).await;
-        fixture.beat_until(own, |view| !view.live).await;
+        fixture.replace_beside(place, own).await;
         own = recovered(&fixture, own, None).await;
         fixture.whole(own).await;
     }
@@ -80,12 +78,11 @@ async fn all_servers_can_be_replaced_one_after_the_other() {
 /// A commit that is written again is listed as unfinished for a moment.
 #[tokio::test]
 async fn a_slow_server_does_not_make_a_finished_commit_unfinished() {
-    let fixture = Fixture::new().await;
-    let (old, _) = fixture.started().await;
+    let (fixture, old) = Fixture::running().await;
     fixture.whole(old).await;
     let commits = [1, 2].map(|number| commit(old, gid(number), number));
     for committed in &commits {
-        assert_eq!(write(&fixture.log, old, committed).await, ProposalResult::Won);
+        fixture.wins(old, committed).await;
     }
     // A write returns at a majority. A slower server would refuse it once its coordinator has ended.
     fixture.beat_until_true(old, ALL, "SELECT count(*) = 2 FROM pactum.decisions").await;
@@ -96,8 +93,7 @@ async fn a_slow_server_does_not_make_a_finished_commit_unfinished() {
         "CREATE FUNCTION slowly() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1); RETURN old; END';
          CREATE TRIGGER slowly BEFORE DELETE ON pactum.stragglers FOR EACH ROW EXECUTE FUNCTION slowly()",
     ).await;
-    fixture.replace(0).await;
-    fixture.beat_until(own, |view| !view.live).await;
+    fixture.replace_beside(0, own).await;
     let own = recovered(&fixture, own, None).await;
     fixture.whole(own).await;
     LATE_ANSWER.set(PAUSE);
@@ -110,31 +106,29 @@ async fn a_slow_server_does_not_make_a_finished_commit_unfinished() {
 async fn a_server_that_never_heard_of_a_coordinator_votes_on_it_later() {
     let fixture = Fixture::new().await;
     fixture.away(2).await;
-    let (old, _) = fixture.started().await;
+    let old = fixture.incarnation().await;
     let committed = commit(old, gid(1), 1);
-    assert_eq!(write(&fixture.log, old, &committed).await, ProposalResult::Won);
+    fixture.wins(old, &committed).await;
     // Its own process would still send its start to that server.
     let fixture = fixture.reopened().await;
     let own = recovered(&fixture, old, None).await;
     fixture.back(2).await;
     fixture.whole(own).await;
     all_vote_on(&fixture, own, old).await;
-    fixture.replace(0).await;
-    fixture.beat_until(own, |view| !view.live).await;
-    let (own, _) = fixture.started().await;
+    fixture.replace_beside(0, own).await;
+    let own = fixture.incarnation().await;
     fixture.whole(own).await;
     let found = look_up(&fixture.log, &[committed.record.id]).await;
     assert_eq!(found, [LookUpResult::Stands(Box::new(committed.record))]);
-    assert_eq!(write(&fixture.log, own, &abort(old, gid(2))).await, ProposalResult::Won);
+    fixture.wins(own, &abort(old, gid(2))).await;
 }
 
 /// Old decisions must not be kept for ever because one server has missed the end of their coordinator.
 #[tokio::test]
 async fn a_server_that_missed_a_recovery_lets_the_log_forget() {
-    let fixture = Fixture::new().await;
-    let (old, _) = fixture.started().await;
+    let (fixture, old) = Fixture::running().await;
     for number in 1..=2 {
-        assert_eq!(write(&fixture.log, old, &commit(old, gid(number), number)).await, ProposalResult::Won);
+        fixture.wins(old, &commit(old, gid(number), number)).await;
     }
     fixture.away(2).await;
     let own = recovered(&fixture, old, None).await;
@@ -153,9 +147,9 @@ async fn a_server_that_missed_a_recovery_lets_the_log_forget() {
 #[tokio::test]
 async fn a_server_that_was_left_out_decides_nothing_with_one_of_the_others() {
     let before = Fixture::new().await;
-    let (old, _) = before.started().await;
+    let old = before.incarnation().await;
     let alone = commit(old, gid(1), 1);
-    assert_eq!(write(&before.log, old, &alone).await, ProposalResult::Won);
+    before.wins(old, &alone).await;
     before.beat_until_true(old, ALL, "SELECT count(*) = 1 FROM pactum.decisions").await;
     // As if it had reached the first server only, and nobody had been told.
     for place in 1..3 {
@@ -172,7 +166,7 @@ async fn a_server_that_was_left_out_decides_nothing_with_one_of_the_others() {
     let closing = abort(old, gid(1));
     assert_eq!(write_once(&before.log, own, &closing).await, ProposalResult::Unknown);
     before.back(2).await;
-    assert_eq!(write(&now.log, own, &closing).await, ProposalResult::Won);
+    now.wins(own, &closing).await;
 }
 
 /// A log of the version before keeps all that it has. While one of its coordinators runs, no server gets a vote.
@@ -180,13 +174,13 @@ async fn a_server_that_was_left_out_decides_nothing_with_one_of_the_others() {
 async fn a_log_from_before_this_rule_is_upgraded() {
     let dead = Fixture::new().await;
     dead.away(2).await;
-    let (old, _) = dead.started().await;
+    let old = dead.incarnation().await;
     let committed = commit(old, gid(1), 1);
-    assert_eq!(write(&dead.log, old, &committed).await, ProposalResult::Won);
+    dead.wins(old, &committed).await;
     settled(async || dead.log.end_incarnation(old).await).await;
     dead.back(2).await;
     let before = dead.reopened().await;
-    let (running, _) = before.started().await;
+    let running = before.incarnation().await;
     for place in 0..3 {
         let undo = "DELETE FROM pactum.migrations WHERE version = 6;
             ALTER TABLE pactum.progress DROP binds_votes; ALTER TABLE pactum.incarnations DROP voters";
@@ -195,7 +189,7 @@ async fn a_log_from_before_this_rule_is_upgraded() {
 
     let now = before.reopened().await;
     settled(async || now.log.mark_recovered(old).await).await;
-    let (own, _) = now.started().await;
+    let own = now.incarnation().await;
     now.whole(own).await;
     COMPARE_SOON.set(PAUSE);
     for _ in 0..50 {

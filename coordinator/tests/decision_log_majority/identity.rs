@@ -1,8 +1,6 @@
 //! Addresses that lead to the wrong database: another server of the log, a copy of one, or a server of another log.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
 
 use pactum_coordinator::decision_log::contract::{abort, beginning, commit, gid};
 use pactum_coordinator::decision_log::majority::found;
@@ -11,8 +9,7 @@ use pactum_coordinator::decision_log::{DecisionLog as _, Release};
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::ProposalResult;
 use pactum_postgres_server::{PostgresServer, Restored};
-use pactum_process::Forwarder;
-use tokio::net::TcpStream;
+use pactum_test_kit::{Proxy, Psql as _, assert_fails};
 
 use super::fixture::{Fixture, holds, open, options, settled, write};
 use super::servers::{migrated_databases, new_databases, servers, start_server};
@@ -27,8 +24,7 @@ fn server(database: &str) -> PostgresServer {
 /// A log in use. The address of its second server can lead elsewhere.
 struct Scene {
     fixture: Fixture,
-    second: Arc<AtomicU16>,
-    _relay: Forwarder,
+    second: Proxy,
     own: Incarnation,
 }
 
@@ -47,21 +43,11 @@ impl Scene {
     }
 
     async fn on(name: &str, mut urls: Vec<String>) -> Self {
-        let second = Arc::new(AtomicU16::new(servers()[1].port()));
-        let target = Arc::clone(&second);
-        let forwarder = Forwarder::start(move |mut client| {
-            let port = target.load(Ordering::Relaxed);
-            async move {
-                if let Ok(mut server) = TcpStream::connect(("127.0.0.1", port)).await {
-                    drop(tokio::io::copy_bidirectional(&mut client, &mut server).await);
-                }
-            }
-        });
-        let forwarder = forwarder.await.unwrap();
-        urls[1] = format!("postgres://keeper:same@{}/{name}", forwarder.address());
+        let second = Proxy::start(servers()[1].port()).await;
+        urls[1] = format!("postgres://keeper:same@{}/{name}", second.address());
         let fixture = Fixture::open(name, &urls).await;
         let own = fixture.log.start_incarnation("here").await.unwrap();
-        Self { fixture, second, _relay: forwarder, own }
+        Self { fixture, second, own }
     }
 
     /// While the second address leads to `wrong`, that database has no vote. Afterwards the right one votes as before.
@@ -71,7 +57,7 @@ impl Scene {
         let mut writer = log.open_writer().await.unwrap();
         fixture.away(1).await;
         fixture.away(2).await;
-        self.second.store(wrong.port(), Ordering::Relaxed);
+        self.second.lead_to(wrong.port());
         let mut refusals = 0;
         settled(async || {
             assert!(log.heartbeat(*own).await.is_err(), "one server is no majority");
@@ -82,11 +68,10 @@ impl Scene {
             holds(refusals >= 3)
         })
         .await;
-        let command = open(&fixture.urls).await.unwrap_err().to_string();
-        assert!(command.contains(why), "{command}");
+        assert_fails(open(&fixture.urls).await, why);
 
         fixture.back(1).await;
-        self.second.store(servers()[1].port(), Ordering::Relaxed);
+        self.second.lead_to(servers()[1].port());
         fixture.beat_until(*own, |_| log.servers()[1].down_since.is_none()).await;
         assert_eq!(write(log, *own, &commit(*own, gid(2), 2)).await, ProposalResult::Won);
     }
@@ -104,7 +89,7 @@ async fn the_audit_is_written_while_the_first_address_is_refused() {
     let scene = Scene::start().await;
     let log = open(&[1, 0, 2].map(|place| scene.fixture.urls[place].clone())).await.unwrap();
     scene.fixture.away(1).await;
-    scene.second.store(servers()[0].port(), Ordering::Relaxed);
+    scene.second.lead_to(servers()[0].port());
     settled(async || {
         log.append_audit(&beginning(None, "all")).await.unwrap();
         holds(log.servers()[0].problem.contains("given twice"))
@@ -125,7 +110,7 @@ async fn a_base_backup_of_one_server_does_not_vote_as_another() {
 /// The original has voted for a commit since, which the copy and the third server would abort.
 #[tokio::test]
 async fn a_base_backup_has_none_of_the_votes_of_its_original() {
-    let (Scene { fixture, own, _relay, .. }, first) = Scene::with_own_first().await;
+    let (Scene { fixture, own, second: _second }, first) = Scene::with_own_first().await;
     let Fixture { name, urls, log, .. } = &fixture;
     let copy = first.start_copy().unwrap();
     fixture.away(2).await;
@@ -183,8 +168,7 @@ async fn a_log_does_not_grow_to_one_new_server_given_twice() {
     let (_, urls) = new_databases();
     let options = options(&[0, 1, 1].map(|place| urls[place].clone()));
     PostgresLog::open(options[0].clone()).await.unwrap();
-    let refused = found(options).await.unwrap_err().to_string();
-    assert!(refused.contains("given twice"), "{refused}");
+    assert_fails(found(options).await, "given twice");
 }
 
 /// They have the same system identifier, and their tables get the same object ids.
@@ -201,8 +185,7 @@ async fn servers_from_one_machine_image_are_independent() {
     let own = log.start_incarnation("here").await.unwrap();
     assert_eq!(write(&log, own, &commit(own, gid(1), 1)).await, ProposalResult::Won);
     assert_eq!(log.servers_together(), [""; 0]);
-    let distinct =
-        |sql: &str| BTreeSet::from(servers.each_ref().map(|server| server.psql("log", sql).unwrap()));
+    let distinct = |sql: &str| BTreeSet::from(servers.each_ref().map(|server| server.sql("log", sql)));
     assert_eq!(distinct("SELECT system_identifier || objects FROM pactum.log_state").len(), 1);
 
     // Votes are bound to servers, so these must differ in their identities.

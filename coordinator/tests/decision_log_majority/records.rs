@@ -6,10 +6,11 @@ use pactum_coordinator::decision_log::{
     AuditKind, AuditPage, DecisionLog as _, HeuristicRecord, ListPage, LogEventKind, Release,
 };
 use pactum_core::id::{Incarnation, TransactionId};
-use pactum_core::outcome::{HeuristicOutcome, LookUpResult, ProposalResult};
+use pactum_core::outcome::{HeuristicOutcome, LookUpResult};
+use pactum_test_kit::assert_fails;
 use pactum_timers::majority::LATE_ANSWER;
 
-use super::fixture::{Fixture, PAUSE, look_up, settled, write};
+use super::fixture::{Fixture, PAUSE, look_up, settled};
 use super::healing::{all_vote_on, recovered};
 
 fn outcome(incarnation: Incarnation, number: u64, outcome: HeuristicOutcome) -> HeuristicRecord {
@@ -23,8 +24,7 @@ async fn listed(fixture: &Fixture) -> Vec<HeuristicRecord> {
 
 /// Replaces a server, and waits until it votes on `old`. Returns the next incarnation.
 async fn replace(fixture: &Fixture, place: usize, own: Incarnation, old: Incarnation) -> Incarnation {
-    fixture.replace(place).await;
-    fixture.beat_until(own, |view| !view.live).await;
+    fixture.replace_beside(place, own).await;
     let own = recovered(fixture, own, None).await;
     fixture.whole(own).await;
     all_vote_on(fixture, own, old).await;
@@ -34,18 +34,17 @@ async fn replace(fixture: &Fixture, place: usize, own: Incarnation, old: Incarna
 /// Each server has missed some of it.
 #[tokio::test]
 async fn all_records_outlive_the_servers() {
-    let fixture = Fixture::new().await;
-    let (old, _) = fixture.started().await;
+    let (fixture, old) = Fixture::running().await;
     fixture.whole(old).await;
     settled(async || fixture.log.doubt_all("restored").await).await;
     settled(async || fixture.log.release(Release::All, "compared").await).await;
-    let (old, _) = fixture.started().await;
+    let old = fixture.incarnation().await;
     let (mut aborts, mut outcomes, mut entries) = (Vec::new(), Vec::new(), Vec::new());
     for (away, number) in (0..3).zip(1..) {
         fixture.whole(old).await;
         fixture.away(away).await;
         aborts.push(abort(old, gid(number)));
-        assert_eq!(write(&fixture.log, old, &aborts[away]).await, ProposalResult::Won);
+        fixture.wins(old, &aborts[away]).await;
         outcomes.push(outcome(old, number, HeuristicOutcome::Committed));
         settled(async || fixture.log.record_heuristics(&outcomes[away..]).await).await;
         entries.push(settled(async || fixture.log.append_audit(&beginning(Some(old), "it")).await).await);
@@ -85,8 +84,7 @@ async fn the_audit_is_read_whole_or_not_at_all() {
     let begun = fixture.log.append_audit(&beginning(None, "it")).await.unwrap();
     fixture.away(0).await;
     let ended = settled(async || fixture.log.append_audit(&end(&begun, AuditKind::Done)).await).await;
-    let refused = fixture.log.whole_audit(0, 10).await.unwrap_err().to_string();
-    assert!(refused.contains("the whole audit needs every server"), "{refused}");
+    assert_fails(fixture.log.whole_audit(0, 10).await, "the whole audit needs every server");
     let newest = fixture.log.audit(AuditPage::Before(None), 10).await.unwrap();
     assert_eq!(newest, [ended.clone(), begun.clone()], "a majority has each entry");
     fixture.back(0).await;
@@ -114,10 +112,9 @@ async fn a_server_that_lost_the_end_of_its_chain_gives_no_number_twice() {
 
 #[tokio::test]
 async fn an_outcome_that_one_server_missed_the_dismissal_of_stays_dismissed() {
-    let fixture = Fixture::new().await;
-    let (own, _) = fixture.started().await;
+    let (fixture, own) = Fixture::running().await;
     fixture.whole(own).await;
-    assert_eq!(write(&fixture.log, own, &abort(own, gid(1))).await, ProposalResult::Won);
+    fixture.wins(own, &abort(own, gid(1))).await;
     fixture.log.record_heuristics(&[outcome(own, 1, HeuristicOutcome::Committed)]).await.unwrap();
     fixture.away(0).await;
     settled(async || fixture.log.forget_heuristics(gid(1)).await).await;
@@ -130,8 +127,7 @@ async fn an_outcome_that_one_server_missed_the_dismissal_of_stays_dismissed() {
 
 #[tokio::test]
 async fn servers_that_differ_in_an_outcome_give_the_latest_or_hazard() {
-    let fixture = Fixture::new().await;
-    let (own, _) = fixture.started().await;
+    let (fixture, own) = Fixture::running().await;
     fixture.whole(own).await;
     let of = |ended| [outcome(own, 1, ended)];
     fixture.log.record_heuristics(&of(HeuristicOutcome::Aborted)).await.unwrap();
@@ -150,8 +146,7 @@ async fn servers_that_differ_in_an_outcome_give_the_latest_or_hazard() {
 /// The other two have lost it.
 #[tokio::test]
 async fn a_look_up_of_an_outcome_waits_for_a_slow_server() {
-    let fixture = Fixture::new().await;
-    let (own, _) = fixture.started().await;
+    let (fixture, own) = Fixture::running().await;
     fixture.whole(own).await;
     let kept = [outcome(own, 1, HeuristicOutcome::Aborted)];
     fixture.log.record_heuristics(&kept).await.unwrap();

@@ -1,11 +1,10 @@
 //! Three servers for all tests, with a database on each for each test.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use pactum_coordinator::decision_log::postgres::migrate_as_member;
 use pactum_postgres_server::PostgresServer;
-use sqlx::postgres::PgPoolOptions;
+use pactum_test_kit::{Psql as _, postgres};
 use sqlx::{AssertSqlSafe, PgPool, Row as _};
 use tokio::sync::OnceCell;
 
@@ -16,8 +15,8 @@ const SAME: &str = "SCRAM-SHA-256$1:if97RykjrkE6ApOjDyZVrQ==$\
 /// All servers have the same role `keeper`, so that one URL fits any of them.
 pub(crate) fn start_server() -> PostgresServer {
     // Autovacuum would start a process for each database of the earlier tests.
-    let server = PostgresServer::start_with(&[("autovacuum", "off")]).unwrap();
-    server.psql("postgres", &format!("CREATE ROLE keeper SUPERUSER LOGIN PASSWORD '{SAME}'")).unwrap();
+    let server = postgres::own(&[("autovacuum", "off")]);
+    server.sql("postgres", &format!("CREATE ROLE keeper SUPERUSER LOGIN PASSWORD '{SAME}'"));
     server
 }
 
@@ -44,8 +43,7 @@ pub(crate) async fn migrated_databases() -> (String, Vec<String>) {
 }
 
 fn copies_of(template: &str) -> (String, Vec<String>) {
-    static NAMES: AtomicU32 = AtomicU32::new(0);
-    let name = format!("log_{}", NAMES.fetch_add(1, Ordering::Relaxed));
+    let name = postgres::unique_name("log");
     let urls = servers().iter().map(|server| server.copy_database(template, &name).unwrap()).collect();
     (name, urls)
 }
@@ -56,10 +54,7 @@ pub(crate) struct Sessions([PgPool; 3]);
 
 impl Sessions {
     pub(crate) fn to(database: &str) -> Self {
-        let pool = |server: &PostgresServer| {
-            PgPoolOptions::new().max_connections(1).connect_lazy(&server.url(database))
-        };
-        Self(servers().each_ref().map(|server| pool(server).unwrap()))
+        Self(servers().each_ref().map(|server| postgres::pool(&server.url(database), 1)))
     }
 
     /// Runs statements, and returns the first column as text, with a line for each row.

@@ -26,7 +26,7 @@ async fn aborted_without_the_third() -> (Fixture, Incarnation, Proposal) {
     }
     fixture.away(2).await;
     let closed = abort(old, gid(1));
-    assert_eq!(write(&fixture.log, old, &closed).await, ProposalResult::Won);
+    fixture.wins(old, &closed).await;
     (fixture, old, closed)
 }
 
@@ -129,7 +129,7 @@ async fn a_closing_does_not_pass_over_a_commit_that_it_sees() {
 async fn a_release_keeps_an_abort_that_survives() {
     let (fixture, old, _) = committed(1).await;
     let closed = abort(old, gid(2));
-    assert_eq!(write(&fixture.log, old, &closed).await, ProposalResult::Won);
+    fixture.wins(old, &closed).await;
     fixture.beat_until_true(old, ALL, "SELECT count(*) = 1 FROM pactum.decisions WHERE ballot > 0").await;
     let (fixture, _) = lose_two(fixture).await;
     assert_eq!(fixture.log.release(Release::All, "two were lost").await.unwrap(), 1);
@@ -196,5 +196,5 @@ async fn a_release_of_all_includes_a_coordinator_without_commits() {
     fixture.log.end_incarnation(old).await.unwrap();
     let (fixture, own) = lose_two(fixture).await;
     assert_eq!(fixture.log.release(Release::All, "two were lost").await.unwrap(), 1);
-    assert_eq!(write(&fixture.log, own, &abort(old, gid(1))).await, ProposalResult::Won);
+    fixture.wins(own, &abort(old, gid(1))).await;
 }

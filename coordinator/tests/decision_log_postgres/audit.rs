@@ -7,10 +7,11 @@ use pactum_coordinator::decision_log::contract::{abort, beginning, gid};
 use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions};
 use pactum_coordinator::decision_log::{AuditEntry, AuditPage, DecisionLog, DecisionLogError};
 use pactum_core::outcome::ProposalResult;
-use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::wait::within;
+use pactum_test_kit::{Psql as _, Sql as _, postgres};
 use tokio::task::JoinSet;
 
-use crate::decision_log_postgres::fixture::{Fixture, LIMIT, execute, open, server};
+use crate::decision_log_postgres::fixture::{Fixture, LIMIT, open, server};
 
 /// Writers at once.
 const ADDERS: u64 = 8;
@@ -63,7 +64,7 @@ async fn an_adder_that_dies_leaves_neither_a_gap_nor_a_lock() {
     let hold = "BEGIN; SELECT pg_advisory_xact_lock('pactum.audit'::regclass::oid::int8); \
                 INSERT INTO pactum.audit SELECT 2, at, kind, begun, who, origin, act, target, reason, plan, \
                 state_before, state_after, result, incarnation, hash, hash FROM pactum.audit";
-    execute(&mut dying, hold).await;
+    dying.run(hold).await;
     let log = Arc::clone(&fixture.log);
     let waiting = tokio::spawn(async move { add(&log, "2").await });
     fixture.until_waiting(1).await;
@@ -77,9 +78,7 @@ async fn an_adder_that_dies_leaves_neither_a_gap_nor_a_lock() {
 }
 
 async fn refusal(fixture: &Fixture, sql: &'static str) -> String {
-    let mut meddler = fixture.connection().await;
-    let refused = sqlx::raw_sql(sql).execute(&mut meddler).await;
-    refused.map(|done| panic!("{sql}: {done:?}")).unwrap_err().to_string()
+    fixture.connection().await.try_run(sql).await.expect_err(sql).to_string()
 }
 
 #[tokio::test]
@@ -116,9 +115,8 @@ async fn entries_are_neither_changed_nor_taken_out_nor_put_in_out_of_order() {
     }
     assert_eq!(all(&fixture.log).await, before);
     // The table's owner can change entries all the same, but the hash chain shows it.
-    let mut owner = fixture.connection().await;
-    execute(&mut owner, "ALTER TABLE pactum.audit DISABLE TRIGGER ALL").await;
-    execute(&mut owner, "UPDATE pactum.audit SET reason = 'another' WHERE number = 2").await;
+    let mut owner = fixture.session_after("ALTER TABLE pactum.audit DISABLE TRIGGER ALL").await;
+    owner.run("UPDATE pactum.audit SET reason = 'another' WHERE number = 2").await;
     let changed = all(&fixture.log).await;
     assert_eq!(verify(changed.iter(), None).unwrap_err().number, 2);
 }
@@ -142,8 +140,7 @@ async fn what_is_no_entry_is_refused_by_the_table_too() {
              reason, state_before, state_after, result) \
              SELECT 2, at, {columns}, '', '', '', '', '', '' FROM pactum.audit"
         );
-        let mut meddler = fixture.connection().await;
-        let refused = sqlx::raw_sql(sqlx::AssertSqlSafe(sql)).execute(&mut meddler).await.unwrap_err();
+        let refused = fixture.connection().await.try_run(&sql).await.unwrap_err();
         let named = refused.as_database_error().and_then(sqlx::error::DatabaseError::constraint);
         assert_eq!(named, Some(constraint), "{refused}");
     }
@@ -160,7 +157,7 @@ async fn a_role_that_may_not_change_the_audit_adds_to_it_all_the_same() {
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA pactum TO adding_{name};
          REVOKE UPDATE, DELETE ON pactum.audit FROM adding_{name}"
     );
-    server().psql(name, &sql).unwrap();
+    server().sql(name, &sql);
     let url = format!("postgres://adding_{name}:adding@127.0.0.1:{}/{name}", server().port());
     let serving = PostgresLog::open(PostgresLogOptions::from_url(&url).unwrap()).await.unwrap();
     let own = serving.start_incarnation("here").await.unwrap();
@@ -180,7 +177,7 @@ async fn a_role_that_may_not_change_the_audit_adds_to_it_all_the_same() {
 /// An acknowledged entry is on disk, not only in the server's memory.
 #[tokio::test]
 async fn an_entry_that_was_answered_survives_the_death_of_its_server() {
-    let server = PostgresServer::start().unwrap();
+    let server = postgres::own(&[]);
     server.set("wal_writer_delay", "10s").unwrap();
     let url = server.create_database("log").unwrap();
     let log = open(&url).await;
@@ -190,21 +187,11 @@ async fn an_entry_that_was_answered_survives_the_death_of_its_server() {
         server.kill().unwrap();
         server.restart().unwrap();
         // Connections that broke with the server are noticed when they are used.
-        let reading = async {
-            loop {
-                match log.audit(AuditPage::After(0), 10).await {
-                    Ok(found) => return found,
-                    Err(_) => tokio::task::yield_now().await,
-                }
-            }
-        };
-        assert_eq!(tokio::time::timeout(LIMIT, reading).await.unwrap(), added);
-        let ready = async {
-            while log.doubted_of(&[]).await.is_err() {
-                tokio::task::yield_now().await;
-            }
-        };
-        tokio::time::timeout(LIMIT, ready).await.unwrap();
+        assert_eq!(
+            within(LIMIT, "the audit", async || log.audit(AuditPage::After(0), 10).await).await,
+            added
+        );
+        within(LIMIT, "a new connection", async || log.doubted_of(&[]).await).await;
     }
     assert_eq!(verify(added.iter(), None), Ok(()));
 }

@@ -6,18 +6,10 @@ use pactum_coordinator::decision_log::contract::{abort, commit, gid};
 use pactum_coordinator::decision_log::{DecisionLog as _, LogEventKind, Release};
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::{LookUpResult, ProposalResult};
-use pactum_postgres_server::{PostgresServer, Restored};
+use pactum_postgres_server::Restored;
+use pactum_test_kit::{Psql as _, Sql as _};
 
-use crate::decision_log_postgres::fixture::{
-    Fixture, HOLD_GID_1, beat, execute, look_up, open, results, write,
-};
-
-async fn of_its_own() -> (PostgresServer, Fixture) {
-    let server = PostgresServer::start().unwrap();
-    let url = server.create_database("log").unwrap();
-    let fixture = Fixture { log: Arc::new(open(&url).await), url };
-    (server, fixture)
-}
+use crate::decision_log_postgres::fixture::{Fixture, HOLD_GID_1, beat, look_up, open, results, write};
 
 async fn doubted(fixture: &Fixture) -> Vec<Incarnation> {
     fixture.log.doubts().await.unwrap().into_iter().map(|doubted| doubted.incarnation).collect()
@@ -26,7 +18,7 @@ async fn doubted(fixture: &Fixture) -> Vec<Incarnation> {
 /// Only a coordinator that knew a later position can notice it, and it does not vouch for what is missing.
 #[tokio::test]
 async fn b5_a_copy_on_the_same_timeline_is_noticed_by_its_position() {
-    let (server, fixture) = of_its_own().await;
+    let (server, fixture) = Fixture::on_own_server(&[]).await;
     let (own, mut writer) = fixture.started().await;
     assert_eq!(writer.write(own, &[commit(own, gid(1), 1)]).await, [ProposalResult::Won]);
     let copy = server.copy().unwrap();
@@ -56,7 +48,7 @@ async fn b5_a_copy_on_the_same_timeline_is_noticed_by_its_position() {
 
 #[tokio::test]
 async fn b18_a_restart_or_a_new_address_alone_is_no_copy() {
-    let (server, fixture) = of_its_own().await;
+    let (server, fixture) = Fixture::on_own_server(&[]).await;
     let switches = async |url: &str| open(url).await.status().await.unwrap().switches;
     let by_name = fixture.url.replace("127.0.0.1", "localhost");
     assert_ne!(by_name, fixture.url);
@@ -74,7 +66,7 @@ async fn b18_a_restart_or_a_new_address_alone_is_no_copy() {
 
 #[tokio::test]
 async fn b5_a_restore_is_noticed_by_its_timeline_once_whoever_comes_first() {
-    let (server, fixture) = of_its_own().await;
+    let (server, fixture) = Fixture::on_own_server(&[]).await;
     let (ended, mut writer) = fixture.started().await;
     writer.write(ended, &[commit(ended, gid(1), 1)]).await;
     fixture.log.end_incarnation(ended).await.unwrap();
@@ -100,7 +92,7 @@ async fn b5_a_restore_is_noticed_by_its_timeline_once_whoever_comes_first() {
 
 #[tokio::test]
 async fn b5_who_finds_all_that_was_acknowledged_vouches_for_itself() {
-    let (server, fixture) = of_its_own().await;
+    let (server, fixture) = Fixture::on_own_server(&[]).await;
     let (own, mut writer) = fixture.started().await;
     for n in 1..=3 {
         assert_eq!(writer.write(own, &[commit(own, gid(n), n)]).await, [ProposalResult::Won]);
@@ -123,19 +115,17 @@ async fn b5_who_finds_all_that_was_acknowledged_vouches_for_itself() {
 
 #[tokio::test]
 async fn h8_putting_an_owner_in_doubt_waits_for_the_closings_that_saw_it_without() {
-    let fixture = Fixture::new().await;
-    let (owner, _) = fixture.started().await;
+    let (fixture, owner, _) = Fixture::running().await;
     let (own, writer) = fixture.started().await;
     // As another process. If the writer's own learnt of the doubt first, it would count the answer as lost.
     let log = open(&fixture.url).await;
-    let mut stranger = fixture.connection().await;
-    execute(&mut stranger, HOLD_GID_1).await;
+    let mut stranger = fixture.session_after(HOLD_GID_1).await;
     let closing = write(writer, own, vec![abort(owner, gid(1))]);
     fixture.until_waiting(1).await;
     let doubting = tokio::spawn(async move { log.doubt_all("as a test wants").await });
     fixture.until_waiting(2).await;
     assert!(!doubting.is_finished());
-    execute(&mut stranger, "ROLLBACK").await;
+    stranger.run("ROLLBACK").await;
     assert_eq!(results(closing).await, [ProposalResult::Won]);
     doubting.await.unwrap().unwrap();
     assert!(matches!(look_up(&fixture.log, &[gid(1)]).await[..], [LookUpResult::Stands(_)]));
@@ -148,21 +138,16 @@ async fn h8_a_closing_that_waited_for_a_doubt_writes_nothing() {
         "BEGIN; UPDATE pactum.log_state SET switches = 1, absent_doubted = true",
     ];
     for (doubt, is_absent) in doubts.into_iter().zip([false, true]) {
-        let fixture = Fixture::new().await;
-        let (own, writer) = fixture.started().await;
+        let (fixture, own, writer) = Fixture::running().await;
         let absent = Incarnation::from_uuid(uuid::Uuid::from_u128(0xdead));
         let owner = if is_absent { absent } else { own };
         // With only a row lock: checking the locked row again must be enough.
-        let mut operator = fixture.connection().await;
-        execute(&mut operator, doubt).await;
+        let mut operator = fixture.session_after(doubt).await;
         let closing = write(writer, own, vec![abort(owner, gid(1))]);
         fixture.until_waiting(1).await;
-        execute(&mut operator, "COMMIT").await;
+        operator.run("COMMIT").await;
         assert_eq!(results(closing).await, [ProposalResult::Doubted], "absent: {is_absent}");
-        let rows: i64 = sqlx::query_scalar("SELECT count(*) FROM pactum.decisions")
-            .fetch_one(&mut operator)
-            .await
-            .unwrap();
+        let rows: i64 = operator.value("SELECT count(*) FROM pactum.decisions").await;
         assert_eq!(rows, 0);
     }
 }
@@ -170,8 +155,7 @@ async fn h8_a_closing_that_waited_for_a_doubt_writes_nothing() {
 /// A commit that was acknowledged before the adoption is still there afterwards, although both ran at once.
 #[tokio::test]
 async fn h8_no_commit_is_acknowledged_past_a_doubt_and_none_before_it_is_missing() {
-    let fixture = Fixture::new().await;
-    let (own, mut writer) = fixture.started().await;
+    let (fixture, own, mut writer) = Fixture::running().await;
     let committing = tokio::spawn(async move {
         for n in 1.. {
             match &writer.write(own, &[commit(own, gid(n), n)]).await[..] {
@@ -197,7 +181,7 @@ async fn h8_no_commit_is_acknowledged_past_a_doubt_and_none_before_it_is_missing
 /// The server and its timeline are the same, and its position is later than before. Only the tables are new.
 #[tokio::test]
 async fn a_log_restored_from_a_dump_is_in_doubt_for_the_living_and_for_whoever_comes() {
-    let (server, fixture) = of_its_own().await;
+    let (server, fixture) = Fixture::on_own_server(&[]).await;
     let (dead, mut writer) = fixture.started().await;
     assert_eq!(writer.write(dead, &[commit(dead, gid(1), 1)]).await, [ProposalResult::Won]);
     let directory = tempfile::TempDir::new().unwrap();
@@ -210,7 +194,7 @@ async fn a_log_restored_from_a_dump_is_in_doubt_for_the_living_and_for_whoever_c
     run("pg_dump", &["--schema=pactum"]);
     assert_eq!(writer.write(dead, &[commit(dead, gid(2), 2)]).await, [ProposalResult::Won]);
     let (living, _) = fixture.started().await;
-    server.psql("log", "DROP SCHEMA pactum CASCADE").unwrap();
+    server.sql("log", "DROP SCHEMA pactum CASCADE");
     run("psql", &["--quiet", "--set=ON_ERROR_STOP=1"]);
     // No other coordinator has connected yet, so this one notices at a heartbeat.
     assert!(!beat(&fixture.log, living).await.live);
@@ -226,7 +210,7 @@ async fn a_log_restored_from_a_dump_is_in_doubt_for_the_living_and_for_whoever_c
 /// A copy of the server's files, started directly: server, timeline and tables are all the same.
 #[tokio::test]
 async fn a_commit_that_a_participant_was_told_of_and_the_log_lacks_puts_it_in_doubt_once() {
-    let (server, fixture) = of_its_own().await;
+    let (server, fixture) = Fixture::on_own_server(&[]).await;
     let (dead, mut writer) = fixture.started().await;
     assert_eq!(writer.write(dead, &[commit(dead, gid(1), 1)]).await, [ProposalResult::Won]);
     let copy = server.copy().unwrap();
@@ -259,7 +243,7 @@ async fn a_commit_that_a_participant_was_told_of_and_the_log_lacks_puts_it_in_do
 /// Two banks. One was told to commit, and the other one inquires first.
 #[tokio::test]
 async fn a_commit_that_was_lost_and_closed_with_abort_since_is_missed_too() {
-    let (server, fixture) = of_its_own().await;
+    let (server, fixture) = Fixture::on_own_server(&[]).await;
     let (dead, mut writer) = fixture.started().await;
     let copy = server.copy().unwrap();
     let lost = commit(dead, gid(1), 1);

@@ -8,6 +8,8 @@ use pactum_coordinator::decision_log::{DecisionLog as _, DecisionLogError};
 use pactum_core::id::Gid;
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::within;
 
 use crate::decision_log_postgres::fixture::{Fixture, LIMIT, beat, look_up};
 
@@ -24,7 +26,7 @@ fn options(servers: &[&PostgresServer]) -> PostgresLogOptions {
 
 #[tokio::test]
 async fn b4_a_failover_to_a_synchronous_standby_loses_no_decision_and_leaves_nothing_in_doubt() {
-    let primary = PostgresServer::start().unwrap();
+    let primary = postgres::own(&[]);
     primary.create_database("log").unwrap();
     let standby = primary.standby("s1").unwrap();
     primary.wait_for_standbys(&["s1"]).unwrap();
@@ -68,7 +70,7 @@ async fn b4_a_failover_to_a_synchronous_standby_loses_no_decision_and_leaves_not
 
 #[tokio::test]
 async fn b4_a_failover_that_loses_decisions_is_noticed_and_nobody_is_told_a_guess() {
-    let primary = PostgresServer::start().unwrap();
+    let primary = postgres::own(&[]);
     primary.create_database("log").unwrap();
     let log = Arc::new(PostgresLog::open(options(&[&primary])).await.unwrap());
     drop(log);
@@ -79,10 +81,7 @@ async fn b4_a_failover_that_loses_decisions_is_noticed_and_nobody_is_told_a_gues
     assert_eq!(writer.write(own, &[commit(own, gid(1), 1)]).await, [ProposalResult::Won]);
     // The position of all that has been written so far.
     let position = primary.wal_position().unwrap();
-    let until = std::time::Instant::now() + LIMIT;
-    while standby.wal_position().unwrap() < position {
-        assert!(std::time::Instant::now() < until, "the standby does not catch up");
-    }
+    within(LIMIT, "the standby", async || standby.wal_position().unwrap() >= position).await;
     standby.detach().unwrap();
     assert_eq!(writer.write(own, &[commit(own, gid(2), 2)]).await, [ProposalResult::Won]);
     primary.kill().unwrap();
@@ -99,7 +98,7 @@ async fn b4_a_failover_that_loses_decisions_is_noticed_and_nobody_is_told_a_gues
 
 #[tokio::test]
 async fn fewer_standbys_than_asked_for_are_refused_at_once_and_noticed_later() {
-    let server = PostgresServer::start().unwrap();
+    let server = postgres::own(&[]);
     let url = server.create_database("log").unwrap();
     let asked = || PostgresLogOptions::from_url(&url).unwrap().with_answer_limit(LIMIT).with_standbys_min(1);
     let refused = PostgresLog::open(asked()).await.unwrap_err();

@@ -7,8 +7,9 @@ use pactum_coordinator::decision_log::contract::{abort, commit, gid};
 use pactum_coordinator::decision_log::{DecisionLog as _, DecisionWriter, Proposal};
 use pactum_core::id::{Gid, Incarnation};
 use pactum_core::outcome::ProposalResult;
+use pactum_test_kit::Sql as _;
 
-use crate::decision_log_postgres::fixture::{Fixture, HOLD_GID_1, LIMIT, execute, lost, results, write};
+use crate::decision_log_postgres::fixture::{Fixture, HOLD_GID_1, LIMIT, lost, results, write};
 
 #[tokio::test]
 async fn h8_ending_an_incarnation_waits_for_a_batch_that_saw_it_live() {
@@ -21,18 +22,16 @@ async fn h8_ending_an_incarnation_waits_for_a_lone_commit_that_saw_it_live() {
 }
 
 async fn ending_waits_for_commits(count: usize) {
-    let fixture = Fixture::new().await;
-    let (own, writer) = fixture.started().await;
+    let (fixture, own, writer) = Fixture::running().await;
     // Another session's uncommitted row for gid 1 blocks the batch after it has locked the fence.
-    let mut stranger = fixture.connection().await;
-    execute(&mut stranger, HOLD_GID_1).await;
+    let mut stranger = fixture.session_after(HOLD_GID_1).await;
     let writing = write(writer, own, commits(own, count));
     fixture.until_waiting(1).await;
     let log = Arc::clone(&fixture.log);
     let ending = tokio::spawn(async move { log.end_incarnation(own).await });
     fixture.until_waiting(2).await;
     assert!(!ending.is_finished());
-    execute(&mut stranger, "ROLLBACK").await;
+    stranger.run("ROLLBACK").await;
     assert_eq!(results(writing).await, vec![ProposalResult::Won; count]);
     ending.await.unwrap().unwrap();
     // After the incarnation was ended, all earlier writes are visible.
@@ -83,33 +82,26 @@ async fn after_a_wait_for(
     expected: &[ProposalResult],
     written: &[Gid],
 ) {
-    let fixture = Fixture::new().await;
-    let (own, writer) = fixture.started().await;
-    let mut stranger = fixture.connection().await;
-    execute(&mut stranger, change).await;
+    let (fixture, own, writer) = Fixture::running().await;
+    let mut stranger = fixture.session_after(change).await;
     let writing = write(writer, own, batch(own));
     fixture.until_waiting(1).await;
-    execute(&mut stranger, "COMMIT").await;
+    stranger.run("COMMIT").await;
     assert_eq!(results(writing).await, expected);
-    let rows: Vec<uuid::Uuid> = sqlx::query_scalar("SELECT gid FROM pactum.decisions ORDER BY gid")
-        .fetch_all(&mut stranger)
-        .await
-        .unwrap();
+    let rows: Vec<uuid::Uuid> = stranger.column("SELECT gid FROM pactum.decisions ORDER BY gid").await;
     assert_eq!(rows.into_iter().map(Gid::from_uuid).collect::<Vec<_>>(), written);
 }
 
 #[tokio::test]
 async fn h1_raising_the_floor_waits_for_a_batch_that_tested_the_old_one() {
-    let fixture = Fixture::new().await;
-    let (own, writer) = fixture.started().await;
-    let mut stranger = fixture.connection().await;
-    execute(&mut stranger, HOLD_GID_1).await;
+    let (fixture, own, writer) = Fixture::running().await;
+    let mut stranger = fixture.session_after(HOLD_GID_1).await;
     let writing = write(writer, own, vec![commit(own, gid(1), 1)]);
     fixture.until_waiting(1).await;
     let log = Arc::clone(&fixture.log);
     let raising = tokio::spawn(async move { log.raise_floor(gid(9)).await });
     fixture.until_waiting(2).await;
-    execute(&mut stranger, "ROLLBACK").await;
+    stranger.run("ROLLBACK").await;
     assert_eq!(results(writing).await, [ProposalResult::Won]);
     assert_eq!(raising.await.unwrap().unwrap(), Gid::NIL, "the commit that it waited for is unfinished");
 }
@@ -125,13 +117,11 @@ async fn h8_what_a_lone_commit_waited_for_is_read_by_a_second_statement() {
 }
 
 async fn what_was_waited_for_is_read(count: usize) {
-    let fixture = Fixture::new().await;
-    let (own, writer) = fixture.started().await;
-    let mut stranger = fixture.connection().await;
-    execute(&mut stranger, HOLD_GID_1).await;
+    let (fixture, own, writer) = Fixture::running().await;
+    let mut stranger = fixture.session_after(HOLD_GID_1).await;
     let writing = write(writer, own, commits(own, count));
     fixture.until_waiting(1).await;
-    execute(&mut stranger, "COMMIT").await;
+    stranger.run("COMMIT").await;
     let results = results(writing).await;
     assert!(
         matches!(&results[..], [ProposalResult::Lost(record), ..]
@@ -143,10 +133,8 @@ async fn what_was_waited_for_is_read(count: usize) {
 
 #[tokio::test]
 async fn h8_heartbeats_and_finish_marks_do_not_wait_for_batches() {
-    let fixture = Fixture::new().await;
-    let (own, writer) = fixture.started().await;
-    let mut stranger = fixture.connection().await;
-    execute(&mut stranger, HOLD_GID_1).await;
+    let (fixture, own, writer) = Fixture::running().await;
+    let mut stranger = fixture.session_after(HOLD_GID_1).await;
     let writing = write(writer, own, vec![commit(own, gid(1), 1)]);
     fixture.until_waiting(1).await;
     let lazy = async {
@@ -157,14 +145,13 @@ async fn h8_heartbeats_and_finish_marks_do_not_wait_for_batches() {
     };
     tokio::time::timeout(LIMIT, lazy).await.unwrap();
     assert!(!writing.is_finished(), "the batch was held all the time");
-    execute(&mut stranger, "ROLLBACK").await;
+    stranger.run("ROLLBACK").await;
     assert_eq!(results(writing).await, [ProposalResult::Won]);
 }
 
 #[tokio::test]
 async fn h8_opposed_batches_of_two_writers_never_deadlock() {
-    let fixture = Fixture::new().await;
-    let (own, one) = fixture.started().await;
+    let (fixture, own, one) = Fixture::running().await;
     let (other, two) = fixture.started().await;
     let mut writers = (one, two);
     for round in 0..40_u64 {
@@ -186,8 +173,7 @@ async fn h8_opposed_batches_of_two_writers_never_deadlock() {
 
 #[tokio::test]
 async fn an_incarnation_is_ended_and_the_floor_raised_while_two_lanes_never_pause() {
-    let fixture = Fixture::new().await;
-    let (own, one) = fixture.started().await;
+    let (fixture, own, one) = Fixture::running().await;
     let two = fixture.log.open_writer().await.unwrap();
     let lane = |mut writer: Box<dyn DecisionWriter>, from: u64| {
         tokio::spawn(async move {

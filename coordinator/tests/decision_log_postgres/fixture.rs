@@ -1,7 +1,6 @@
 //! One server for most tests, a database for each test, and helpers to inspect it.
 
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions, migrate};
@@ -9,23 +8,18 @@ use pactum_coordinator::decision_log::{DecisionLog, DecisionWriter, LogView, Pro
 use pactum_core::id::{Gid, Incarnation};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 use pactum_postgres_server::PostgresServer;
-use sqlx::{Connection as _, PgConnection};
+use pactum_test_kit::wait::within;
+use pactum_test_kit::{Sql as _, postgres};
+use sqlx::PgConnection;
 use tokio::sync::OnceCell;
+
+pub(crate) use pactum_test_kit::postgres::shared as server;
 
 /// Longer than any test needs, so reaching it is a failure.
 pub(crate) const LIMIT: Duration = Duration::from_mins(1);
 
-/// The pause before a question is asked again.
-pub(crate) const PAUSE: Duration = Duration::from_millis(5);
-
-/// The server for all tests that do not stop or change theirs.
-pub(crate) fn server() -> &'static PostgresServer {
-    static SERVER: OnceLock<PostgresServer> = OnceLock::new();
-    SERVER.get_or_init(|| PostgresServer::start().unwrap())
-}
-
 pub(crate) fn new_database() -> String {
-    copy_of("template1")
+    postgres::database(server(), "log")
 }
 
 /// A database that has the tables already. A copy costs less than the migrations.
@@ -35,13 +29,7 @@ async fn migrated_database() -> String {
         migrate(&server().create_database("migrated").unwrap()).await.unwrap();
     };
     TEMPLATE.get_or_init(make).await;
-    copy_of("migrated")
-}
-
-fn copy_of(template: &str) -> String {
-    static NAMES: AtomicU32 = AtomicU32::new(0);
-    let name = format!("log_{}", NAMES.fetch_add(1, Ordering::Relaxed));
-    server().copy_database(template, &name).unwrap()
+    server().copy_database("migrated", &postgres::unique_name("log")).unwrap()
 }
 
 /// Tests hold locks while they take further steps. With the usual limit, a statement waits less than two seconds for one.
@@ -56,9 +44,18 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) async fn new() -> Self {
-        let url = migrated_database().await;
-        let log = Arc::new(open(&url).await);
-        Self { url, log }
+        Self::at(migrated_database().await).await
+    }
+
+    /// A log on a server of its own, which has these settings.
+    pub(crate) async fn on_own_server(settings: &[(&str, &str)]) -> (PostgresServer, Self) {
+        let server = postgres::own(settings);
+        let url = server.create_database("log").unwrap();
+        (server, Self::at(url).await)
+    }
+
+    pub(crate) async fn at(url: String) -> Self {
+        Self { log: Arc::new(open(&url).await), url }
     }
 
     pub(crate) fn log(&self) -> Arc<dyn DecisionLog> {
@@ -70,13 +67,27 @@ impl Fixture {
         (incarnation, self.log.open_writer().await.unwrap())
     }
 
+    /// A new log, with the incarnation and the writer of a coordinator on it.
+    pub(crate) async fn running() -> (Self, Incarnation, Box<dyn DecisionWriter>) {
+        let fixture = Self::new().await;
+        let (own, writer) = fixture.started().await;
+        (fixture, own, writer)
+    }
+
     pub(crate) async fn connection(&self) -> PgConnection {
-        PgConnection::connect(&self.url).await.unwrap()
+        postgres::connect(&self.url).await
+    }
+
+    /// Opens another session, and runs statements there. Their transaction and their locks stay with the session.
+    pub(crate) async fn session_after(&self, sql: &str) -> PgConnection {
+        let mut session = self.connection().await;
+        session.run(sql).await;
+        session
     }
 
     /// Waits until this many of the log's connections to this database wait for a lock.
     pub(crate) async fn until_waiting(&self, count: i64) {
-        self.until("wait_event_type = 'Lock'", count).await;
+        self.until(postgres::WAITS_FOR_LOCK, count).await;
     }
 
     pub(crate) async fn until(&self, condition: &str, count: i64) {
@@ -85,39 +96,22 @@ impl Fixture {
              AND application_name = 'pactum log' AND {condition}"
         );
         let mut watcher = self.connection().await;
-        let reached = async {
-            while sqlx::query_scalar::<_, i64>(sqlx::AssertSqlSafe(sql.clone()))
-                .fetch_one(&mut watcher)
-                .await
-                .unwrap()
-                < count
-            {
-                tokio::time::sleep(PAUSE).await;
-            }
-        };
-        tokio::time::timeout(LIMIT, reached).await.unwrap();
+        within(LIMIT, condition, async || watcher.value::<i64>(&sql).await >= count).await;
     }
 }
 
-pub(crate) async fn execute(connection: &mut PgConnection, sql: &'static str) {
-    sqlx::raw_sql(sql).execute(connection).await.unwrap();
-}
+/// A task that returns its writer, and the results of its batch.
+type Writing = tokio::task::JoinHandle<(Box<dyn DecisionWriter>, Vec<ProposalResult>)>;
 
 /// Writes in a separate task, as a lane does.
-pub(crate) fn write(
-    mut writer: Box<dyn DecisionWriter>,
-    by: Incarnation,
-    batch: Vec<Proposal>,
-) -> tokio::task::JoinHandle<(Box<dyn DecisionWriter>, Vec<ProposalResult>)> {
+pub(crate) fn write(mut writer: Box<dyn DecisionWriter>, by: Incarnation, batch: Vec<Proposal>) -> Writing {
     tokio::spawn(async move {
         let results = writer.write(by, &batch).await;
         (writer, results)
     })
 }
 
-pub(crate) async fn results(
-    task: tokio::task::JoinHandle<(Box<dyn DecisionWriter>, Vec<ProposalResult>)>,
-) -> Vec<ProposalResult> {
+pub(crate) async fn results(task: Writing) -> Vec<ProposalResult> {
     tokio::time::timeout(LIMIT, task).await.unwrap().unwrap().1
 }
 
@@ -132,26 +126,10 @@ pub(crate) const HOLD_GID_1: &str = "BEGIN; INSERT INTO pactum.decisions (gid, i
 
 /// Sends heartbeats until the log answers. Connections that broke in a restart are found one by one.
 pub(crate) async fn beat(log: &PostgresLog, own: Incarnation) -> LogView {
-    let beating = async {
-        loop {
-            match log.heartbeat(own).await {
-                Ok(view) => return view,
-                Err(_) => tokio::time::sleep(PAUSE).await,
-            }
-        }
-    };
-    tokio::time::timeout(LIMIT, beating).await.unwrap()
+    within(LIMIT, "a heartbeat", async || log.heartbeat(own).await).await
 }
 
 /// Repeats a look-up until the log answers.
 pub(crate) async fn look_up(log: &PostgresLog, gids: &[Gid]) -> Vec<LookUpResult> {
-    let looking = async {
-        loop {
-            match log.look_up(gids).await {
-                Ok(found) => return found,
-                Err(_) => tokio::time::sleep(PAUSE).await,
-            }
-        }
-    };
-    tokio::time::timeout(LIMIT, looking).await.unwrap()
+    within(LIMIT, "a look-up", async || log.look_up(gids).await).await
 }

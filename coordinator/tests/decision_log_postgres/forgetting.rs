@@ -1,15 +1,14 @@
 //! Forgetting (law 7; B8, H1): as the floor rises, the log holds no more than its retention.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_coordinator::decision_log::contract::{abort, branch, commit, gid};
 use pactum_coordinator::decision_log::{DecisionLog as _, FinishUpdate, UndecidedRecord};
 use pactum_core::id::TransactionId;
 use pactum_core::outcome::{Details, LookUpResult, ProposalResult};
-use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::Sql as _;
 
-use crate::decision_log_postgres::fixture::{Fixture, beat, execute, look_up, open};
+use crate::decision_log_postgres::fixture::{Fixture, beat, look_up};
 
 /// Commits in a batch, and the number of batches.
 const BATCH: u64 = 500;
@@ -17,8 +16,7 @@ const BATCHES: u64 = 40;
 
 #[tokio::test]
 async fn b8_the_log_stays_flat_while_twenty_thousand_commits_pass_and_the_floor_moves() {
-    let fixture = Fixture::new().await;
-    let (own, mut writer) = fixture.started().await;
+    let (fixture, own, mut writer) = Fixture::running().await;
     let mut watcher = fixture.connection().await;
     let (mut most, mut deleted) = (0, 0);
     for batch in 0..BATCHES {
@@ -48,7 +46,7 @@ async fn b8_the_log_stays_flat_while_twenty_thousand_commits_pass_and_the_floor_
         }
         let sql = "SELECT (SELECT count(*) FROM pactum.decisions) + (SELECT count(*) FROM pactum.stragglers) \
                    + (SELECT count(*) FROM pactum.undecided)";
-        let rows: i64 = sqlx::query_scalar(sql).fetch_one(&mut watcher).await.unwrap();
+        let rows: i64 = watcher.value(sql).await;
         most = most.max(rows);
         // B8: a late inquiry is answered *forgotten*, never abort, and writes nothing (H1).
         let late = [abort(own, gid(2)), commit(own, gid(2), 2)];
@@ -61,8 +59,7 @@ async fn b8_the_log_stays_flat_while_twenty_thousand_commits_pass_and_the_floor_
 
 #[tokio::test]
 async fn a_straggler_without_a_record_is_not_recovered_for_ever() {
-    let fixture = Fixture::new().await;
-    let (dead, _) = fixture.started().await;
+    let (fixture, dead, _) = Fixture::running().await;
     fixture.log.end_incarnation(dead).await.unwrap();
     let nothing = TransactionId { incarnation: dead, gid: gid(1) };
     let update = FinishUpdate { add_stragglers: vec![nothing], ..FinishUpdate::default() };
@@ -79,8 +76,7 @@ async fn a_straggler_without_a_record_is_not_recovered_for_ever() {
 
 #[tokio::test]
 async fn prepare_records_of_the_long_dead_are_dropped_and_those_of_others_kept() {
-    let fixture = Fixture::new().await;
-    let (dead, _) = fixture.started().await;
+    let (fixture, dead, _) = Fixture::running().await;
     let (unrecovered, _) = fixture.started().await;
     let (own, _) = fixture.started().await;
     let record = |owner, n: u64, age| UndecidedRecord {
@@ -98,21 +94,19 @@ async fn prepare_records_of_the_long_dead_are_dropped_and_those_of_others_kept()
     fixture.log.mark_recovered(dead).await.unwrap();
     let mut watcher = fixture.connection().await;
     let sql = "SELECT gid FROM pactum.undecided ORDER BY gid";
-    let left: Vec<uuid::Uuid> = sqlx::query_scalar(sql).fetch_all(&mut watcher).await.unwrap();
+    let left: Vec<uuid::Uuid> = watcher.column(sql).await;
     assert_eq!(left, [2, 3, 4].map(|n| *gid(n).as_uuid()));
     // The row of an unknown owner is deleted as well.
-    execute(&mut watcher, "UPDATE pactum.undecided SET incarnation = gen_random_uuid()").await;
+    watcher.run("UPDATE pactum.undecided SET incarnation = gen_random_uuid()").await;
     fixture.log.delete_below_floor(10).await.unwrap();
-    let left: Vec<uuid::Uuid> = sqlx::query_scalar(sql).fetch_all(&mut watcher).await.unwrap();
+    let left: Vec<uuid::Uuid> = watcher.column(sql).await;
     assert_eq!(left, [*gid(2).as_uuid()], "young ones are kept for people to see");
 }
 
 #[tokio::test]
 async fn what_a_recovery_listed_outlives_a_crash_of_the_server_before_its_mark() {
     // Lazy writes do not reach the disk by themselves.
-    let server = PostgresServer::start_with(&[("wal_writer_delay", "10s")]).unwrap();
-    let url = server.create_database("log").unwrap();
-    let fixture = Fixture { log: Arc::new(open(&url).await), url };
+    let (server, fixture) = Fixture::on_own_server(&[("wal_writer_delay", "10s")]).await;
     let (own, mut writer) = fixture.started().await;
     let proposals = [commit(own, gid(1), 1), commit(own, gid(2), 2)];
     assert_eq!(writer.write(own, &proposals).await, [ProposalResult::Won, ProposalResult::Won]);
@@ -139,8 +133,7 @@ async fn what_a_recovery_listed_outlives_a_crash_of_the_server_before_its_mark()
 #[tokio::test]
 async fn a_floor_in_the_future_is_set_right_by_the_statement_of_the_manual() {
     const MANUAL: &str = include_str!("../../../docs/operations.md");
-    let fixture = Fixture::new().await;
-    let (own, _writer) = fixture.started().await;
+    let (fixture, own, _writer) = Fixture::running().await;
     let mut connection = fixture.connection().await;
     let last = "UPDATE pactum.log_state SET floor = 'ffffffff-ffff-ffff-ffff-ffffffffffff'";
     sqlx::query(last).execute(&mut connection).await.unwrap();

@@ -1,6 +1,5 @@
 //! The cost of a log, and what it survives while it runs.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_coordinator::decision_log::contract::{abort, branch, commit, gid};
@@ -10,18 +9,19 @@ use pactum_coordinator::decision_log::{
 };
 use pactum_core::id::Gid;
 use pactum_core::outcome::{Details, HeuristicOutcome, LookUpResult, ProposalResult};
-use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::postgres::own as own_server;
+use pactum_test_kit::wait::within;
+use pactum_test_kit::{Psql as _, Sql as _};
 use pactum_timers::log::MIGRATION_PAUSE;
 use sqlx::{Connection as _, PgConnection};
 
-use crate::decision_log_postgres::fixture::{Fixture, LIMIT, PAUSE, execute, open};
+use crate::decision_log_postgres::fixture::{Fixture, LIMIT, open};
 
 #[tokio::test]
 async fn a_cancelled_call_leaves_no_transaction_behind_for_the_next_one() {
     // A bug in sqlx's pool: it reuses a connection after a cancelled begin. The next write is then answered Ok, but is
     // invisible to all others.
-    let fixture = Fixture::new().await;
-    let (own, _) = fixture.started().await;
+    let (fixture, own, _) = Fixture::running().await;
     let record = |n: u64| UndecidedRecord {
         id: abort(own, gid(n)).record.id,
         branches: vec![branch(1)],
@@ -55,14 +55,14 @@ async fn a_cancelled_call_leaves_no_transaction_behind_for_the_next_one() {
 
 #[tokio::test]
 async fn a_writer_shares_the_last_connection_while_the_server_accepts_no_other() {
-    let server = PostgresServer::start().unwrap();
+    let server = own_server(&[]);
     let url = server.create_database("log").unwrap();
     let own = open(&url).await.start_incarnation("here").await.unwrap();
     let log = open(&url).await;
     let mut writer = log.open_writer().await.unwrap();
     writer.check().await.unwrap();
     assert_eq!(writer.write(own, &[commit(own, gid(1), 1)]).await, [ProposalResult::Won]);
-    server.psql("postgres", "ALTER DATABASE log ALLOW_CONNECTIONS false").unwrap();
+    server.sql("postgres", "ALTER DATABASE log ALLOW_CONNECTIONS false");
     let asked = [gid(1)];
     for found in futures::future::join_all((0..4).map(|_| log.look_up(&asked))).await {
         found.unwrap();
@@ -79,9 +79,7 @@ async fn a_writer_shares_the_last_connection_while_the_server_accepts_no_other()
 async fn one_force_serves_a_batch_and_an_abort_costs_one_only_if_it_is_written() {
     // The server's WAL writer also forces lazy writes from time to time. These settings prevent that.
     let settings = [("autovacuum", "off"), ("checkpoint_timeout", "1h"), ("wal_writer_delay", "10s")];
-    let server = PostgresServer::start_with(&settings).unwrap();
-    let url = server.create_database("log").unwrap();
-    let fixture = Fixture { log: Arc::new(open(&url).await), url };
+    let (_server, fixture) = Fixture::on_own_server(&settings).await;
     let (own, mut writer) = fixture.started().await;
     // PostgreSQL reports a session's counters when it is idle, once a second at most, and completely when it ends. So
     // each step uses a new writer.
@@ -114,9 +112,7 @@ async fn one_force_serves_a_batch_and_an_abort_costs_one_only_if_it_is_written()
 
 #[tokio::test]
 async fn what_was_acknowledged_survives_the_death_of_the_server() {
-    let server = PostgresServer::start().unwrap();
-    let url = server.create_database("log").unwrap();
-    let fixture = Fixture { log: Arc::new(open(&url).await), url };
+    let (server, fixture) = Fixture::on_own_server(&[]).await;
     let (own, mut writer) = fixture.started().await;
     for n in 1..=50 {
         assert_eq!(writer.write(own, &[commit(own, gid(n), n)]).await, [ProposalResult::Won]);
@@ -139,10 +135,8 @@ async fn what_was_acknowledged_survives_the_death_of_the_server() {
 /// Operators who list a large log must not delay heartbeats until the incarnation is ended.
 #[tokio::test]
 async fn heartbeats_do_not_wait_for_listings() {
-    let fixture = Fixture::new().await;
-    let (own, _writer) = fixture.started().await;
-    let mut slow = fixture.connection().await;
-    execute(&mut slow, "BEGIN; LOCK TABLE pactum.undecided IN ACCESS EXCLUSIVE MODE").await;
+    let (fixture, own, _writer) = Fixture::running().await;
+    let mut slow = fixture.session_after("BEGIN; LOCK TABLE pactum.undecided IN ACCESS EXCLUSIVE MODE").await;
     let page = ListPage { limit: 10, ..ListPage::default() };
     let listings: Vec<_> = (0..4)
         .map(|_| {
@@ -153,7 +147,7 @@ async fn heartbeats_do_not_wait_for_listings() {
     fixture.until_waiting(4).await;
     // If it waited for a listing, that one would have ended with a lock timeout.
     assert!(fixture.log.heartbeat(own).await.unwrap().live);
-    execute(&mut slow, "ROLLBACK").await;
+    slow.run("ROLLBACK").await;
     for listing in listings {
         assert!(listing.await.unwrap().unwrap().is_empty());
     }
@@ -165,19 +159,14 @@ impl Fixture {
         let sql = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE application_name = 'pactum log' \
                    AND query LIKE '%INSERT INTO pactum.decisions%'";
         let mut watcher = self.connection().await;
-        let gone = async {
-            while sqlx::query_scalar::<_, i64>(sql).fetch_one(&mut watcher).await.unwrap() > 0 {
-                tokio::time::sleep(PAUSE).await;
-            }
-        };
-        tokio::time::timeout(LIMIT, gone).await.unwrap();
+        within(LIMIT, "the end of the sessions", async || watcher.value::<i64>(sql).await == 0).await;
     }
 }
 
 async fn syncs(url: &str) -> i64 {
     let mut connection = PgConnection::connect(url).await.unwrap();
     let version = "SELECT current_setting('server_version_num')::int";
-    let version: i32 = sqlx::query_scalar(version).fetch_one(&mut connection).await.unwrap();
+    let version: i32 = connection.value(version).await;
     if version < 150_000 {
         // It may answer with statistics that are half a second old.
         tokio::time::sleep(Duration::from_millis(600)).await;
@@ -187,27 +176,25 @@ async fn syncs(url: &str) -> i64 {
     } else {
         "SELECT sum(fsyncs)::bigint FROM pg_stat_io WHERE object = 'wal'"
     };
-    sqlx::query_scalar(count).fetch_one(&mut connection).await.unwrap()
+    connection.value(count).await
 }
 
 /// A migration waits for sessions that read the tables, and all later sessions would wait behind it.
 #[tokio::test]
 async fn decisions_are_written_while_an_upgrade_waits_for_a_backup() {
     MIGRATION_PAUSE.set(Duration::from_millis(200));
-    let fixture = Fixture::new().await;
-    let (own, mut writer) = fixture.started().await;
+    let (fixture, own, mut writer) = Fixture::running().await;
     // The state before the last migration.
     let back =
         "ALTER TABLE pactum.log_state DROP COLUMN objects; DELETE FROM pactum.migrations WHERE version = 4";
-    let mut backup = fixture.connection().await;
-    execute(&mut backup, back).await;
-    execute(&mut backup, "BEGIN; LOCK TABLE pactum.log_state IN ACCESS SHARE MODE").await;
+    let mut backup = fixture.session_after(back).await;
+    backup.run("BEGIN; LOCK TABLE pactum.log_state IN ACCESS SHARE MODE").await;
     let url = fixture.url.clone();
     let upgrade = tokio::spawn(async move { postgres::migrate(&url).await });
     fixture.until_waiting(1).await;
     assert_eq!(writer.write(own, &[commit(own, gid(1), 1)]).await, [ProposalResult::Won]);
     assert!(!upgrade.is_finished());
-    execute(&mut backup, "COMMIT").await;
+    backup.run("COMMIT").await;
     let migrated = tokio::time::timeout(LIMIT, upgrade).await.unwrap().unwrap().unwrap();
     assert_eq!(migrated.applied, [4]);
 }

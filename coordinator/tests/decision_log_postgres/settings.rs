@@ -6,7 +6,8 @@ use pactum_coordinator::decision_log::contract::{commit, gid};
 use pactum_coordinator::decision_log::postgres::{self, PostgresLog, PostgresLogOptions};
 use pactum_coordinator::decision_log::{Access, DecisionLog as _, DecisionLogError};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
-use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::postgres::own as own_server;
+use pactum_test_kit::{Psql as _, assert_fails};
 
 use crate::decision_log_postgres::fixture::{Fixture, new_database, open, server};
 
@@ -20,18 +21,16 @@ async fn settings_that_could_lose_a_commit_are_refused_by_name() {
             }
             other => panic!("{other:?}"),
         };
-    let server = PostgresServer::start().unwrap();
+    let server = own_server(&[]);
     let url = server.create_database("log").unwrap();
     drop(open(&url).await);
-    server.psql("postgres", "ALTER DATABASE log SET synchronous_commit = off").unwrap();
+    server.sql("postgres", "ALTER DATABASE log SET synchronous_commit = off");
     assert_eq!(refused_setting(&url).await, ("synchronous_commit", "off".into()));
-    server.psql("postgres", "ALTER DATABASE log SET synchronous_commit = local").unwrap();
+    server.sql("postgres", "ALTER DATABASE log SET synchronous_commit = local");
     drop(open(&url).await);
     server.set("synchronous_standby_names", "nobody").unwrap();
     assert_eq!(refused_setting(&url).await, ("synchronous_commit", "local".into()));
-    server
-        .psql("postgres", "SET synchronous_commit = local; ALTER DATABASE log RESET synchronous_commit")
-        .unwrap();
+    server.sql("postgres", "SET synchronous_commit = local; ALTER DATABASE log RESET synchronous_commit");
     server.set("synchronous_standby_names", "").unwrap();
     for setting in ["full_page_writes", "fsync"] {
         server.set(setting, "off").unwrap();
@@ -46,7 +45,7 @@ async fn isolation_and_search_path_preset_for_the_database_do_not_reach_the_log(
     let fixture = Fixture::new().await;
     let name = fixture.url.rsplit('/').next().unwrap();
     for preset in ["default_transaction_isolation = 'serializable'", "search_path = 'nowhere'"] {
-        server().psql("postgres", &format!("ALTER DATABASE {name} SET {preset}")).unwrap();
+        server().sql("postgres", &format!("ALTER DATABASE {name} SET {preset}"));
     }
     let (own, mut writer) = fixture.started().await;
     assert_eq!(writer.write(own, &[commit(own, gid(1), 1)]).await, [ProposalResult::Won]);
@@ -59,7 +58,7 @@ async fn the_owner_of_an_empty_schema_needs_no_right_on_the_database() {
     let sql = format!(
         "CREATE ROLE owner_{name} LOGIN PASSWORD 'x'; CREATE SCHEMA pactum AUTHORIZATION owner_{name}"
     );
-    server().psql(name, &sql).unwrap();
+    server().sql(name, &sql);
     let owner = format!("postgres://owner_{name}:x@127.0.0.1:{}/{name}", server().port());
     let log = PostgresLog::open(PostgresLogOptions::from_url(&owner).unwrap()).await.unwrap();
     let (own, mut writer) = Fixture { log: Arc::new(log), url }.started().await;
@@ -71,7 +70,7 @@ async fn a_schema_that_the_role_may_not_make_is_not_ready_and_says_what_to_run()
     let url = new_database();
     let name = url.rsplit('/').next().unwrap();
     let sql = format!("CREATE ROLE serving_{name} LOGIN PASSWORD 'serving'");
-    server().psql(name, &sql).unwrap();
+    server().sql(name, &sql);
     let serving = format!("postgres://serving_{name}:serving@127.0.0.1:{}/{name}", server().port());
     let open_serving = async || PostgresLog::open(PostgresLogOptions::from_url(&serving).unwrap()).await;
     let refused = open_serving().await.unwrap_err();
@@ -83,15 +82,13 @@ async fn a_schema_that_the_role_may_not_make_is_not_ready_and_says_what_to_run()
         "GRANT USAGE ON SCHEMA pactum TO serving_{name};
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA pactum TO serving_{name}"
     );
-    server().psql(name, &grants).unwrap();
+    server().sql(name, &grants);
     let fixture = Fixture { log: Arc::new(open_serving().await.unwrap()), url: url.clone() };
     let (own, mut writer) = fixture.started().await;
     assert_eq!(writer.write(own, &[commit(own, gid(1), 1)]).await, [ProposalResult::Won]);
     fixture.log.end_incarnation(own).await.unwrap();
     fixture.log.raise_floor(gid(1)).await.unwrap();
-    server()
-        .psql(name, "INSERT INTO pactum.migrations VALUES (99, 'later', now(), true, '\\x00', 0)")
-        .unwrap();
+    server().sql(name, "INSERT INTO pactum.migrations VALUES (99, 'later', now(), true, '\\x00', 0)");
     let refused = open_serving().await.unwrap_err();
     assert!(matches!(refused, DecisionLogError::SchemaNotReady { .. }), "{refused}");
 }
@@ -106,7 +103,7 @@ async fn two_that_open_an_empty_log_at_once_agree_on_its_name() {
 
 #[tokio::test]
 async fn an_ipv6_address_in_brackets_connects() {
-    let server = PostgresServer::start_with(&[("listen_addresses", "127.0.0.1,::1")]).unwrap();
+    let server = own_server(&[("listen_addresses", "127.0.0.1,::1")]);
     let url = server.create_database("log").unwrap().replace("127.0.0.1", "[::1]");
     assert_eq!(open(&url).await.kind(), "postgres");
 }
@@ -119,27 +116,26 @@ async fn reading_a_database_without_a_log_changes_nothing_and_says_so() {
         PostgresLog::open(PostgresLogOptions::from_url(&url).unwrap().with_access(access)).await
     };
     for access in [Access::Read, Access::Change] {
-        let refused = open_for(access).await.unwrap_err().to_string();
-        assert!(refused.contains("check the address"), "{refused}");
+        assert_fails(open_for(access).await, "check the address");
     }
-    assert_eq!(server().psql(name, "select to_regnamespace('pactum') is null").unwrap(), "t");
+    assert_eq!(server().sql(name, "select to_regnamespace('pactum') is null"), "t");
     // A log of the previous version can be read without a migration.
     drop(open(&url).await);
     let older =
         "ALTER TABLE pactum.log_state DROP COLUMN objects; DELETE FROM pactum.migrations WHERE version = 4";
-    server().psql(name, older).unwrap();
+    server().sql(name, older);
     let log = open_for(Access::Read).await.unwrap();
     assert_eq!(log.status().await.unwrap().switches, 0);
     assert_eq!(log.look_up(&[gid(1)]).await.unwrap(), [LookUpResult::NoRecord]);
     log.start_incarnation("here").await.unwrap_err();
-    assert_eq!(server().psql(name, "select max(version) from pactum.migrations").unwrap(), "3");
+    assert_eq!(server().sql(name, "select max(version) from pactum.migrations"), "3");
     // A reader that notices a restore reports it, but does not write it.
     drop(open(&url).await);
-    server().psql(name, "UPDATE pactum.log_state SET timeline = 99").unwrap();
+    server().sql(name, "UPDATE pactum.log_state SET timeline = 99");
     let log = open_for(Access::Read).await.unwrap();
     let status = log.status().await.unwrap();
     assert!(status.absent_doubted && status.events[0].detail.contains("timeline 99"), "{status:?}");
-    assert_eq!(server().psql(name, "select switches from pactum.log_state").unwrap(), "0");
+    assert_eq!(server().sql(name, "select switches from pactum.log_state"), "0");
 }
 
 #[tokio::test]
@@ -147,7 +143,7 @@ async fn each_connection_uses_the_current_credentials() {
     let url = new_database();
     let name = url.rsplit('/').next().unwrap();
     let role = format!("changing_{name}");
-    server().psql(name, &format!("CREATE ROLE {role} SUPERUSER LOGIN PASSWORD 'first'")).unwrap();
+    server().sql(name, &format!("CREATE ROLE {role} SUPERUSER LOGIN PASSWORD 'first'"));
     let password = Arc::new(std::sync::Mutex::new(Some("first")));
     let current = Arc::clone(&password);
     let credentials = postgres::Credentials::new(move |options| {
@@ -158,7 +154,7 @@ async fn each_connection_uses_the_current_credentials() {
     let config = pactum_coordinator::Config::default();
     let log = pactum_coordinator::open_log_with_credentials(&url, &config, credentials).await.unwrap();
 
-    server().psql(name, &format!("ALTER ROLE {role} PASSWORD 'second'")).unwrap();
+    server().sql(name, &format!("ALTER ROLE {role} PASSWORD 'second'"));
     log.open_writer().await.unwrap_err();
     *password.lock().unwrap() = None;
     let refused = format!("{:?}", log.open_writer().await.unwrap_err());

@@ -10,12 +10,12 @@ use pactum_coordinator::decision_log::postgres;
 use pactum_coordinator::decision_log::writer::{Answer, LogWriter, Reply, WriterConfig};
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::{LookUpResult, ProposalResult};
+use pactum_test_kit::wait::within;
+use pactum_test_kit::{Psql as _, Sql as _, assert_fails};
 use pactum_timers::log::{IDLE_CHECK, TRY_WRITE_PERIOD};
 use tokio::sync::mpsc;
 
-use crate::decision_log_postgres::fixture::{
-    Fixture, LIMIT, beat, execute, look_up, new_database, open, server,
-};
+use crate::decision_log_postgres::fixture::{Fixture, LIMIT, beat, look_up, new_database, open, server};
 
 /// A coordinator's writer on a log.
 struct Lanes {
@@ -67,15 +67,14 @@ async fn b3_a_full_log_refuses_commits_at_once_and_comes_back_by_itself() {
     let full = "CREATE FUNCTION full_disk() RETURNS trigger LANGUAGE plpgsql AS
          $$ BEGIN RAISE 'could not extend file' USING ERRCODE = '53100'; END $$;
          CREATE TRIGGER full_disk BEFORE INSERT ON pactum.decisions FOR EACH ROW EXECUTE FUNCTION full_disk()";
-    let mut owner = fixture.connection().await;
-    execute(&mut owner, full).await;
+    let mut owner = fixture.session_after(full).await;
     assert_eq!(lanes.commit(2).await, ProposalResult::Unknown);
     // The other lane's connection still works.
     lanes.until(false).await;
     let why = lanes.writer.last_error().unwrap();
     assert!(why.contains("could not extend file"), "{why}");
     outcomes_are_told(&fixture, own).await;
-    execute(&mut owner, "DROP TRIGGER full_disk ON pactum.decisions").await;
+    owner.run("DROP TRIGGER full_disk ON pactum.decisions").await;
     lanes.until(true).await;
     assert_eq!(lanes.commit(2).await, ProposalResult::Won);
 }
@@ -92,22 +91,15 @@ async fn b3_a_read_only_log_that_answers_select_is_not_taken_for_available() {
     let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
                WHERE datname = current_database() AND application_name = 'pactum log'";
     let set = format!("ALTER DATABASE {name} SET default_transaction_read_only = on");
-    server().psql("postgres", &set).unwrap();
-    execute(&mut fixture.connection().await, end).await;
+    server().sql("postgres", &set);
+    fixture.session_after(end).await;
     lanes.until(false).await;
     outcomes_are_told(&fixture, own).await;
     assert!(fixture.log.heartbeat(own).await.is_err(), "a beat is a write");
     assert!(fixture.log.open_writer().await.is_err());
-    let why = tokio::time::timeout(LIMIT, async {
-        loop {
-            match lanes.writer.last_error() {
-                Some(why) if why.contains("read-only") => return why,
-                _ => tokio::time::sleep(Duration::from_millis(5)).await,
-            }
-        }
-    });
-    assert!(why.await.is_ok());
-    server().psql("postgres", &format!("ALTER DATABASE {name} RESET default_transaction_read_only")).unwrap();
+    within(LIMIT, "the reason", async || lanes.writer.last_error().filter(|why| why.contains("read-only")))
+        .await;
+    server().sql("postgres", &format!("ALTER DATABASE {name} RESET default_transaction_read_only"));
     lanes.until(true).await;
     assert!(beat(&fixture.log, own).await.live);
     assert_eq!(lanes.commit(2).await, ProposalResult::Won);
@@ -127,19 +119,18 @@ async fn a_log_whose_table_was_dropped_or_whose_rights_were_revoked_is_not_avail
         "CREATE ROLE writes_{name} LOGIN PASSWORD 'writes'; GRANT USAGE ON SCHEMA pactum TO writes_{name};
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA pactum TO writes_{name}"
     );
-    server().psql(name, &rights).unwrap();
+    server().sql(name, &rights);
     let serving = format!("postgres://writes_{name}:writes@127.0.0.1:{}/{name}", server().port());
     let fixture = Fixture { log: Arc::new(open(&serving).await), url: url.clone() };
     let lanes = Lanes::on(&fixture).await;
-    server().psql(name, &format!("REVOKE INSERT ON pactum.decisions FROM writes_{name}")).unwrap();
+    server().sql(name, &format!("REVOKE INSERT ON pactum.decisions FROM writes_{name}"));
     lanes.until(false).await;
     let why = lanes.writer.last_error().unwrap();
     assert!(why.contains("permission denied for table decisions"), "{why}");
-    let error = fixture.log.probe().await.unwrap_err().to_string();
-    assert!(error.contains("migrations/README.md"), "{error}");
-    server().psql(name, &format!("GRANT INSERT ON pactum.decisions TO writes_{name}")).unwrap();
+    assert_fails(fixture.log.probe().await, "migrations/README.md");
+    server().sql(name, &format!("GRANT INSERT ON pactum.decisions TO writes_{name}"));
     lanes.until(true).await;
-    server().psql(name, "DROP TABLE pactum.decisions").unwrap();
+    server().sql(name, "DROP TABLE pactum.decisions");
     lanes.until(false).await;
     let error = postgres::migrate(&fixture.url).await.unwrap_err().to_string();
     assert!(error.contains("\"pactum.decisions\" does not exist") && error.contains("backup"), "{error}");

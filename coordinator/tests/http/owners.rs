@@ -7,18 +7,17 @@ use std::time::Duration;
 use pactum_coordinator::config::Tls;
 use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_coordinator::decision_log::memory::MemoryLog;
-use pactum_coordinator::{Config, Coordinator, Listeners};
+use pactum_coordinator::{Config, Coordinator};
 use pactum_proto::headers::parse_context;
 use pactum_proto::v1;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls::pki_types::{PrivateKeyDer, ServerName};
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::{JSON, call, send, submit_of};
-use crate::common::{Node, Participant, soon, until};
+use super::{JSON, call, post, send, submit_of};
+use crate::common::exchange::{Answer, exchange};
+use crate::common::{Node, Participant, owner_of, serve, sha256, until, yes};
 
 /// No coordinator is taken for dead on a busy machine.
 fn config() -> Config {
@@ -81,7 +80,7 @@ async fn every_call_gets_the_owners_answer_at_another_coordinator() {
             send(&other, "/v1/submit", JSON, &differing).await.1["error"]["reason"],
             "REQUEST_DIFFERS"
         );
-        bank.vote(&prepare, v1::vote::Vote::Commit(crate::common::evidence("1"))).await;
+        bank.vote(&prepare, yes()).await;
     });
     assert_eq!(answer.1["state"], "committed", "{}", answer.1);
 }
@@ -94,8 +93,7 @@ async fn a_commit_whose_owner_has_died_gets_its_answer_from_the_log() {
     let (answer, ()) = tokio::join!(call(&other, "/v1/commit", &named), async {
         bank.prepare().await;
         owner.coordinator.kill();
-        let incarnation = pactum_core::id::Incarnation::from_slice(&id.incarnation).unwrap();
-        other.log.end_incarnation(incarnation).await.unwrap();
+        other.log.end_incarnation(owner_of(&id)).await.unwrap();
     });
     assert_eq!((answer.0, &answer.1["state"]), (200, &json!("aborted")), "{}", answer.1);
 }
@@ -123,8 +121,7 @@ async fn a_submit_that_an_older_coordinator_committed_may_be_repeated() {
     tokio::join!(send(&older, "/v1/submit", JSON, &rounded), bank.vote_commit());
     older.coordinator.kill();
     let name = format!("{}-0", drawn["transaction"].as_str().unwrap());
-    let incarnation = parse_context(&name).unwrap().0.incarnation;
-    newer.log.end_incarnation(incarnation).await.unwrap();
+    newer.log.end_incarnation(parse_context(&name).unwrap().0.incarnation).await.unwrap();
     until("the takeover", async || newer.coordinator.transactions_open() == 1).await;
     let (_, answer) = send(&newer, "/v1/submit", JSON, &submit("[1.50, 99999999999999.99]")).await;
     assert_eq!(answer["state"], "committed", "{answer}");
@@ -154,7 +151,7 @@ fn secured(directory: &Path) -> (Config, [Arc<rustls::ClientConfig>; 2]) {
         key: written("server.key", server.1.serialize_pem()),
         client_ca: Some(written("ca.pem", authority.pem())),
     });
-    let hash = Sha256::digest(TOKEN).iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
+    let hash = sha256(TOKEN);
     let listed = format!(
         "[[identity]]\nname = \"shop\"\napplication = true\ncertificate = \"shop\"\nsha256 = \"{hash}\""
     );
@@ -171,38 +168,26 @@ fn secured(directory: &Path) -> (Config, [Arc<rustls::ClientConfig>; 2]) {
     (Config { tls, identities: Some(written("identities.toml", listed)), ..config() }, clients.map(Arc::new))
 }
 
-/// Makes a call with TLS. Returns the head and the JSON of the answer.
+/// Makes a call with TLS. Returns the answer and its JSON.
 async fn call_securely(
     at: &Coordinator,
     (client, headers): (&Arc<rustls::ClientConfig>, &str),
     path: &str,
     body: &Value,
-) -> (String, Value) {
+) -> (Answer, Value) {
     let stream = TcpStream::connect(at.public_addr()).await.unwrap();
     let connector = tokio_rustls::TlsConnector::from(Arc::clone(client));
-    let mut stream = connector.connect(ServerName::try_from("127.0.0.1").unwrap(), stream).await.unwrap();
-    let length = body.to_string().len();
-    let request = format!(
-        "POST {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {length}\r\n{JSON}{headers}\r\n{body}"
-    );
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = Vec::new();
-    // The answer is complete even if the connection is closed without a TLS goodbye.
-    drop(soon("the answer", stream.read_to_end(&mut answer)).await);
-    let (head, body) = str::from_utf8(&answer).unwrap().split_once("\r\n\r\n").unwrap();
-    (head.to_owned(), serde_json::from_str(body).unwrap())
+    let stream = connector.connect(ServerName::try_from("127.0.0.1").unwrap(), stream).await.unwrap();
+    let answer = exchange(stream, &post(path, &format!("{JSON}{headers}"), &body.to_string())).await;
+    let body = serde_json::from_str(&answer.body).unwrap();
+    (answer, body)
 }
 
 #[tokio::test]
 async fn with_tls_a_token_is_passed_on_and_a_certificate_is_sent_to_the_owner() {
     let (directory, log) = (tempfile::tempdir().unwrap(), Arc::new(MemoryLog::new()));
     let (config, [without, with]) = secured(directory.path());
-    let start = async || {
-        let listeners = Listeners::bind(&config).await.unwrap();
-        let coordinator = Coordinator::start(listeners, log.clone(), config.clone()).unwrap();
-        soon("an incarnation", coordinator.ready()).await;
-        coordinator
-    };
+    let start = async || serve(config.clone(), log.clone()).await;
     let (owner, other) = (start().await, start().await);
     let token = format!("Authorization: Bearer {TOKEN}\r\n");
     let (by_token, by_certificate) = ((&without, token.as_str()), (&with, ""));
@@ -210,8 +195,8 @@ async fn with_tls_a_token_is_passed_on_and_a_certificate_is_sent_to_the_owner() 
     let commit = json!({ "transaction": begun["transaction"], "enlisted": [] });
 
     let (head, answer) = call_securely(&other, by_certificate, "/v1/commit", &commit).await;
-    assert!(head.starts_with("HTTP/1.1 307") && answer["state"] == "pending", "{head} {answer}");
-    assert!(head.contains(&format!("location: {}/v1/commit", owner.public_url())), "{head}");
+    assert!(head.status == 307 && answer["state"] == "pending", "{head:?}");
+    assert_eq!(head.header("location"), format!("{}/v1/commit", owner.public_url()));
     let (head, answer) = call_securely(&other, by_token, "/v1/commit", &commit).await;
-    assert!(head.starts_with("HTTP/1.1 200") && answer["state"] == "committed", "{head} {answer}");
+    assert!(head.status == 200 && answer["state"] == "committed", "{head:?}");
 }

@@ -90,14 +90,13 @@ impl Speaker<'_> {
 async fn whatever_a_participant_says_others_commit_and_notice_nothing() {
     for seed in 0..SEEDS {
         let node = Node::start().await;
-        let (mut good, mut bad) = (node.participant("bank-a").await, node.participant("bank-b").await);
+        let (mut good, mut bad) = node.banks().await;
         let mut ids = Vec::new();
         for _ in 0..4 {
             ids.push(node.draw().await);
         }
         // The other participant has an open transaction meanwhile.
-        let open = node.draw().await;
-        let branch = good.enlist(&open, 1).await;
+        let (open, [branch]) = node.begin([&mut good]).await;
         let rng = StdRng::seed_from_u64(seed);
         let mut speaker = Speaker { rng, ids: &ids, own: bad.branch(1), other: good.branch(1) };
         for _ in 0..BATCHES {

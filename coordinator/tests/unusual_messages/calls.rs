@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use pactum_coordinator::Config;
-use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_proto::frames::Frame;
 use pactum_proto::frames::transactions_service_client::TransactionsServiceClient;
 use pactum_proto::v1;
@@ -16,7 +15,7 @@ use tonic::Streaming;
 use uuid::Uuid;
 
 use super::kinds;
-use crate::common::{Node, config, soon};
+use crate::common::{Node, config, operation, soon};
 
 /// A pipeline that sends and receives raw frames.
 pub(super) struct Pipeline {
@@ -77,16 +76,10 @@ fn rows(id: &v1::TransactionId) -> BTreeMap<&'static str, Vec<(&'static str, Cal
     let year_2100 = || with(Uuid::from_u128(0x03bb_2cc3_d800_7000_8000_0000_0000_0000));
     let short = || Some(v1::TransactionId { gid: vec![1; 15], ..id.clone() });
     let negative = || Some(prost_types::Duration { seconds: -1, nanos: 0 });
-    let operation = v1::Operation {
-        branch: 1,
-        resource: "nowhere".to_owned(),
-        name: "x".to_owned(),
-        payload: Vec::new(),
-    };
     let brief = || Some(prost_types::Duration { seconds: 0, nanos: 50_000_000 });
     let submit = |id| v1::SubmitRequest {
         id,
-        operations: vec![operation.clone()],
+        operations: vec![operation(1, "nowhere")],
         timeout: brief(),
         ..Default::default()
     };
@@ -209,7 +202,7 @@ async fn a_gid_from_the_far_future_starts_nothing_and_transactions_begin_as_befo
 #[tokio::test]
 async fn gids_from_the_far_future_that_are_aborted_or_asked_about_leave_the_others_alone() {
     let config = Config { remembered_max: 2, ..config() };
-    let node = Node::with(config, MemoryLog::new()).await;
+    let node = Node::with_config(config).await;
     let mut application = node.application();
     let incarnation = node.draw().await.incarnation;
     let branch = v1::Branch { id: 1, resource: "bank-a".to_owned(), instance: vec![1; 16], marker: false };

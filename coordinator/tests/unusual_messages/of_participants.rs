@@ -8,7 +8,7 @@ use pactum_proto::v1::participant_message::Message as Up;
 use uuid::Uuid;
 
 use super::{commits, kinds};
-use crate::common::{Node, Participant, evidence};
+use crate::common::{Node, Participant, evidence, yes};
 
 /// What the sender is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ fn rows(names: &Names) -> BTreeMap<&'static str, Vec<Case>> {
     let other_resource = || Some(v1::Branch { resource: "bank-x".to_owned(), ..branch.clone() });
     let enlist = || v1::Enlist { call_id: 77, id: id(), branch: at(), time_left: None };
     let negative = || Some(prost_types::Duration { seconds: -1, nanos: 0 });
-    let yes = || Some(v1::vote::Vote::Commit(evidence("1")));
+    let yes = || Some(yes());
     let vote = || v1::Vote { id: id(), branch: at(), vote: yes() };
     let unheard = v1::AbortReason { kind: 99, message: String::new(), exact_kind: 0 };
     let finished = || v1::Finished { id: id(), branch: at(), outcome: v1::BranchOutcome::Aborted.into() };
@@ -234,9 +234,7 @@ async fn each_message_of_a_participant_is_judged_by_itself() {
             if hears != Nothing {
                 assert_eq!(heard(&mut bank).await, hears, "{kind}, {what}");
             }
-            let request = v1::AbortRequest { id: Some(active.clone()), ..v1::AbortRequest::default() };
-            let mut application = node.application();
-            let aborted = tokio::spawn(async move { application.abort(request).await });
+            let aborted = node.abort(&active);
             // A malformed vote has already aborted it.
             bank.ack_abort(&active, &branch).await;
             aborted.await.unwrap().unwrap();

@@ -6,38 +6,40 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
+use super::soon;
+
 /// An HTTP answer.
 #[derive(Debug)]
-pub(crate) struct Answer {
-    pub(crate) status: u16,
-    pub(crate) headers: Vec<(String, String)>,
-    pub(crate) body: String,
+pub struct Answer {
+    pub status: u16,
+    pub headers: Vec<(String, String)>,
+    pub body: String,
 }
 
 impl Answer {
-    pub(crate) fn header(&self, name: &str) -> &str {
+    pub fn header(&self, name: &str) -> &str {
         self.headers.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
     }
 
     /// The cookie whose name contains `name`, in the form `name=value`.
-    pub(crate) fn cookie(&self, name: &str) -> String {
+    pub fn cookie(&self, name: &str) -> String {
         let set = self.headers.iter().filter(|(key, _)| key == "set-cookie");
         let cookie = set.map(|(_, value)| value).find(|value| value.contains(name)).unwrap();
         cookie.split(';').next().unwrap().to_owned()
     }
 
     /// The value that the page's forms carry.
-    pub(crate) fn seal(&self) -> &str {
+    pub fn seal(&self) -> &str {
         let (_, rest) = self.body.split_once("name=\"seal\" value=\"").unwrap();
         rest.split_once('"').unwrap().0
     }
 }
 
-pub(crate) async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &str) -> Answer {
+pub async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &str) -> Answer {
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut bytes = Vec::new();
     // A peer may close the connection without a TLS goodbye. Its answer is complete all the same.
-    drop(stream.read_to_end(&mut bytes).await);
+    drop(soon("the answer", stream.read_to_end(&mut bytes)).await);
     let text = String::from_utf8_lossy(&bytes).into_owned();
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
     let mut lines = head.split("\r\n");
@@ -50,7 +52,7 @@ pub(crate) async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, re
 }
 
 /// A request with these headers. `Host` is the address unless given.
-pub(crate) fn request(address: SocketAddr, line: &str, headers: &[(&str, &str)], body: &str) -> String {
+pub fn request(address: SocketAddr, line: &str, headers: &[(&str, &str)], body: &str) -> String {
     let mut text = format!("{line} HTTP/1.1\r\nConnection: close\r\n");
     if !headers.iter().any(|(name, _)| *name == "Host") {
         write!(text, "Host: {address}\r\n").unwrap();
@@ -66,12 +68,12 @@ pub(crate) fn request(address: SocketAddr, line: &str, headers: &[(&str, &str)],
     text + "\r\n" + body
 }
 
-pub(crate) async fn get(address: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Answer {
+pub async fn get(address: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Answer {
     let stream = TcpStream::connect(address).await.unwrap();
     exchange(stream, &request(address, &format!("GET {path}"), headers, "")).await
 }
 
-pub(crate) async fn post(address: SocketAddr, path: &str, headers: &[(&str, &str)], body: &str) -> Answer {
+pub async fn post(address: SocketAddr, path: &str, headers: &[(&str, &str)], body: &str) -> Answer {
     let stream = TcpStream::connect(address).await.unwrap();
     exchange(stream, &request(address, &format!("POST {path}"), headers, body)).await
 }
