@@ -3,11 +3,13 @@
 //! The tests compare exactly what the server received. A repeated commit has the same gid and the same
 //! branches, and no work is sent under two gids.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::network::Network;
-use crate::script::{Coordinator, Greeting, LONG, Reply, aborted, branch, branches, committed, gid, welcome};
+use crate::script::{
+    Coordinator, Greeting, LONG, Reply, SHORT, aborted, branch, branches, committed, connected, gid, gids,
+    incarnation, pending, refused, refused_for_now, simulated, welcome, with_failing_owner,
+};
 use pactum::{
     AbortKind, Certainty, CommitError, ConnectError, Gid, Incarnation, Outcome, Pactum, Standing, Transaction,
 };
@@ -15,14 +17,9 @@ use pactum_core::coordinator::TransactionOutcome;
 use pactum_proto::error::{ErrorCode, call_error};
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
+use pactum_test_kit::assert_fails;
+use pactum_test_kit::wait::within;
 use uuid::Uuid;
-
-const SHORT: Duration = Duration::from_millis(300);
-
-async fn connect(coordinator: &Coordinator) -> Pactum {
-    let builder = coordinator.application().grace(SHORT).connect_timeout(LONG);
-    builder.connect().await.unwrap()
-}
 
 async fn with_two_branches(pactum: &Pactum) -> Transaction {
     let transaction = pactum.begin().name("transfer").label("order", 7).await.unwrap();
@@ -31,19 +28,28 @@ async fn with_two_branches(pactum: &Pactum) -> Transaction {
     transaction
 }
 
+async fn with_one_branch(pactum: &Pactum, timeout: Duration) -> Transaction {
+    let transaction = pactum.begin().timeout(timeout).await.unwrap();
+    transaction.context().record_enlisted(branch(1));
+    transaction
+}
+
 /// All calls have the same gid and the same two branches.
 fn assert_same(calls: &[Call]) {
-    let gids: BTreeSet<Gid> = calls.iter().map(gid).collect();
-    assert_eq!(gids.len(), 1, "{calls:?}");
+    assert_eq!(gids(calls).len(), 1, "{calls:?}");
     for call in calls {
         assert_eq!(branches(call), [branch(1), branch(2)]);
     }
 }
 
+/// Waits until new transactions belong to this incarnation.
+async fn until_owned_by(pactum: &Pactum, owner: Incarnation) {
+    within(LONG, "the new owner", async || pactum.begin().await.unwrap().id().incarnation == owner).await;
+}
+
 #[tokio::test]
 async fn begin_makes_no_call_and_commit_names_what_enlisted() {
-    let coordinator = Coordinator::start(|_, _| committed()).await;
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = connected(|_, _| committed()).await;
     assert_eq!(pactum.cluster().unwrap().as_str(), "c0ffee");
     let transaction = with_two_branches(&pactum).await;
     assert_eq!(transaction.id().incarnation, coordinator.incarnation);
@@ -66,8 +72,7 @@ async fn begin_makes_no_call_and_commit_names_what_enlisted() {
 
 #[tokio::test]
 async fn only_a_transaction_that_stays_open_is_described_and_that_is_repeated() {
-    let coordinator = Coordinator::start(|_, _| committed()).await;
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = connected(|_, _| committed()).await;
     drop(pactum.begin().name("dropped").await.unwrap());
     let _open = pactum.begin().name("open").await.unwrap();
     assert_eq!(coordinator.wait_for_descriptions(2).await, ["open", "open"]);
@@ -75,8 +80,7 @@ async fn only_a_transaction_that_stays_open_is_described_and_that_is_repeated() 
 
 #[tokio::test]
 async fn an_open_transaction_has_no_task_of_its_own() {
-    let coordinator = Coordinator::start(|_, _| committed()).await;
-    let pactum = connect(&coordinator).await;
+    let (_coordinator, pactum) = connected(|_, _| committed()).await;
     let mut open = Vec::new();
     for _ in 0..100 {
         open.push(pactum.begin().await.unwrap());
@@ -86,20 +90,18 @@ async fn an_open_transaction_has_no_task_of_its_own() {
 
 #[tokio::test]
 async fn an_abort_is_an_outcome_with_its_reason() {
-    let coordinator = Coordinator::start(|_, _| aborted(AbortKind::VotedNo)).await;
-    let pactum = connect(&coordinator).await;
+    let (_coordinator, pactum) = connected(|_, _| aborted(AbortKind::VotedNo)).await;
     let outcome = with_two_branches(&pactum).await.commit().await.unwrap();
     assert_eq!(outcome.abort_reason().unwrap().kind, AbortKind::VotedNo);
 }
 
 #[tokio::test]
 async fn a_commit_whose_answer_was_lost_is_asked_for_again_with_the_same_gid_and_branches() {
-    let coordinator = Coordinator::start(|number, _| match number {
+    let (coordinator, pactum) = connected(|number, _| match number {
         0 | 1 => Reply::Cut,
         _ => committed(),
     })
     .await;
-    let pactum = connect(&coordinator).await;
     let outcome = with_two_branches(&pactum).await.commit().await.unwrap();
     assert!(outcome.is_committed());
     let calls = coordinator.calls();
@@ -110,14 +112,13 @@ async fn a_commit_whose_answer_was_lost_is_asked_for_again_with_the_same_gid_and
 
 #[tokio::test]
 async fn unknown_and_pending_are_asked_for_until_they_are_known() {
-    let coordinator = Coordinator::start(|number, _| match number {
+    let (coordinator, pactum) = connected(|number, _| match number {
         0 => Reply::Outcome(TransactionOutcome::Unknown),
-        1 => Reply::Outcome(TransactionOutcome::Pending),
-        2 => Reply::Error(call_error(ErrorCode::OutcomeUnknown, "", None)),
+        1 => pending(),
+        2 => refused(ErrorCode::OutcomeUnknown),
         _ => aborted(AbortKind::LogRefused),
     })
     .await;
-    let pactum = connect(&coordinator).await;
     let outcome = with_two_branches(&pactum).await.commit().await.unwrap();
     assert_eq!(outcome.abort_reason().unwrap().kind, AbortKind::LogRefused);
     assert_eq!(coordinator.calls().len(), 4);
@@ -126,26 +127,20 @@ async fn unknown_and_pending_are_asked_for_until_they_are_known() {
 
 #[tokio::test]
 async fn a_commit_refused_for_now_is_repeated() {
-    let wait = Some(Duration::from_millis(1));
-    let coordinator = Coordinator::start(move |number, _| match number {
-        0 => Reply::Error(call_error(ErrorCode::LogUnavailable, "", wait)),
-        1 => Reply::Error(call_error(ErrorCode::Overloaded, "", wait)),
+    let (coordinator, pactum) = connected(|number, _| match number {
+        0 => refused_for_now(ErrorCode::LogUnavailable),
+        1 => refused_for_now(ErrorCode::Overloaded),
         _ => committed(),
     })
     .await;
-    let pactum = connect(&coordinator).await;
     assert!(with_two_branches(&pactum).await.commit().await.unwrap().is_committed());
     assert_same(&coordinator.calls());
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_was_always_refused_for_now_did_not_happen() {
-    let wait = Some(Duration::from_millis(1));
-    let refuse = move |_: usize, _: &Call| Reply::Error(call_error(ErrorCode::LogUnavailable, "", wait));
-    let coordinator = Coordinator::simulated(refuse);
-    let pactum = connect(&coordinator).await;
-    let transaction = pactum.begin().timeout(SHORT).await.unwrap();
-    transaction.context().record_enlisted(branch(1));
+    let (_coordinator, pactum) = simulated(|_, _| refused_for_now(ErrorCode::LogUnavailable)).await;
+    let transaction = with_one_branch(&pactum, SHORT).await;
     let error = transaction.commit().await.unwrap_err();
     assert!(matches!(error, CommitError::NotReached { .. }), "{error}");
     assert_eq!(error.certainty(), Certainty::DidNotHappen);
@@ -154,10 +149,8 @@ async fn what_was_always_refused_for_now_did_not_happen() {
 
 #[tokio::test]
 async fn a_commit_after_the_deadline_says_that_the_deadline_has_passed() {
-    let coordinator = Coordinator::start(|_, _| committed()).await;
-    let pactum = connect(&coordinator).await;
-    let transaction = pactum.begin().timeout(Duration::from_millis(1)).await.unwrap();
-    transaction.context().record_enlisted(branch(1));
+    let (coordinator, pactum) = connected(|_, _| committed()).await;
+    let transaction = with_one_branch(&pactum, Duration::from_millis(1)).await;
     tokio::time::sleep_until(transaction.deadline().into()).await;
     let error = transaction.commit().await.unwrap_err();
     assert_eq!(error.certainty(), Certainty::DidNotHappen);
@@ -168,24 +161,20 @@ async fn a_commit_after_the_deadline_says_that_the_deadline_has_passed() {
 #[tokio::test(start_paused = true)]
 async fn one_lost_answer_among_refusals_leaves_the_outcome_unknown() {
     // Law 5: a later "nothing happened" refers only to its own delivery.
-    let wait = Some(Duration::from_millis(1));
-    let coordinator = Coordinator::simulated(move |number, _| match number {
+    let (_coordinator, pactum) = simulated(|number, _| match number {
         0 => Reply::Cut,
-        _ => Reply::Error(call_error(ErrorCode::LogUnavailable, "", wait)),
-    });
-    let pactum = connect(&coordinator).await;
-    let transaction = pactum.begin().timeout(SHORT).await.unwrap();
-    transaction.context().record_enlisted(branch(1));
+        _ => refused_for_now(ErrorCode::LogUnavailable),
+    })
+    .await;
+    let transaction = with_one_branch(&pactum, SHORT).await;
     let error = transaction.commit().await.unwrap_err();
     assert!(matches!(error, CommitError::Unknown { .. }), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn past_the_deadline_the_outcome_is_unknown_and_says_what_to_ask() {
-    let coordinator = Coordinator::simulated(|_, _| Reply::Silence);
-    let pactum = connect(&coordinator).await;
-    let transaction = pactum.begin().timeout(SHORT).await.unwrap();
-    transaction.context().record_enlisted(branch(1));
+    let (_coordinator, pactum) = simulated(|_, _| Reply::Silence).await;
+    let transaction = with_one_branch(&pactum, SHORT).await;
     let name = transaction.id();
     let error = transaction.commit().await.unwrap_err();
     assert_eq!(error.certainty(), Certainty::MayHaveHappened);
@@ -197,13 +186,12 @@ async fn past_the_deadline_the_outcome_is_unknown_and_says_what_to_ask() {
 async fn no_record_and_forgotten_are_neither_commit_nor_abort() {
     let replies: [(fn() -> Reply, bool); 4] = [
         (|| Reply::Outcome(TransactionOutcome::NoRecord), false),
-        (|| Reply::Error(call_error(ErrorCode::NoRecord, "", None)), false),
+        (|| refused(ErrorCode::NoRecord), false),
         (|| Reply::Outcome(TransactionOutcome::Forgotten), true),
-        (|| Reply::Error(call_error(ErrorCode::Forgotten, "", None)), true),
+        (|| refused(ErrorCode::Forgotten), true),
     ];
     for (reply, is_forgotten) in replies {
-        let coordinator = Coordinator::start(move |_, _| reply()).await;
-        let pactum = connect(&coordinator).await;
+        let (_coordinator, pactum) = connected(move |_, _| reply()).await;
         let error = with_two_branches(&pactum).await.commit().await.unwrap_err();
         assert_eq!(matches!(error, CommitError::Forgotten { .. }), is_forgotten, "{error}");
         assert_eq!(matches!(error, CommitError::NoRecord { .. }), !is_forgotten, "{error}");
@@ -214,8 +202,7 @@ async fn no_record_and_forgotten_are_neither_commit_nor_abort() {
 #[tokio::test]
 async fn a_refusal_for_good_carries_its_code() {
     let refuse = |_: usize, _: &Call| Reply::Error(call_error(ErrorCode::InvalidArgument, "no", None));
-    let coordinator = Coordinator::start(refuse).await;
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = connected(refuse).await;
     let error = with_two_branches(&pactum).await.commit().await.unwrap_err();
     let refusal = error.refusal().unwrap();
     assert_eq!((refusal.code(), refusal.reason()), ("PACTUM-0001", "INVALID_ARGUMENT"));
@@ -225,13 +212,12 @@ async fn a_refusal_for_good_carries_its_code() {
 
 #[tokio::test]
 async fn a_refusal_after_a_lost_answer_is_looked_up_with_the_branches() {
-    let coordinator = Coordinator::start(|number, _| match number {
+    let (coordinator, pactum) = connected(|number, _| match number {
         0 => Reply::Cut,
-        1 => Reply::Error(call_error(ErrorCode::TooOldToStart, "", None)),
+        1 => refused(ErrorCode::TooOldToStart),
         _ => committed(),
     })
     .await;
-    let pactum = connect(&coordinator).await;
     assert!(with_two_branches(&pactum).await.commit().await.unwrap().is_committed());
     let calls = coordinator.calls();
     assert_same(&calls);
@@ -240,16 +226,14 @@ async fn a_refusal_after_a_lost_answer_is_looked_up_with_the_branches() {
 
 #[tokio::test]
 async fn nonsense_is_a_broken_contract_and_no_outcome() {
-    let coordinator = Coordinator::start(|_, _| Reply::Nonsense).await;
-    let pactum = connect(&coordinator).await;
+    let (_coordinator, pactum) = connected(|_, _| Reply::Nonsense).await;
     let error = with_two_branches(&pactum).await.commit().await.unwrap_err();
     assert_eq!(error.certainty(), Certainty::ContractBroken);
 }
 
 #[tokio::test]
 async fn without_any_branch_commit_makes_no_call() {
-    let coordinator = Coordinator::start(|_, _| Reply::Silence).await;
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = connected(|_, _| Reply::Silence).await;
     let outcome = pactum.begin().await.unwrap().commit().await.unwrap();
     assert!(matches!(outcome, Outcome::Committed { read_only: true, .. }));
     assert_eq!(coordinator.calls(), []);
@@ -258,8 +242,7 @@ async fn without_any_branch_commit_makes_no_call() {
 #[tokio::test]
 async fn without_any_known_branch_but_with_a_lost_call_the_coordinator_compares_the_sets() {
     // Law 9: a branch that is not known here must not be left out silently.
-    let coordinator = Coordinator::start(|_, _| aborted(AbortKind::BranchSetDiffers)).await;
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = connected(|_, _| aborted(AbortKind::BranchSetDiffers)).await;
     let transaction = pactum.begin().await.unwrap();
     transaction.context().header_value();
     let outcome = transaction.commit().await.unwrap();
@@ -271,28 +254,18 @@ async fn without_any_known_branch_but_with_a_lost_call_the_coordinator_compares_
 #[tokio::test]
 async fn only_the_owner_can_say_that_a_lost_call_enlisted_nothing() {
     // Another coordinator, or the next incarnation, would call an empty set committed.
-    let read_only = |_: usize, _: &Call| {
-        Reply::Outcome(TransactionOutcome::Committed {
-            read_only: true,
-            unfinished: Vec::new(),
-            heuristic: None,
-        })
-    };
-    let coordinator = Coordinator::start(read_only).await;
-    let pactum = connect(&coordinator).await;
+    let read_only =
+        TransactionOutcome::Committed { read_only: true, unfinished: Vec::new(), heuristic: None };
+    let (coordinator, pactum) = connected(move |_, _| Reply::Outcome(read_only.clone())).await;
     let transaction = pactum.begin().await.unwrap();
     transaction.context().header_value();
     assert!(transaction.commit().await.unwrap().is_committed());
 
     let transaction = pactum.begin().await.unwrap();
     transaction.context().header_value();
-    let restarted = Incarnation::from_uuid(Uuid::from_u128(3));
+    let restarted = incarnation(3);
     coordinator.greet(welcome(Some(restarted), Gid::NIL));
-    let until = tokio::time::Instant::now() + LONG;
-    while pactum.begin().await.unwrap().id().incarnation != restarted {
-        assert!(tokio::time::Instant::now() < until);
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    until_owned_by(&pactum, restarted).await;
     let outcome = transaction.commit().await.unwrap();
     assert_eq!(outcome.abort_reason().unwrap().kind, AbortKind::BranchSetDiffers);
     let calls = coordinator.wait_for_calls(2).await;
@@ -301,8 +274,7 @@ async fn only_the_owner_can_say_that_a_lost_call_enlisted_nothing() {
 
 #[tokio::test]
 async fn a_set_that_cannot_be_named_whole_is_aborted_and_never_committed() {
-    let coordinator = Coordinator::start(|_, _| aborted(AbortKind::Requested)).await;
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = connected(|_, _| aborted(AbortKind::Requested)).await;
     let transaction = pactum.begin().await.unwrap();
     for number in 0..65 {
         transaction.context().record_enlisted(branch(number));
@@ -315,8 +287,7 @@ async fn a_set_that_cannot_be_named_whole_is_aborted_and_never_committed() {
 
 #[tokio::test]
 async fn abort_is_told_with_its_message() {
-    let coordinator = Coordinator::start(|_, _| aborted(AbortKind::Requested)).await;
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = connected(|_, _| aborted(AbortKind::Requested)).await;
     let outcome = with_two_branches(&pactum).await.abort().message("no funds").await.unwrap();
     assert!(!outcome.is_committed());
     let calls = coordinator.calls();
@@ -330,8 +301,7 @@ async fn abort_is_told_with_its_message() {
 
 #[tokio::test]
 async fn dropping_an_undecided_transaction_aborts_it() {
-    let coordinator = Coordinator::start(|_, _| aborted(AbortKind::Requested)).await;
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = connected(|_, _| aborted(AbortKind::Requested)).await;
     drop(pactum.begin().await.unwrap());
     let transaction = with_two_branches(&pactum).await;
     let dropped = transaction.id().gid;
@@ -347,10 +317,9 @@ async fn dropping_an_undecided_transaction_aborts_it() {
 async fn gids_lie_above_the_floor_also_if_the_clock_does_not() {
     let year_3000: u128 = 32_503_680_000_000;
     let floor = Gid::from_uuid(Uuid::from_u128((year_3000 << 80) | (u128::MAX >> 48)));
-    let incarnation = Incarnation::from_uuid(Uuid::from_u128(1));
-    let greeting = welcome(Some(incarnation), floor);
-    let coordinator = Coordinator::start_with(incarnation, greeting, |_, _| committed()).await;
-    let pactum = connect(&coordinator).await;
+    let greeting = welcome(Some(incarnation(1)), floor);
+    let coordinator = Coordinator::start_with(incarnation(1), greeting, |_, _| committed()).await;
+    let pactum = coordinator.connect().await;
     let mut before = floor;
     for _ in 0..100 {
         let transaction = pactum.begin().await.unwrap();
@@ -361,30 +330,23 @@ async fn gids_lie_above_the_floor_also_if_the_clock_does_not() {
 
 #[tokio::test(start_paused = true)]
 async fn begin_waits_for_an_incarnation_and_follows_changes() {
-    let (first, second) = (Uuid::from_u128(1), Uuid::from_u128(2));
-    let (first, second) = (Incarnation::from_uuid(first), Incarnation::from_uuid(second));
+    let (first, second) = (incarnation(1), incarnation(2));
     let none = welcome(None, Gid::NIL);
     let coordinator = Coordinator::listen(&Network::default(), &["one:1"], first, none, |_, _| committed());
     let hasty = coordinator.application().connect_timeout(SHORT).connect().await.unwrap();
-    let error = hasty.begin().await.unwrap_err();
-    assert!(error.to_string().contains("takes no new transactions"), "{error}");
+    assert_fails(hasty.begin().await, "takes no new transactions");
 
-    let pactum = connect(&coordinator).await;
+    let pactum = coordinator.connect().await;
     let begin = tokio::spawn(pactum.begin().into_future());
     coordinator.greet(welcome(Some(first), Gid::NIL));
     assert_eq!(begin.await.unwrap().unwrap().id().incarnation, first);
     coordinator.greet(welcome(Some(second), Gid::NIL));
-    let until = tokio::time::Instant::now() + LONG;
-    while pactum.begin().await.unwrap().id().incarnation != second {
-        assert!(tokio::time::Instant::now() < until);
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    until_owned_by(&pactum, second).await;
 }
 
 #[tokio::test]
 async fn many_commits_at_once_travel_in_few_messages() {
-    let coordinator = Coordinator::start(|_, _| committed()).await;
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = connected(|_, _| committed()).await;
     let mut commits = Vec::new();
     for _ in 0..1500 {
         commits.push(with_two_branches(&pactum).await.commit().into_future());
@@ -393,26 +355,18 @@ async fn many_commits_at_once_travel_in_few_messages() {
         assert!(outcome.unwrap().is_committed());
     }
     let messages = coordinator.messages();
-    let gids: BTreeSet<Gid> = coordinator.calls().iter().map(gid).collect();
-    assert_eq!((gids.len(), coordinator.calls().len()), (1500, 1500));
+    assert_eq!((gids(&coordinator.calls()).len(), coordinator.calls().len()), (1500, 1500));
     assert!(messages.len() < 50, "{} messages", messages.len());
     assert!(messages.iter().all(|message| message.len() <= 1024));
 }
 
 #[tokio::test]
 async fn another_coordinator_is_asked_when_the_owner_is_gone() {
-    let owner = Coordinator::start(|_, _| Reply::Cut).await;
-    let other = Coordinator::start_with(
-        Incarnation::from_uuid(Uuid::from_u128(3)),
-        welcome(None, Gid::NIL),
-        |number, _| match number {
-            0 => Reply::Outcome(TransactionOutcome::Pending),
-            _ => aborted(AbortKind::OwnerEnded),
-        },
-    )
+    let (owner, other, pactum) = with_failing_owner(|number, _| match number {
+        0 => pending(),
+        _ => aborted(AbortKind::OwnerEnded),
+    })
     .await;
-    let builder = Pactum::builder([owner.address.as_str(), other.address.as_str()]);
-    let pactum = builder.connect().await.unwrap();
     let transaction = with_two_branches(&pactum).await;
     assert_eq!(transaction.id().incarnation, owner.incarnation);
     owner.greet(Greeting::Refuse);
@@ -424,20 +378,18 @@ async fn another_coordinator_is_asked_when_the_owner_is_gone() {
 #[tokio::test]
 async fn an_outcome_is_asked_for_and_told_as_it_stands() {
     let standings: [(fn() -> Reply, Standing); 4] = [
-        (|| Reply::Outcome(TransactionOutcome::Pending), Standing::Pending),
+        (pending, Standing::Pending),
         (|| Reply::Outcome(TransactionOutcome::Unknown), Standing::Unknown),
         (|| Reply::Outcome(TransactionOutcome::NoRecord), Standing::NoRecord),
-        (|| Reply::Error(call_error(ErrorCode::Forgotten, "", None)), Standing::Forgotten),
+        (|| refused(ErrorCode::Forgotten), Standing::Forgotten),
     ];
     for (reply, expected) in standings {
-        let coordinator = Coordinator::start(move |_, _| reply()).await;
-        let pactum = connect(&coordinator).await;
+        let (coordinator, pactum) = connected(move |_, _| reply()).await;
         let id = pactum.begin().await.unwrap().id();
         assert_eq!(pactum.outcome(id, [branch(1), branch(2)]).await.unwrap(), expected);
         assert_same(&coordinator.calls());
     }
-    let coordinator = Coordinator::start(|_, _| committed()).await;
-    let pactum = connect(&coordinator).await;
+    let (_coordinator, pactum) = connected(|_, _| committed()).await;
     let id = pactum.begin().await.unwrap().id();
     let standing = pactum.outcome(id, []).await.unwrap();
     assert!(matches!(standing, Standing::Decided(outcome) if outcome.is_committed()));
@@ -445,8 +397,7 @@ async fn an_outcome_is_asked_for_and_told_as_it_stands() {
 
 #[tokio::test]
 async fn what_breaks_a_limit_is_refused_before_anything_is_sent() {
-    let coordinator = Coordinator::start(|_, _| Reply::Silence).await;
-    let pactum = connect(&coordinator).await;
+    let (_coordinator, pactum) = connected(|_, _| Reply::Silence).await;
     let long = |bytes: usize| "x".repeat(bytes);
     let mut many = pactum.begin();
     for number in 0..17 {
@@ -472,9 +423,8 @@ async fn what_breaks_a_limit_is_refused_before_anything_is_sent() {
 #[tokio::test(start_paused = true)]
 async fn connecting_fails_with_the_reason() {
     let network = Network::default();
-    let incarnation = Incarnation::from_uuid(Uuid::from_u128(1));
     let listen =
-        |at, greeting| Coordinator::listen(&network, &[at], incarnation, greeting, |_, _| Reply::Silence);
+        |at, greeting| Coordinator::listen(&network, &[at], incarnation(1), greeting, |_, _| Reply::Silence);
     let refusing = listen("refusing:1", Greeting::Refuse);
     let malformed = Greeting::Welcome(v1::Welcome { cluster: "NOT ONE".into(), ..Default::default() });
     let odd = listen("odd:1", malformed);

@@ -9,7 +9,8 @@ use std::time::Duration;
 use crate::network::Network;
 use crate::participant::until;
 use crate::script::{
-    Coordinator, Greeting, Reply, aborted, branch, branches, committed, gid, welcome, welcome_naming,
+    Coordinator, Greeting, Reply, Script, aborted, branch, branches, committed, gid, incarnation, pending,
+    welcome, welcome_naming,
 };
 use pactum::{
     AbortKind, Certainty, CommitError, Gid, Incarnation, Outcome, Pactum, Transaction, TransactionId,
@@ -17,23 +18,15 @@ use pactum::{
 use pactum_core::coordinator::TransactionOutcome;
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
-use uuid::Uuid;
 
 /// Longer than any delay of the SDK.
 const LONG: Duration = Duration::from_mins(2);
 
-fn incarnation(number: u128) -> Incarnation {
-    Incarnation::from_uuid(Uuid::from_u128(number))
-}
-
 /// Two coordinators, as each names them.
 fn both() -> [(Incarnation, &'static str); 2] {
     [(incarnation(1), "one:1"), (incarnation(2), "two:1")]
-}
-
-fn pending() -> Reply {
-    Reply::Outcome(TransactionOutcome::Pending)
 }
 
 /// Two scripted coordinators. The application was given the address of the first.
@@ -45,16 +38,11 @@ struct World {
 }
 
 impl World {
-    async fn start(
-        first: impl FnMut(usize, &Call) -> Reply + Send + 'static,
-        second: impl FnMut(usize, &Call) -> Reply + Send + 'static,
-    ) -> Self {
+    async fn start(first: impl Script, second: impl Script) -> Self {
         let network = Network::default();
-        let listen = |number, authority: &'static str, greeting| (incarnation(number), [authority], greeting);
-        let (of_one, at, greeting) = listen(1, "one:1", welcome_naming(incarnation(1), &both()));
-        let one = Coordinator::listen(&network, &at, of_one, greeting, first);
-        let (of_two, at, greeting) = listen(2, "two:1", welcome_naming(incarnation(2), &both()));
-        let two = Coordinator::listen(&network, &at, of_two, greeting, second);
+        let greeting = |number| welcome_naming(incarnation(number), &both());
+        let one = Coordinator::listen(&network, &["one:1"], incarnation(1), greeting(1), first);
+        let two = Coordinator::listen(&network, &["two:1"], incarnation(2), greeting(2), second);
         let pactum = connect(&network, &["one:1"]).await;
         until(|| pactum.coordinators().len() == 2).await;
         Self { network, one, two, pactum }
@@ -66,6 +54,14 @@ impl World {
         transaction.context().record_enlisted(branch(2));
         transaction.context().record_enlisted(branch(1));
         transaction
+    }
+
+    /// Commits such a transaction in a task. Returns when the call has reached the first coordinator.
+    async fn committing(&self) -> (TransactionId, JoinHandle<Result<Outcome, CommitError>>) {
+        let transaction = self.begun().await;
+        let committing = (transaction.id(), tokio::spawn(transaction.commit().into_future()));
+        self.one.wait_for_calls(1).await;
+        committing
     }
 
     /// Kills the first coordinator.
@@ -84,7 +80,7 @@ impl World {
         let calls = [self.one.calls(), self.two.calls()].concat();
         assert!(!calls.is_empty());
         for call in &calls {
-            assert_eq!((gid(call), owner(call)), (id.gid, id.incarnation));
+            assert_eq!(crate::script::id(call), id);
             assert_eq!(branches(call), [branch(1), branch(2)]);
         }
     }
@@ -104,16 +100,6 @@ async fn owned_by(pactum: &Pactum, owner: Incarnation) -> Transaction {
         }
     }
     panic!("no transaction falls to {owner}")
-}
-
-fn owner(call: &Call) -> Incarnation {
-    let id = match call {
-        Call::Commit(call) => &call.id,
-        Call::Submit(call) => &call.id,
-        Call::Abort(call) => &call.id,
-        Call::GetTransaction(call) => &call.id,
-    };
-    Incarnation::from_slice(&id.as_ref().unwrap().incarnation).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -170,10 +156,7 @@ async fn a_commit_whose_owner_died_is_told_committed_by_another() {
     let world =
         World::start(|_, _| Reply::Silence, |number, _| if number < 9 { pending() } else { committed() })
             .await;
-    let transaction = world.begun().await;
-    let id = transaction.id();
-    let commit = tokio::spawn(transaction.commit().into_future());
-    world.one.wait_for_calls(1).await;
+    let (id, commit) = world.committing().await;
     world.kill_one();
     let outcome = commit.await.unwrap().unwrap();
     assert!(outcome.is_committed());
@@ -189,10 +172,7 @@ async fn a_commit_whose_owner_died_is_told_aborted_by_another() {
         |number, _| if number < 3 { pending() } else { aborted(AbortKind::OwnerEnded) },
     )
     .await;
-    let transaction = world.begun().await;
-    let id = transaction.id();
-    let commit = tokio::spawn(transaction.commit().into_future());
-    world.one.wait_for_calls(1).await;
+    let (id, commit) = world.committing().await;
     let died = Instant::now();
     world.kill_one();
     let outcome = commit.await.unwrap().unwrap();
@@ -205,10 +185,7 @@ async fn a_commit_whose_owner_died_is_told_aborted_by_another() {
 #[tokio::test(start_paused = true)]
 async fn a_commit_that_nobody_is_left_to_tell_of_is_unknown() {
     let world = World::start(|_, _| Reply::Silence, |_, _| pending()).await;
-    let transaction = world.begun().await;
-    let id = transaction.id();
-    let commit = tokio::spawn(transaction.commit().into_future());
-    world.one.wait_for_calls(1).await;
+    let (id, commit) = world.committing().await;
     world.kill_one();
     world.two.wait_for_calls(1).await;
     world.kill_two();
@@ -227,10 +204,7 @@ async fn a_commit_is_asked_of_the_next_incarnation_of_its_owner() {
             .await;
     world.kill_two();
     until(|| world.pactum.coordinators().len() == 1).await;
-    let transaction = world.begun().await;
-    let id = transaction.id();
-    let commit = tokio::spawn(transaction.commit().into_future());
-    world.one.wait_for_calls(1).await;
+    let (id, commit) = world.committing().await;
     world.one.greet(Greeting::Refuse);
     until(|| world.pactum.coordinators().is_empty()).await;
     world.one.greet(welcome(Some(incarnation(3)), Gid::NIL));
@@ -281,9 +255,7 @@ async fn a_definite_answer_is_not_waited_for_longer_the_later_it_comes() {
             if Instant::now() < known_at { pending() } else { aborted(AbortKind::OwnerEnded) }
         };
         let world = World::start(|_, _| Reply::Silence, second).await;
-        let transaction = world.begun().await;
-        let commit = tokio::spawn(transaction.commit().into_future());
-        world.one.wait_for_calls(1).await;
+        let (_, commit) = world.committing().await;
         world.kill_one();
         let outcome = commit.await.unwrap().unwrap();
         assert_eq!(outcome.abort_reason().unwrap().kind, AbortKind::OwnerEnded);

@@ -3,23 +3,15 @@
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
-use crate::script::{Coordinator, LONG, Reply, aborted, branch, committed, gid};
-use pactum::{AbortKind, AbortReason, BoxError, Certainty, CommitError, Context, Pactum, TransactionError};
+use crate::script::{Coordinator, Reply, SHORT, aborted, branch, committed, connected, gids, simulated};
+use pactum::{AbortKind, AbortReason, BoxError, Certainty, CommitError, Context, TransactionError};
 use pactum_core::coordinator::TransactionOutcome;
 use pactum_proto::v1::pipeline_call::Call;
 
-const SHORT: Duration = Duration::from_millis(300);
-
-async fn connect(coordinator: &Coordinator) -> Pactum {
-    let builder = coordinator.application().grace(SHORT).connect_timeout(LONG);
-    builder.connect().await.unwrap()
-}
-
 /// Runs a transaction with one branch. Returns how often the closure ran, and the result.
 async fn run(coordinator: &Coordinator) -> (usize, Result<&'static str, TransactionError>) {
-    let pactum = connect(coordinator).await;
+    let pactum = coordinator.connect().await;
     let runs = AtomicUsize::new(0);
     let end = pactum
         .begin()
@@ -49,8 +41,7 @@ async fn after_a_lock_timeout_the_closure_runs_again_as_another_transaction() {
     });
     let (runs, end) = run(&coordinator).await;
     assert_eq!((runs, end.unwrap()), (3, "value"));
-    let gids: BTreeSet<_> = coordinator.calls().iter().map(gid).collect();
-    assert_eq!(gids.len(), 3);
+    assert_eq!(gids(&coordinator.calls()).len(), 3);
 }
 
 #[tokio::test(start_paused = true)]
@@ -77,8 +68,8 @@ async fn with_one_branch(tx: Context) -> Result<(), BoxError> {
 async fn runs_that_lose_a_deadlock_keep_their_age_and_do_not_count() {
     let coordinator =
         Coordinator::start(|number, _| if number < 12 { deadlock("it waited") } else { committed() }).await;
-    connect(&coordinator).await.transaction(with_one_branch).await.unwrap();
-    let gids: BTreeSet<_> = coordinator.calls().iter().map(gid).collect();
+    coordinator.connect().await.transaction(with_one_branch).await.unwrap();
+    let gids = gids(&coordinator.calls());
     let ages: BTreeSet<_> = gids.iter().map(|gid| gid.as_uuid().as_u64_pair().0).collect();
     assert_eq!((gids.len(), ages.len()), (13, 1));
 }
@@ -92,11 +83,10 @@ async fn deadlocks_without_end_count_after_the_timeout() {
 
 #[tokio::test]
 async fn a_deadlock_with_itself_counts_and_a_closure_that_runs_once_is_not_repeated() {
-    let coordinator = Coordinator::start(|number, _| {
+    let (coordinator, pactum) = connected(|number, _| {
         deadlock(if number == 0 { "it waited" } else { "the transaction waits for itself in bank-a" })
     })
     .await;
-    let pactum = connect(&coordinator).await;
     pactum.transaction_once(with_one_branch).await.unwrap_err();
     assert_eq!(coordinator.calls().len(), 1);
     pactum.transaction(with_one_branch).await.unwrap_err();
@@ -106,8 +96,7 @@ async fn a_deadlock_with_itself_counts_and_a_closure_that_runs_once_is_not_repea
 #[tokio::test(start_paused = true)]
 async fn the_loser_of_a_deadlock_is_not_repeated_if_a_transaction_inside_may_have_committed() {
     let silent = Coordinator::simulated(|_, _| Reply::Silence);
-    let coordinator = Coordinator::simulated(|_, _| deadlock("it waited"));
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = simulated(|_, _| deadlock("it waited")).await;
     let outer = pactum.atomic(async |tx| {
         tx.record_enlisted(branch(1));
         run(&silent).await.1
@@ -136,8 +125,7 @@ async fn an_unknown_outcome_is_told_and_the_closure_never_runs_again() {
 
 #[tokio::test]
 async fn a_closure_that_returns_an_error_aborts_and_the_error_comes_back() {
-    let coordinator = Coordinator::start(|_, _| aborted(AbortKind::Requested)).await;
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = connected(|_, _| aborted(AbortKind::Requested)).await;
     let end: Result<(), _> = pactum
         .transaction(async |tx| {
             tx.record_enlisted(branch(1));
@@ -156,8 +144,7 @@ async fn a_transaction_can_be_spawned_and_use_what_is_around_it() {
     fn movable<F: Future + Send + 'static>(future: F) -> F {
         future
     }
-    let coordinator = Coordinator::start(|_, _| committed()).await;
-    let pactum = connect(&coordinator).await;
+    let (_coordinator, pactum) = connected(|_, _| committed()).await;
     let order = String::from("order 7");
     let handler = movable(async move {
         let name = &order;
@@ -174,8 +161,7 @@ async fn a_transaction_can_be_spawned_and_use_what_is_around_it() {
 
 #[tokio::test(start_paused = true)]
 async fn the_name_is_the_function() {
-    let coordinator = Coordinator::simulated(|_, _| committed());
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = simulated(|_, _| committed()).await;
     pactum.atomic(async |tx| with_one_branch(tx).await).await.unwrap();
     let calls = coordinator.calls();
     let [Call::Commit(commit)] = &calls[..] else { panic!("{calls:?}") };

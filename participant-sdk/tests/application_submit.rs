@@ -2,31 +2,20 @@
 //!
 //! The same work may get a second gid only if nothing can happen under the first.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::script::{Coordinator, Greeting, LONG, Reply, aborted, committed, gid, welcome};
-use pactum::{AbortKind, Certainty, CommitError, Gid, Incarnation, Pactum};
+use crate::script::{
+    Coordinator, Greeting, Reply, SHORT, aborted, committed, connected, gid, gids, id, incarnation, pending,
+    refused, refused_for_now, simulated, welcome, with_failing_owner,
+};
+use pactum::{AbortKind, Certainty, CommitError, Gid};
 use pactum_core::coordinator::TransactionOutcome;
-use pactum_proto::error::{ErrorCode, call_error};
+use pactum_proto::error::ErrorCode;
 use pactum_proto::v1::pipeline_call::Call;
-use uuid::Uuid;
-
-const SHORT: Duration = Duration::from_millis(300);
-
-async fn connect(coordinator: &Coordinator) -> Pactum {
-    let builder = coordinator.application().grace(SHORT).connect_timeout(LONG);
-    builder.connect().await.unwrap()
-}
-
-fn gids(calls: &[Call]) -> BTreeSet<Gid> {
-    calls.iter().map(gid).collect()
-}
 
 #[tokio::test]
 async fn every_operation_travels_in_one_request() {
-    let coordinator = Coordinator::start(|_, _| committed()).await;
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = connected(|_, _| committed()).await;
     let submit = pactum.submit().name("transfer").operation("bank-a", "debit", b"1".as_slice());
     let outcome = submit.operation("bank-b", "credit", "2").await.unwrap();
     assert!(outcome.is_committed());
@@ -43,13 +32,12 @@ async fn every_operation_travels_in_one_request() {
 
 #[tokio::test]
 async fn a_lost_answer_is_asked_for_with_the_same_gid_and_body() {
-    let coordinator = Coordinator::start(|number, _| match number {
+    let (coordinator, pactum) = connected(|number, _| match number {
         0 | 1 => Reply::Cut,
-        2 => Reply::Outcome(TransactionOutcome::Pending),
+        2 => pending(),
         _ => committed(),
     })
     .await;
-    let pactum = connect(&coordinator).await;
     assert!(pactum.submit().operation("bank-a", "debit", "1").await.unwrap().is_committed());
     let calls = coordinator.calls();
     assert_eq!((calls.len(), gids(&calls).len()), (4, 1));
@@ -61,12 +49,11 @@ async fn a_lost_answer_is_asked_for_with_the_same_gid_and_body() {
 
 #[tokio::test]
 async fn a_gid_that_certainly_never_started_is_replaced() {
-    let coordinator = Coordinator::start(|number, _| match number {
-        0 => Reply::Error(call_error(ErrorCode::TooOldToStart, "", None)),
+    let (coordinator, pactum) = connected(|number, _| match number {
+        0 => refused(ErrorCode::TooOldToStart),
         _ => committed(),
     })
     .await;
-    let pactum = connect(&coordinator).await;
     assert!(pactum.submit().operation("bank-a", "debit", "1").await.unwrap().is_committed());
     let calls = coordinator.calls();
     assert_eq!((calls.len(), gids(&calls).len()), (2, 2));
@@ -76,14 +63,13 @@ async fn a_gid_that_certainly_never_started_is_replaced() {
 async fn a_gid_that_may_have_arrived_is_never_replaced() {
     // The first delivery may be running, whatever the refusal of the second says.
     for found in [true, false] {
-        let coordinator = Coordinator::start(move |number, _| match number {
+        let (coordinator, pactum) = connected(move |number, _| match number {
             0 => Reply::Cut,
-            1 => Reply::Error(call_error(ErrorCode::TooOldToStart, "", None)),
+            1 => refused(ErrorCode::TooOldToStart),
             _ if found => committed(),
             _ => Reply::Outcome(TransactionOutcome::NoRecord),
         })
         .await;
-        let pactum = connect(&coordinator).await;
         let result = pactum.submit().operation("bank-a", "debit", "1").await;
         let calls = coordinator.calls();
         assert_eq!((calls.len(), gids(&calls).len()), (3, 1));
@@ -98,21 +84,14 @@ async fn a_gid_that_may_have_arrived_is_never_replaced() {
 #[tokio::test]
 async fn an_incarnation_that_ended_before_anything_was_sent_is_left_for_the_next() {
     // The coordinator refuses for now, and then returns as another incarnation.
-    let wait = Some(Duration::from_millis(1));
-    let (first, second) = (Uuid::from_u128(1), Uuid::from_u128(2));
-    let (first, second) = (Incarnation::from_uuid(first), Incarnation::from_uuid(second));
+    let (first, second) = (incarnation(1), incarnation(2));
     let greeting = welcome(Some(first), Gid::NIL);
     let coordinator = Coordinator::start_with(first, greeting, move |_, call| {
-        let Call::Submit(submit) = call else { panic!("{call:?}") };
-        let incarnation = &submit.id.as_ref().unwrap().incarnation;
-        if incarnation[..] == second.as_uuid().as_bytes()[..] {
-            committed()
-        } else {
-            Reply::Error(call_error(ErrorCode::Starting, "", wait))
-        }
+        assert!(matches!(call, Call::Submit(_)), "{call:?}");
+        if id(call).incarnation == second { committed() } else { refused_for_now(ErrorCode::Starting) }
     })
     .await;
-    let pactum = connect(&coordinator).await;
+    let pactum = coordinator.connect().await;
     let submit = tokio::spawn(pactum.submit().operation("bank-a", "debit", "1").into_future());
     coordinator.wait_for_calls(2).await;
     coordinator.greet(welcome(Some(second), Gid::NIL));
@@ -121,15 +100,7 @@ async fn an_incarnation_that_ended_before_anything_was_sent_is_left_for_the_next
 
 #[tokio::test]
 async fn a_submit_that_may_have_arrived_asks_the_others_for_the_same_gid() {
-    let owner = Coordinator::start(|_, _| Reply::Cut).await;
-    let other = Coordinator::start_with(
-        Incarnation::from_uuid(Uuid::from_u128(3)),
-        welcome(None, Gid::NIL),
-        |_, _| aborted(AbortKind::OwnerEnded),
-    )
-    .await;
-    let builder = Pactum::builder([owner.address.as_str(), other.address.as_str()]);
-    let pactum = builder.connect().await.unwrap();
+    let (owner, other, pactum) = with_failing_owner(|_, _| aborted(AbortKind::OwnerEnded)).await;
     let submit = tokio::spawn(pactum.submit().operation("bank-a", "debit", "1").into_future());
     let first = owner.wait_for_calls(1).await;
     owner.greet(Greeting::Refuse);
@@ -140,8 +111,7 @@ async fn a_submit_that_may_have_arrived_asks_the_others_for_the_same_gid() {
 
 #[tokio::test(start_paused = true)]
 async fn past_the_deadline_the_outcome_is_unknown() {
-    let coordinator = Coordinator::simulated(|_, _| Reply::Silence);
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = simulated(|_, _| Reply::Silence).await;
     let submit = pactum.submit().operation("bank-a", "debit", "1").timeout(SHORT);
     let error = submit.await.unwrap_err();
     assert_eq!(error.certainty(), Certainty::MayHaveHappened);
@@ -150,8 +120,7 @@ async fn past_the_deadline_the_outcome_is_unknown() {
 
 #[tokio::test]
 async fn large_submits_are_spread_over_messages_under_the_limit() {
-    let coordinator = Coordinator::start(|_, _| committed()).await;
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = connected(|_, _| committed()).await;
     let payload = vec![7_u8; 65_536];
     let submits = (0..12).map(|_| {
         let submit = pactum.submit().operation("bank-a", "debit", payload.clone());
@@ -172,8 +141,7 @@ async fn large_submits_are_spread_over_messages_under_the_limit() {
 
 #[tokio::test]
 async fn what_breaks_a_limit_is_refused_before_anything_is_sent() {
-    let coordinator = Coordinator::start(|_, _| Reply::Silence).await;
-    let pactum = connect(&coordinator).await;
+    let (coordinator, pactum) = connected(|_, _| Reply::Silence).await;
     let mut many = pactum.submit();
     let mut heavy = pactum.submit();
     for _ in 0..65 {

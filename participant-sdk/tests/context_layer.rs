@@ -1,8 +1,6 @@
 //! The context layer with real servers and clients: axum over HTTP/1 and HTTP/2, and tonic with a generated
 //! client and server.
 
-use std::time::Duration;
-
 use axum::body::Body;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
@@ -11,28 +9,21 @@ use hyper_util::client::legacy::Client as HyperClient;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use pactum::context::{CONTEXT_HEADER, ENLISTED_HEADER};
-use pactum::{
-    Branch, BranchId, Context, ContextLayer, Gid, Incarnation, InstanceId, ResourceName, TransactionId,
-    WithTransaction as _,
-};
+use pactum::{Branch, BranchId, Context, ContextLayer, InstanceId, ResourceName, WithTransaction as _};
 use pactum_proto::error::{ErrorCode, ErrorFacts};
 use pactum_proto::v1;
 use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
 use pactum_proto::v1::transactions_service_server::{TransactionsService, TransactionsServiceServer};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
+use tonic::Status;
+use tonic::transport::{Channel, Endpoint};
 use tower::{Layer as _, ServiceExt as _};
 use uuid::Uuid;
 
-const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+use crate::participant::{OWNER, context};
 
-fn context() -> Context {
-    let id = TransactionId {
-        incarnation: Incarnation::from_uuid(Uuid::now_v7()),
-        gid: Gid::from_uuid(Uuid::now_v7()),
-    };
-    Context::new(id, Duration::from_secs(30))
-}
+const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
 fn branch(number: u64) -> Branch {
     Branch {
@@ -88,7 +79,7 @@ async fn axum_handlers_work_in_the_callers_transaction_and_name_their_branches()
     let router = Router::new().route("/", get(work));
     let server = serve_axum(router).await;
     for http2 in [false, true] {
-        let context = context();
+        let context = context(OWNER);
         let client = http_client(http2);
         let response = send(&client, server.address.clone()).with(&context).await;
         assert_eq!(response.status(), StatusCode::OK);
@@ -105,7 +96,7 @@ async fn branches_come_back_with_an_error_response_too() {
         StatusCode::INTERNAL_SERVER_ERROR
     };
     let server = serve_axum(Router::new().route("/", get(fail))).await;
-    let context = context();
+    let context = context(OWNER);
     let response = send(&http_client(false), server.address.clone()).with(&context).await;
     assert_eq!(response.status(), StatusCode::INTERNAL_SERVER_ERROR);
     assert_eq!(context.enlisted(), [branch(1)]);
@@ -130,7 +121,7 @@ async fn a_malformed_context_never_reaches_the_handler() {
     let never = || async { unreachable_handler() };
     let server = serve_axum(Router::new().route("/", post(never))).await;
     let client = http_client(false);
-    let good = context().header_value();
+    let good = context(OWNER).header_value();
     for values in [vec![""], vec!["nonsense"], vec![&good, &good], vec!["\u{e4}"]] {
         let mut request = Request::post(&server.address);
         for value in &values {
@@ -152,7 +143,7 @@ async fn a_service_that_calls_another_passes_on_what_enlisted_there() {
         send(&http_client(true), address).await.status()
     };
     let outer = serve_axum(Router::new().route("/", get(relay))).await;
-    let context = context();
+    let context = context(OWNER);
     let response = send(&http_client(true), outer.address.clone()).with(&context).await;
     assert_eq!(response.status(), StatusCode::OK);
     assert_eq!(context.enlisted(), [branch(1), branch(2), branch(7)]);
@@ -166,7 +157,7 @@ async fn a_service_that_lost_an_answer_says_that_there_may_be_more() {
         assert!(http_client(false).oneshot(request).await.is_err());
     };
     let server = serve_axum(Router::new().route("/", get(relay))).await;
-    let context = context();
+    let context = context(OWNER);
     let response = send(&http_client(false), server.address.clone()).with(&context).await;
     assert_eq!(response.headers().get(ENLISTED_HEADER).unwrap(), "more");
 }
@@ -175,17 +166,16 @@ fn unreachable_handler() -> StatusCode {
     panic!("the handler was called")
 }
 
+type Answer<T> = Result<tonic::Response<T>, Status>;
+
 /// A generated service. The tests call only `begin` and `abort`.
 struct Bank;
 
 #[tonic::async_trait]
 impl TransactionsService for Bank {
-    type PipelineStream = tokio_stream::Empty<Result<v1::PipelineResponse, tonic::Status>>;
+    type PipelineStream = tokio_stream::Empty<Result<v1::PipelineResponse, Status>>;
 
-    async fn begin(
-        &self,
-        request: tonic::Request<v1::BeginRequest>,
-    ) -> Result<tonic::Response<v1::BeginResponse>, tonic::Status> {
+    async fn begin(&self, request: tonic::Request<v1::BeginRequest>) -> Answer<v1::BeginResponse> {
         let context = request.extensions().get::<Context>().unwrap();
         context.record_enlisted(branch(1));
         Context::current().unwrap().record_enlisted(branch(2));
@@ -193,44 +183,35 @@ impl TransactionsService for Bank {
         Ok(tonic::Response::new(v1::BeginResponse { id: Some(context.id().into()), context: text }))
     }
 
-    async fn abort(
-        &self,
-        _: tonic::Request<v1::AbortRequest>,
-    ) -> Result<tonic::Response<v1::AbortResponse>, tonic::Status> {
+    async fn abort(&self, _: tonic::Request<v1::AbortRequest>) -> Answer<v1::AbortResponse> {
         Context::current().unwrap().record_enlisted(branch(3));
-        Err(tonic::Status::failed_precondition("no funds"))
+        Err(Status::failed_precondition("no funds"))
     }
 
-    async fn submit(
-        &self,
-        _: tonic::Request<v1::SubmitRequest>,
-    ) -> Result<tonic::Response<v1::SubmitResponse>, tonic::Status> {
+    async fn submit(&self, _: tonic::Request<v1::SubmitRequest>) -> Answer<v1::SubmitResponse> {
         unreachable!()
     }
 
-    async fn commit(
-        &self,
-        _: tonic::Request<v1::CommitRequest>,
-    ) -> Result<tonic::Response<v1::CommitResponse>, tonic::Status> {
+    async fn commit(&self, _: tonic::Request<v1::CommitRequest>) -> Answer<v1::CommitResponse> {
         unreachable!()
     }
 
     async fn get_transaction(
         &self,
         _: tonic::Request<v1::GetTransactionRequest>,
-    ) -> Result<tonic::Response<v1::GetTransactionResponse>, tonic::Status> {
+    ) -> Answer<v1::GetTransactionResponse> {
         unreachable!()
     }
 
     async fn pipeline(
         &self,
         _: tonic::Request<tonic::Streaming<v1::PipelineRequest>>,
-    ) -> Result<tonic::Response<Self::PipelineStream>, tonic::Status> {
+    ) -> Answer<Self::PipelineStream> {
         unreachable!()
     }
 }
 
-async fn serve_tonic() -> Running {
+async fn serve_tonic() -> (Running, Channel) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
     let task = tokio::spawn(async move {
@@ -238,15 +219,15 @@ async fn serve_tonic() -> Running {
         let server = server.add_service(TransactionsServiceServer::new(Bank));
         server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap();
     });
-    Running { address, task }
+    let channel = Endpoint::new(address.clone()).unwrap().connect_lazy();
+    (Running { address, task }, channel)
 }
 
 #[tokio::test]
 async fn tonic_handlers_work_in_the_callers_transaction_and_name_their_branches() {
-    let server = serve_tonic().await;
-    let channel = tonic::transport::Endpoint::new(server.address.clone()).unwrap().connect_lazy();
+    let (_server, channel) = serve_tonic().await;
     let mut client = TransactionsServiceClient::new(ContextLayer::client().layer(channel));
-    let context = context();
+    let context = context(OWNER);
     let response = client.begin(v1::BeginRequest::default()).with(&context).await.unwrap();
     assert_eq!(response.into_inner().id, Some(context.id().into()));
     assert_eq!(context.enlisted(), [branch(1), branch(2)]);
@@ -258,8 +239,7 @@ async fn tonic_handlers_work_in_the_callers_transaction_and_name_their_branches(
 
 #[tokio::test]
 async fn tonic_answers_a_malformed_context_with_invalid_argument() {
-    let server = serve_tonic().await;
-    let channel = tonic::transport::Endpoint::new(server.address.clone()).unwrap().connect_lazy();
+    let (_server, channel) = serve_tonic().await;
     let mut client = TransactionsServiceClient::new(channel);
     let mut request = tonic::Request::new(v1::BeginRequest::default());
     request.metadata_mut().insert(CONTEXT_HEADER, "nonsense".parse().unwrap());
@@ -271,8 +251,7 @@ async fn tonic_answers_a_malformed_context_with_invalid_argument() {
 
 #[tokio::test]
 async fn the_traceparent_travels_with_the_transaction_unless_the_call_has_its_own() {
-    let server = serve_tonic().await;
-    let channel = tonic::transport::Endpoint::new(server.address.clone()).unwrap().connect_lazy();
+    let (_server, channel) = serve_tonic().await;
     let mut client = TransactionsServiceClient::new(ContextLayer::client().layer(channel));
     let coordinator = crate::script::Coordinator::start(|_, _| crate::script::committed()).await;
     let pactum = pactum::Pactum::connect(&coordinator.address).await.unwrap();
@@ -281,7 +260,7 @@ async fn the_traceparent_travels_with_the_transaction_unless_the_call_has_its_ow
     assert_eq!(response.into_inner().context, TRACEPARENT);
     assert!(begun.commit().await.unwrap().is_committed());
 
-    let context = context();
+    let context = context(OWNER);
     let mut request = tonic::Request::new(v1::BeginRequest::default());
     request.metadata_mut().insert("traceparent", TRACEPARENT.parse().unwrap());
     let response = client.begin(request).with(&context).await.unwrap();

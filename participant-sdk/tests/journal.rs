@@ -7,23 +7,23 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use pactum::journal::{self, Journaled, Reservation, ReserveError};
-use pactum::resource::{
-    BranchContext, BranchOutcome, BranchPresence, BranchQuestion, Evidence, Operation, Prepared,
-};
+use pactum::resource::{BranchContext, BranchPresence, BranchQuestion, Evidence, Operation};
 use pactum::testing::{self, Fixture, branch_context};
-use pactum::{Cluster, HeuristicOutcome, Pactum, Resource as _, TransactionError};
+use pactum::{Cluster, Pactum, Resource as _, TransactionError};
 use pactum_postgres_server::PostgresServer;
-use pactum_process::wait::eventually;
+use pactum_test_kit::wait::until_eq;
+use pactum_test_kit::{Sql as _, assert_fails, postgres};
 use pactum_timers::sdk::SWEEP_PERIOD;
 use sqlx::PgPool;
 
 use self::remote::{Hold, REFUSED, Remote, Trouble};
+use crate::common::{COMMITTED, HAZARD, until, yes};
 
 type Payments = Journaled<u64, String>;
 
 /// A journal needs no prepared transactions.
 static SERVER: LazyLock<PostgresServer> =
-    LazyLock::new(|| PostgresServer::start_with(&[("max_prepared_transactions", "0")]).unwrap());
+    LazyLock::new(|| postgres::own(&[("max_prepared_transactions", "0")]));
 
 struct Shop {
     pool: PgPool,
@@ -39,7 +39,7 @@ impl Shop {
     }
 
     async fn without_journal() -> Self {
-        let url = SERVER.create_database(&format!("shop_{}", rand::random::<u32>())).unwrap();
+        let url = postgres::database(&SERVER, "shop");
         Self { pool: PgPool::connect(&url).await.unwrap(), remote: Arc::default() }
     }
 
@@ -57,23 +57,18 @@ impl Shop {
     async fn prepared(&self, payments: &Payments) -> (BranchContext, Evidence) {
         let branch = branch_context(&Cluster::new("shop").unwrap(), Duration::from_mins(1));
         testing::reserve(payments, &branch, 7).await.unwrap();
-        let Ok(Prepared::Yes(evidence)) = payments.prepare(&branch, None).await else {
-            panic!("it votes no")
-        };
+        let evidence = yes(payments.prepare(&branch, None).await);
         (branch, evidence)
-    }
-
-    async fn sql(&self, sql: &'static str) {
-        sqlx::raw_sql(sql).execute(&self.pool).await.unwrap();
     }
 
     /// Waits until the entries, oldest first, have these states. A `+` follows if the request is still stored.
     async fn reaches(&self, expected: &[&str]) {
         let query = "SELECT state || CASE WHEN request IS NULL THEN '' ELSE '+' END \
                      FROM pactum_participant.journal ORDER BY begun_at";
-        let states = async || sqlx::query_scalar::<_, String>(query).fetch_all(&self.pool).await.unwrap();
-        eventually(&format!("the states {expected:?}"), async || (states().await == expected).then_some(()))
-            .await;
+        until_eq(&format!("the states {expected:?}"), expected, async || {
+            self.pool.column::<String>(query).await
+        })
+        .await;
     }
 }
 
@@ -137,14 +132,13 @@ async fn a_transaction_cannot_commit_without_its_receipt() {
     ] {
         shop.remote.set("reserve", trouble);
         let ignoring = pactum.transaction(async |tx| {
-            let error = payments.reserve(&tx, request).await.unwrap_err();
-            assert!(error.to_string().contains(words), "{error}");
+            assert_fails(payments.reserve(&tx, request).await, words);
             Ok(())
         });
         assert_eq!(ignoring.await.unwrap_err().certainty(), pactum::Certainty::DidNotHappen);
     }
     // A reserve without an answer is watched until its deadline.
-    shop.sql("UPDATE pactum_participant.journal SET deadline = now()").await;
+    shop.pool.run("UPDATE pactum_participant.journal SET deadline = now()").await;
     shop.reaches(&["cancelled"; 3]).await;
     assert_eq!(shop.remote.holds(), []);
 }
@@ -179,9 +173,7 @@ async fn an_expired_reservation_is_a_heuristic_outcome_and_is_kept() {
     let error = late.await.unwrap_err();
     assert!(matches!(error, TransactionError::Heuristic { .. }), "{error:?}");
     pactum.transaction(async |tx| Ok(payments.reserve(&tx, 8).await?)).await.unwrap();
-    shop.sql(
-        "UPDATE pactum_participant.journal SET ended_at = now() - interval '8 days', deadline = '2000-01-01'",
-    )
+    shop.pool.run("UPDATE pactum_participant.journal SET ended_at = now() - interval '8 days', deadline = '2000-01-01'")
     .await;
     let _restarted = shop.start().await;
     shop.reaches(&["lost+"]).await;
@@ -215,9 +207,8 @@ async fn a_stored_request_that_cannot_be_read_is_an_error_and_is_not_skipped() {
     let shop = Shop::open().await;
     let payments = shop.payments();
     let (branch, _) = shop.prepared(&payments).await;
-    shop.sql("UPDATE pactum_participant.journal SET request = '{}'").await;
-    let error = payments.abort(&branch, None).await.unwrap_err();
-    assert!(error.to_string().contains("the JSON of the request cannot be read"), "{error}");
+    shop.pool.run("UPDATE pactum_participant.journal SET request = '{}'").await;
+    assert_fails(payments.abort(&branch, None).await, "the JSON of the request cannot be read");
     shop.reaches(&["cancelling+"]).await;
 }
 
@@ -230,9 +221,8 @@ async fn a_commit_at_a_restored_journal_is_a_hazard() {
         "UPDATE pactum_participant.journal SET state = 'trying', quiet = false, receipt = NULL",
     ] {
         let (branch, evidence) = shop.prepared(&payments).await;
-        shop.sql(restore).await;
-        let outcome = payments.commit(&branch, &evidence, None).await;
-        assert_eq!(outcome, Ok(BranchOutcome::Heuristic(HeuristicOutcome::Hazard)));
+        shop.pool.run(restore).await;
+        assert_eq!(payments.commit(&branch, &evidence, None).await, HAZARD);
         assert_eq!(payments.recover(&branch.name.cluster).await.unwrap(), []);
     }
 }
@@ -242,11 +232,8 @@ async fn an_abort_of_a_reservation_that_the_journal_has_lost_is_a_hazard() {
     let shop = Shop::open().await;
     let payments = shop.payments();
     let (branch, evidence) = shop.prepared(&payments).await;
-    shop.sql("DELETE FROM pactum_participant.journal").await;
-    assert_eq!(
-        payments.abort(&branch, Some(&evidence)).await,
-        Ok(BranchOutcome::Heuristic(HeuristicOutcome::Hazard))
-    );
+    shop.pool.run("DELETE FROM pactum_participant.journal").await;
+    assert_eq!(payments.abort(&branch, Some(&evidence)).await, HAZARD);
 }
 
 #[tokio::test]
@@ -254,9 +241,9 @@ async fn another_running_instance_lists_a_reservation_only_after_its_deadline() 
     let shop = Shop::open().await;
     let (first, second) = (shop.payments(), shop.payments());
     let (branch, _) = shop.prepared(&first).await;
-    shop.sql("UPDATE pactum_participant.journal SET begun_at = now() + interval '1 min'").await;
+    shop.pool.run("UPDATE pactum_participant.journal SET begun_at = now() + interval '1 min'").await;
     assert_eq!(second.recover(&branch.name.cluster).await.unwrap(), []);
-    shop.sql("UPDATE pactum_participant.journal SET deadline = now()").await;
+    shop.pool.run("UPDATE pactum_participant.journal SET deadline = now()").await;
     assert_eq!(second.recover(&branch.name.cluster).await.unwrap().len(), 1);
 }
 
@@ -275,11 +262,9 @@ async fn a_second_execution_of_an_operation_leaves_the_first_alone() {
     let shop = Shop::open().await;
     let (first, second, operation) = (shop.payments(), shop.payments(), shop.operation(7));
     let branch = branch_context(&Cluster::new("shop").unwrap(), Duration::from_mins(1));
-    let Ok(Prepared::Yes(evidence)) = first.prepare(&branch, operation.as_ref()).await else {
-        panic!("it votes no")
-    };
+    let evidence = yes(first.prepare(&branch, operation.as_ref()).await);
     second.prepare(&branch, operation.as_ref()).await.unwrap_err();
-    assert_eq!(second.commit(&branch, &evidence, None).await, Ok(BranchOutcome::Committed));
+    assert_eq!(second.commit(&branch, &evidence, None).await, COMMITTED);
     assert_eq!((shop.remote.holds(), shop.remote.reserved()), (vec![Hold::Confirmed(7)], 1));
 }
 
@@ -287,8 +272,7 @@ async fn a_second_execution_of_an_operation_leaves_the_first_alone() {
 async fn mistakes_are_refused_with_their_cure() {
     let shop = Shop::without_journal().await;
     let (pactum, _) = testing::start().await.unwrap();
-    let error = pactum.attach(shop.payments()).await.unwrap_err();
-    assert!(error.to_string().contains("pactum::journal::install"), "{error}");
+    assert_fails(pactum.attach(shop.payments()).await, "pactum::journal::install");
     let reserve = |_, text: String| async { Ok(Reservation::Reserved(text)) };
     let incomplete = || Journaled::builder("texts", shop.pool.clone()).reserve(reserve);
     assert!(incomplete().build().unwrap_err().to_string().contains("all three closures"));
@@ -299,14 +283,12 @@ async fn mistakes_are_refused_with_their_cure() {
     let (texts, tx) = (texts.build().unwrap(), pactum.begin().await.unwrap());
     assert!(matches!(texts.reserve(tx.context(), String::new()).await, Err(ReserveError::Branch(_))));
     pactum.attach(texts.clone()).await.unwrap();
-    let error = texts.reserve(tx.context(), "x".repeat(64 * 1024)).await.unwrap_err();
-    assert!(error.to_string().contains("the limit is 64 KiB"), "{error}");
+    assert_fails(texts.reserve(tx.context(), "x".repeat(64 * 1024)).await, "the limit is 64 KiB");
 }
 
 #[tokio::test]
 async fn the_sweeper_ends_with_its_resource() {
     let shop = Shop::open().await;
     shop.start().await.0.shutdown().await;
-    eventually("the closures are dropped", async || (Arc::strong_count(&shop.remote) == 1).then_some(()))
-        .await;
+    until("the closures are dropped", async || Arc::strong_count(&shop.remote) == 1).await;
 }

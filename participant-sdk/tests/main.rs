@@ -7,6 +7,7 @@ mod application;
 mod application_coordinators;
 mod application_run;
 mod application_submit;
+mod common;
 mod context_layer;
 #[cfg(all(feature = "embedded-lean", feature = "journal"))]
 mod journal;
@@ -19,7 +20,6 @@ mod network;
 mod old_peers;
 mod participant;
 mod postgres_resource;
-mod proxy;
 mod released_interface;
 mod released_names;
 mod script;

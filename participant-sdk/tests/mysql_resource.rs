@@ -1,6 +1,6 @@
 //! The resource for MySQL and MariaDB against real servers of both kinds. Ids in brackets are rows of the failure matrix.
 
-mod bank;
+pub(crate) mod bank;
 mod checks;
 #[cfg(feature = "embedded")]
 mod closure;

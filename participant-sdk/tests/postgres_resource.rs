@@ -34,6 +34,8 @@ mod reports;
 mod roles;
 mod sessions;
 #[cfg(feature = "embedded")]
+mod shop;
+#[cfg(feature = "embedded")]
 mod split;
 mod standby;
 mod statements;

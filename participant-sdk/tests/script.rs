@@ -1,14 +1,16 @@
 //! A coordinator with scripted answers. It is a real gRPC server on loopback that records every call.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pactum::{Branch, BranchId, Gid, Incarnation, InstanceId, ResourceName};
+use pactum::{Branch, BranchId, Gid, Incarnation, InstanceId, Pactum, ResourceName, TransactionId};
 use pactum_core::coordinator::TransactionOutcome;
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_proto::error::{ErrorCode, call_error};
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_answer::Answer;
 use pactum_proto::v1::pipeline_call::Call;
@@ -27,6 +29,9 @@ use crate::network::Network;
 /// Longer than anything here takes. Reached only if something is broken.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
 
+/// A time that tests let run out.
+pub(crate) const SHORT: Duration = Duration::from_millis(300);
+
 /// How the script answers a call.
 #[derive(Debug)]
 pub(crate) enum Reply {
@@ -40,7 +45,10 @@ pub(crate) enum Reply {
     Nonsense,
 }
 
-type Script = Box<dyn FnMut(usize, &Call) -> Reply + Send>;
+/// Answers the n-th call, counted from 0.
+pub(crate) trait Script: FnMut(usize, &Call) -> Reply + Send + 'static {}
+
+impl<F: FnMut(usize, &Call) -> Reply + Send + 'static> Script for F {}
 
 /// The first answer on a stream.
 #[derive(Clone, Debug)]
@@ -51,7 +59,7 @@ pub(crate) enum Greeting {
 }
 
 struct Shared {
-    script: Mutex<Script>,
+    script: Mutex<Box<dyn Script>>,
     calls: Mutex<Vec<Call>>,
     messages: Mutex<Vec<Vec<Call>>>,
     greeting: watch::Sender<Greeting>,
@@ -103,8 +111,8 @@ pub(crate) fn welcome_naming(incarnation: Incarnation, named: &[(Incarnation, &s
 }
 
 impl Coordinator {
-    /// Starts a server. `script` answers the n-th call, counted from 0.
-    pub(crate) async fn start(script: impl FnMut(usize, &Call) -> Reply + Send + 'static) -> Self {
+    /// Starts a server.
+    pub(crate) async fn start(script: impl Script) -> Self {
         let incarnation = Incarnation::from_uuid(Uuid::now_v7());
         Self::start_with(incarnation, welcome(Some(incarnation), Gid::NIL), script).await
     }
@@ -112,7 +120,7 @@ impl Coordinator {
     pub(crate) async fn start_with(
         incarnation: Incarnation,
         greeting: Greeting,
-        script: impl FnMut(usize, &Call) -> Reply + Send + 'static,
+        script: impl Script,
     ) -> Self {
         // Its clients call again when it is gone, and must not reach another test.
         let listener = TcpListener::bind(pactum_process::free_address()).await.unwrap();
@@ -126,7 +134,7 @@ impl Coordinator {
         authorities: &[&str],
         incarnation: Incarnation,
         greeting: Greeting,
-        script: impl FnMut(usize, &Call) -> Reply + Send + 'static,
+        script: impl Script,
     ) -> Self {
         let address = format!("http://{}", authorities[0]);
         let mut coordinator =
@@ -136,7 +144,7 @@ impl Coordinator {
     }
 
     /// As [`start`](Self::start), for simulated time. There a short timeout runs out only when nothing else can happen.
-    pub(crate) fn simulated(script: impl FnMut(usize, &Call) -> Reply + Send + 'static) -> Self {
+    pub(crate) fn simulated(script: impl Script) -> Self {
         let incarnation = Incarnation::from_uuid(Uuid::now_v7());
         Self::listen(
             &Network::default(),
@@ -149,11 +157,16 @@ impl Coordinator {
 
     /// The builder of an application that reaches this server.
     pub(crate) fn application(&self) -> pactum::application::Builder {
-        let builder = pactum::Pactum::builder([self.address.as_str()]);
+        let builder = Pactum::builder([self.address.as_str()]);
         match &self.network {
             Some(network) => builder.connector(network.connector()),
             None => builder,
         }
+    }
+
+    /// Connects an application that gives up soon after a deadline.
+    pub(crate) async fn connect(&self) -> Pactum {
+        self.application().grace(SHORT).connect_timeout(LONG).connect().await.unwrap()
     }
 
     fn serve<S>(
@@ -161,7 +174,7 @@ impl Coordinator {
         greeting: Greeting,
         address: String,
         incoming: impl Stream<Item = io::Result<S>> + Send + 'static,
-        script: impl FnMut(usize, &Call) -> Reply + Send + 'static,
+        script: impl Script,
     ) -> Self
     where
         S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
@@ -218,6 +231,32 @@ impl Coordinator {
     pub(crate) fn greet(&self, greeting: Greeting) {
         self.shared.greeting.send_replace(greeting);
     }
+}
+
+/// Starts a coordinator on loopback, and connects an application to it.
+pub(crate) async fn connected(script: impl Script) -> (Coordinator, Pactum) {
+    let coordinator = Coordinator::start(script).await;
+    let pactum = coordinator.connect().await;
+    (coordinator, pactum)
+}
+
+/// Like [`connected`], for simulated time.
+pub(crate) async fn simulated(script: impl Script) -> (Coordinator, Pactum) {
+    let coordinator = Coordinator::simulated(script);
+    let pactum = coordinator.connect().await;
+    (coordinator, pactum)
+}
+
+/// Connects an application to an owner that cuts every call, and to another coordinator that takes no new transactions.
+pub(crate) async fn with_failing_owner(other: impl Script) -> (Coordinator, Coordinator, Pactum) {
+    let owner = Coordinator::start(|_, _| Reply::Cut).await;
+    let other = Coordinator::start_with(incarnation(3), welcome(None, Gid::NIL), other).await;
+    let pactum = Pactum::builder([owner.address.as_str(), other.address.as_str()]).connect().await.unwrap();
+    (owner, other, pactum)
+}
+
+pub(crate) fn incarnation(number: u128) -> Incarnation {
+    Incarnation::from_uuid(Uuid::from_u128(number))
 }
 
 struct Service(Arc<Shared>);
@@ -360,6 +399,19 @@ pub(crate) fn aborted(kind: AbortKind) -> Reply {
     })
 }
 
+pub(crate) fn pending() -> Reply {
+    Reply::Outcome(TransactionOutcome::Pending)
+}
+
+pub(crate) fn refused(code: ErrorCode) -> Reply {
+    Reply::Error(call_error(code, "", None))
+}
+
+/// A refusal that invites the application to call again.
+pub(crate) fn refused_for_now(code: ErrorCode) -> Reply {
+    Reply::Error(call_error(code, "", Some(Duration::from_millis(1))))
+}
+
 pub(crate) fn branch(number: u64) -> Branch {
     Branch {
         id: BranchId::new(number),
@@ -369,15 +421,23 @@ pub(crate) fn branch(number: u64) -> Branch {
     }
 }
 
-/// The gid in a call.
-pub(crate) fn gid(call: &Call) -> Gid {
+/// The transaction in a call.
+pub(crate) fn id(call: &Call) -> TransactionId {
     let id = match call {
         Call::Commit(call) => &call.id,
         Call::Submit(call) => &call.id,
         Call::Abort(call) => &call.id,
         Call::GetTransaction(call) => &call.id,
     };
-    Gid::from_slice(&id.as_ref().unwrap().gid).unwrap()
+    id.clone().unwrap().try_into().unwrap()
+}
+
+pub(crate) fn gid(call: &Call) -> Gid {
+    id(call).gid
+}
+
+pub(crate) fn gids(calls: &[Call]) -> BTreeSet<Gid> {
+    calls.iter().map(gid).collect()
 }
 
 /// The branches in a call.

@@ -5,12 +5,13 @@ mod memory;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pactum::resource::{BranchOutcome, Evidence};
+use pactum::resource::Evidence;
 use pactum::testing::{branch_context, check_store};
-use pactum::{BoxError, HeuristicOutcome, Pactum, Participant, Resource as _, StoreResource, TransactionId};
+use pactum::{BoxError, Pactum, Participant, Resource as _, StoreResource, TransactionId};
 use sqlx::Executor as _;
 
 use self::memory::{Disk, Fault, Memory};
+use crate::common::{COMMITTED, HAZARD};
 use crate::postgres_resource::bank::{Bank, pool, until};
 
 async fn start() -> Pactum {
@@ -78,7 +79,7 @@ async fn changes_commit_in_their_order_and_a_refusal_leaves_only_the_labels() {
     assert!(run(&full).await.unwrap_err().to_string().contains("the shelf is full"));
 
     let is_tidy = |store: &StoreResource<Memory>| store.store().disk().saved.len() == 1;
-    until("the aborts", async || (is_tidy(&good) && is_tidy(&full)).then_some(())).await;
+    until("the aborts", async || is_tidy(&good) && is_tidy(&full)).await;
     assert_eq!(good.store().read("key"), [1, 2]);
 
     good.store().disk().saved.clear();
@@ -101,11 +102,11 @@ async fn after_a_crash_a_copy_with_the_same_disk_finishes_the_commit_once() {
         let id = tx.id();
         store.add(tx.context(), ("key".into(), 1)).await.unwrap();
         assert!(tx.commit().wait_decision().await.unwrap().is_committed());
-        until("the commit hook", async || (disk.lock().unwrap().hanging > 0).then_some(())).await;
+        until("the commit hook", async || disk.lock().unwrap().hanging > 0).await;
         drop(crashing);
 
         let (store, _successor) = copy(&pactum, &disk, Fault::CommitFailsIfGone).await;
-        until("the end", async || is_finished(&pactum, id).await.then_some(())).await;
+        until("the end", async || is_finished(&pactum, id).await).await;
         assert_eq!(store.store().read("key"), [1], "{crash:?}");
     }
 }
@@ -119,10 +120,9 @@ async fn only_the_disk_that_has_voted_acknowledges_a_branch_that_is_gone() {
     let (branch, vote) =
         (branch_context(&"test".parse().unwrap(), Duration::ZERO), Evidence::new("store", label.as_str()));
 
-    assert_eq!(own.commit(&branch, &vote, None).await, Ok(BranchOutcome::Committed));
+    assert_eq!(own.commit(&branch, &vote, None).await, COMMITTED);
     assert!(other.commit(&branch, &vote, None).await.unwrap_err().to_string().contains(&label));
-    let hazard = BranchOutcome::Heuristic(HeuristicOutcome::Hazard);
-    assert_eq!(other.replaces(&label).commit(&branch, &vote, None).await, Ok(hazard));
+    assert_eq!(other.replaces(&label).commit(&branch, &vote, None).await, HAZARD);
 
     own.store().disk().saved.clear();
     own.commit(&branch, &vote, Some(&vote)).await.unwrap_err();
@@ -143,7 +143,7 @@ async fn changes_arrive_in_the_order_of_a_lock_that_is_freed_before_the_store_co
     let (quick, _participant) = copy(&pactum, &disk, Fault::None).await;
 
     let second = async {
-        until("the commit hook", async || (disk.lock().unwrap().hanging > 0).then_some(())).await;
+        until("the commit hook", async || disk.lock().unwrap().hanging > 0).await;
         let crash_later = async {
             tokio::time::sleep(Duration::from_millis(200)).await;
             drop(crashing);

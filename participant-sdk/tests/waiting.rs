@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use pactum::resource::BeginOptions;
 use pactum::{BoxError, Context, ContextLayer, Pactum, PostgresResource, Statement, WithTransaction as _};
-use pactum_postgres_server::{MysqlKind, MysqlServer};
+use pactum_postgres_server::MysqlKind;
 use pactum_timers::NEVER;
 use pactum_timers::sdk::CATCH_UP;
 use sea_orm::ConnectionTrait as _;
@@ -19,6 +19,7 @@ use sqlx::{Connection as _, Executor as _};
 use tower::{Layer as _, ServiceExt as _};
 
 use self::gate::{Gate, State};
+use crate::mysql_resource::bank::Bank as MysqlBank;
 use crate::postgres_resource::bank::{Bank, pool};
 
 const TABLE: &str = "CREATE TABLE marks (mark INT)";
@@ -231,14 +232,8 @@ async fn a_borrow_waits_with_sea_orm() {
 #[tokio::test]
 async fn a_borrow_waits_with_mysql() {
     for kind in MysqlKind::under_test() {
-        let (mut stage, server) = (Stage::start().await, MysqlServer::start(kind).unwrap());
-        sqlx::MySqlConnection::connect(&server.url(""))
-            .await
-            .unwrap()
-            .execute("CREATE DATABASE counter")
-            .await
-            .unwrap();
-        let pool = sqlx::MySqlPool::connect(&server.url("counter")).await.unwrap();
+        let (mut stage, bank) = (Stage::start().await, MysqlBank::open(kind).await);
+        let pool = sqlx::MySqlPool::connect(&bank.url).await.unwrap();
         pool.execute(TABLE).await.unwrap();
         let counter = stage.pactum.mysql("counter", pool).await.unwrap();
         check_borrows!(stage, counter, execute);

@@ -27,7 +27,7 @@ async fn the_caller_can_tell_that_a_confirm_is_owed_and_the_next_run_makes_it() 
     assert_eq!(paid.await.unwrap().unfinished()[0].resource.as_str(), "payments");
     assert_eq!(payments.owed().await, Ok(1));
     drop((pactum, payments));
-    shop.sql(LONG_PAUSE).await;
+    shop.pool.run(LONG_PAUSE).await;
     shop.remote.set("confirm", None);
     let (_pactum, payments) = start().await;
     assert_eq!(payments.owed().await, Ok(0));
@@ -45,9 +45,8 @@ async fn a_repeated_commit_waits_for_a_running_call_and_for_the_pause_after_a_fa
         shop.remote.set("confirm", Some(Trouble::AnswerLost));
     };
     tokio::join!(payments.commit(&branch, &evidence, None), meanwhile).0.unwrap_err();
-    shop.sql(LONG_PAUSE).await;
-    let error = payments.commit(&branch, &evidence, None).await.unwrap_err();
-    assert!(error.to_string().contains("the answer was lost"), "{error}");
+    shop.pool.run(LONG_PAUSE).await;
+    assert_fails(payments.commit(&branch, &evidence, None).await, "the answer was lost");
     assert_eq!(shop.remote.calls.load(Ordering::Relaxed), 2);
 }
 
@@ -55,7 +54,8 @@ async fn a_repeated_commit_waits_for_a_running_call_and_for_the_pause_after_a_fa
 async fn a_test_leaves_the_entries_of_another_one_alone() {
     let shop = Shop::open().await;
     drop(shop.prepared(&shop.payments()).await);
-    shop.sql("UPDATE pactum_participant.journal SET state = 'confirming', retry_at = now() - interval '1 h'")
+    shop.pool
+        .run("UPDATE pactum_participant.journal SET state = 'confirming', retry_at = now() - interval '1 h'")
         .await;
     let (pactum, _payments) = shop.start().await;
     pactum.recovered(Duration::from_mins(1)).await.unwrap();
@@ -79,6 +79,5 @@ async fn a_skipped_field_reaches_reserve_and_is_not_stored() {
     pactum.attach(payments.clone()).await.unwrap();
     let tx = pactum.begin().await.unwrap();
     assert_eq!(payments.reserve(tx.context(), Charge { card: "4242".into() }).await.unwrap(), 4);
-    let stored = sqlx::query_scalar::<_, String>("SELECT request FROM pactum_participant.journal");
-    assert_eq!(stored.fetch_one(&shop.pool).await.unwrap(), "{}");
+    assert_eq!(shop.pool.value::<String>("SELECT request FROM pactum_participant.journal").await, "{}");
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use pactum::BoxError;
 use pactum::journal::{Builder, Confirmation, Journaled, Reservation};
-use pactum_process::wait::eventually;
+use pactum_test_kit::wait::eventually;
 use sqlx::PgPool;
 use uuid::Uuid;
 

@@ -1,33 +1,25 @@
 //! The test data: a temporary server of each kind, and for each test a database with a ledger.
 
-use std::sync::OnceLock;
 use std::time::Duration;
 
+use futures::future::join_all;
 use pactum::Cluster;
-use pactum::resource::{BeginOptions, BranchContext, MysqlBranch, MysqlResource, Prepared, Resource as _};
+use pactum::resource::{BeginOptions, BranchContext, MysqlBranch, MysqlResource, Resource as _};
 use pactum::testing;
-use pactum_core::vote::{AbortReason, Evidence};
+use pactum_core::vote::Evidence;
 use pactum_postgres_server::{MysqlKind, MysqlServer};
+pub(crate) use pactum_test_kit::mysql::shared as server;
+use pactum_test_kit::{Sql as _, mysql};
 use sqlx::mysql::MySqlPoolOptions;
-use sqlx::{AssertSqlSafe, MySqlConnection, MySqlPool};
+use sqlx::{MySqlConnection, MySqlPool};
 
-/// The time limit for each condition. A healthy machine is faster, however busy.
-pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
+pub(crate) use crate::common::*;
 
 pub(crate) const MARIADB: MysqlKind = MysqlKind::MariaDb;
 
-/// The server for all tests that do not stop it or change its settings.
-pub(crate) fn server(kind: MysqlKind) -> &'static MysqlServer {
-    static SERVERS: [OnceLock<MysqlServer>; 2] = [const { OnceLock::new() }; 2];
-    let place = match kind {
-        MysqlKind::MariaDb => &SERVERS[0],
-        MysqlKind::MySql => &SERVERS[1],
-    };
-    place.get_or_init(|| MysqlServer::start(kind).unwrap())
-}
-
 /// A database with an empty ledger, and a resource over it.
 pub(crate) struct Bank {
+    pub(crate) name: String,
     pub(crate) url: String,
     /// A separate pool, which sees only committed data.
     pub(crate) outside: MySqlPool,
@@ -43,15 +35,35 @@ impl Bank {
     pub(crate) async fn open_on(server: &MysqlServer) -> Self {
         let name = format!("bank_{:016x}", rand::random::<u64>());
         let any = pool(&server.url(""), 1);
-        run(&any, &format!("CREATE DATABASE {name}")).await;
+        any.run(&format!("CREATE DATABASE {name}")).await;
         any.close().await;
         let url = server.url(&name);
         let outside = pool(&url, 4);
-        run(&outside, "CREATE TABLE ledger (entry BIGINT PRIMARY KEY, amount BIGINT NOT NULL DEFAULT 1)")
-            .await;
+        outside.run("CREATE TABLE ledger (entry BIGINT PRIMARY KEY, amount BIGINT NOT NULL DEFAULT 1)").await;
         MysqlResource::install(&outside).await.unwrap();
         let cluster = Cluster::new("test").unwrap();
-        Self { resource: resource(&url), outside, url, cluster }
+        Self { resource: resource(&url), outside, name, url, cluster }
+    }
+
+    /// Opens a bank on each kind of server that is under test.
+    pub(crate) async fn of_each_kind() -> Vec<(MysqlKind, Self)> {
+        join_all(MysqlKind::under_test().into_iter().map(async |kind| (kind, Self::open(kind).await))).await
+    }
+
+    /// Opens a bank on a server that the test may stop or reconfigure.
+    pub(crate) async fn on_own_server(kind: MysqlKind, settings: &[(&str, &str)]) -> (MysqlServer, Self) {
+        let server = mysql::own(kind, settings);
+        let bank = Self::open_on(&server).await;
+        (server, bank)
+    }
+
+    /// Creates a user with these rights on the database. Returns its name and its URL.
+    pub(crate) async fn user(&self, rights: &str) -> (String, String) {
+        let user = format!("u{:08x}", rand::random::<u32>());
+        self.run(&format!("CREATE USER {user} IDENTIFIED BY 'secret'")).await;
+        self.run(&format!("GRANT {rights} ON {}.* TO {user}", self.name)).await;
+        let url = format!("mysql://{user}:secret@{}", self.url.split_once('@').unwrap().1);
+        (user, url)
     }
 
     /// A new resource without memory, as after a restart.
@@ -68,10 +80,33 @@ impl Bank {
         testing::begin_mysql(&self.resource, branch, BeginOptions::new()).await.unwrap()
     }
 
+    /// Begins a new branch.
+    pub(crate) async fn work(&self) -> (BranchContext, MysqlBranch) {
+        self.work_with(BeginOptions::new()).await
+    }
+
+    pub(crate) async fn work_with(&self, options: BeginOptions) -> (BranchContext, MysqlBranch) {
+        self.work_on(&self.resource, options).await
+    }
+
+    /// Begins a new branch at another resource over the same database.
+    pub(crate) async fn work_on(
+        &self,
+        resource: &MysqlResource,
+        options: BeginOptions,
+    ) -> (BranchContext, MysqlBranch) {
+        let branch = self.branch();
+        let work = testing::begin_mysql(resource, &branch, options).await.unwrap();
+        (branch, work)
+    }
+
     /// A branch that has written `entry` and was handed to the resource.
     pub(crate) async fn worked(&self, entry: i64) -> BranchContext {
-        let branch = self.branch();
-        let mut work = self.begin(&branch).await;
+        self.worked_on(&self.resource, entry).await
+    }
+
+    pub(crate) async fn worked_on(&self, resource: &MysqlResource, entry: i64) -> BranchContext {
+        let (branch, mut work) = self.work_on(resource, BeginOptions::new()).await;
         write(&mut work, entry).await;
         work.enlist().await.unwrap();
         branch
@@ -79,42 +114,41 @@ impl Bank {
 
     /// A branch that has written `entry` and is prepared.
     pub(crate) async fn prepared(&self, entry: i64) -> (BranchContext, Evidence) {
-        let branch = self.worked(entry).await;
-        let evidence = yes(self.resource.prepare(&branch, None).await);
+        self.prepared_on(&self.resource, entry).await
+    }
+
+    pub(crate) async fn prepared_on(
+        &self,
+        resource: &MysqlResource,
+        entry: i64,
+    ) -> (BranchContext, Evidence) {
+        let branch = self.worked_on(resource, entry).await;
+        let evidence = yes(resource.prepare(&branch, None).await);
         (branch, evidence)
     }
 
     /// The same, but the process that prepared it has ended, so that a person can end it. For a server of its own.
     pub(crate) async fn abandoned(&self, entry: i64) -> (BranchContext, Evidence) {
-        let process = resource(&self.url);
-        let branch = self.branch();
-        let mut work = testing::begin_mysql(&process, &branch, BeginOptions::new()).await.unwrap();
-        write(&mut work, entry).await;
-        work.enlist().await.unwrap();
-        let evidence = yes(process.prepare(&branch, None).await);
-        drop(process);
+        let (branch, evidence) = self.prepared_on(&self.restarted(), entry).await;
         // A prepared branch without a session has the number 0. The list is renewed only now and then.
         until("the server lets go of the branch", async || {
             tokio::time::sleep(Duration::from_millis(200)).await;
             let asked = "SELECT COUNT(*) FROM information_schema.innodb_trx WHERE trx_mysql_thread_id = 0";
-            let free: i64 = sqlx::query_scalar(asked).fetch_one(&self.outside).await.unwrap();
-            (free > 0).then_some(())
+            self.outside.value::<i64>(asked).await > 0
         })
         .await;
         (branch, evidence)
     }
 
     pub(crate) async fn sees(&self, entry: i64) -> bool {
-        let count = sqlx::query_scalar::<_, i64>("SELECT COUNT(*) FROM ledger WHERE entry = ?");
-        count.bind(entry).fetch_one(&self.outside).await.unwrap() == 1
+        self.outside.value::<i64>(&format!("SELECT COUNT(*) FROM ledger WHERE entry = {entry}")).await == 1
     }
 
     /// The name of a branch in the server, as a person finds it there.
     pub(crate) async fn xid(&self, branch: &BranchContext) -> String {
         let (id, cluster) = (&branch.name.id, &branch.name.cluster);
         let (incarnation, gid) = (id.incarnation.as_uuid().simple(), id.gid.as_uuid().simple());
-        let tag = sqlx::query_scalar::<_, String>("SELECT LEFT(SHA2(DATABASE(), 256), 12)");
-        let tag = tag.fetch_one(&self.outside).await.unwrap();
+        let tag: String = self.outside.value("SELECT LEFT(SHA2(DATABASE(), 256), 12)").await;
         format!("'{incarnation}{gid}','pactum:{cluster}:{}:{tag}',1", branch.name.branch)
     }
 
@@ -129,23 +163,19 @@ impl Bank {
                      WHERE db = DATABASE() AND command <> 'Prepare' AND LOCATE(?, info) = 1";
         until(text, async || {
             let count: i64 = sqlx::query_scalar(asked).bind(text).fetch_one(&self.outside).await.unwrap();
-            (count > 0).then_some(())
+            count > 0
         })
         .await;
     }
 
     pub(crate) async fn markers(&self) -> i64 {
-        sqlx::query_scalar("SELECT COUNT(*) FROM pactum_marker").fetch_one(&self.outside).await.unwrap()
+        self.outside.value("SELECT COUNT(*) FROM pactum_marker").await
     }
 
     /// Runs statements as a person with a client would.
     pub(crate) async fn run(&self, sql: &str) {
-        run(&self.outside, sql).await;
+        self.outside.run(sql).await;
     }
-}
-
-pub(crate) async fn run(pool: &MySqlPool, sql: &str) {
-    sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).execute(pool).await.unwrap();
 }
 
 pub(crate) fn pool(url: &str, connections_max: u32) -> MySqlPool {
@@ -158,16 +188,4 @@ pub(crate) fn resource(url: &str) -> MysqlResource {
 
 pub(crate) async fn write(session: &mut MySqlConnection, entry: i64) {
     sqlx::query("INSERT INTO ledger (entry) VALUES (?)").bind(entry).execute(session).await.unwrap();
-}
-
-pub(crate) fn yes(vote: Result<Prepared, AbortReason>) -> Evidence {
-    match vote {
-        Ok(Prepared::Yes(evidence)) => evidence,
-        other => panic!("a yes was expected, not {other:?}"),
-    }
-}
-
-/// Waits for a condition.
-pub(crate) async fn until<T>(what: &str, condition: impl AsyncFn() -> Option<T>) -> T {
-    pactum_process::wait::within(PATIENCE, what, condition).await
 }

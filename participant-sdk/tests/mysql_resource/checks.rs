@@ -3,18 +3,18 @@
 use pactum::resource::{MysqlResource, Resource as _};
 use pactum_core::coordinator::Operation;
 use pactum_core::vote::AbortCause;
-use pactum_postgres_server::{MysqlKind, MysqlServer};
+use pactum_postgres_server::MysqlKind;
+use pactum_test_kit::Sql as _;
 use tracing::instrument::WithSubscriber as _;
 
 use crate::logged::log;
-use crate::mysql_resource::bank::{Bank, pool, resource, run};
+use crate::mysql_resource::bank::{Bank, pool, resource, server};
 
 /// [M3, M5, M7] Those that can be changed on a running server. `checks.rs` in the source has tests for all.
 #[tokio::test]
 async fn a_setting_under_which_a_promise_could_be_lost_is_refused_with_its_cure() {
     for kind in MysqlKind::under_test() {
-        let server = MysqlServer::start_with(kind, &[("log_bin", "binlog")]).unwrap();
-        let bank = Bank::open_on(&server).await;
+        let (server, bank) = Bank::on_own_server(kind, &[("log_bin", "binlog")]).await;
         // After a crash, MariaDB could show a commit in one phase as prepared again.
         let registration = bank.resource.check().await.unwrap();
         assert_eq!(registration.marker, kind == MysqlKind::MySql, "{kind}");
@@ -50,8 +50,7 @@ async fn a_setting_under_which_a_promise_could_be_lost_is_refused_with_its_cure(
 
 #[tokio::test]
 async fn only_an_error_of_the_servers_state_gives_a_vote_an_sqlstate() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (kind, bank) in Bank::of_each_kind().await {
         let failing = bank.restarted().operation("fail", |session, number| {
             let signal = format!("SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = {}", number.escape_ascii());
             Box::pin(async move {
@@ -72,19 +71,16 @@ async fn only_an_error_of_the_servers_state_gives_a_vote_an_sqlstate() {
 #[tokio::test]
 async fn a_filter_of_the_binary_log_is_refused() {
     for kind in MysqlKind::under_test() {
-        let server =
-            MysqlServer::start_with(kind, &[("log_bin", "binlog"), ("binlog_do_db", "shop")]).unwrap();
-        let bank = Bank::open_on(&server).await;
+        let (_server, bank) =
+            Bank::on_own_server(kind, &[("log_bin", "binlog"), ("binlog_do_db", "shop")]).await;
         let refused = bank.resource.check().await.unwrap_err().to_string();
         assert!(refused.contains("binlog-do-db"), "{kind}: {refused}");
 
         // A user with only the necessary rights cannot see it, and is told so.
-        let (database, (_, place)) =
-            (bank.url.rsplit('/').next().unwrap(), bank.url.split_once('@').unwrap());
+        let (user, url) = bank.user("ALL").await;
         let right = if kind == MysqlKind::MySql { "XA_RECOVER_ADMIN" } else { "PROCESS" };
-        bank.run("CREATE USER me IDENTIFIED BY 'secret'").await;
-        bank.run(&format!("GRANT ALL ON {database}.* TO me; GRANT {right} ON *.* TO me")).await;
-        let (url, (log, read)) = (format!("mysql://me:secret@{place}"), log(tracing::Level::WARN));
+        bank.run(&format!("GRANT {right} ON *.* TO {user}")).await;
+        let (log, read) = log(tracing::Level::WARN);
         let registration = resource(&url).check().with_subscriber(log).await.unwrap();
         let not_checked = &registration.settings["not_checked"];
         assert!(
@@ -100,14 +96,8 @@ async fn a_filter_of_the_binary_log_is_refused() {
 
 #[tokio::test]
 async fn a_missing_right_is_named_with_its_grant() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
-        let database = bank.url.rsplit('/').next().unwrap();
-        let user = format!("u{:08x}", rand::random::<u32>());
-        bank.run(&format!("CREATE USER {user}@'%' IDENTIFIED BY 'secret'")).await;
-        bank.run(&format!("GRANT ALL ON {database}.* TO {user}@'%'")).await;
-        let (_, place) = bank.url.split_once('@').unwrap();
-        let url = format!("mysql://{user}:secret@{place}");
+    for (kind, bank) in Bank::of_each_kind().await {
+        let (_, url) = bank.user("ALL").await;
         let refused = resource(&url).check().await.unwrap_err().to_string();
         let grant = refused.split_once("run ").expect("the message names a cure").1.to_owned();
         assert!(grant.starts_with("GRANT "), "{kind}: {refused}");
@@ -119,8 +109,7 @@ async fn a_missing_right_is_named_with_its_grant() {
 /// The first start creates the marker tables.
 #[tokio::test]
 async fn a_new_database_needs_no_preparation_and_has_an_identity_of_its_own() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (kind, bank) in Bank::of_each_kind().await {
         let before = bank.resource.check().await.unwrap();
         assert!(before.marker && before.settings.contains_key("version"), "{before:?}");
         bank.run("DROP TABLE pactum_marker, pactum_marker_floor").await;
@@ -136,7 +125,7 @@ async fn a_new_database_needs_no_preparation_and_has_an_identity_of_its_own() {
 #[tokio::test]
 async fn a_pool_without_a_database_is_told_what_to_name() {
     for kind in MysqlKind::under_test() {
-        let url = crate::mysql_resource::bank::server(kind).url("");
+        let url = server(kind).url("");
         let refused = resource(&url).check().await.unwrap_err().to_string();
         assert!(refused.contains("name it in their URL"), "{kind}: {refused}");
     }
@@ -145,8 +134,7 @@ async fn a_pool_without_a_database_is_told_what_to_name() {
 /// Changes of such tables are visible at once and survive a rollback.
 #[tokio::test]
 async fn tables_that_cannot_be_rolled_back_are_warned_of() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (kind, bank) in Bank::of_each_kind().await {
         bank.run("CREATE TABLE visits (id INT) ENGINE = MyISAM").await;
         let (log, read) = log(tracing::Level::INFO);
         bank.resource.check().with_subscriber(log).await.unwrap();
@@ -157,11 +145,10 @@ async fn tables_that_cannot_be_rolled_back_are_warned_of() {
 
 #[tokio::test]
 async fn the_printed_statements_install_as_well() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (_, bank) in Bank::of_each_kind().await {
         bank.run("DROP TABLE pactum_marker, pactum_marker_floor").await;
-        run(&pool(&bank.url, 1), MysqlResource::install_sql()).await;
-        run(&pool(&bank.url, 1), MysqlResource::install_sql()).await;
+        pool(&bank.url, 1).run(MysqlResource::install_sql()).await;
+        pool(&bank.url, 1).run(MysqlResource::install_sql()).await;
         bank.worked(1).await;
     }
 }

@@ -89,8 +89,7 @@ async fn a_read_only_part_that_writes_is_never_committed() {
 
 #[tokio::test]
 async fn a_setting_of_the_pool_works_or_is_refused_at_the_start() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (kind, bank) in Bank::of_each_kind().await {
         let settings = [
             ("SET autocommit = 0", true),
             ("SET sql_mode = 'ANSI,TRADITIONAL,NO_BACKSLASH_ESCAPES', sql_safe_updates = 1", true),

@@ -3,9 +3,9 @@
 use pactum::resource::{BeginOptions, BranchContext, MysqlResource, NoVote, Resource as _};
 use pactum::testing::{self, Fixture};
 use pactum_core::coordinator::Operation;
-use pactum_postgres_server::{MysqlKind, MysqlServer};
+use pactum_postgres_server::MysqlKind;
 
-use crate::mysql_resource::bank::{Bank, resource, write};
+use crate::mysql_resource::bank::{Bank, operation, resource, write};
 
 struct Ledger(Bank);
 
@@ -44,7 +44,7 @@ impl Fixture for Ledger {
     }
 
     fn refused_operation(&self) -> Option<Operation> {
-        Some(Operation { name: "refuse".into(), payload: [].into() })
+        Some(operation("refuse"))
     }
 }
 
@@ -62,12 +62,8 @@ async fn the_contract_holds() {
 #[tokio::test]
 async fn the_contract_holds_for_a_providers_user_on_storage_that_replaces_the_double_write() {
     for kind in MysqlKind::under_test() {
-        let server = MysqlServer::start_with(kind, &[("innodb_doublewrite", "OFF")]).unwrap();
-        let mut bank = Bank::open_on(&server).await;
-        let database = bank.url.rsplit('/').next().unwrap();
-        bank.run("CREATE USER customer IDENTIFIED BY 'secret'").await;
-        bank.run(&format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {database}.* TO customer")).await;
-        bank.url = format!("mysql://customer:secret@{}", bank.url.split_once('@').unwrap().1);
+        let (_server, mut bank) = Bank::on_own_server(kind, &[("innodb_doublewrite", "OFF")]).await;
+        bank.url = bank.user("SELECT, INSERT, UPDATE, DELETE").await.1;
 
         let refused = bank.restarted().check().await.unwrap_err().to_string();
         assert!(refused.contains("MysqlResource::durable_storage"), "{kind}: {refused}");

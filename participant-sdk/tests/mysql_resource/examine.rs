@@ -10,8 +10,7 @@ use crate::mysql_resource::bank::{Bank, until};
 #[tokio::test]
 async fn a_prepared_branch_is_shown_with_its_locks_and_whom_it_keeps_waiting() {
     for kind in MysqlKind::under_test() {
-        let server = pactum_postgres_server::MysqlServer::start(kind).unwrap();
-        let bank = Bank::open_on(&server).await;
+        let (_server, bank) = Bank::on_own_server(kind, &[]).await;
         let (branch, evidence) = bank.prepared(1).await;
         let waiting = async {
             // It waits until the branch has ended.
@@ -36,8 +35,7 @@ async fn a_prepared_branch_is_shown_with_its_locks_and_whom_it_keeps_waiting() {
 
 #[tokio::test]
 async fn branches_of_other_clusters_are_counted_and_named_apart() {
-    for kind in MysqlKind::under_test() {
-        let mut bank = Bank::open(kind).await;
+    for (kind, mut bank) in Bank::of_each_kind().await {
         let (first, _) = bank.prepared(1).await;
         let cluster = std::mem::replace(&mut bank.cluster, pactum::Cluster::new("other").unwrap());
         let (second, _) = bank.prepared(2).await;

@@ -1,38 +1,36 @@
 //! How prepared branches end, and what is believed of those that are gone.
 
-use pactum::HeuristicOutcome;
 use pactum::resource::{BeginOptions, MysqlResource, Resource as _};
-use pactum::testing;
 use pactum_core::outcome::BranchOutcome;
-use pactum_postgres_server::{MysqlKind, MysqlServer};
+use pactum_postgres_server::MysqlKind;
+use pactum_test_kit::{Cut, Proxy, Sql as _, assert_fails};
 
-use crate::mysql_resource::bank::{Bank, MARIADB, pool, resource, until, write, yes};
-use crate::proxy::Proxy;
-
-const COMMITTED: Result<BranchOutcome, pactum::resource::HookError> = Ok(BranchOutcome::Committed);
-const LOST: Result<BranchOutcome, pactum::resource::HookError> =
-    Ok(BranchOutcome::Heuristic(HeuristicOutcome::Aborted));
+use crate::mysql_resource::bank::{
+    ABORTED, Bank, COMMITTED, LOST, MARIADB, pool, resource, server, until, write, yes,
+};
 
 /// Resets a session, as poolers do before the next client.
 const COM_RESET_CONNECTION: &[u8] = &[1, 0, 0, 0, 0x1f];
 
-/// A resource whose connections lead through a proxy.
-async fn behind_proxy(server: &MysqlServer, bank: &Bank) -> (Proxy, MysqlResource) {
-    let proxy = Proxy::start_for_mariadb(server.port()).await;
-    let url = format!("{}?ssl-mode=DISABLED", proxy.url(&bank.url, server.port()));
-    (proxy, resource(&url))
+/// A bank on MariaDB, and a resource whose connections lead to that bank through a proxy.
+async fn behind_proxy() -> (Bank, Proxy, MysqlResource) {
+    // The answers to the orders of these tests end with an OK packet without the flag for more results.
+    let ends_answer =
+        |answer: &[u8]| matches!(answer, [.., 7, 0, 0, _, 0, _, _, status, _, _, _] if status & 8 == 0);
+    let proxy = Proxy::start(server(MARIADB).port()).await.with_answer_end(ends_answer);
+    let bank = Bank::open(MARIADB).await;
+    let resource = resource(&format!("{}?ssl-mode=DISABLED", proxy.url(&bank.url)));
+    (bank, proxy, resource)
 }
 
 /// [M2] Shortly after the owner of a branch has disconnected, MariaDB can answer OK to `XA COMMIT` from another session
 /// and commit nothing. This happened more often when the owner had many prepared statements.
 #[tokio::test]
 async fn a_branch_whose_process_has_just_ended_is_committed_in_truth() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (kind, bank) in Bank::of_each_kind().await {
         for entry in 0..20 {
             let process = MysqlResource::new("bank", pool(&bank.url, 1)).unwrap();
-            let branch = bank.branch();
-            let mut work = testing::begin_mysql(&process, &branch, BeginOptions::new()).await.unwrap();
+            let (branch, mut work) = bank.work_on(&process, BeginOptions::new()).await;
             for number in 0..100 {
                 let sql = sqlx::AssertSqlSafe(format!("SELECT {number}"));
                 sqlx::query(sql).execute(&mut *work).await.unwrap();
@@ -53,19 +51,12 @@ async fn a_branch_whose_process_has_just_ended_is_committed_in_truth() {
 /// [M2] MariaDB answers OK every time, and commits nothing, if the owner's session was reset.
 #[tokio::test]
 async fn a_branch_whose_session_was_reset_is_not_taken_for_committed() {
-    let server = crate::mysql_resource::bank::server(MARIADB);
-    let bank = Bank::open(MARIADB).await;
-    let (proxy, process) = behind_proxy(server, &bank).await;
-    let branch = bank.branch();
-    let mut work = testing::begin_mysql(&process, &branch, BeginOptions::new()).await.unwrap();
-    write(&mut work, 1).await;
-    work.enlist().await.unwrap();
-    let evidence = yes(process.prepare(&branch, None).await);
+    let (bank, proxy, process) = behind_proxy().await;
+    let (branch, evidence) = bank.prepared_on(&process, 1).await;
     proxy.inject(COM_RESET_CONNECTION);
     let other = bank.restarted();
     // The session is still connected.
-    let refused = other.commit(&branch, &evidence, None).await.unwrap_err().to_string();
-    assert!(refused.contains("still belongs to the session"), "{refused}");
+    assert_fails(other.commit(&branch, &evidence, None).await, "still belongs to the session");
     assert!(!bank.sees(1).await);
     // The owner gives its session up, and then the branch can be ended.
     let committed = async || process.commit(&branch, &evidence, Some(&evidence)).await.ok();
@@ -77,8 +68,7 @@ async fn a_branch_whose_session_was_reset_is_not_taken_for_committed() {
 /// MariaDB renews its list of transactions only while nobody reads it.
 #[tokio::test]
 async fn a_branch_is_ended_while_others_watch_it() {
-    let server = MysqlServer::start(MARIADB).unwrap();
-    let bank = Bank::open_on(&server).await;
+    let (_server, bank) = Bank::on_own_server(MARIADB, &[]).await;
     let (branch, evidence) = bank.abandoned(1).await;
     let watch = async || {
         let watcher = bank.restarted();
@@ -99,8 +89,7 @@ async fn a_branch_is_ended_while_others_watch_it() {
 #[tokio::test]
 async fn a_branch_that_was_ended_by_hand_is_told_by_its_marker() {
     for kind in MysqlKind::under_test() {
-        let server = MysqlServer::start(kind).unwrap();
-        let bank = Bank::open_on(&server).await;
+        let (_server, bank) = Bank::on_own_server(kind, &[]).await;
         for (entry, end, outcome) in [(1, "COMMIT", COMMITTED), (2, "ROLLBACK", LOST)] {
             let (branch, evidence) = bank.abandoned(entry).await;
             bank.by_hand(end, &branch).await;
@@ -114,16 +103,10 @@ async fn a_branch_that_was_ended_by_hand_is_told_by_its_marker() {
 /// [D2]
 #[tokio::test]
 async fn a_commit_or_abort_whose_answer_was_lost_is_told_by_the_marker() {
-    let server = crate::mysql_resource::bank::server(MARIADB);
-    let bank = Bank::open(MARIADB).await;
-    let (proxy, process) = behind_proxy(server, &bank).await;
+    let (bank, proxy, process) = behind_proxy().await;
     for (entry, lost) in [(1, "XA COMMIT"), (2, "XA ROLLBACK")] {
-        let branch = bank.branch();
-        let mut work = testing::begin_mysql(&process, &branch, BeginOptions::new()).await.unwrap();
-        write(&mut work, entry).await;
-        work.enlist().await.unwrap();
-        let evidence = yes(process.prepare(&branch, None).await);
-        proxy.lose_answer_to(lost);
+        let (branch, evidence) = bank.prepared_on(&process, entry).await;
+        proxy.arm(Cut::Answer, lost);
         let ended = async || {
             let prepared = Some(&evidence);
             match entry {
@@ -132,7 +115,7 @@ async fn a_commit_or_abort_whose_answer_was_lost_is_told_by_the_marker() {
             }
         };
         let outcome = until("the branch ends", ended).await;
-        assert!(proxy.has_lost_an_answer());
+        assert!(proxy.faults() > 0);
         let expected = if entry == 1 { BranchOutcome::Committed } else { BranchOutcome::Aborted };
         assert_eq!(outcome, expected);
         assert_eq!(bank.sees(entry).await, entry == 1);
@@ -142,16 +125,11 @@ async fn a_commit_or_abort_whose_answer_was_lost_is_told_by_the_marker() {
 /// [D1]
 #[tokio::test]
 async fn a_prepare_whose_answer_was_lost_votes_no_and_is_rolled_back() {
-    let server = crate::mysql_resource::bank::server(MARIADB);
-    let bank = Bank::open(MARIADB).await;
-    let (proxy, process) = behind_proxy(server, &bank).await;
-    let branch = bank.branch();
-    let mut work = testing::begin_mysql(&process, &branch, BeginOptions::new()).await.unwrap();
-    write(&mut work, 1).await;
-    work.enlist().await.unwrap();
-    proxy.lose_answer_to("XA PREPARE");
+    let (bank, proxy, process) = behind_proxy().await;
+    let branch = bank.worked_on(&process, 1).await;
+    proxy.arm(Cut::Answer, "XA PREPARE");
     let vote = process.prepare(&branch, None).await;
-    assert!(proxy.has_lost_an_answer() && vote.is_err(), "{vote:?}");
+    assert!(proxy.faults() > 0 && vote.is_err(), "{vote:?}");
     assert!(bank.restarted().recover(&bank.cluster).await.unwrap().is_empty());
     // Its locks are gone.
     bank.run("INSERT INTO ledger (entry) VALUES (1)").await;
@@ -161,8 +139,7 @@ async fn a_prepare_whose_answer_was_lost_votes_no_and_is_rolled_back() {
 #[tokio::test]
 async fn a_prepared_branch_survives_the_death_of_its_server() {
     for kind in MysqlKind::under_test() {
-        let server = MysqlServer::start(kind).unwrap();
-        let bank = Bank::open_on(&server).await;
+        let (server, bank) = Bank::on_own_server(kind, &[]).await;
         let (committed, evidence) = bank.prepared(1).await;
         let (aborted, _) = bank.prepared(2).await;
         server.kill().unwrap();
@@ -172,10 +149,10 @@ async fn a_prepared_branch_survives_the_death_of_its_server() {
         assert_eq!(listed.len(), 2, "{kind}: {listed:?}");
         let mut session = bank.outside.acquire().await.unwrap();
         let locked = "SET SESSION innodb_lock_wait_timeout = 1; UPDATE ledger SET amount = 2 WHERE entry = 1";
-        let error = sqlx::raw_sql(locked).execute(&mut *session).await.unwrap_err();
+        let error = session.try_run(locked).await.unwrap_err();
         assert!(error.to_string().contains("Lock wait timeout"), "{kind}: {error}");
         assert_eq!(next.commit(&committed, &evidence, None).await, COMMITTED, "{kind}");
-        assert_eq!(next.abort(&aborted, None).await, Ok(BranchOutcome::Aborted), "{kind}");
+        assert_eq!(next.abort(&aborted, None).await, ABORTED, "{kind}");
         assert_eq!((bank.sees(1).await, bank.sees(2).await), (true, false), "{kind}");
     }
 }
@@ -184,18 +161,17 @@ async fn a_prepared_branch_survives_the_death_of_its_server() {
 #[tokio::test]
 async fn a_branch_that_another_session_is_ending_has_no_outcome_yet() {
     for kind in MysqlKind::under_test() {
-        let server = MysqlServer::start(kind).unwrap();
-        let bank = Bank::open_on(&server).await;
+        let (_server, bank) = Bank::on_own_server(kind, &[]).await;
         let (branch, evidence) = bank.abandoned(1).await;
         let mut backup = bank.outside.acquire().await.unwrap();
-        sqlx::raw_sql("FLUSH TABLES WITH READ LOCK").execute(&mut *backup).await.unwrap();
+        backup.run("FLUSH TABLES WITH READ LOCK").await;
         let by_hand = bank.by_hand("COMMIT", &branch);
         let ending = async {
             let next = bank.restarted();
             bank.executes("XA COMMIT").await;
             let answer = next.commit(&branch, &evidence, None).await;
             assert!(answer.is_err(), "{kind}: {answer:?}");
-            sqlx::raw_sql("UNLOCK TABLES").execute(&mut *backup).await.unwrap();
+            backup.run("UNLOCK TABLES").await;
             let committed = async || next.commit(&branch, &evidence, None).await.ok();
             assert_eq!(Ok(until("the branch is committed", committed).await), COMMITTED, "{kind}");
         };
@@ -235,8 +211,7 @@ async fn the_branches_of_other_databases_and_programs_are_not_listed() {
 /// [C11] The call that prepared it may have voted no afterwards.
 #[tokio::test]
 async fn a_branch_that_is_found_prepared_votes_no_and_follows_the_decision() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (kind, bank) in Bank::of_each_kind().await {
         let (branch, evidence) = bank.prepared(1).await;
         for process in [&bank.resource, &bank.restarted()] {
             process.prepare(&branch, None).await.unwrap_err();

@@ -2,19 +2,14 @@
 
 use std::time::Duration;
 
-use pactum::HeuristicOutcome;
 use pactum::resource::{BeginOptions, BranchPresence, BranchQuestion, RegisterAnswer, Resource as _};
-use pactum::testing;
-use pactum_core::outcome::BranchOutcome;
-use pactum_postgres_server::MysqlKind;
 
-use crate::mysql_resource::bank::{Bank, write};
+use crate::mysql_resource::bank::{Bank, COMMITTED, HAZARD, write};
 
 /// [H5] Whoever asks while the branch is about to commit waits for it, or is told that it is not known yet.
 #[tokio::test]
 async fn racing_askers_and_committers_agree() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (kind, bank) in Bank::of_each_kind().await {
         for entry in 0..20 {
             let branch = bank.worked(entry).await;
             let other = bank.restarted();
@@ -39,11 +34,9 @@ async fn racing_askers_and_committers_agree() {
 
 #[tokio::test]
 async fn a_read_only_branch_has_a_register_too() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
-        let branch = bank.branch();
-        let options = BeginOptions::new().read_only();
-        testing::begin_mysql(&bank.resource, &branch, options).await.unwrap().enlist().await.unwrap();
+    for (kind, bank) in Bank::of_each_kind().await {
+        let (branch, work) = bank.work_with(BeginOptions::new().read_only()).await;
+        work.enlist().await.unwrap();
         assert_eq!(bank.resource.commit_one_phase(&branch, None).await, RegisterAnswer::Committed, "{kind}");
         assert_eq!(bank.restarted().settle(&branch).await, RegisterAnswer::Committed, "{kind}");
     }
@@ -52,8 +45,7 @@ async fn a_read_only_branch_has_a_register_too() {
 /// [E7]
 #[tokio::test]
 async fn under_the_floor_nothing_is_written_and_the_answer_is_forgotten() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (kind, bank) in Bank::of_each_kind().await {
         let known = bank.worked(1).await;
         assert_eq!(bank.resource.commit_one_phase(&known, None).await, RegisterAnswer::Committed);
         let late = bank.worked(2).await;
@@ -67,8 +59,7 @@ async fn under_the_floor_nothing_is_written_and_the_answer_is_forgotten() {
 /// A branch that is still prepared keeps its marker, and does not keep the others.
 #[tokio::test]
 async fn old_markers_are_deleted_though_a_branch_is_in_doubt() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (kind, bank) in Bank::of_each_kind().await {
         let (doubtful, evidence) = bank.prepared(1000).await;
         for entry in 0..5 {
             let branch = bank.worked(entry).await;
@@ -76,15 +67,14 @@ async fn old_markers_are_deleted_though_a_branch_is_in_doubt() {
         }
         assert_eq!(bank.resource.forget_markers_older_than(Duration::ZERO).await, Ok(5), "{kind}");
         let outcome = bank.resource.commit(&doubtful, &evidence, Some(&evidence)).await;
-        assert_eq!(outcome, Ok(BranchOutcome::Committed), "{kind}");
+        assert_eq!(outcome, COMMITTED, "{kind}");
         assert_eq!(bank.resource.forget_markers_older_than(Duration::ZERO).await, Ok(1), "{kind}");
         // Without its marker, a commit is not taken for an abort.
         let question = BranchQuestion::new(doubtful.name.clone(), Some(evidence.clone()));
         let shown = bank.resource.examine(&[question]).await.unwrap();
         assert_eq!(shown[0].presence, BranchPresence::Unknown, "{kind}: {shown:?}");
-        let outcome = bank.restarted().commit(&doubtful, &evidence, None).await;
-        assert_eq!(outcome, Ok(BranchOutcome::Heuristic(HeuristicOutcome::Hazard)), "{kind}");
-        let mut work = bank.begin(&bank.branch()).await;
+        assert_eq!(bank.restarted().commit(&doubtful, &evidence, None).await, HAZARD, "{kind}");
+        let (_, mut work) = bank.work().await;
         write(&mut work, 7).await;
         work.leave().await;
     }

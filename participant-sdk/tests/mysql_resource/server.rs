@@ -1,7 +1,7 @@
 //! What `docs/mysql.md` says about the servers themselves, and Pactum cannot change.
 
 use pactum::resource::Resource as _;
-use pactum_postgres_server::{MysqlKind, MysqlServer};
+use pactum_postgres_server::MysqlKind;
 use sqlx::Row as _;
 
 use crate::mysql_resource::bank::{Bank, pool, yes};
@@ -10,11 +10,9 @@ use crate::mysql_resource::bank::{Bank, pool, yes};
 #[ignore = "tests/full mysql"]
 async fn after_a_crash_a_prepared_branch_keeps_only_the_locks_of_rows_that_it_has_changed() {
     for kind in MysqlKind::under_test() {
-        let server = MysqlServer::start(kind).unwrap();
-        let bank = Bank::open_on(&server).await;
+        let (server, bank) = Bank::on_own_server(kind, &[]).await;
         bank.run("INSERT INTO ledger (entry) VALUES (1), (2), (3)").await;
-        let branch = bank.branch();
-        let mut work = bank.begin(&branch).await;
+        let (branch, mut work) = bank.work().await;
         for sql in [
             "SELECT * FROM ledger WHERE entry = 1 FOR UPDATE",
             "UPDATE ledger SET amount = amount WHERE entry = 2",
@@ -43,9 +41,8 @@ async fn after_a_crash_a_prepared_branch_keeps_only_the_locks_of_rows_that_it_ha
 #[ignore = "tests/full mysql"]
 async fn the_binary_log_has_the_rows_of_a_branch_that_was_rolled_back() {
     for kind in MysqlKind::under_test() {
-        let server =
-            MysqlServer::start_with(kind, &[("log_bin", "binlog"), ("binlog_format", "ROW")]).unwrap();
-        let bank = Bank::open_on(&server).await;
+        let (_server, bank) =
+            Bank::on_own_server(kind, &[("log_bin", "binlog"), ("binlog_format", "ROW")]).await;
         let (branch, evidence) = bank.prepared(1).await;
         bank.resource.abort(&branch, Some(&evidence)).await.unwrap();
         assert!(!bank.sees(1).await);

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use pactum::resource::{BeginOptions, BranchContext, LockHolder, LockWait, MysqlResource, Resource as _};
 use pactum::testing;
 use pactum_postgres_server::MysqlKind;
+use pactum_test_kit::{Sql as _, assert_fails};
 use sqlx::MySqlConnection;
 use tokio::task::JoinHandle;
 
@@ -18,8 +19,7 @@ async fn change(session: &mut MySqlConnection, entry: i64) -> Result<(), sqlx::E
 
 /// A branch that has changed `entry`.
 async fn holder(bank: &Bank, entry: i64) -> BranchContext {
-    let branch = bank.branch();
-    let mut work = bank.begin(&branch).await;
+    let (branch, mut work) = bank.work().await;
     change(&mut work, entry).await.unwrap();
     work.enlist().await.unwrap();
     branch
@@ -27,8 +27,7 @@ async fn holder(bank: &Bank, entry: i64) -> BranchContext {
 
 /// A branch that waits until it can change `entry`.
 async fn waiter(bank: &Bank, entry: i64) -> (BranchContext, JoinHandle<Result<(), sqlx::Error>>) {
-    let branch = bank.branch();
-    let mut work = bank.begin(&branch).await;
+    let (branch, mut work) = bank.work().await;
     let waits = tokio::spawn(async move {
         let changed = change(&mut work, entry).await;
         work.leave().await;
@@ -47,15 +46,14 @@ async fn reported(resource: &MysqlResource, expected: &[LockWait]) {
     let expected: BTreeSet<&LockWait> = expected.iter().collect();
     until("the report", async || {
         let waits = resource.lock_waits().await.unwrap();
-        (waits.iter().collect::<BTreeSet<_>>() == expected).then_some(())
+        waits.iter().collect::<BTreeSet<_>>() == expected
     })
     .await;
 }
 
 #[tokio::test]
 async fn a_wait_is_reported_for_an_open_branch_and_for_a_prepared_one() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (_, bank) in Bank::of_each_kind().await {
         bank.run("INSERT INTO ledger (entry) VALUES (1), (2), (3)").await;
         let (open, prepared) = (holder(&bank, 1).await, holder(&bank, 2).await);
         bank.resource.prepare(&prepared, None).await.unwrap();
@@ -75,8 +73,7 @@ async fn a_wait_is_reported_for_an_open_branch_and_for_a_prepared_one() {
 
 #[tokio::test]
 async fn a_wait_for_a_branch_of_another_process_is_reported() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (_, bank) in Bank::of_each_kind().await {
         bank.run("INSERT INTO ledger (entry) VALUES (1)").await;
         let (open, other) = (bank.branch(), bank.restarted());
         let mut work = testing::begin_mysql(&other, &open, BeginOptions::new()).await.unwrap();
@@ -101,13 +98,12 @@ async fn a_wait_for_a_branch_of_another_process_is_reported() {
 
 #[tokio::test]
 async fn a_wait_for_another_program_is_reported_with_its_session_and_those_that_it_waits_for() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (_, bank) in Bank::of_each_kind().await {
         bank.run("INSERT INTO ledger (entry) VALUES (1), (2)").await;
         let open = holder(&bank, 1).await;
         let mut plain = bank.outside.begin().await.unwrap();
         change(&mut plain, 2).await.unwrap();
-        let id: u64 = sqlx::query_scalar("SELECT CONNECTION_ID()").fetch_one(&mut *plain).await.unwrap();
+        let id: u64 = plain.value("SELECT CONNECTION_ID()").await;
         let plain = tokio::spawn(async move {
             change(&mut plain, 1).await?;
             plain.rollback().await
@@ -124,15 +120,13 @@ async fn a_wait_for_another_program_is_reported_with_its_session_and_those_that_
 
 #[tokio::test]
 async fn a_branch_that_is_not_needed_stops_waiting_and_leaves_a_sound_session() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (_, bank) in Bank::of_each_kind().await {
         bank.run("INSERT INTO ledger (entry) VALUES (1)").await;
         let open = holder(&bank, 1).await;
         let (branch, waits) = waiter(&bank, 1).await;
         reported(&bank.resource, &[wait(&branch, &open)]).await;
         bank.resource.abort(&branch, None).await.unwrap();
-        let error = waits.await.unwrap().unwrap_err();
-        assert!(error.to_string().contains("interrupted"), "{error}");
+        assert_fails(waits.await.unwrap(), "interrupted");
         // Without a statement, there is nothing to cancel.
         bank.resource.stop_waiting(&open).await;
         bank.resource.prepare(&open, None).await.unwrap();
@@ -147,13 +141,9 @@ async fn a_branch_that_is_not_needed_stops_waiting_and_leaves_a_sound_session() 
 async fn waits_that_the_user_may_not_see_are_no_error_and_can_be_ended() {
     let mut bank = Bank::open(MysqlKind::MySql).await;
     bank.run("INSERT INTO ledger (entry) VALUES (1)").await;
-    let database = bank.url.rsplit('/').next().unwrap();
-    let user = format!("u{:08x}", rand::random::<u32>());
-    bank.run(&format!("CREATE USER {user}@'%' IDENTIFIED BY 'secret'")).await;
-    bank.run(&format!("GRANT ALL ON {database}.* TO {user}@'%'")).await;
-    bank.run(&format!("GRANT XA_RECOVER_ADMIN ON *.* TO {user}@'%'")).await;
-    let (_, place) = bank.url.split_once('@').unwrap();
-    bank.resource = resource(&format!("mysql://{user}:secret@{place}"));
+    let (user, url) = bank.user("ALL").await;
+    bank.run(&format!("GRANT XA_RECOVER_ADMIN ON *.* TO {user}")).await;
+    bank.resource = resource(&url);
 
     let open = holder(&bank, 1).await;
     let (branch, waits) = waiter(&bank, 1).await;

@@ -3,42 +3,27 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use pactum::resource::{BeginOptions, Prepared, Resource as _};
-use pactum::{AbortKind, Cluster, testing};
-use pactum_core::outcome::BranchOutcome;
-use pactum_core::vote::AbortReason;
+use pactum::resource::{BeginOptions, MysqlResource, Prepared, Resource as _};
+use pactum::{AbortKind, Cluster};
 use pactum_postgres_server::MysqlKind;
+use pactum_test_kit::Sql as _;
 use sqlx::{Connection as _, MySqlConnection};
 
-use crate::mysql_resource::bank::{Bank, MARIADB, pool, write, yes};
-
-fn no(vote: Result<Prepared, AbortReason>) -> AbortReason {
-    match vote {
-        Err(reason) => reason,
-        other => panic!("a no was expected, not {other:?}"),
-    }
-}
-
-async fn ask(session: &mut MySqlConnection, sql: &'static str) -> String {
-    sqlx::query_scalar(sql).fetch_one(session).await.unwrap()
-}
+use crate::mysql_resource::bank::{Bank, COMMITTED, MARIADB, no, pool, until, write, yes};
 
 /// A failed statement has no effect, and does not end the branch. What the service handles is its own affair.
 #[tokio::test]
 async fn the_rest_of_a_branch_commits_after_a_failed_statement_that_was_handled() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
-        let branch = bank.branch();
-        let mut work = bank.begin(&branch).await;
+    for (kind, bank) in Bank::of_each_kind().await {
+        let (branch, mut work) = bank.work().await;
         write(&mut work, 1).await;
         for failing in ["INSERT INTO ledger (entry) VALUES (1)", "SELECT * FROM no_such_table"] {
-            sqlx::raw_sql(failing).execute(&mut *work).await.unwrap_err();
+            work.try_run(failing).await.unwrap_err();
         }
         write(&mut work, 2).await;
         work.enlist().await.unwrap();
         let evidence = yes(bank.resource.prepare(&branch, None).await);
-        let outcome = bank.resource.commit(&branch, &evidence, Some(&evidence)).await;
-        assert_eq!(outcome, Ok(BranchOutcome::Committed));
+        assert_eq!(bank.resource.commit(&branch, &evidence, Some(&evidence)).await, COMMITTED);
         assert!(bank.sees(1).await && bank.sees(2).await, "{kind}");
     }
 }
@@ -46,16 +31,14 @@ async fn the_rest_of_a_branch_commits_after_a_failed_statement_that_was_handled(
 /// [C6] The marker would be committed alone, and falsely prove a commit.
 #[tokio::test]
 async fn a_branch_that_its_user_ended_votes_no_and_has_no_marker() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (kind, bank) in Bank::of_each_kind().await {
         for (entry, end) in [(1, "ROLLBACK"), (2, "COMMIT")] {
-            let branch = bank.branch();
-            let mut work = bank.begin(&branch).await;
+            let (branch, mut work) = bank.work().await;
             write(&mut work, entry).await;
             let xid = bank.xid(&branch).await;
             let phase = if end == "COMMIT" { " ONE PHASE" } else { "" };
             let sql = format!("XA END {xid}; XA {end} {xid}{phase}");
-            sqlx::raw_sql(sqlx::AssertSqlSafe(sql)).execute(&mut *work).await.unwrap();
+            work.run(&sql).await;
             work.enlist().await.unwrap();
             let reason = no(bank.resource.prepare(&branch, None).await);
             assert_eq!(reason.kind, AbortKind::LocalFailure, "{kind}: {reason}");
@@ -70,13 +53,11 @@ async fn a_branch_that_its_user_ended_votes_no_and_has_no_marker() {
 /// The server refuses them, without an implicit commit.
 #[tokio::test]
 async fn a_branch_cannot_contain_a_commit_or_a_change_of_tables() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
-        let branch = bank.branch();
-        let mut work = bank.begin(&branch).await;
+    for (kind, bank) in Bank::of_each_kind().await {
+        let (branch, mut work) = bank.work().await;
         write(&mut work, 1).await;
         for refused in ["COMMIT", "ROLLBACK", "BEGIN", "CREATE TABLE t (a INT)", "LOCK TABLES ledger WRITE"] {
-            let error = sqlx::raw_sql(refused).execute(&mut *work).await.unwrap_err();
+            let error = work.try_run(refused).await.unwrap_err();
             assert!(error.to_string().contains("XAER_RMFAIL"), "{kind}: {refused}: {error}");
         }
         assert!(!bank.sees(1).await);
@@ -88,8 +69,7 @@ async fn a_branch_cannot_contain_a_commit_or_a_change_of_tables() {
 /// A deadlock is the one failure that ends a branch.
 #[tokio::test]
 async fn a_branch_that_lost_a_deadlock_votes_no() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (kind, bank) in Bank::of_each_kind().await {
         bank.run("INSERT INTO ledger (entry) VALUES (1), (2)").await;
         let branches = [bank.branch(), bank.branch()];
         let [mut one, mut other] = [bank.begin(&branches[0]).await, bank.begin(&branches[1]).await];
@@ -117,12 +97,9 @@ async fn a_branch_that_lost_a_deadlock_votes_no() {
 /// [H12]
 #[tokio::test]
 async fn a_lock_that_is_not_had_in_time_is_told_as_such() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (kind, bank) in Bank::of_each_kind().await {
         let (held, _) = bank.prepared(1).await;
-        let options = BeginOptions::new().lock_timeout(Duration::from_secs(1));
-        let branch = bank.branch();
-        let mut work = testing::begin_mysql(&bank.resource, &branch, options).await.unwrap();
+        let (_, mut work) = bank.work_with(BeginOptions::new().lock_timeout(Duration::from_secs(1))).await;
         let error =
             sqlx::query("INSERT INTO ledger (entry) VALUES (1)").execute(&mut *work).await.unwrap_err();
         let reason = pactum::resource::NoVote::from(error).reason().clone();
@@ -136,12 +113,9 @@ async fn a_lock_that_is_not_had_in_time_is_told_as_such() {
 /// [C9, M4] A prepared branch without changes would be forgotten by MariaDB at a crash.
 #[tokio::test]
 async fn a_read_only_branch_ends_at_its_vote_and_can_write_nothing() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
-        let branch = bank.branch();
-        let options = BeginOptions::new().read_only();
-        let mut work = testing::begin_mysql(&bank.resource, &branch, options).await.unwrap();
-        assert_eq!(ask(&mut work, "SELECT CAST(COUNT(*) AS CHAR) FROM ledger").await, "0");
+    for (kind, bank) in Bank::of_each_kind().await {
+        let (branch, mut work) = bank.work_with(BeginOptions::new().read_only()).await;
+        assert_eq!(work.value::<String>("SELECT CAST(COUNT(*) AS CHAR) FROM ledger").await, "0");
         sqlx::query("INSERT INTO ledger (entry) VALUES (1)").execute(&mut *work).await.unwrap_err();
         work.enlist().await.unwrap();
         assert_eq!(bank.resource.prepare(&branch, None).await, Ok(Prepared::ReadOnly), "{kind}");
@@ -153,21 +127,18 @@ async fn a_read_only_branch_ends_at_its_vote_and_can_write_nothing() {
 /// MySQL cannot prepare a branch that used a temporary table, and MariaDB can.
 #[tokio::test]
 async fn a_temporary_table_is_refused_where_it_cannot_be_prepared() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (kind, bank) in Bank::of_each_kind().await {
         // One connection, so that the branch finds the table.
-        let resource = pactum::resource::MysqlResource::new("bank", pool(&bank.url, 1)).unwrap();
-        let branch = bank.branch();
-        let mut work = testing::begin_mysql(&resource, &branch, BeginOptions::new()).await.unwrap();
-        let created =
-            sqlx::raw_sql("CREATE TEMPORARY TABLE sums (a INT) ENGINE = InnoDB").execute(&mut *work).await;
+        let resource = MysqlResource::new("bank", pool(&bank.url, 1)).unwrap();
+        let (branch, mut work) = bank.work_on(&resource, BeginOptions::new()).await;
+        let created = work.try_run("CREATE TEMPORARY TABLE sums (a INT) ENGINE = InnoDB").await;
         write(&mut work, 1).await;
         work.enlist().await.unwrap();
         let vote = resource.prepare(&branch, None).await;
         match (kind, created) {
             (MysqlKind::MariaDb, _) => drop(yes(vote)),
             (MysqlKind::MySql, Err(_refused)) => drop(yes(vote)),
-            (MysqlKind::MySql, Ok(_)) => assert!(no(vote).message.contains("temporary"), "{kind}"),
+            (MysqlKind::MySql, Ok(())) => assert!(no(vote).message.contains("temporary"), "{kind}"),
         }
     }
 }
@@ -177,20 +148,15 @@ async fn a_temporary_table_is_refused_where_it_cannot_be_prepared() {
 async fn nothing_of_a_branch_reaches_the_next_user_of_its_connection() {
     const STATE: &str = "SELECT CONCAT_WS('|', @@SESSION.sql_mode, @@SESSION.wait_timeout, \
          @@SESSION.innodb_lock_wait_timeout, @@SESSION.lock_wait_timeout, IS_FREE_LOCK('mine'))";
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (kind, bank) in Bank::of_each_kind().await {
         let pool = pool(&bank.url, 1);
-        let resource = pactum::resource::MysqlResource::new("bank", pool.clone()).unwrap();
-        let before = ask(&mut pool.acquire().await.unwrap(), STATE).await;
+        let resource = MysqlResource::new("bank", pool.clone()).unwrap();
+        let before = pool.value::<String>(STATE).await;
         for end in ["commit", "one phase", "abort", "leave", "hang up", "drop"] {
-            let branch = bank.branch();
-            let mut work = testing::begin_mysql(&resource, &branch, BeginOptions::new()).await.unwrap();
+            let (branch, mut work) = bank.work_on(&resource, BeginOptions::new()).await;
             let entry = rand::random::<u32>().into();
             write(&mut work, entry).await;
-            sqlx::raw_sql("SET SESSION sql_mode = ''; DO GET_LOCK('mine', 0)")
-                .execute(&mut *work)
-                .await
-                .unwrap();
+            work.run("SET SESSION sql_mode = ''; DO GET_LOCK('mine', 0)").await;
             match end {
                 "leave" => work.leave().await,
                 "hang up" => work.leave().now_or_never().unwrap_or_default(),
@@ -209,12 +175,9 @@ async fn nothing_of_a_branch_reaches_the_next_user_of_its_connection() {
             let mut next = pool.acquire().await.unwrap();
             // A session that was closed keeps its lock until the server has noticed that.
             let holder = "SELECT CONCAT(IS_USED_LOCK('mine') <=> CONNECTION_ID())";
-            assert_eq!(ask(&mut next, holder).await, "0", "{kind}: after {end}");
-            sqlx::raw_sql("DO GET_LOCK('mine', 60); DO RELEASE_LOCK('mine')")
-                .execute(&mut *next)
-                .await
-                .unwrap();
-            assert_eq!(ask(&mut next, STATE).await, before, "{kind}: after {end}");
+            assert_eq!(next.value::<String>(holder).await, "0", "{kind}: after {end}");
+            next.run("DO GET_LOCK('mine', 60); DO RELEASE_LOCK('mine')").await;
+            assert_eq!(next.value::<String>(STATE).await, before, "{kind}: after {end}");
             // It is outside of any branch.
             write(&mut next, entry + 1).await;
             assert!(bank.sees(entry + 1).await, "{kind}: after {end}");
@@ -226,10 +189,8 @@ async fn nothing_of_a_branch_reaches_the_next_user_of_its_connection() {
 /// A cancelled future does not stop its statement.
 #[tokio::test]
 async fn a_branch_dropped_in_the_middle_of_a_statement_leaves_nothing() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
-        let branch = bank.branch();
-        let mut work = bank.begin(&branch).await;
+    for (kind, bank) in Bank::of_each_kind().await {
+        let (branch, mut work) = bank.work().await;
         write(&mut work, 1).await;
         let mut holder = bank.outside.begin().await.unwrap();
         write(&mut holder, 2).await;
@@ -250,10 +211,8 @@ async fn a_branch_dropped_in_the_middle_of_a_statement_leaves_nothing() {
 
 #[tokio::test]
 async fn a_nested_transaction_is_a_savepoint() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
-        let branch = bank.branch();
-        let mut work = bank.begin(&branch).await;
+    for (kind, bank) in Bank::of_each_kind().await {
+        let (branch, mut work) = bank.work().await;
         write(&mut work, 1).await;
         let mut nested = work.begin().await.unwrap();
         write(&mut nested, 2).await;
@@ -271,28 +230,23 @@ async fn a_nested_transaction_is_a_savepoint() {
 
 #[tokio::test]
 async fn a_branch_has_the_isolation_asked_for() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (_, bank) in Bank::of_each_kind().await {
         for (options, level) in [
             (BeginOptions::new().read_committed(), "READ COMMITTED"),
             (BeginOptions::new().repeatable_read(), "REPEATABLE READ"),
             (BeginOptions::new().serializable(), "SERIALIZABLE"),
         ] {
-            let branch = bank.branch();
-            let mut work = testing::begin_mysql(&bank.resource, &branch, options).await.unwrap();
+            let (_, mut work) = bank.work_with(options).await;
             write(&mut work, 1).await;
             // The list is renewed only now and then.
-            let found = crate::mysql_resource::bank::until("the transaction is listed", async || {
-                let rows: Vec<String> = sqlx::query_scalar(
-                    "SELECT trx_isolation_level FROM information_schema.innodb_trx WHERE trx_rows_modified = 1",
-                )
-                .fetch_all(&bank.outside)
-                .await
-                .unwrap();
+            let levels =
+                "SELECT trx_isolation_level FROM information_schema.innodb_trx WHERE trx_rows_modified = 1";
+            until("the transaction is listed", async || {
+                let rows: Vec<String> = bank.outside.column(levels).await;
                 tokio::time::sleep(Duration::from_millis(150)).await;
-                rows.iter().any(|found| found == level).then_some(())
-            });
-            found.await;
+                rows.iter().any(|found| found == level)
+            })
+            .await;
             work.leave().await;
         }
     }
@@ -301,8 +255,7 @@ async fn a_branch_has_the_isolation_asked_for() {
 /// A name has two parts of at most 64 bytes.
 #[tokio::test]
 async fn the_longest_cluster_name_fits() {
-    for kind in MysqlKind::under_test() {
-        let mut bank = Bank::open(kind).await;
+    for (kind, mut bank) in Bank::of_each_kind().await {
         bank.cluster = Cluster::new(&"c".repeat(24)).unwrap();
         let (branch, evidence) = bank.prepared(1).await;
         let listed = bank.restarted().recover(&bank.cluster).await.unwrap();
@@ -315,26 +268,22 @@ async fn the_longest_cluster_name_fits() {
 /// [D1] FLUSH TABLES WITH READ LOCK, as a backup takes it, stops a PREPARE.
 #[tokio::test]
 async fn a_prepare_that_a_backup_holds_up_votes_no_and_leaves_nothing() {
-    let server = pactum_postgres_server::MysqlServer::start(MARIADB).unwrap();
-    let bank = Bank::open_on(&server).await;
-    let options = BeginOptions::new().lock_timeout(Duration::from_secs(1));
-    let branch = bank.branch();
-    let mut work = testing::begin_mysql(&bank.resource, &branch, options).await.unwrap();
+    let (_server, bank) = Bank::on_own_server(MARIADB, &[]).await;
+    let (branch, mut work) = bank.work_with(BeginOptions::new().lock_timeout(Duration::from_secs(1))).await;
     write(&mut work, 1).await;
     work.enlist().await.unwrap();
     let mut backup = bank.outside.acquire().await.unwrap();
-    sqlx::raw_sql("FLUSH TABLES WITH READ LOCK").execute(&mut *backup).await.unwrap();
+    backup.run("FLUSH TABLES WITH READ LOCK").await;
     let reason = no(bank.resource.prepare(&branch, None).await);
     assert_eq!(reason.kind, AbortKind::LockTimeout, "{reason}");
-    sqlx::raw_sql("UNLOCK TABLES").execute(&mut *backup).await.unwrap();
+    backup.run("UNLOCK TABLES").await;
     assert!(bank.resource.recover(&bank.cluster).await.unwrap().is_empty());
     bank.run("INSERT INTO ledger (entry) VALUES (1)").await;
 }
 
 #[tokio::test]
 async fn the_services_time_limits_hold_if_they_are_shorter() {
-    for kind in MysqlKind::under_test() {
-        let bank = Bank::open(kind).await;
+    for (kind, bank) in Bank::of_each_kind().await {
         let (set, ask) = match kind {
             MysqlKind::MariaDb => {
                 ("SET max_statement_time = 4.5", "SELECT CONCAT(ROUND(@@max_statement_time * 1000))")
@@ -347,11 +296,11 @@ async fn the_services_time_limits_hold_if_they_are_shorter() {
         for (options, expected) in [(BeginOptions::new(), "3 1 40"), (own, "7 1 40")] {
             let pool = pool(&bank.url, 1);
             let set = format!("{set}, innodb_lock_wait_timeout = 3, wait_timeout = 40");
-            sqlx::raw_sql(sqlx::AssertSqlSafe(set)).execute(&pool).await.unwrap();
-            let resource = pactum::resource::MysqlResource::new("bank", pool).unwrap();
-            let mut work = testing::begin_mysql(&resource, &bank.branch(), options).await.unwrap();
-            assert_eq!(self::ask(&mut work, ask).await, "4500", "{kind}");
-            assert_eq!(self::ask(&mut work, locks).await, expected, "{kind}");
+            pool.run(&set).await;
+            let resource = MysqlResource::new("bank", pool).unwrap();
+            let (_, mut work) = bank.work_on(&resource, options).await;
+            assert_eq!(work.value::<String>(ask).await, "4500", "{kind}");
+            assert_eq!(work.value::<String>(locks).await, expected, "{kind}");
         }
     }
 }

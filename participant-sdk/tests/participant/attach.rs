@@ -5,8 +5,9 @@ use pactum_core::id::Cluster;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as ToParticipant;
 use pactum_proto::v1::participant_message::Message as FromParticipant;
+use pactum_test_kit::assert_fails;
 
-use crate::participant::coordinator::{Coordinator, prepare};
+use crate::participant::coordinator::Coordinator;
 use crate::participant::memory::Memory;
 use crate::participant::{OWNER, World, participant};
 
@@ -90,9 +91,7 @@ async fn a_message_that_cannot_be_taken_is_passed_over_and_the_stream_lives() {
     world.stream.send(empty_messages()).await;
     // The last message is valid even without fields, and is answered.
     while !matches!(world.stream.recv().await, FromParticipant::Draining(_)) {}
-    let (id, branch) = world.enlisted().await;
-    world.stream.send([prepare(&id, &branch)]).await;
-    assert!(matches!(world.stream.vote().await, v1::vote::Vote::Commit(_)));
+    world.prepared().await;
 }
 
 #[tokio::test]
@@ -113,12 +112,7 @@ async fn a_coordinator_of_another_cluster_is_not_served() {
 async fn a_resource_that_fails_its_check_is_left_out_until_it_passes() {
     let (bank, shop) = (Memory::new("bank-a"), Memory::new("shop"));
     let mut coordinator = Coordinator::start().await;
-    let _participant = Participant::builder([coordinator.address.clone()])
-        .resource(bank.clone())
-        .resource(shop.clone())
-        .start()
-        .await
-        .unwrap();
+    let _participant = coordinator.participant().resource(bank).resource(shop.clone()).start().await.unwrap();
     let (stream, hello) = coordinator.accept().await;
     assert_eq!(hello.resources.len(), 2);
     stream.welcome(OWNER).await;
@@ -148,6 +142,5 @@ async fn a_start_that_cannot_work_is_refused_with_the_reason() {
     assert!(matches!(twice, Err(StartError::ResourceTwice { .. })), "{twice:?}");
     let locked = bank();
     locked.script(|script| script.check_fails = true);
-    let error = Participant::builder([address]).resource(locked).start().await.unwrap_err();
-    assert!(error.to_string().contains("unlock it"), "{error}");
+    assert_fails(Participant::builder([address]).resource(locked).start().await, "unlock it");
 }

@@ -1,10 +1,10 @@
 //! Votes, decisions and repetitions.
 
 use pactum::BranchId;
-use pactum_core::id::{Cluster, PreparedName};
 use pactum_proto::v1;
 use pactum_proto::v1::BranchOutcome as Outcome;
-use pactum_proto::v1::coordinator_message::Message as ToParticipant;
+use pactum_proto::v1::inquiry_answer::Answer;
+use pactum_proto::v1::participant_message::Message as FromParticipant;
 use pactum_proto::v1::register_answer::Register;
 use pactum_proto::v1::vote::Vote;
 
@@ -12,25 +12,19 @@ use crate::participant::coordinator::{
     Coordinator, abort, commit, one_phase, prepare, prepare_operation, settle,
 };
 use crate::participant::memory::{AtPrepare, Held, Memory};
-use crate::participant::{OWNER, World, id, participant};
+use crate::participant::{OWNER, World, id, name, participant, until_attached};
 
 fn yes(execution: &str) -> Vote {
     Vote::Commit(v1::Evidence { execution: execution.into(), anchor: String::new() })
-}
-
-fn name(of: u128, branch: u64) -> PreparedName {
-    PreparedName { cluster: Cluster::new("c1").unwrap(), id: id(of), branch: BranchId::new(branch) }
 }
 
 #[tokio::test]
 async fn enlisted_work_votes_with_evidence_and_commits() {
     let mut world = World::start().await;
     let (id, branch) = world.enlisted().await;
-    world.stream.send([prepare(&id, &branch)]).await;
-    assert_eq!(world.stream.vote().await, yes("x1"));
+    assert_eq!(world.stream.ask(prepare(&id, &branch)).vote().await, yes("x1"));
     assert_eq!(world.bank.held(BranchId::new(branch.id)), Some(Held::Prepared("x1".into())));
-    world.stream.send([commit(&id, &branch, "x1")]).await;
-    assert_eq!(world.stream.finished().await, Outcome::Committed);
+    assert_eq!(world.stream.ask(commit(&id, &branch, "x1")).finished().await, Outcome::Committed);
     assert_eq!(world.bank.held(BranchId::new(branch.id)), Some(Held::Committed("x1".into())));
     assert_eq!(world.participant.violations(), 0);
 }
@@ -39,15 +33,10 @@ async fn enlisted_work_votes_with_evidence_and_commits() {
 #[tokio::test]
 async fn repeated_messages_have_the_same_answer_and_run_no_hook() {
     let mut world = World::start().await;
-    let (id, branch) = world.enlisted().await;
-    world.stream.send([prepare(&id, &branch)]).await;
-    world.stream.vote().await;
-    world.stream.send([prepare(&id, &branch)]).await;
-    assert_eq!(world.stream.vote().await, yes("x1"));
-    world.stream.send([commit(&id, &branch, "x1")]).await;
-    assert_eq!(world.stream.finished().await, Outcome::Committed);
-    world.stream.send([commit(&id, &branch, "x1")]).await;
-    assert_eq!(world.stream.finished().await, Outcome::Committed);
+    let (id, branch) = world.prepared().await;
+    assert_eq!(world.stream.ask(prepare(&id, &branch)).vote().await, yes("x1"));
+    assert_eq!(world.stream.ask(commit(&id, &branch, "x1")).finished().await, Outcome::Committed);
+    assert_eq!(world.stream.ask(commit(&id, &branch, "x1")).finished().await, Outcome::Committed);
     assert_eq!(world.bank.calls(), ["prepare", "commit"]);
 }
 
@@ -63,14 +52,7 @@ async fn a_vote_is_replayed_on_the_stream_that_asks_again() {
     let mut stream = world.coordinator.welcome(OWNER).await;
     world.bank.gate(true);
     stream.send([prepare(&id, &branch)]).await;
-    // A scan may find the branch first, and ask about it.
-    let vote = loop {
-        match stream.recv().await {
-            v1::participant_message::Message::Vote(vote) => break vote,
-            v1::participant_message::Message::Inquiry(_) => {}
-            other => panic!("{other:?}"),
-        }
-    };
+    let FromParticipant::Vote(vote) = stream.recv_among_inquiries().await else { panic!("no vote") };
     assert_eq!(vote.vote, Some(yes("x1")));
     assert_eq!(world.bank.calls(), ["prepare"]);
 }
@@ -80,8 +62,7 @@ async fn a_refusal_is_a_vote_of_no_with_its_reason() {
     let mut world = World::start().await;
     world.bank.script(|script| script.prepare = AtPrepare::Refuses);
     let (id, branch) = world.enlisted().await;
-    world.stream.send([prepare(&id, &branch)]).await;
-    let Vote::Abort(reason) = world.stream.vote().await else { panic!("a no was expected") };
+    let reason = world.stream.ask(prepare(&id, &branch)).vote_no().await;
     assert_eq!((reason.kind(), &*reason.message), (v1::AbortKind::VotedNo, "not enough money"));
 }
 
@@ -90,8 +71,7 @@ async fn a_panic_in_the_prepare_hook_is_a_vote_of_no_and_ends_the_work() {
     let mut world = World::start().await;
     world.bank.script(|script| script.prepare = AtPrepare::Panics);
     let (id, branch) = world.enlisted().await;
-    world.stream.send([prepare(&id, &branch)]).await;
-    let Vote::Abort(reason) = world.stream.vote().await else { panic!("a no was expected") };
+    let reason = world.stream.ask(prepare(&id, &branch)).vote_no().await;
     assert!(reason.message.contains("the user's hook has a defect"), "{}", reason.message);
     assert_eq!(world.bank.calls(), ["prepare", "abort"]);
     assert_eq!(world.bank.held(BranchId::new(branch.id)), Some(Held::Aborted));
@@ -101,24 +81,20 @@ async fn a_panic_in_the_prepare_hook_is_a_vote_of_no_and_ends_the_work() {
 #[tokio::test]
 async fn a_failing_commit_hook_is_repeated_until_it_succeeds() {
     let mut world = World::start().await;
-    let (id, branch) = world.enlisted().await;
-    world.stream.send([prepare(&id, &branch)]).await;
-    world.stream.vote().await;
+    let (id, branch) = world.prepared().await;
     world.bank.script(|script| script.commit_failures = 1);
-    world.stream.send([commit(&id, &branch, "x1")]).await;
-    assert_eq!(world.stream.failed().await, "the store is busy");
+    assert_eq!(world.stream.ask(commit(&id, &branch, "x1")).failed().await, "the store is busy");
     world.bank.script(|script| script.commit_panics = 1);
     world.stream.send([commit(&id, &branch, "x1")]).await;
     // The participant may already have run it again, and met the panic then.
     let mut outcome = None;
     while outcome.is_none() {
-        match world.stream.recv().await {
-            v1::participant_message::Message::Failed(failed) => {
+        match world.stream.recv_among_inquiries().await {
+            FromParticipant::Failed(failed) => {
                 assert!(failed.message.contains("the user's hook has a defect"), "{}", failed.message);
                 world.stream.send([commit(&id, &branch, "x1")]).await;
             }
-            v1::participant_message::Message::Finished(finished) => outcome = Some(finished.outcome()),
-            v1::participant_message::Message::Inquiry(_) => {}
+            FromParticipant::Finished(finished) => outcome = Some(finished.outcome()),
             other => panic!("{other:?}"),
         }
     }
@@ -131,17 +107,9 @@ async fn a_failing_commit_hook_is_repeated_until_it_succeeds() {
 #[tokio::test]
 async fn a_late_prepare_after_abort_votes_no() {
     let mut world = World::start().await;
-    let id: v1::TransactionId = id(OWNER).into();
-    let branch = v1::Branch {
-        id: 4,
-        resource: "bank-a".into(),
-        instance: world.participant.instance().as_uuid().as_bytes().to_vec(),
-        marker: false,
-    };
-    world.stream.send([abort(&id, &branch)]).await;
-    assert_eq!(world.stream.finished().await, Outcome::Aborted);
-    world.stream.send([prepare_operation(&id, &branch, "debit")]).await;
-    assert!(matches!(world.stream.vote().await, Vote::Abort(_)));
+    let (id, branch) = (id(OWNER).into(), world.branch("bank-a", 4));
+    assert_eq!(world.stream.ask(abort(&id, &branch)).finished().await, Outcome::Aborted);
+    world.stream.ask(prepare_operation(&id, &branch, "debit")).vote_no().await;
     assert_eq!(world.bank.calls(), ["abort"]);
 }
 
@@ -151,24 +119,19 @@ async fn an_operation_for_another_instance_is_not_executed() {
     let mut world = World::start().await;
     let id: v1::TransactionId = id(OWNER).into();
     let branch = v1::Branch { id: 4, resource: "bank-a".into(), instance: vec![9; 16], marker: false };
-    world.stream.send([prepare_operation(&id, &branch, "debit")]).await;
-    assert!(matches!(world.stream.vote().await, Vote::Abort(_)));
+    world.stream.ask(prepare_operation(&id, &branch, "debit")).vote_no().await;
     // Phase 2 may go to any instance (C5).
-    world.stream.send([abort(&id, &v1::Branch { id: 5, ..branch })]).await;
-    assert_eq!(world.stream.finished().await, Outcome::Aborted);
+    let other = v1::Branch { id: 5, ..branch };
+    assert_eq!(world.stream.ask(abort(&id, &other)).finished().await, Outcome::Aborted);
     assert_eq!(world.bank.calls(), ["abort"]);
 }
 
 #[tokio::test]
 async fn a_one_shot_operation_is_executed_and_commits() {
     let mut world = World::start().await;
-    let id: v1::TransactionId = id(OWNER).into();
-    let instance = world.participant.instance().as_uuid().as_bytes().to_vec();
-    let branch = v1::Branch { id: 4, resource: "bank-a".into(), instance, marker: false };
-    world.stream.send([prepare_operation(&id, &branch, "debit")]).await;
-    assert_eq!(world.stream.vote().await, yes("x1"));
-    world.stream.send([commit(&id, &branch, "x1")]).await;
-    assert_eq!(world.stream.finished().await, Outcome::Committed);
+    let (id, branch) = (id(OWNER).into(), world.branch("bank-a", 4));
+    assert_eq!(world.stream.ask(prepare_operation(&id, &branch, "debit")).vote().await, yes("x1"));
+    assert_eq!(world.stream.ask(commit(&id, &branch, "x1")).finished().await, Outcome::Committed);
 }
 
 /// C2, C3, C10: after a restart the participant asks about prepared branches, and obeys the answer.
@@ -181,18 +144,13 @@ async fn what_a_restart_finds_prepared_is_asked_about_and_ended() {
     let mut world = World::with(bank).await;
     for _ in 0..2 {
         let inquiry = world.stream.inquiry().await;
-        let branch = inquiry.branch.unwrap();
+        let branch = inquiry.branch.clone().unwrap();
         assert!(branch.instance.is_empty(), "nobody here enlisted it");
-        let evidence = inquiry.evidence.unwrap();
+        let evidence = inquiry.evidence.clone().unwrap();
         let commits = branch.id == 1;
         assert_eq!(evidence.execution, if commits { "x8" } else { "x9" });
-        let answer = if commits {
-            v1::inquiry_answer::Answer::Commit(evidence)
-        } else {
-            v1::inquiry_answer::Answer::Abort(true)
-        };
-        let answer = v1::InquiryAnswer { id: inquiry.id, branch: branch.id, answer: Some(answer) };
-        world.stream.send([ToParticipant::InquiryAnswer(answer)]).await;
+        let answer = if commits { Answer::Commit(evidence) } else { Answer::Abort(true) };
+        world.stream.answer(inquiry, answer).await;
     }
     world.bank.until(|calls| calls.len() == 2).await;
     world.bank.until(|calls| calls.contains(&"commit".into()) && calls.contains(&"abort".into())).await;
@@ -215,13 +173,7 @@ async fn an_inquiry_goes_to_the_owner_or_else_to_anybody() {
         .unwrap();
     let mut first = one.welcome(1).await;
     let mut second = two.welcome(2).await;
-    for _ in 0..2 {
-        let mut states = participant.sessions();
-        while states.iter().any(|state| !state.is_attached()) {
-            tokio::task::yield_now().await;
-            states = participant.sessions();
-        }
-    }
+    until_attached(&participant).await;
     bank.put_prepared(name(1, 1), "x1");
     assert_eq!(first.inquiry().await.branch.unwrap().id, 1);
     // The owner may hang (A5, E9), so the other coordinator is asked about its branch as well.
@@ -246,24 +198,19 @@ async fn one_branch_commits_through_its_register_or_is_closed() {
     let mut world = World::with(bank).await;
     let (id, branch) = world.enlisted().await;
     assert!(branch.marker);
-    world.stream.send([one_phase(&id, &branch)]).await;
-    assert_eq!(world.stream.register().await, Register::Committed(true));
-    world.stream.send([settle(&id, &branch)]).await;
-    assert_eq!(world.stream.register().await, Register::Committed(true));
+    assert_eq!(world.stream.ask(one_phase(&id, &branch)).register().await, Register::Committed(true));
+    assert_eq!(world.stream.ask(settle(&id, &branch)).register().await, Register::Committed(true));
     assert_eq!(world.bank.calls(), ["one-phase"]);
 
     let (id, branch) = world.enlisted().await;
-    world.stream.send([settle(&id, &branch)]).await;
-    assert!(matches!(world.stream.register().await, Register::Aborted(_)));
-    world.stream.send([one_phase(&id, &branch)]).await;
-    assert!(matches!(world.stream.register().await, Register::Aborted(_)));
+    assert!(matches!(world.stream.ask(settle(&id, &branch)).register().await, Register::Aborted(_)));
+    assert!(matches!(world.stream.ask(one_phase(&id, &branch)).register().await, Register::Aborted(_)));
     assert_eq!(world.bank.held(BranchId::new(branch.id)), Some(Held::Aborted));
     let (coordinator, bank) = (&mut world.coordinator, &world.bank);
     // Another process with the same resource remembers neither branch, and reads the register.
     let other = participant(coordinator, bank).await;
     let mut stream = coordinator.welcome(OWNER).await;
-    stream.send([settle(&id, &branch)]).await;
-    assert!(matches!(stream.register().await, Register::Aborted(_)));
+    assert!(matches!(stream.ask(settle(&id, &branch)).register().await, Register::Aborted(_)));
     other.shutdown().await;
 }
 
@@ -272,15 +219,14 @@ async fn thousands_of_branches_travel_in_bounded_batches() {
     const BRANCHES: u64 = 5000;
     let mut world = World::start().await;
     let id: v1::TransactionId = id(OWNER).into();
-    let instance = world.participant.instance().as_uuid().as_bytes().to_vec();
-    let branch = |id| v1::Branch { id, resource: "bank-a".into(), instance: instance.clone(), marker: false };
+    let branch = |number| world.branch("bank-a", number);
     let numbers: Vec<u64> = (0..BRANCHES).collect();
     for some in numbers.chunks(1000) {
         world.stream.send(some.iter().map(|number| prepare_operation(&id, &branch(*number), "debit"))).await;
     }
     for _ in 0..BRANCHES {
         let message = world.stream.recv().await;
-        assert!(!matches!(message, v1::participant_message::Message::Failed(_)), "{message:?}");
+        assert!(!matches!(message, FromParticipant::Failed(_)), "{message:?}");
     }
     assert!(world.stream.largest > 1, "votes that wait are sent together");
     assert!(world.stream.largest <= 1024);

@@ -1,8 +1,10 @@
 //! A coordinator whose messages the test writes.
 
 use std::collections::VecDeque;
+use std::io;
 use std::time::Duration;
 
+use pactum::participant::{Participant, ParticipantBuilder};
 use pactum_proto::error::{ErrorCode, status};
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as ToParticipant;
@@ -10,11 +12,14 @@ use pactum_proto::v1::inquiry_answer::Answer;
 use pactum_proto::v1::participant_message::Message as FromParticipant;
 use pactum_proto::v1::participants_service_server::{ParticipantsService, ParticipantsServiceServer};
 use pactum_proto::v1::reports_service_server::{ReportsService, ReportsServiceServer};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use tokio_stream::Stream as Incoming;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
+use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::network::Network;
@@ -24,6 +29,8 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 pub(crate) struct Coordinator {
     pub(crate) address: String,
+    /// `None` on loopback.
+    network: Option<Network>,
     streams: mpsc::UnboundedReceiver<Stream>,
     reported: mpsc::UnboundedReceiver<v1::Waiting>,
     server: JoinHandle<()>,
@@ -31,13 +38,6 @@ pub(crate) struct Coordinator {
 
 struct Service {
     streams: mpsc::UnboundedSender<Stream>,
-}
-
-impl Service {
-    fn new() -> (ParticipantsServiceServer<Self>, mpsc::UnboundedReceiver<Stream>) {
-        let (streams, accepted) = mpsc::unbounded_channel();
-        (ParticipantsServiceServer::new(Self { streams }), accepted)
-    }
 }
 
 #[tonic::async_trait]
@@ -57,13 +57,6 @@ impl ParticipantsService for Service {
 
 struct Reports(mpsc::UnboundedSender<v1::Waiting>);
 
-impl Reports {
-    fn new() -> (ReportsServiceServer<Self>, mpsc::UnboundedReceiver<v1::Waiting>) {
-        let (problems, reported) = mpsc::unbounded_channel();
-        (ReportsServiceServer::new(Self(problems)), reported)
-    }
-}
-
 #[tonic::async_trait]
 impl ReportsService for Reports {
     async fn report(
@@ -82,24 +75,51 @@ impl Coordinator {
         // Its clients call again when it is gone, and must not reach another test.
         let listener = TcpListener::bind(pactum_process::free_address()).await.unwrap();
         let address = format!("http://{}", listener.local_addr().unwrap());
-        let ((service, streams), (reports, reported)) = (Service::new(), Reports::new());
-        let serving = tonic::transport::Server::builder()
-            .add_service(service)
-            .add_service(reports)
-            .serve_with_incoming(TcpListenerStream::new(listener));
-        let server = tokio::spawn(async move { serving.await.unwrap() });
-        Self { address, streams, reported, server }
+        Self::serve(address, TcpListenerStream::new(listener), None)
     }
 
     /// A coordinator on a network in memory, with all these addresses.
     pub(crate) fn listen(network: &Network, authorities: &[&str]) -> Self {
-        let ((service, streams), (reports, reported)) = (Service::new(), Reports::new());
+        Self::serve(format!("http://{}", authorities[0]), network.listen(authorities), Some(network.clone()))
+    }
+
+    /// A coordinator on a network of its own in memory, for simulated time.
+    pub(crate) fn simulated() -> Self {
+        Self::listen(&Network::default(), &["one:1"])
+    }
+
+    /// Two coordinators on a new network in memory.
+    pub(crate) fn pair(authorities: [&str; 2]) -> (Network, [Self; 2]) {
+        let network = Network::default();
+        let pair = authorities.map(|authority| Self::listen(&network, &[authority]));
+        (network, pair)
+    }
+
+    fn serve<S>(
+        address: String,
+        incoming: impl Incoming<Item = io::Result<S>> + Send + 'static,
+        network: Option<Network>,
+    ) -> Self
+    where
+        S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
+    {
+        let ((accepted, streams), (problems, reported)) =
+            (mpsc::unbounded_channel(), mpsc::unbounded_channel());
         let serving = tonic::transport::Server::builder()
-            .add_service(service)
-            .add_service(reports)
-            .serve_with_incoming(network.listen(authorities));
+            .add_service(ParticipantsServiceServer::new(Service { streams: accepted }))
+            .add_service(ReportsServiceServer::new(Reports(problems)))
+            .serve_with_incoming(incoming);
         let server = tokio::spawn(async move { serving.await.unwrap() });
-        Self { address: format!("http://{}", authorities[0]), streams, reported, server }
+        Self { address, network, streams, reported, server }
+    }
+
+    /// The builder of a participant that reaches this coordinator.
+    pub(crate) fn participant(&self) -> ParticipantBuilder {
+        let builder = Participant::builder([self.address.clone()]);
+        match &self.network {
+            Some(network) => builder.connector(network.connector()),
+            None => builder,
+        }
     }
 
     /// Accepts the next stream and reads its Hello. Does not send a Welcome.
@@ -114,8 +134,7 @@ impl Coordinator {
     /// Asks for all branches of a resource, and returns the problems that are reported before the answer.
     pub(crate) async fn problems(&mut self, stream: &mut Stream, resource: &str) -> Vec<v1::Waiting> {
         let question = v1::Examine { resource: resource.into(), limit: 10, ..v1::Examine::default() };
-        stream.send([ToParticipant::Examine(question)]).await;
-        stream.examined().await;
+        stream.ask(ToParticipant::Examine(question)).examined().await;
         std::iter::from_fn(|| self.reported.try_recv().ok()).collect()
     }
 
@@ -207,6 +226,13 @@ impl Stream {
         self.to.send(Ok(v1::AttachResponse { messages: messages.collect() })).await.unwrap();
     }
 
+    /// Sends one message. The caller then reads the answer, for example with [`vote`](Self::vote).
+    pub(crate) fn ask(&mut self, message: ToParticipant) -> &mut Self {
+        let messages = vec![v1::CoordinatorMessage { message: Some(message) }];
+        self.to.try_send(Ok(v1::AttachResponse { messages })).unwrap();
+        self
+    }
+
     /// Sends a message of an unknown kind, which a reader sees as empty.
     pub(crate) async fn send_unknown(&self) {
         let messages = vec![v1::CoordinatorMessage { message: None }];
@@ -216,6 +242,16 @@ impl Stream {
     /// The next message.
     pub(crate) async fn recv(&mut self) -> FromParticipant {
         self.try_recv().await.expect("the stream ended")
+    }
+
+    /// The next message that is no inquiry. A scan may find a prepared branch at any time, and ask about it.
+    pub(crate) async fn recv_among_inquiries(&mut self) -> FromParticipant {
+        loop {
+            match self.recv().await {
+                FromParticipant::Inquiry(_) => {}
+                message => return message,
+            }
+        }
     }
 
     /// The next message. `None` if the participant ends the stream.
@@ -249,6 +285,12 @@ impl Stream {
             FromParticipant::Vote(vote) => vote.vote.unwrap(),
             other => panic!("a Vote was expected, not {other:?}"),
         }
+    }
+
+    /// Reads a vote that must be no, and returns its reason.
+    pub(crate) async fn vote_no(&mut self) -> v1::AbortReason {
+        let v1::vote::Vote::Abort(reason) = self.vote().await else { panic!("a no was expected") };
+        reason
     }
 
     pub(crate) async fn finished(&mut self) -> v1::BranchOutcome {
@@ -301,12 +343,12 @@ impl Stream {
     }
 }
 
+fn plain_prepare(id: &v1::TransactionId, branch: &v1::Branch) -> v1::Prepare {
+    v1::Prepare { id: Some(id.clone()), branch: Some(branch.clone()), ..v1::Prepare::default() }
+}
+
 pub(crate) fn prepare(id: &v1::TransactionId, branch: &v1::Branch) -> ToParticipant {
-    ToParticipant::Prepare(v1::Prepare {
-        id: Some(id.clone()),
-        branch: Some(branch.clone()),
-        ..v1::Prepare::default()
-    })
+    ToParticipant::Prepare(plain_prepare(id, branch))
 }
 
 pub(crate) fn prepare_operation(id: &v1::TransactionId, branch: &v1::Branch, name: &str) -> ToParticipant {
@@ -316,21 +358,11 @@ pub(crate) fn prepare_operation(id: &v1::TransactionId, branch: &v1::Branch, nam
         name: name.into(),
         payload: Vec::new(),
     };
-    ToParticipant::Prepare(v1::Prepare {
-        id: Some(id.clone()),
-        branch: Some(branch.clone()),
-        operation: Some(operation),
-        ..v1::Prepare::default()
-    })
+    ToParticipant::Prepare(v1::Prepare { operation: Some(operation), ..plain_prepare(id, branch) })
 }
 
 pub(crate) fn one_phase(id: &v1::TransactionId, branch: &v1::Branch) -> ToParticipant {
-    ToParticipant::Prepare(v1::Prepare {
-        id: Some(id.clone()),
-        branch: Some(branch.clone()),
-        one_phase: true,
-        ..v1::Prepare::default()
-    })
+    ToParticipant::Prepare(v1::Prepare { one_phase: true, ..plain_prepare(id, branch) })
 }
 
 pub(crate) fn commit(id: &v1::TransactionId, branch: &v1::Branch, execution: &str) -> ToParticipant {

@@ -10,7 +10,7 @@ use pactum_proto::v1::coordinator_message::Message as ToParticipant;
 
 use crate::participant::coordinator::{Coordinator, Stream, prepare_operation};
 use crate::participant::memory::{Held, Memory};
-use crate::participant::{OWNER, World, context, id, participant};
+use crate::participant::{OWNER, World, context, id, participant, participant_of_both, until_attached};
 
 const BRANCH: BranchId = BranchId::new(4);
 
@@ -25,12 +25,7 @@ async fn refuse(stream: &Stream, enlist: &v1::Enlist, retry_after: Option<Durati
 async fn an_enlistment_whose_answer_is_lost_is_repeated() {
     let mut world = World::start().await;
     let context = context(OWNER);
-    world.bank.open(BRANCH);
-    let (enlister, name) = (world.bank.enlister(), world.bank.resource_name().clone());
-    let enlisting = tokio::spawn({
-        let context = context.clone();
-        async move { enlister.enlist(&context, &name, BRANCH).await }
-    });
+    let enlisting = tokio::spawn(world.bank.work(&context, BRANCH));
     let first = world.stream.enlist().await;
     drop(world.stream);
     let mut stream = world.coordinator.welcome(OWNER).await;
@@ -47,21 +42,13 @@ async fn an_enlistment_whose_answer_is_lost_is_repeated() {
 async fn an_enlistment_is_repeated_on_the_stream_that_is_left() {
     let bank = Memory::new("bank-a");
     let (mut one, mut two) = (Coordinator::start().await, Coordinator::start().await);
-    let participant = Participant::builder([one.address.clone(), two.address.clone()])
-        .resource(bank.clone())
-        .start()
-        .await
-        .unwrap();
+    let participant = participant_of_both([&one, &two], &bank).await;
     let mut left = one.welcome(OWNER).await;
     participant.attached().await;
     let mut ending = two.welcome(OWNER).await;
-    while participant.sessions().iter().any(|status| !status.is_attached()) {
-        tokio::task::yield_now().await;
-    }
+    until_attached(&participant).await;
     let context = context(OWNER);
-    bank.open(BRANCH);
-    let (enlister, name) = (bank.enlister(), bank.resource_name().clone());
-    let enlisting = tokio::spawn(async move { enlister.enlist(&context, &name, BRANCH).await });
+    let enlisting = tokio::spawn(bank.work(&context, BRANCH));
     let first = ending.enlist().await;
     drop(ending);
     let second = left.accept_enlist().await;
@@ -74,9 +61,7 @@ async fn an_enlistment_is_repeated_on_the_stream_that_is_left() {
 async fn an_enlistment_does_not_wait_for_an_owner_that_is_gone() {
     let mut world = World::start().await;
     let context = context(OWNER);
-    world.bank.open(BRANCH);
-    let (enlister, name) = (world.bank.enlister(), world.bank.resource_name().clone());
-    let enlisting = tokio::spawn(async move { enlister.enlist(&context, &name, BRANCH).await });
+    let enlisting = tokio::spawn(world.bank.work(&context, BRANCH));
     world.stream.enlist().await;
     drop(world.stream);
     let _stream = world.coordinator.welcome(OWNER + 1).await;
@@ -89,13 +74,11 @@ async fn an_enlistment_does_not_wait_for_an_owner_that_is_gone() {
 async fn a_refused_enlistment_ends_the_branch() {
     let mut world = World::start().await;
     let context = context(OWNER);
-    world.bank.open(BRANCH);
-    let enlister = world.bank.enlister();
     let answering = async {
         let enlist = world.stream.enlist().await;
         refuse(&world.stream, &enlist, None).await;
     };
-    let (added, ()) = tokio::join!(enlister.enlist(&context, world.bank.resource_name(), BRANCH), answering);
+    let (added, ()) = tokio::join!(world.bank.work(&context, BRANCH), answering);
     let Err(EnlistError::Refused(refusal)) = added else { panic!("{added:?}") };
     assert_eq!(refusal.message(), "commit was asked already");
     assert!(refusal.code().starts_with("PACTUM-"));
@@ -108,14 +91,12 @@ async fn a_refused_enlistment_ends_the_branch() {
 async fn a_refusal_for_now_is_repeated() {
     let mut world = World::start().await;
     let context = context(OWNER);
-    world.bank.open(BRANCH);
-    let enlister = world.bank.enlister();
     let answering = async {
         let enlist = world.stream.enlist().await;
         refuse(&world.stream, &enlist, Some(Duration::from_millis(1))).await;
         world.stream.accept_enlist().await;
     };
-    let (added, ()) = tokio::join!(enlister.enlist(&context, world.bank.resource_name(), BRANCH), answering);
+    let (added, ()) = tokio::join!(world.bank.work(&context, BRANCH), answering);
     assert_eq!(added.unwrap().id, BRANCH);
 }
 
@@ -124,20 +105,14 @@ async fn a_refusal_for_now_is_repeated() {
 async fn an_enlistment_goes_to_the_owner_and_waits_for_it() {
     let bank = Memory::new("bank-a");
     let (mut one, mut two) = (Coordinator::start().await, Coordinator::start().await);
-    let _participant = Participant::builder([one.address.clone(), two.address.clone()])
-        .resource(bank.clone())
-        .start()
-        .await
-        .unwrap();
+    let _participant = participant_of_both([&one, &two], &bank).await;
     let _stranger = one.welcome(1).await;
     let context = context(2);
-    bank.open(BRANCH);
-    let enlister = bank.enlister();
     let owner = async {
         let mut owner = two.welcome(2).await;
         owner.accept_enlist().await
     };
-    let (added, seen) = tokio::join!(enlister.enlist(&context, bank.resource_name(), BRANCH), owner);
+    let (added, seen) = tokio::join!(bank.work(&context, BRANCH), owner);
     assert_eq!(seen.branch.unwrap().id, BRANCH.number());
     assert_eq!(added.unwrap().id, BRANCH);
 }
@@ -146,23 +121,18 @@ async fn an_enlistment_goes_to_the_owner_and_waits_for_it() {
 async fn an_enlistment_ends_with_the_time_of_its_transaction() {
     let mut world = World::simulated().await;
     let short = |of| Context::new(id(of), Duration::from_millis(100));
-    world.bank.open(BRANCH);
-    let enlister = world.bank.enlister();
-    let nobody = enlister.enlist(&short(OWNER + 1), world.bank.resource_name(), BRANCH).await;
+    let nobody = world.bank.work(&short(OWNER + 1), BRANCH).await;
     assert_eq!(nobody, Err(EnlistError::NotAttached));
     world.bank.until(|calls| calls.contains(&"abort".into())).await;
 
-    let other = BranchId::new(5);
-    world.bank.open(other);
-    let context = short(OWNER);
-    let (silent, seen) =
-        tokio::join!(enlister.enlist(&context, world.bank.resource_name(), other), world.stream.enlist());
+    let work = world.bank.work(&short(OWNER), BranchId::new(5));
+    let (silent, seen) = tokio::join!(work, world.stream.enlist());
     assert_eq!(seen.branch.unwrap().id, 5);
     assert_eq!(silent, Err(EnlistError::Unanswered));
     world.bank.until(|calls| calls.len() == 2).await;
 
     let stranger = ResourceName::new("bank-z").unwrap();
-    let unknown = enlister.enlist(&crate::participant::context(OWNER), &stranger, BRANCH).await;
+    let unknown = world.bank.enlister().enlist(&context(OWNER), &stranger, BRANCH).await;
     assert_eq!(unknown, Err(EnlistError::UnknownResource { resource: stranger }));
 }
 
@@ -184,12 +154,7 @@ async fn nothing_enlists_before_the_first_attach() {
 async fn open_work_is_ended_at_the_deadline() {
     let mut world = World::simulated().await;
     let context = Context::new(id(OWNER), Duration::from_millis(300));
-    world.bank.open(BRANCH);
-    let enlister = world.bank.enlister();
-    let (added, _) = tokio::join!(
-        enlister.enlist(&context, world.bank.resource_name(), BRANCH),
-        world.stream.accept_enlist()
-    );
+    let (added, _) = tokio::join!(world.bank.work(&context, BRANCH), world.stream.accept_enlist());
     assert_eq!(added.unwrap().id, BRANCH);
     world.bank.until(|calls| calls == ["abort"]).await;
     assert_eq!(world.bank.held(BRANCH), Some(Held::Aborted));

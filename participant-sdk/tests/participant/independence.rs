@@ -5,54 +5,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pactum::BranchId;
-use pactum::participant::Participant;
-use pactum_core::id::{Cluster, PreparedName};
 use pactum_proto::v1;
 use pactum_proto::v1::BranchOutcome as Outcome;
 use pactum_proto::v1::inquiry_answer::Answer;
 use pactum_proto::v1::participant_message::Message as FromParticipant;
 
-use crate::network::Network;
-use crate::participant::coordinator::{Coordinator, Stream, commit, prepare, prepare_operation};
+use crate::participant::coordinator::{Coordinator, commit, prepare, prepare_operation};
 use crate::participant::memory::{Held, Memory};
-use crate::participant::{OWNER, id, until};
-
-/// Two resources of one participant.
-struct World {
-    coordinator: Coordinator,
-    stream: Stream,
-    participant: Participant,
-    sick: Memory,
-    well: Memory,
-}
+use crate::participant::{OWNER, World, id, name, until};
 
 impl World {
-    async fn start() -> Self {
-        let network = Network::default();
-        let (sick, well) = (Memory::new("sick"), Memory::new("well"));
-        let mut coordinator = Coordinator::listen(&network, &["one:1"]);
-        let participant = Participant::builder(["http://one:1"])
-            .connector(network.connector())
-            .resource(sick.clone())
-            .resource(well.clone())
-            .start()
-            .await
-            .unwrap();
-        let stream = coordinator.welcome(OWNER).await;
-        participant.attached().await;
-        Self { coordinator, stream, participant, sick, well }
-    }
-
-    fn branch(&self, resource: &str, id: u64) -> v1::Branch {
-        let instance = self.participant.instance().as_uuid().as_bytes().to_vec();
-        v1::Branch { id, resource: resource.into(), instance, marker: false }
-    }
-
     /// Runs an operation in a new transaction, and prepares its branch.
-    async fn prepared(&mut self, resource: &str, number: u64) -> (v1::TransactionId, v1::Branch) {
+    async fn executed(&mut self, resource: &str, number: u64) -> (v1::TransactionId, v1::Branch) {
         let (id, branch) = (id(OWNER).into(), self.branch(resource, number));
-        self.stream.send([prepare_operation(&id, &branch, "debit")]).await;
-        self.stream.vote().await;
+        self.stream.ask(prepare_operation(&id, &branch, "debit")).vote().await;
         (id, branch)
     }
 
@@ -64,15 +30,10 @@ impl World {
     }
 }
 
-fn found(number: u64) -> PreparedName {
-    let cluster = Cluster::new("c1").unwrap();
-    PreparedName { cluster, id: id(OWNER), branch: BranchId::new(number) }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_prepare_hook_that_hangs_delays_no_other_resource() {
-    let mut world = World::start().await;
-    world.sick.script(|script| script.hanging_hook = Some("prepare"));
+    let (mut world, _well) = World::with_two_resources("sick").await;
+    world.bank.script(|script| script.hanging_hook = Some("prepare"));
     // More than may run at once, so that some have to wait.
     let many = (0..2000)
         .map(|number| prepare_operation(&id(OWNER).into(), &world.branch("sick", 1000 + number), "debit"));
@@ -80,47 +41,45 @@ async fn a_prepare_hook_that_hangs_delays_no_other_resource() {
     for some in many.chunks(500) {
         world.stream.send(some.to_vec()).await;
     }
-    let (id, branch) = world.prepared("well", 1).await;
-    world.stream.send([commit(&id, &branch, "x1")]).await;
-    assert_eq!(world.stream.finished().await, Outcome::Committed);
-    assert!(world.sick.calls().iter().all(|call| call == "prepare hangs"));
+    let (id, branch) = world.executed("well", 1).await;
+    assert_eq!(world.stream.ask(commit(&id, &branch, "x1")).finished().await, Outcome::Committed);
+    assert!(world.bank.calls().iter().all(|call| call == "prepare hangs"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_commit_hook_that_hangs_delays_no_other_resource_and_no_other_branch() {
-    let mut world = World::start().await;
-    let (dead, dead_branch) = world.prepared("sick", 1).await;
-    let (alive, alive_branch) = world.prepared("sick", 2).await;
-    let (other, other_branch) = world.prepared("well", 3).await;
-    world.sick.script(|script| script.hanging_branches.extend([BranchId::new(1)]));
+    let (mut world, well) = World::with_two_resources("sick").await;
+    let (dead, dead_branch) = world.executed("sick", 1).await;
+    let (alive, alive_branch) = world.executed("sick", 2).await;
+    let (other, other_branch) = world.executed("well", 3).await;
+    world.bank.script(|script| script.hanging_branches.extend([BranchId::new(1)]));
     world.stream.send([commit(&dead, &dead_branch, "x1")]).await;
-    world.sick.until(|calls| calls.contains(&"commit hangs".into())).await;
+    world.bank.until(|calls| calls.contains(&"commit hangs".into())).await;
     world.stream.send([commit(&alive, &alive_branch, "x2"), commit(&other, &other_branch, "x1")]).await;
     for _ in 0..2 {
         assert_eq!(world.stream.finished().await, Outcome::Committed);
     }
-    assert_eq!(world.sick.held(BranchId::new(1)), Some(Held::Prepared("x1".into())));
-    assert_eq!(world.sick.held(BranchId::new(2)), Some(Held::Committed("x2".into())));
-    assert_eq!(world.well.held(BranchId::new(3)), Some(Held::Committed("x1".into())));
+    assert_eq!(world.bank.held(BranchId::new(1)), Some(Held::Prepared("x1".into())));
+    assert_eq!(world.bank.held(BranchId::new(2)), Some(Held::Committed("x2".into())));
+    assert_eq!(well.held(BranchId::new(3)), Some(Held::Committed("x1".into())));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_branch_that_hangs_at_prepare_delays_no_other_branch() {
-    let mut world = World::start().await;
-    world.sick.script(|script| script.hanging_branches.extend([BranchId::new(1)]));
+    let (mut world, _well) = World::with_two_resources("sick").await;
+    world.bank.script(|script| script.hanging_branches.extend([BranchId::new(1)]));
     let (id, branch): (v1::TransactionId, _) = (id(OWNER).into(), world.branch("sick", 1));
     world.stream.send([prepare_operation(&id, &branch, "debit"), prepare(&id, &branch)]).await;
-    let (id, branch) = world.prepared("sick", 2).await;
-    world.stream.send([commit(&id, &branch, "x1")]).await;
-    assert_eq!(world.stream.finished().await, Outcome::Committed);
+    let (id, branch) = world.executed("sick", 2).await;
+    assert_eq!(world.stream.ask(commit(&id, &branch, "x1")).finished().await, Outcome::Committed);
 }
 
 /// Hooks that are due at the same time start together, and each ends on its own.
 #[tokio::test(start_paused = true)]
 async fn what_waits_delays_nothing_that_came_with_it() {
-    let mut world = World::start().await;
+    let (mut world, _well) = World::with_two_resources("sick").await;
     let all: Vec<_> = (1..=9).map(|number| (id(OWNER).into(), world.branch("sick", number))).collect();
-    world.sick.script(|script| script.hanging_branches.extend([1, 4, 5, 9].map(BranchId::new)));
+    world.bank.script(|script| script.hanging_branches.extend([1, 4, 5, 9].map(BranchId::new)));
     let prepares = all.iter().map(|(id, branch)| prepare_operation(id, branch, "debit"));
     world.stream.send(prepares.collect::<Vec<_>>()).await;
     let mut commits = BTreeMap::new();
@@ -133,16 +92,16 @@ async fn what_waits_delays_nothing_that_came_with_it() {
     for _ in 0..5 {
         assert_eq!(world.stream.finished().await, Outcome::Committed);
     }
-    let hang = world.sick.calls().iter().filter(|call| *call == "prepare hangs").count();
+    let hang = world.bank.calls().iter().filter(|call| *call == "prepare hangs").count();
     assert_eq!(hang, 4);
 }
 
 /// A hook that blocks its thread breaks the contract. It delays only its own resource.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_hook_that_blocks_its_thread_delays_no_other_resource() {
-    let mut world = World::start().await;
-    let _release = world.sick.release();
-    world.sick.script(|script| script.blocking_hook = Some("prepare"));
+    let (mut world, _well) = World::with_two_resources("sick").await;
+    let _release = world.bank.release();
+    world.bank.script(|script| script.blocking_hook = Some("prepare"));
     let (blocked, id): (v1::TransactionId, v1::TransactionId) = (id(OWNER).into(), id(OWNER).into());
     let (blocked_branch, branch) = (world.branch("sick", 1), world.branch("well", 2));
     let both =
@@ -150,31 +109,30 @@ async fn a_hook_that_blocks_its_thread_delays_no_other_resource() {
     world.stream.send(both).await;
     let (id, branch, execution) = world.promise().await;
     assert_eq!(branch.id, 2);
-    world.stream.send([commit(&id, &branch, &execution)]).await;
-    assert_eq!(world.stream.finished().await, Outcome::Committed);
-    until(|| world.sick.calls() == ["prepare blocks"]).await;
-    assert_eq!(world.sick.held(BranchId::new(1)), None);
+    assert_eq!(world.stream.ask(commit(&id, &branch, &execution)).finished().await, Outcome::Committed);
+    until(|| world.bank.calls() == ["prepare blocks"]).await;
+    assert_eq!(world.bank.held(BranchId::new(1)), None);
 }
 
 /// C10: if one database does not list its branches, those of others are still resolved.
 #[tokio::test(start_paused = true)]
 async fn a_scan_that_hangs_delays_no_other_resource() {
-    let mut world = World::start().await;
-    world.sick.script(|script| script.hanging_hook = Some("recover"));
-    world.sick.until(|calls| calls.contains(&"recover hangs".into())).await;
-    let name = found(4);
-    world.well.put_prepared(name.clone(), "x4");
+    let (mut world, well) = World::with_two_resources("sick").await;
+    world.bank.script(|script| script.hanging_hook = Some("recover"));
+    world.bank.until(|calls| calls.contains(&"recover hangs".into())).await;
+    let name = name(OWNER, 4);
+    well.put_prepared(name.clone(), "x4");
     let inquiry = world.stream.inquiry().await;
     assert_eq!(inquiry.branch.as_ref().unwrap().resource, "well");
     world.stream.answer(inquiry, Answer::Abort(true)).await;
-    until(|| world.well.held(name.branch) == Some(Held::Aborted)).await;
+    until(|| well.held(name.branch) == Some(Held::Aborted)).await;
 }
 
 /// C3: a participant attaches at once for its healthy databases, and later for the others.
 #[tokio::test(start_paused = true)]
 async fn a_check_that_hangs_keeps_no_other_resource_from_being_attached_with() {
-    let mut world = World::start().await;
-    world.sick.script(|script| script.hanging_hook = Some("check"));
+    let (mut world, _well) = World::with_two_resources("sick").await;
+    world.bank.script(|script| script.hanging_hook = Some("check"));
     let lost_at = tokio::time::Instant::now();
     drop(world.stream);
     let (stream, hello) = world.coordinator.accept().await;
@@ -182,7 +140,7 @@ async fn a_check_that_hangs_keeps_no_other_resource_from_being_attached_with() {
     let names = |hello: &v1::Hello| hello.resources.iter().map(|it| it.resource.clone()).collect::<Vec<_>>();
     assert_eq!(names(&hello), ["well"]);
     stream.name(OWNER, &[]).await;
-    world.sick.script(|script| script.hanging_hook = None);
+    world.bank.script(|script| script.hanging_hook = None);
     let (stream, hello) = world.coordinator.accept().await;
     assert_eq!(names(&hello), ["sick", "well"]);
     stream.name(OWNER, &[]).await;
@@ -192,11 +150,9 @@ async fn a_check_that_hangs_keeps_no_other_resource_from_being_attached_with() {
 /// Resources that are only slow delay none of the others, and all of them attach in the end.
 #[tokio::test(start_paused = true)]
 async fn resources_that_are_slow_to_check_take_part_all_of_them() {
-    let network = Network::default();
     let [quick, slow, slower] = ["quick", "slow", "slower"].map(Memory::new);
-    let mut coordinator = Coordinator::listen(&network, &["one:1"]);
-    let builder = Participant::builder(["http://one:1"]).connector(network.connector());
-    let builder = builder.resource(quick).resource(slow.clone()).resource(slower.clone());
+    let mut coordinator = Coordinator::simulated();
+    let builder = coordinator.participant().resource(quick).resource(slow.clone()).resource(slower.clone());
     let _participant = builder.start().await.unwrap();
     let mut streams = vec![coordinator.welcome(OWNER).await];
     slow.script(|script| script.check_takes = Duration::from_secs(2));
@@ -221,14 +177,14 @@ async fn resources_that_are_slow_to_check_take_part_all_of_them() {
 /// A hook that fails is run again, however often. Other branches of its resource continue.
 #[tokio::test(start_paused = true)]
 async fn a_branch_that_fails_again_and_again_delays_no_other_branch() {
-    let mut world = World::start().await;
-    let (dead, dead_branch) = world.prepared("sick", 1).await;
-    let (alive, alive_branch) = world.prepared("sick", 2).await;
-    world.sick.script(|script| script.failing_branches.extend([BranchId::new(1)]));
+    let (mut world, _well) = World::with_two_resources("sick").await;
+    let (dead, dead_branch) = world.executed("sick", 1).await;
+    let (alive, alive_branch) = world.executed("sick", 2).await;
+    world.bank.script(|script| script.failing_branches.extend([BranchId::new(1)]));
     world.stream.send([commit(&dead, &dead_branch, "x1"), commit(&alive, &alive_branch, "x2")]).await;
     let (mut failed, mut finished) = (0, 0);
     while failed < 3 || finished < 1 {
-        match world.stream.recv().await {
+        match world.stream.recv_among_inquiries().await {
             FromParticipant::Failed(message) => {
                 assert_eq!(message.branch.unwrap().id, 1);
                 failed += 1;
@@ -239,9 +195,8 @@ async fn a_branch_that_fails_again_and_again_delays_no_other_branch() {
                 assert_eq!((message.branch.unwrap().id, outcome), (2, Outcome::Committed));
                 finished += 1;
             }
-            FromParticipant::Inquiry(_) => {}
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(world.sick.held(BranchId::new(1)), Some(Held::Prepared("x1".into())));
+    assert_eq!(world.bank.held(BranchId::new(1)), Some(Held::Prepared("x1".into())));
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use pactum::BranchId;
 use pactum::participant::{Participant, ParticipantBuilder};
-use pactum_core::id::{Cluster, PreparedName};
 use pactum_proto::v1;
 use pactum_proto::v1::inquiry_answer::Answer;
 use tokio::time::{Instant, sleep};
@@ -13,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use crate::network::Network;
 use crate::participant::coordinator::{Coordinator, Stream, prepare};
 use crate::participant::memory::{Held, Memory};
-use crate::participant::{context, id, until};
+use crate::participant::{context, name, until};
 
 /// Longer than any test.
 const NEVER: Duration = Duration::from_hours(1);
@@ -21,7 +20,7 @@ const NEVER: Duration = Duration::from_hours(1);
 const BOTH: [(u128, &str); 2] = [(1, "one:1"), (2, "two:1")];
 
 /// A participant with two coordinators. It was given one address, and the first coordinator owns the work.
-struct World {
+struct TwoCoordinators {
     network: Network,
     one: Coordinator,
     two: Coordinator,
@@ -31,12 +30,10 @@ struct World {
     bank: Memory,
 }
 
-impl World {
+impl TwoCoordinators {
     async fn start(settings: impl FnOnce(ParticipantBuilder) -> ParticipantBuilder) -> Self {
-        let network = Network::default();
+        let (network, [mut one, mut two]) = Coordinator::pair(["one:1", "two:1"]);
         let bank = Memory::new("bank-a");
-        let mut one = Coordinator::listen(&network, &["one:1"]);
-        let mut two = Coordinator::listen(&network, &["two:1"]);
         let builder = Participant::builder(["http://one:1"]).connector(network.connector());
         let participant = settings(builder.resource(bank.clone())).start().await.unwrap();
         let owner = one.welcome_naming(1, &BOTH).await;
@@ -48,24 +45,16 @@ impl World {
     /// Prepares work of a transaction that the first coordinator owns.
     async fn prepared(&mut self) -> BranchId {
         let branch = BranchId::new(7);
-        self.bank.open(branch);
-        let (enlister, context) = (self.bank.enlister(), context(1));
-        let (added, seen) = tokio::join!(
-            enlister.enlist(&context, self.bank.resource_name(), branch),
-            self.owner.accept_enlist()
-        );
+        let (added, seen) = tokio::join!(self.bank.work(&context(1), branch), self.owner.accept_enlist());
         added.unwrap();
-        self.owner.send([prepare(&seen.id.unwrap(), &seen.branch.unwrap())]).await;
-        self.owner.vote().await;
+        self.owner.ask(prepare(&seen.id.unwrap(), &seen.branch.unwrap())).vote().await;
         branch
     }
 
     /// Adds a branch that another process has prepared. The next scan finds it.
     fn found(&self, number: u64) -> BranchId {
-        let branch = BranchId::new(number);
-        let name = PreparedName { cluster: Cluster::new("c1").unwrap(), id: id(1), branch };
-        self.bank.put_prepared(name, &format!("x{number}"));
-        branch
+        self.bank.put_prepared(name(1, number), &format!("x{number}"));
+        BranchId::new(number)
     }
 }
 
@@ -73,7 +62,7 @@ impl World {
 /// repeats the question after *wait* until the answer is definite.
 #[tokio::test(start_paused = true)]
 async fn a_lost_owner_is_asked_about_elsewhere_after_the_grace() {
-    let mut world = World::start(|builder| builder.scan_interval(NEVER)).await;
+    let mut world = TwoCoordinators::start(|builder| builder.scan_interval(NEVER)).await;
     let branch = world.prepared().await;
     let lost_at = Instant::now();
     world.network.close("one:1");
@@ -94,7 +83,7 @@ async fn a_lost_owner_is_asked_about_elsewhere_after_the_grace() {
 /// A6: the same, but the transaction was committed.
 #[tokio::test(start_paused = true)]
 async fn what_a_dead_owner_had_committed_is_committed() {
-    let mut world = World::start(|builder| builder.scan_interval(NEVER)).await;
+    let mut world = TwoCoordinators::start(|builder| builder.scan_interval(NEVER)).await;
     let branch = world.prepared().await;
     world.network.close("one:1");
     drop((world.owner, world.one));
@@ -109,7 +98,7 @@ async fn what_a_dead_owner_had_committed_is_committed() {
 /// E9: a branch that another process prepared between two scans is asked about at the next attach.
 #[tokio::test(start_paused = true)]
 async fn every_attach_is_a_reason_to_ask() {
-    let mut world = World::start(|builder| builder.scan_interval(NEVER)).await;
+    let mut world = TwoCoordinators::start(|builder| builder.scan_interval(NEVER)).await;
     let branch = world.found(3);
     drop(world.owner);
     let mut owner = world.one.welcome_naming(1, &BOTH).await;
@@ -122,7 +111,7 @@ async fn every_attach_is_a_reason_to_ask() {
 /// C2, C10: it is also asked about regularly if no stream is lost.
 #[tokio::test(start_paused = true)]
 async fn what_is_prepared_is_asked_about_on_a_period() {
-    let mut world = World::start(|builder| builder).await;
+    let mut world = TwoCoordinators::start(|builder| builder).await;
     sleep(Duration::from_mins(1)).await;
     for number in 3..6 {
         let branch = world.found(number);
@@ -136,7 +125,7 @@ async fn what_is_prepared_is_asked_about_on_a_period() {
 /// An answer about a branch that a neighbour has ended meanwhile would run its hook again.
 #[tokio::test(start_paused = true)]
 async fn a_found_branch_that_is_gone_is_not_asked_about_again() {
-    let mut world = World::start(|builder| builder).await;
+    let mut world = TwoCoordinators::start(|builder| builder).await;
     let gone = world.found(3);
     let inquiry = world.owner.inquiry().await;
     world.owner.answer(inquiry, Answer::Wait(true)).await;
@@ -151,7 +140,7 @@ async fn a_found_branch_that_is_gone_is_not_asked_about_again() {
 /// A10: if the owner hangs with its stream open, others are asked as well.
 #[tokio::test(start_paused = true)]
 async fn an_owner_that_hangs_is_passed_over() {
-    let mut world = World::start(|builder| builder).await;
+    let mut world = TwoCoordinators::start(|builder| builder).await;
     let branch = world.found(3);
     let asked = world.owner.inquiry().await;
     assert_eq!(asked.branch.unwrap().id, branch.number());
@@ -164,7 +153,7 @@ async fn an_owner_that_hangs_is_passed_over() {
 /// A11: the owner returns as another incarnation, and is asked like any other coordinator.
 #[tokio::test(start_paused = true)]
 async fn an_owner_that_comes_back_as_another_incarnation_is_asked_like_anybody() {
-    let mut world = World::start(|builder| builder.scan_interval(NEVER)).await;
+    let mut world = TwoCoordinators::start(|builder| builder.scan_interval(NEVER)).await;
     let branch = world.prepared().await;
     drop(world.owner);
     world.network.close("two:1");

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use crate::network::Network;
 use crate::participant::coordinator::Coordinator;
 use crate::participant::memory::Memory;
-use crate::participant::until;
+use crate::participant::{until, until_attached};
 
 /// Longer than any delay of the SDK.
 const LONG: Duration = Duration::from_mins(2);
@@ -31,15 +31,13 @@ fn attached(participant: &Participant) -> Vec<(String, bool)> {
 
 #[tokio::test(start_paused = true)]
 async fn a_coordinator_that_another_one_names_is_attached_to() {
-    let network = Network::default();
-    let mut one = Coordinator::listen(&network, &["one:1"]);
-    let mut two = Coordinator::listen(&network, &["two:1"]);
+    let (network, [mut one, mut two]) = Coordinator::pair(["one:1", "two:1"]);
     let participant = attach(&network, &["one:1"]).await;
     let _first = one.welcome_naming(1, &[(1, "one:1"), (2, "two:1")]).await;
     let (second, hello) = two.accept().await;
     assert_eq!(hello.instance, participant.instance().as_uuid().as_bytes());
     second.name(2, &[(1, "one:1"), (2, "two:1")]).await;
-    until(|| participant.sessions().iter().all(SessionStatus::is_attached)).await;
+    until_attached(&participant).await;
     let expected = [("http://one:1".to_owned(), false), ("http://two:1".to_owned(), true)];
     assert_eq!(attached(&participant), expected);
     sleep(LONG).await;
@@ -65,9 +63,7 @@ async fn coordinators_are_told_apart_by_incarnation_and_not_by_address() {
 
 #[tokio::test(start_paused = true)]
 async fn a_coordinator_is_let_go_when_nobody_names_it_and_it_cannot_be_reached() {
-    let network = Network::default();
-    let mut one = Coordinator::listen(&network, &["one:1"]);
-    let mut two = Coordinator::listen(&network, &["two:1"]);
+    let (network, [mut one, mut two]) = Coordinator::pair(["one:1", "two:1"]);
     let participant = attach(&network, &["one:1"]).await;
     let first = one.welcome_naming(1, &[(1, "one:1"), (2, "two:1")]).await;
     let second = two.welcome_naming(2, &[(1, "one:1"), (2, "two:1")]).await;
@@ -125,9 +121,7 @@ async fn an_absence_of_a_second_costs_little_more_than_a_second() {
 
 #[tokio::test(start_paused = true)]
 async fn without_discovery_only_the_given_addresses_are_attached_to() {
-    let network = Network::default();
-    let mut one = Coordinator::listen(&network, &["one:1"]);
-    let mut two = Coordinator::listen(&network, &["two:1"]);
+    let (network, [mut one, mut two]) = Coordinator::pair(["one:1", "two:1"]);
     let _participant = Participant::builder(["http://one:1"])
         .connector(network.connector())
         .discovery(false)
@@ -143,9 +137,7 @@ async fn without_discovery_only_the_given_addresses_are_attached_to() {
 /// An instance has one session per coordinator. Without waiting, the two streams would end each other forever.
 #[tokio::test(start_paused = true)]
 async fn of_two_given_addresses_of_one_coordinator_one_waits_in_reserve() {
-    let network = Network::default();
-    let mut one = Coordinator::listen(&network, &["a:1"]);
-    let mut same = Coordinator::listen(&network, &["b:1"]);
+    let (network, [mut one, mut same]) = Coordinator::pair(["a:1", "b:1"]);
     let participant = attach(&network, &["a:1", "b:1"]).await;
     let by_a = one.welcome_naming(1, &[(1, "a:1")]).await;
     until(|| attached(&participant).len() == 1).await;

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pactum::participant::Enlister;
+use pactum::participant::{EnlistError, Enlister};
 use pactum::resource::{
     BranchContext, BranchFinding, BranchPresence, BranchQuestion, HookError, Prepared, PreparedBranch,
     Registration, Resource,
 };
-use pactum::{AbortKind, AbortReason, BranchId, Cluster, ResourceName};
+use pactum::{AbortKind, AbortReason, Branch, BranchId, Cluster, Context, ResourceName};
 use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::id::PreparedName;
 use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
@@ -128,6 +128,17 @@ impl Memory {
         self.lock().held.insert(branch, Held::Open);
     }
 
+    /// Begins local work. The future enlists it, and can be spawned.
+    pub(crate) fn work(
+        &self,
+        context: &Context,
+        branch: BranchId,
+    ) -> impl Future<Output = Result<Branch, EnlistError>> + use<> {
+        self.open(branch);
+        let (enlister, context, name) = (self.enlister(), context.clone(), self.name.clone());
+        async move { enlister.enlist(&context, &name, branch).await }
+    }
+
     /// Adds a branch as if an earlier process had prepared it.
     pub(crate) fn put_prepared(&self, name: PreparedName, execution: &str) {
         let mut store = self.lock();
@@ -147,15 +158,7 @@ impl Memory {
     /// Waits until the called hooks satisfy the condition.
     pub(crate) async fn until(&self, test: impl Fn(&[String]) -> bool) {
         let mut changes = self.changes.subscribe();
-        let waiting = async {
-            loop {
-                changes.borrow_and_update();
-                if test(&self.calls()) {
-                    return;
-                }
-                changes.changed().await.unwrap();
-            }
-        };
+        let waiting = changes.wait_for(|_| test(&self.calls()));
         let waited = tokio::time::timeout(Duration::from_secs(20), waiting).await;
         assert!(waited.is_ok(), "the hooks called are only {:?}", self.calls());
     }

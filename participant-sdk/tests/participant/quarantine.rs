@@ -2,38 +2,22 @@
 
 use std::time::SystemTime;
 
-use pactum::BranchId;
-use pactum::participant::Participant;
-use pactum_core::id::{Cluster, PreparedName};
 use pactum_proto::v1::inquiry_answer::Answer;
 
-use crate::network::Network;
-use crate::participant::coordinator::{Coordinator, Stream};
+use crate::participant::coordinator::Coordinator;
 use crate::participant::memory::{Held, Memory};
-use crate::participant::{OWNER, id, until};
-
-async fn world(network: &Network, bank: &Memory) -> (Coordinator, Stream, Participant) {
-    let mut coordinator = Coordinator::listen(network, &["one:1"]);
-    let builder = Participant::builder(["http://one:1"]).connector(network.connector());
-    let participant = builder.resource(bank.clone()).start().await.unwrap();
-    let stream = coordinator.welcome(OWNER).await;
-    (coordinator, stream, participant)
-}
+use crate::participant::{OWNER, World, name, until};
 
 #[tokio::test(start_paused = true)]
 async fn branches_in_quarantine_are_listed_until_they_end() {
-    let (network, bank) = (Network::default(), Memory::new("bank-a"));
-    let name = |number| PreparedName {
-        cluster: Cluster::new("c1").unwrap(),
-        id: id(OWNER),
-        branch: BranchId::new(number),
-    };
+    let bank = Memory::new("bank-a");
     // Made in this order, so that the first is older.
-    let (older, newer) = (name(1), name(2));
+    let (older, newer) = (name(OWNER, 1), name(OWNER, 2));
     bank.put_prepared(older.clone(), "x1");
     bank.put_prepared(newer.clone(), "x2");
     let begun = SystemTime::now();
-    let (_coordinator, mut stream, participant) = world(&network, &bank).await;
+    let world = World::over(Coordinator::simulated(), bank, |builder| builder).await;
+    let World { coordinator: _coordinator, mut stream, participant, bank } = world;
     assert_eq!(participant.quarantined(), [], "what is merely in doubt is not in quarantine");
     for _ in 0..2 {
         let inquiry = stream.inquiry().await;

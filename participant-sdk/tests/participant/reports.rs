@@ -1,13 +1,11 @@
 //! What a participant tells operators about its process and about a resource of its own.
 
 use pactum::observe::Observer;
-use pactum::participant::Participant;
 use pactum_proto::v1;
 use pactum_proto::v1::participant_message::Message as FromParticipant;
 use pactum_timers::sdk::{FITNESS_TRUSTED, RECHECK_INTERVAL, SESSION_CLOSE};
 use tokio::time::sleep;
 
-use crate::network::Network;
 use crate::participant::coordinator::{Coordinator, Stream};
 use crate::participant::memory::Memory;
 use crate::participant::{OWNER, World, participant};
@@ -44,9 +42,8 @@ async fn a_participant_that_is_stopped_or_dropped_says_last_that_it_leaves() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stop_between_hello_and_welcome_is_told_too() {
-    let network = Network::default();
-    let mut coordinator = Coordinator::listen(&network, &["one:1"]);
-    let builder = Participant::builder([coordinator.address.clone()]).connector(network.connector());
+    let mut coordinator = Coordinator::simulated();
+    let builder = coordinator.participant();
     let participant = builder.resource(Memory::new("bank-a")).start().await.unwrap();
     let (stream, _) = coordinator.accept().await;
 
@@ -60,9 +57,8 @@ async fn a_stop_between_hello_and_welcome_is_told_too() {
 
 #[tokio::test(start_paused = true)]
 async fn a_participant_that_has_failed_does_not_claim_to_leave() {
-    let network = Network::default();
-    let mut coordinator = Coordinator::listen(&network, &["one:1"]);
-    let builder = Participant::builder([coordinator.address.clone()]).connector(network.connector());
+    let mut coordinator = Coordinator::simulated();
+    let builder = coordinator.participant();
     let failing = Observer::new(|step| panic!("the observer fails at {step:?}"));
     let participant = builder.resource(Memory::new("bank-a")).observer(failing).start().await.unwrap();
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use pactum::BranchId;
 use pactum::observe::Observer;
-use pactum::participant::{EnlistError, Participant};
+use pactum::participant::{EnlistError, ParticipantBuilder};
 
 use crate::participant::coordinator::{Coordinator, commit, prepare};
 use crate::participant::memory::{Held, Memory};
@@ -22,15 +22,12 @@ async fn shutting_down_lets_begun_work_commit_and_refuses_new_work() {
 
     let (enlister, name, number) = (bank.enlister(), bank.resource_name(), BranchId::new(1));
     assert_eq!(enlister.enlist(&context(OWNER), name, number).await, Err(EnlistError::Stopping));
-    bank.open(number);
-    let (added, seen) = tokio::join!(enlister.enlist(&in_progress, name, number), stream.accept_enlist());
+    let (added, seen) = tokio::join!(bank.work(&in_progress, number), stream.accept_enlist());
     added.unwrap();
 
     for ((id, branch), execution) in [(answered, "x1"), ((seen.id.unwrap(), seen.branch.unwrap()), "x2")] {
-        stream.send([prepare(&id, &branch)]).await;
-        stream.vote().await;
-        stream.send([commit(&id, &branch, execution)]).await;
-        stream.finished().await;
+        stream.ask(prepare(&id, &branch)).vote().await;
+        stream.ask(commit(&id, &branch, execution)).finished().await;
         assert_eq!(bank.held(BranchId::new(branch.id)), Some(Held::Committed(execution.into())));
     }
     stopping.await.unwrap();
@@ -39,9 +36,7 @@ async fn shutting_down_lets_begun_work_commit_and_refuses_new_work() {
 #[tokio::test(start_paused = true)]
 async fn shutting_down_ends_what_is_open_and_leaves_what_is_prepared() {
     let mut world = World::simulated().await;
-    let (id, prepared) = world.enlisted().await;
-    world.stream.send([prepare(&id, &prepared)]).await;
-    world.stream.vote().await;
+    let (_, prepared) = world.prepared().await;
     let (_, open) = world.enlisted().await;
     let enlister = world.bank.enlister();
     world.participant.shutdown().await;
@@ -85,21 +80,10 @@ async fn every_step_that_a_crash_could_split_is_told_in_order() {
             seen.lock().unwrap().push(step.name());
         }
     });
-    let mut coordinator = Coordinator::start().await;
-    let bank = Memory::new("bank-a");
-    let participant = Participant::builder([coordinator.address.clone()])
-        .resource(bank.clone())
-        .observer(observer)
-        .start()
-        .await
-        .unwrap();
-    let stream = coordinator.welcome(OWNER).await;
-    let mut world = World { coordinator, stream, participant, bank };
-    let (id, branch) = world.enlisted().await;
-    world.stream.send([prepare(&id, &branch)]).await;
-    world.stream.vote().await;
-    world.stream.send([commit(&id, &branch, "x1")]).await;
-    world.stream.finished().await;
+    let with_observer = |builder: ParticipantBuilder| builder.observer(observer);
+    let mut world = World::over(Coordinator::start().await, Memory::new("bank-a"), with_observer).await;
+    let (id, branch) = world.prepared().await;
+    world.stream.ask(commit(&id, &branch, "x1")).finished().await;
     world.participant.shutdown().await;
     let expected = [
         "work-done",

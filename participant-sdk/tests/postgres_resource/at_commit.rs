@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pactum::{Pactum, PostgresResource, Statement};
-use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::{Sql as _, postgres};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
 
-use crate::postgres_resource::bank::{Bank, PATIENCE, pool, until};
+use crate::postgres_resource::bank::{Bank, PATIENCE, insert, pool, until};
 
 tokio::task_local! {
     static TENANT: &'static str;
@@ -26,14 +26,6 @@ fn pool_of_tenants(url: &str) -> PgPool {
         .before_acquire(|session, _| Box::pin(async { set_tenant(session).await.map(|()| true) }))
         .connect_lazy(url)
         .unwrap()
-}
-
-fn insert(key: i64) -> Statement {
-    Statement::new("INSERT INTO ledger (key) VALUES ($1)").bind(key)
-}
-
-async fn keys(bank: &Bank, sql: &'static str) -> Vec<i64> {
-    sqlx::query_scalar(sql).fetch_all(&bank.outside).await.unwrap()
 }
 
 #[tokio::test]
@@ -70,10 +62,10 @@ async fn statements_have_the_settings_that_the_pools_hooks_give_their_caller() {
         assert_eq!(done.is_ok(), commits, "{tenant} {key}: {done:?}");
     }
     pactum.shutdown().await;
-    assert_eq!(keys(&bank, "SELECT key FROM acme.ledger ORDER BY key").await, [1, 3]);
-    assert_eq!(keys(&bank, "SELECT key FROM zeta.ledger ORDER BY key").await, [1, 2]);
-    assert_eq!(keys(&bank, "SELECT key FROM public.ledger").await, [0; 0]);
-    assert_eq!(keys(&other, "SELECT key FROM ledger ORDER BY key").await, [1, 2]);
+    assert_eq!(bank.outside.column::<i64>("SELECT key FROM acme.ledger ORDER BY key").await, [1, 3]);
+    assert_eq!(bank.outside.column::<i64>("SELECT key FROM zeta.ledger ORDER BY key").await, [1, 2]);
+    assert_eq!(bank.outside.column::<i64>("SELECT key FROM public.ledger").await, [0; 0]);
+    assert_eq!(other.keys().await, [1, 2]);
     assert_eq!(bank.prepared_count().await, 0);
 }
 
@@ -93,7 +85,7 @@ async fn a_transaction_that_does_not_commit_returns_its_connection() {
     drop(begin(2).await);
     assert!(begin(3).await.commit().await.unwrap().is_committed());
     pactum.shutdown().await;
-    assert_eq!(keys(&bank, "SELECT key FROM ledger").await, [3]);
+    assert_eq!(bank.keys().await, [3]);
 }
 
 /// Otherwise the second transaction would wait for the only connection.
@@ -113,14 +105,14 @@ async fn without_such_hooks_no_connection_is_used_before_the_commit() {
 /// Both databases share the room of one server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_transactions_than_can_be_prepared_wait_their_turn() {
-    let server = PostgresServer::start_with(&[("max_prepared_transactions", "100")]).unwrap();
+    let server = postgres::own(&[("max_prepared_transactions", "100")]);
     let (a, b) = (Bank::open_on(&server).await, Bank::open_on(&server).await);
     let pactum = Pactum::embedded(&a.url).await.unwrap();
     let one = pactum.postgres("a", pool(&a.url, 4)).await.unwrap();
     let two = pactum.postgres("b", pool(&b.url, 4)).await.unwrap();
     // One database falls behind, so that the branches of the other could take all the room.
     let mut holder = b.outside.begin().await.unwrap();
-    sqlx::raw_sql("LOCK TABLE ledger").execute(&mut *holder).await.unwrap();
+    holder.run("LOCK TABLE ledger").await;
     let transfer = async |key| {
         let work = async |tx| {
             one.at_commit(&tx, insert(key)).await?;
@@ -130,7 +122,7 @@ async fn more_transactions_than_can_be_prepared_wait_their_turn() {
         pactum.begin().timeout(PATIENCE).run(work).await
     };
     let catch_up = async {
-        until("the first database is ahead", async || (a.prepared_count().await > 40).then_some(())).await;
+        until("the first database is ahead", async || a.prepared_count().await > 40).await;
         holder.rollback().await.unwrap();
     };
     let (done, ()) = tokio::join!(join_all((0..300).map(transfer)), catch_up);
@@ -138,7 +130,7 @@ async fn more_transactions_than_can_be_prepared_wait_their_turn() {
     assert!(failed.is_empty(), "{} failed: {:?}", failed.len(), failed.first());
     pactum.shutdown().await;
     for bank in [a, b] {
-        assert_eq!(keys(&bank, "SELECT count(*) FROM ledger").await, [300]);
+        assert_eq!(bank.count("ledger").await, 300);
     }
 }
 

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use pactum::resource::{BeginOptions, BranchError, PostgresResource, Resource};
 use pactum::testing;
-use pactum_core::outcome::BranchOutcome;
+use pactum_test_kit::{Sql as _, postgres, scale};
 use sqlx::Connection as _;
 
-use crate::postgres_resource::bank::{Bank, pool, rounds, until, write, yes};
+use crate::postgres_resource::bank::{ABORTED, Bank, COMMITTED, pool, write, yes};
 
 /// sqlx 0.9: if a begin is dropped, its session stays inside a transaction, and the next plain INSERT on it
 /// is lost. The test cancels begins at many points and checks from another connection.
@@ -19,7 +19,7 @@ async fn a_cancelled_begin_loses_no_later_write() {
     let resource = PostgresResource::new("bank", shared.clone()).unwrap();
     let mut cancelled = 0;
     // Each cancellation costs a connection, so later turns are only sampled.
-    let dense = rounds(30, 300);
+    let dense = scale(30, 300);
     for round in (0..dense).chain((dense..300).step_by(15)) {
         let branch = bank.branch();
         let attempt = testing::begin(&resource, &branch, BeginOptions::new());
@@ -46,8 +46,7 @@ async fn a_dropped_branch_is_rolled_back_and_its_connection_serves_again() {
     let shared = pool(&bank.url, 1);
     let resource = PostgresResource::new("bank", shared.clone()).unwrap();
     for hangs_up in [false, true, false] {
-        let branch = bank.branch();
-        let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
+        let (_, mut work) = bank.work_on(&resource, BeginOptions::new()).await;
         write(&mut work, 7).await;
         if hangs_up {
             work.leave().now_or_never().unwrap_or_default();
@@ -63,8 +62,7 @@ async fn a_dropped_branch_is_rolled_back_and_its_connection_serves_again() {
 #[tokio::test]
 async fn a_nested_commit_is_a_savepoint() {
     let bank = Bank::open().await;
-    let branch = bank.branch();
-    let mut work = bank.begin(&branch).await;
+    let (branch, mut work) = bank.work().await;
     let mut nested = work.begin().await.unwrap();
     write(&mut nested, 1).await;
     nested.commit().await.unwrap();
@@ -75,8 +73,7 @@ async fn a_nested_commit_is_a_savepoint() {
     work.enlist().await.unwrap();
     let evidence = yes(bank.resource.prepare(&branch, None).await);
     assert!(!bank.sees(1).await);
-    let outcome = bank.resource.commit(&branch, &evidence, Some(&evidence)).await;
-    assert_eq!(outcome, Ok(BranchOutcome::Committed));
+    assert_eq!(bank.resource.commit(&branch, &evidence, Some(&evidence)).await, COMMITTED);
     assert!(bank.sees(1).await && !bank.sees(2).await);
 }
 
@@ -86,12 +83,11 @@ async fn a_leaked_nested_transaction_does_not_poison_the_pool() {
     let bank = Bank::open().await;
     let shared = pool(&bank.url, 1);
     let resource = PostgresResource::new("bank", shared.clone()).unwrap();
-    let branch = bank.branch();
-    let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
+    let (branch, mut work) = bank.work_on(&resource, BeginOptions::new()).await;
     std::mem::forget(work.begin().await.unwrap());
     write(&mut work, 1).await;
     work.enlist().await.unwrap();
-    assert_eq!(resource.abort(&branch, None).await, Ok(BranchOutcome::Aborted));
+    assert_eq!(resource.abort(&branch, None).await, ABORTED);
     sqlx::query("INSERT INTO ledger (key) VALUES (2)").execute(&shared).await.unwrap();
     assert!(bank.sees(2).await && !bank.sees(1).await);
 }
@@ -111,12 +107,9 @@ async fn waits_in_a_branch_are_bounded_by_its_deadline_and_its_own_choice() {
     let branch = testing::branch_context(&bank.cluster, Duration::from_secs(20));
     let setting = async |options, name: &'static str| -> u64 {
         let mut work = testing::begin(&bank.resource, &branch, options).await.unwrap();
-        sqlx::query_scalar("SELECT setting::bigint FROM pg_settings WHERE name = $1")
-            .bind(name)
-            .fetch_one(&mut *work)
+        work.value::<i64>(&format!("SELECT setting::bigint FROM pg_settings WHERE name = '{name}'"))
             .await
-            .map(i64::cast_unsigned)
-            .unwrap()
+            .cast_unsigned()
     };
     let plain = BeginOptions::new();
     assert!((1..=20_000).contains(&setting(plain, "lock_timeout").await));
@@ -137,12 +130,8 @@ async fn a_branch_has_the_isolation_asked_for() {
         (BeginOptions::new().repeatable_read(), "repeatable read"),
         (BeginOptions::new().serializable().read_only(), "serializable"),
     ] {
-        let branch = bank.branch();
-        let mut work = testing::begin(&bank.resource, &branch, options).await.unwrap();
-        let level: String = sqlx::query_scalar("SELECT current_setting('transaction_isolation')")
-            .fetch_one(&mut *work)
-            .await
-            .unwrap();
+        let (_, mut work) = bank.work_with(options).await;
+        let level: String = work.value("SELECT current_setting('transaction_isolation')").await;
         assert_eq!(level, expected);
     }
 }
@@ -155,33 +144,21 @@ async fn a_pool_full_of_waiting_branches_does_not_keep_a_prepared_one_from_endin
     bank.run("INSERT INTO ledger (key) VALUES (1)").await;
     let resource = PostgresResource::new("bank", pool(&bank.url, 2)).unwrap();
     let update = "UPDATE ledger SET amount = amount + 1 WHERE key = 1";
-    let branch = bank.branch();
-    let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
-    sqlx::raw_sql(update).execute(&mut *work).await.unwrap();
+    let (branch, mut work) = bank.work_on(&resource, BeginOptions::new()).await;
+    work.run(update).await;
     work.enlist().await.unwrap();
     let evidence = yes(resource.prepare(&branch, None).await);
 
     let waiting = async || {
-        let branch = bank.branch();
-        let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
-        sqlx::raw_sql(update).execute(&mut *work).await.unwrap();
+        let (_, mut work) = bank.work_on(&resource, BeginOptions::new()).await;
+        work.run(update).await;
     };
     let committing = async {
-        until("both branches wait", async || {
-            let waiting: i64 = sqlx::query_scalar(
-                "SELECT count(*) FROM pg_stat_activity \
-                  WHERE datname = current_database() AND wait_event_type = 'Lock'",
-            )
-            .fetch_one(&bank.outside)
-            .await
-            .unwrap();
-            (waiting == 2).then_some(())
-        })
-        .await;
+        bank.until_sessions(postgres::WAITS_FOR_LOCK, 2).await;
         resource.commit(&branch, &evidence, Some(&evidence)).await
     };
     let (outcome, (), ()) = tokio::join!(committing, waiting(), waiting());
-    assert_eq!(outcome, Ok(BranchOutcome::Committed));
+    assert_eq!(outcome, COMMITTED);
 }
 
 /// sqlx 0.9: if a nested begin is dropped half-way, the *whole* transaction is rolled back, and later
@@ -190,7 +167,7 @@ async fn a_pool_full_of_waiting_branches_does_not_keep_a_prepared_one_from_endin
 async fn a_cancelled_nested_begin_makes_the_branch_vote_no() {
     let bank = Bank::open().await;
     let mut work = loop {
-        let mut work = bank.begin(&bank.branch()).await;
+        let (_, mut work) = bank.work().await;
         write(&mut work, 1).await;
         let half_way = {
             let nested = work.begin();
@@ -206,7 +183,7 @@ async fn a_cancelled_nested_begin_makes_the_branch_vote_no() {
             break work;
         }
     };
-    let outside = sqlx::raw_sql("INSERT INTO ledger (key) VALUES (2)").execute(&mut *work).await.unwrap_err();
+    let outside = work.try_run("INSERT INTO ledger (key) VALUES (2)").await.unwrap_err();
     assert!(outside.to_string().contains("read-only"), "the premise of this test: {outside}");
     let enlisted = work.enlist().await;
     assert!(matches!(enlisted, Err(BranchError::Ended(_))), "{enlisted:?}");
@@ -225,7 +202,7 @@ async fn the_services_time_limits_hold_if_they_are_shorter() {
     let (plain, own) = (BeginOptions::new(), BeginOptions::new().lock_timeout(Duration::from_secs(2)));
     // The last ones are begun without reading the session's limits.
     for (options, lock) in [(plain, "500ms"), (own, "2s"), (plain, "500ms"), (own, "2s")] {
-        let mut work = testing::begin(&resource, &bank.branch(), options).await.unwrap();
+        let (_, mut work) = bank.work_on(&resource, options).await;
         let found: (String, String, bool) = sqlx::query_as(ask).fetch_one(&mut *work).await.unwrap();
         assert_eq!(found, ("5s".into(), lock.into(), true));
     }

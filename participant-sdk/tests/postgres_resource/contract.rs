@@ -1,11 +1,10 @@
 //! The contract tests with several configurations of the resource.
 
-use pactum::resource::{BeginOptions, BranchContext, NoVote, PostgresResource, Resource as _, Statement};
+use pactum::resource::{BeginOptions, BranchContext, NoVote, PostgresResource, Resource as _};
 use pactum::testing::{self, Fixture};
 use pactum_core::coordinator::Operation;
-use pactum_postgres_server::PostgresServer;
 
-use crate::postgres_resource::bank::{Bank, owned, pool, resource};
+use crate::postgres_resource::bank::{Bank, insert, operation, owned, pool, resource, write};
 
 #[derive(Default)]
 struct Options {
@@ -35,7 +34,7 @@ impl Fixture for Ledger {
             return resource
                 .statements("credit", |payload| {
                     let key = key_of(payload).ok_or_else(|| NoVote::new("no key"))?;
-                    Ok(vec![Statement::new("INSERT INTO ledger (key) VALUES ($1)").bind(key).rows(1)])
+                    Ok(vec![insert(key).rows(1)])
                 })
                 .statements("refuse", |_| Err(NoVote::new("insufficient funds")));
         }
@@ -58,7 +57,7 @@ impl Fixture for Ledger {
     ) -> Result<(), String> {
         let mut work =
             testing::begin(resource, branch, BeginOptions::new()).await.map_err(|error| error.to_string())?;
-        crate::postgres_resource::bank::write(&mut work, key.cast_signed()).await;
+        write(&mut work, key.cast_signed()).await;
         work.enlist().await.map_err(|error| error.to_string())
     }
 
@@ -71,58 +70,53 @@ impl Fixture for Ledger {
     }
 
     fn refused_operation(&self) -> Option<Operation> {
-        Some(Operation { name: "refuse".into(), payload: [].into() })
+        Some(operation("refuse"))
     }
+}
+
+/// Runs the contract tests, of which exactly `count` must apply.
+async fn holds(bank: Bank, options: Options, count: usize) {
+    let checked = testing::contract(&Ledger { bank, options }).await.unwrap();
+    assert_eq!(checked.len(), count, "{checked:?}");
 }
 
 /// [C2, C4, C10, H3]
 #[tokio::test]
 async fn the_contract_holds() {
-    let bank = Bank::open().await;
-    let checked = testing::contract(&Ledger { bank, options: Options::default() }).await.unwrap();
-    assert_eq!(checked.len(), 24, "{checked:?}");
+    holds(Bank::open().await, Options::default(), 24).await;
 }
 
 /// [H5]
 #[tokio::test]
 #[ignore = "tests/full repetitions"]
 async fn the_contract_holds_with_marker_tables() {
-    let bank = Bank::open_with_marker().await;
-    let checked = testing::contract(&Ledger { bank, options: Options::default() }).await.unwrap();
-    assert_eq!(checked.len(), 27, "{checked:?}");
+    holds(Bank::open_with_marker().await, Options::default(), 27).await;
 }
 
 #[tokio::test]
 #[ignore = "tests/full repetitions"]
 async fn the_contract_holds_with_statements_and_no_marker_tables() {
-    let options = Options { statements: true, ..Options::default() };
-    let checked = testing::contract(&Ledger { bank: Bank::open().await, options }).await.unwrap();
-    assert_eq!(checked.len(), 24, "{checked:?}");
+    holds(Bank::open().await, Options { statements: true, ..Options::default() }, 24).await;
 }
 
 /// [H5]
 #[tokio::test]
 async fn the_contract_holds_with_operations_of_statements() {
-    let options = Options { statements: true, ..Options::default() };
-    let checked = testing::contract(&Ledger { bank: Bank::open_with_marker().await, options }).await.unwrap();
-    assert_eq!(checked.len(), 27, "{checked:?}");
+    holds(Bank::open_with_marker().await, Options { statements: true, ..Options::default() }, 27).await;
 }
 
 #[tokio::test]
 async fn the_contract_holds_on_owned_sessions() {
-    let options = Options { owns_sessions: true, ..Options::default() };
-    let checked = testing::contract(&Ledger { bank: Bank::open_with_marker().await, options }).await.unwrap();
-    assert_eq!(checked.len(), 27, "{checked:?}");
+    holds(Bank::open_with_marker().await, Options { owns_sessions: true, ..Options::default() }, 27).await;
 }
 
 /// `docs/managed.md`
 #[tokio::test]
 async fn the_contract_holds_for_a_providers_role_with_only_what_the_refusals_ask_for() {
-    let server = PostgresServer::start_with(&[("fsync", "off"), ("full_page_writes", "off")]).unwrap();
-    let mut bank = Bank::open_on(&server).await;
+    let (_server, mut bank) = Bank::on_own_server(&[("fsync", "off"), ("full_page_writes", "off")]).await;
     bank.run(include_str!("../../../tests/provider.sql")).await;
     bank.run("ALTER TABLE ledger OWNER TO customer").await;
-    bank.url = format!("postgres://customer:secret@{}", bank.url.split_once('@').unwrap().1);
+    bank.url = bank.url_as("customer:secret");
 
     let refused = bank.restarted().check().await.unwrap_err().to_string();
     bank.run(refused.split_once("in that database: ").expect(&refused).1).await;
@@ -134,6 +128,5 @@ async fn the_contract_holds_for_a_providers_role_with_only_what_the_refusals_ask
     let withheld = bank.restarted().check().await.unwrap().settings["withheld"].clone();
     assert_eq!(withheld, "pg_blocking_pids, pg_cancel_backend, pg_terminate_backend");
     PostgresResource::install(&pool(&bank.url, 1)).await.unwrap();
-    let checked = testing::contract(&Ledger { bank, options: Options::default() }).await.unwrap();
-    assert_eq!(checked.len(), 27, "{checked:?}");
+    holds(bank, Options::default(), 27).await;
 }

@@ -4,13 +4,12 @@
 use std::sync::{Arc, Mutex};
 
 use pactum::{BoxError, Context, Pactum, Statement};
-use pactum_process::Forwarder;
+use pactum_test_kit::Proxy;
+use pactum_test_kit::proxy::Direction;
 use sqlx::PgPool;
-use sqlx::postgres::{PgConnectOptions, PgPoolOptions, PgSslMode};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use sqlx::postgres::PgPoolOptions;
 
-use super::bank::{Bank, server, until};
+use crate::postgres_resource::bank::{Bank, server, until};
 
 const INSERT: &str = "INSERT INTO ledger (key) VALUES ($1)";
 
@@ -43,35 +42,20 @@ fn take_completions(received: &mut Vec<u8>) -> usize {
     completions
 }
 
-/// Forwards one connection. A round trip begins when the client speaks after the server has.
-async fn count(mut client: TcpStream, cost: Arc<Mutex<Cost>>) -> std::io::Result<()> {
-    let mut server = TcpStream::connect(("127.0.0.1", server().port())).await?;
-    client.set_nodelay(true)?;
-    let mut up = vec![0; 65536];
-    let mut down = vec![0; 65536];
+/// Counts the traffic of one connection. A round trip begins when the client speaks after the server has.
+fn counter(cost: Arc<Mutex<Cost>>) -> impl FnMut(Direction, &mut Vec<u8>) {
     let mut received = Vec::new();
     let mut is_answered = true;
-    loop {
-        let (bytes, to) = tokio::select! {
-            read = client.read(&mut up) => {
-                let bytes = &up[..read?];
-                let mut cost = cost.lock().unwrap();
-                cost.round_trips += usize::from(std::mem::take(&mut is_answered));
-                cost.unprepared_queries += String::from_utf8_lossy(bytes).matches("SELECT").count();
-                (bytes, &mut server)
-            }
-            read = server.read(&mut down) => {
-                let bytes = &down[..read?];
-                is_answered = true;
-                received.extend_from_slice(bytes);
-                cost.lock().unwrap().statements += take_completions(&mut received);
-                (bytes, &mut client)
-            }
-        };
-        if bytes.is_empty() {
-            return Ok(());
+    move |direction, bytes| {
+        let mut cost = cost.lock().unwrap();
+        if direction == Direction::Up {
+            cost.round_trips += usize::from(std::mem::take(&mut is_answered));
+            cost.unprepared_queries += String::from_utf8_lossy(bytes).matches("SELECT").count();
+        } else {
+            is_answered = true;
+            received.extend_from_slice(bytes);
+            cost.statements += take_completions(&mut received);
         }
-        to.write_all(bytes).await?;
     }
 }
 
@@ -80,25 +64,14 @@ async fn count(mut client: TcpStream, cost: Arc<Mutex<Cost>>) -> std::io::Result
 async fn cost_of_a_transfer(way: Way) -> Cost {
     let cost = Arc::<Mutex<Cost>>::default();
     let counted = Arc::clone(&cost);
-    let forwarder = Forwarder::start(move |socket| {
-        let counting = count(socket, Arc::clone(&counted));
-        async { drop(counting.await) }
-    });
-    let forwarder = forwarder.await.unwrap();
+    let proxy = Proxy::inspecting(server().port(), move || counter(Arc::clone(&counted))).await;
     let banks = [Bank::open().await, Bank::open().await];
-    let pools: [PgPool; 2] = banks.each_ref().map(|bank| {
-        let options: PgConnectOptions = forwarder.url(&bank.url).parse().unwrap();
-        PgPoolOptions::new()
-            .test_before_acquire(false)
-            .connect_lazy_with(options.ssl_mode(PgSslMode::Disable))
-    });
+    let url = |place: usize| format!("{}?sslmode=disable", proxy.url(&banks[place].url));
+    let pools = [0, 1]
+        .map(|place| PgPoolOptions::new().test_before_acquire(false).connect_lazy(&url(place)).unwrap());
     let pactum = Pactum::embedded_strict(banks[1].url.as_str()).await.unwrap();
     let add = async |name, place: usize| match way {
-        Way::Owned => {
-            pactum
-                .connect_postgres(name, &format!("{}?sslmode=disable", forwarder.url(&banks[place].url)))
-                .await
-        }
+        Way::Owned => pactum.connect_postgres(name, &url(place)).await,
         Way::Borrowed | Way::AtCommit => pactum.postgres(name, pools[place].clone()).await,
     };
     let (first, second) = (add("first", 0).await.unwrap(), add("second", 1).await.unwrap());
@@ -117,7 +90,7 @@ async fn cost_of_a_transfer(way: Way) -> Cost {
         };
         pactum.atomic(transfer).await.unwrap();
         let is_idle = |pool: &PgPool| pool.num_idle() == pool.size() as usize;
-        until("the connections are back", async || pools.iter().all(is_idle).then_some(())).await;
+        until("the connections are back", async || pools.iter().all(is_idle)).await;
         costs.push(std::mem::take(&mut *cost.lock().unwrap()));
     }
     costs.into_iter().min().unwrap()

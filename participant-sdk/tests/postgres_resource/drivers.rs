@@ -8,11 +8,12 @@ use diesel_async::{AsyncConnection as _, AsyncPgConnection, SimpleAsyncConnectio
 use pactum::resource::postgres::driver::Driver;
 use pactum::resource::{BeginOptions, NoVote, Operation, Resource as _};
 use pactum::{BoxError, Context, Pactum, PostgresResource, SqlError, Statement, TransactionError};
-use pactum_postgres_server::{PgBouncer, PoolMode, PostgresServer};
+use pactum_postgres_server::{PgBouncer, PoolMode};
+use pactum_test_kit::{Sql as _, assert_fails, scale};
 use sea_orm::{ConnectionTrait as _, TransactionTrait as _};
 use tokio_postgres::{Config, NoTls};
 
-use crate::postgres_resource::bank::{Bank, pool, rounds, server, until, yes};
+use crate::postgres_resource::bank::{Bank, insert, operation, pool, server, until, yes};
 
 type DieselPool = diesel_async::pooled_connection::deadpool::Pool<AsyncPgConnection>;
 
@@ -29,14 +30,6 @@ async fn sea_orm(url: &str) -> sea_orm::DatabaseConnection {
     let mut options = sea_orm::ConnectOptions::new(url);
     options.max_connections(1);
     sea_orm::Database::connect(options).await.unwrap()
-}
-
-fn insert(key: i64) -> Statement {
-    Statement::new("INSERT INTO ledger (key) VALUES ($1)").bind(key)
-}
-
-async fn keys(bank: &Bank) -> Vec<i64> {
-    sqlx::query_scalar("SELECT key FROM ledger ORDER BY key").fetch_all(&bank.outside).await.unwrap()
 }
 
 #[tokio::test]
@@ -59,7 +52,7 @@ async fn a_transaction_of_tokio_postgres_cannot_commit_a_branch_alone() {
         pool.get().await.unwrap().execute("INSERT INTO ledger (key) VALUES ($1)", &[&key]).await.unwrap();
     }
     pactum.shutdown().await;
-    assert_eq!(keys(&bank).await, [1, 2]);
+    assert_eq!(bank.keys().await, [1, 2]);
 }
 
 #[tokio::test]
@@ -93,7 +86,7 @@ async fn a_transaction_of_diesel_is_a_savepoint_and_aborts_if_it_is_dropped() {
         .await
         .unwrap();
     pactum.shutdown().await;
-    assert_eq!(keys(&bank).await, [1, 4]);
+    assert_eq!(bank.keys().await, [1, 4]);
 }
 
 #[tokio::test]
@@ -129,7 +122,7 @@ async fn a_transaction_of_sea_orm_is_a_savepoint_and_the_pool_is_left_clean() {
         assert!(bank.sees(key * 10).await, "{end}");
     }
     pactum.shutdown().await;
-    assert_eq!(keys(&bank).await, [1, 4, 10, 20, 30, 40]);
+    assert_eq!(bank.keys().await, [1, 4, 10, 20, 30, 40]);
 }
 
 #[tokio::test]
@@ -146,9 +139,8 @@ async fn a_url_that_is_not_that_of_the_pool_is_refused_at_the_start() {
     }
     // The pool's login could not hand its branches to the URL's.
     bank.run("CREATE ROLE only_works LOGIN PASSWORD 'x'").await;
-    let works = format!("postgres://only_works:x@{}", bank.url.split_once('@').unwrap().1);
-    let error = pactum.postgres_with("bank", diesel(&works), &bank.url).await.unwrap_err();
-    assert!(error.to_string().contains("TO only_works"), "{error}");
+    let works = bank.url_as("only_works:x");
+    assert_fails(pactum.postgres_with("bank", diesel(&works), &bank.url).await, "TO only_works");
     let error = pactum.sea_orm("bank", sea_orm::DatabaseConnection::default()).await.unwrap_err();
     assert!(error.to_string().contains("not connected to PostgreSQL"), "{error}");
     pactum.shutdown().await;
@@ -159,7 +151,7 @@ async fn a_url_that_is_not_that_of_the_pool_is_refused_at_the_start() {
 async fn a_pool_behind_a_pooler_in_transaction_mode_is_refused_although_the_url_is_direct() {
     let bank = Bank::open().await;
     let pooler = PgBouncer::start(server(), PoolMode::Transaction, &[]).unwrap();
-    let config = pooler.url(bank.url.rsplit('/').next().unwrap()).parse().unwrap();
+    let config = pooler.url(&bank.name).parse().unwrap();
     let pool = Pool::builder(Manager::new(config, NoTls)).max_size(2).build().unwrap();
     let error = PostgresResource::with_driver("bank", pool, &bank.url).unwrap().check().await.unwrap_err();
     assert!(error.to_string().contains("session mode"), "{error}");
@@ -180,8 +172,7 @@ async fn a_branch_votes_no_if_the_connections_that_end_it_lead_elsewhere() {
     let (bank, other) = (Bank::open().await, Bank::open().await);
     let resource = PostgresResource::with_driver("bank", pool(&bank.url, 1), &other.url).unwrap();
     let resource = resource.statements("insert", |_| Ok(vec![insert(1)]));
-    let operation = Operation { name: "insert".into(), payload: [].into() };
-    let reason = resource.prepare(&bank.branch(), Some(&operation)).await.unwrap_err();
+    let reason = resource.prepare(&bank.branch(), Some(&operation("insert"))).await.unwrap_err();
     assert!(reason.message.contains("both must lead to the same"), "{reason}");
     assert_eq!(bank.prepared_count().await, 0);
 }
@@ -229,14 +220,13 @@ async fn statements_and_handlers_run_on_a_connection_of_the_pool() {
     other_level.await.unwrap();
     pactum.shutdown().await;
     for name in ["statements", "work"] {
-        let (branch, operation) = (bank.branch(), Operation { name: name.into(), payload: [].into() });
+        let (branch, operation) = (bank.branch(), operation(name));
         let evidence = yes(resource.prepare(&branch, Some(&operation)).await);
         resource.commit(&branch, &evidence, Some(&evidence)).await.unwrap();
     }
-    assert_eq!(keys(&bank).await, [0; 0]);
-    let found =
-        sqlx::query_scalar::<_, i64>("SELECT key FROM acme.ledger ORDER BY key").fetch_all(&bank.outside);
-    assert_eq!(found.await.unwrap(), [1, 2, 3, 5, 7, 20, 21]);
+    assert_eq!(bank.keys().await, [0; 0]);
+    let found: Vec<i64> = bank.outside.column("SELECT key FROM acme.ledger ORDER BY key").await;
+    assert_eq!(found, [1, 2, 3, 5, 7, 20, 21]);
 }
 
 /// Declared statements on each driver: their counts are checked, and their errors name the constraint.
@@ -300,24 +290,20 @@ async fn errors_have_their_sqlstate_and_constraint_with_every_driver() {
         assert_eq!((error.sqlstate(), error.constraint()), (Some("23505"), Some("ledger_pkey")), "{way}");
     }
     pactum.shutdown().await;
-    assert_eq!(keys(&bank).await, [10, 11, 20, 21, 30, 31, 40, 41]);
+    assert_eq!(bank.keys().await, [10, 11, 20, 21, 30, 31, 40, 41]);
 }
 
 /// The statement would otherwise run for an hour, and the branch would keep its locks until the deadline.
 #[tokio::test]
 async fn a_statement_that_the_service_has_given_up_is_cancelled_with_every_driver() {
     const WORK: &str = "INSERT INTO ledger (key) VALUES (1); SELECT pg_sleep(3600)";
+    const SLEEPS: &str = "wait_event = 'PgSleep'";
     let bank = Bank::open().await;
     let (pactum, url) = (Pactum::embedded(&bank.url).await.unwrap(), &bank.url);
     let plain = pactum.postgres("sqlx", pool(url, 1)).await.unwrap();
     let tokio = pactum.postgres_with("tokio", deadpool(url.parse().unwrap()), url).await.unwrap();
     let sea = pactum.sea_orm("sea", sea_orm(url).await).await.unwrap();
     let diesel = pactum.postgres_with("diesel", diesel(url), url).await.unwrap();
-    let sleepers = async |wanted: i64| {
-        let count = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
-        let found: i64 = sqlx::query_scalar(count).fetch_one(&bank.outside).await.unwrap();
-        (found == wanted).then_some(())
-    };
     // Twice, so that each pool must have got its connection back.
     for way in [0, 1, 2, 3, 0, 1, 2, 3] {
         let work = pactum.begin().timeout(Duration::from_mins(10)).run(async |tx| {
@@ -331,19 +317,18 @@ async fn a_statement_that_the_service_has_given_up_is_cancelled_with_every_drive
         });
         tokio::select! {
             ended = work => panic!("{way}: {ended:?}"),
-            () = until("the statement runs", async || sleepers(1).await) => {}
+            () = bank.until_sessions(SLEEPS, 1) => {}
         }
-        until("the statement is cancelled", async || sleepers(0).await).await;
+        bank.until_sessions(SLEEPS, 0).await;
     }
     pactum.shutdown().await;
-    assert_eq!(keys(&bank).await, [0; 0]);
+    assert_eq!(bank.keys().await, [0; 0]);
 }
 
 /// A driver that sees no warnings must not believe the server's success.
 #[tokio::test]
 async fn without_warnings_a_branch_votes_yes_only_once_the_standby_has_it() {
-    let primary = PostgresServer::start().unwrap();
-    let bank = Bank::open_on(&primary).await;
+    let (primary, bank) = Bank::on_own_server(&[]).await;
     let resource = PostgresResource::with_driver("bank", diesel(&bank.url), &bank.url).unwrap();
     let resource = resource.statements("insert", |payload| Ok(vec![insert(payload[0].into())]));
     let prepare = async |key: u8, time| {
@@ -413,11 +398,11 @@ async fn a_deadlock_in_nested_transactions_of_sea_orm_is_repeated() {
             Ok(())
         })
     };
-    let rounds = rounds(5, 15);
+    let rounds = scale(5, 15);
     for _ in 0..rounds {
         tokio::try_join!(transfer([0, 1]), transfer([1, 0])).unwrap();
     }
-    assert_eq!([keys(&banks[0]).await, keys(&banks[1]).await], [[2 * rounds]; 2]);
+    assert_eq!([banks[0].keys().await, banks[1].keys().await], [[2 * rounds]; 2]);
 }
 
 /// Fails unless the snapshot has the row that was committed after the begin.
@@ -441,7 +426,7 @@ async fn the_guard_takes_no_snapshot_at_the_begin_and_still_refuses_a_first_comm
                 let $branch = resource.begin_with(tx.context(), options).await.unwrap();
                 bank.run("INSERT INTO ledger VALUES (1)").await;
                 assert_eq!($send.await.is_ok(), succeeds, "{}", stringify!($resource));
-                assert_eq!(keys(&bank).await, [1]);
+                assert_eq!(bank.keys().await, [1]);
             }
         };
     }
@@ -476,7 +461,7 @@ async fn a_pool_may_discard_all() {
         });
         done.await.unwrap();
     }
-    assert_eq!(keys(&bank).await, [1, 2, 3, 4]);
+    assert_eq!(bank.keys().await, [1, 2, 3, 4]);
 }
 
 #[tokio::test]

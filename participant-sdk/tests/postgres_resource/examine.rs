@@ -2,9 +2,10 @@
 
 use pactum::resource::{BranchContext, BranchFinding, BranchPresence, BranchQuestion, Resource};
 use pactum_core::vote::Evidence;
-use sqlx::{Connection as _, PgConnection};
+use pactum_test_kit::{Sql as _, postgres};
+use sqlx::PgConnection;
 
-use crate::postgres_resource::bank::{Bank, resource, server, until, write, yes};
+use crate::postgres_resource::bank::{Bank, resource, until, write};
 
 async fn shown(
     resource: &impl Resource,
@@ -19,26 +20,15 @@ async fn shown(
 
 /// Opens a session with this application name. Returns its process id as well.
 async fn session(bank: &Bank, name: &str) -> (PgConnection, i32) {
-    let separator = if bank.url.contains('?') { '&' } else { '?' };
-    let url = format!("{}{separator}application_name={name}", bank.url);
-    let mut session = PgConnection::connect(&url).await.unwrap();
-    let pid = sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(&mut session).await.unwrap();
+    let mut session = postgres::connect(&format!("{}?application_name={name}", bank.url)).await;
+    let pid = session.value("SELECT pg_backend_pid()").await;
     (session, pid)
 }
 
 /// Waits until that session is waiting for a lock.
 async fn waits(bank: &Bank, pid: i32) {
-    until("the session waits for a lock", async || {
-        let waiting: bool = sqlx::query_scalar(
-            "SELECT EXISTS (SELECT FROM pg_locks WHERE pid = $1 AND NOT granted AND waitstart IS NOT NULL)",
-        )
-        .bind(pid)
-        .fetch_one(&bank.outside)
-        .await
-        .unwrap();
-        waiting.then_some(())
-    })
-    .await;
+    let waiting = format!("pg_locks WHERE pid = {pid} AND NOT granted AND waitstart IS NOT NULL");
+    until("the session waits for a lock", async || bank.count(&waiting).await > 0).await;
 }
 
 #[tokio::test]
@@ -51,7 +41,7 @@ async fn a_prepared_branch_is_shown_with_its_locks_and_whom_it_keeps_waiting() {
     let inserting = tokio::spawn(async move { write(&mut row, 1).await });
     waits(&bank, row_pid).await;
     let locking = tokio::spawn(async move {
-        sqlx::raw_sql("BEGIN; LOCK TABLE ledger IN SHARE MODE; ROLLBACK").execute(&mut table).await.unwrap();
+        table.run("BEGIN; LOCK TABLE ledger IN SHARE MODE; ROLLBACK").await;
     });
     waits(&bank, table_pid).await;
     // Use up some transaction ids, so that the branch gets older.
@@ -128,10 +118,7 @@ async fn another_execution_than_the_one_asked_for_is_shown_and_said() {
     let bank = Bank::open().await;
     let (branch, first) = bank.prepared(1).await;
     bank.by_hand("COMMIT", &branch).await;
-    let mut work = bank.begin(&branch).await;
-    write(&mut work, 2).await;
-    work.enlist().await.unwrap();
-    let second = yes(bank.resource.prepare(&branch, None).await);
+    let second = bank.prepared_again(&branch, 2).await;
     let found = shown(&bank.resource, &branch, Some(&first)).await;
     assert_eq!(found.presence, BranchPresence::Prepared);
     assert!(found.evidence.as_ref().unwrap().same_execution(&second));
@@ -141,10 +128,7 @@ async fn another_execution_than_the_one_asked_for_is_shown_and_said() {
 #[tokio::test]
 async fn what_is_prepared_is_listed_oldest_first_and_page_by_page() {
     let bank = Bank::open().await;
-    let mut names = Vec::new();
-    for key in 0..4 {
-        names.push(bank.prepared(key).await.0.name);
-    }
+    let names: Vec<_> = bank.prepared_many(4).await.into_iter().map(|(branch, _)| branch.name).collect();
     let sql = "BEGIN; CREATE TABLE other (); PREPARE TRANSACTION 'pactum:testing:2'";
     bank.run(sql).await;
     let all = bank.resource.examine_all(&bank.cluster, 10).await.unwrap();
@@ -170,7 +154,7 @@ async fn branches_of_other_clusters_are_counted_and_named_apart() {
         let name = format!("pactum:{cluster}:{gid:032x}:{gid:032x}:{gid:016x}");
         let table = cluster.replace('-', "_");
         let sql = format!("BEGIN; CREATE TABLE {table}_{gid} (); PREPARE TRANSACTION '{name}'");
-        sqlx::raw_sql(sqlx::AssertSqlSafe(sql)).execute(&bank.outside).await.unwrap();
+        bank.run(&sql).await;
     }
     let all = bank.resource.examine_all(&bank.cluster, 10).await.unwrap();
     assert_eq!(all.findings.iter().map(|found| &found.name).collect::<Vec<_>>(), [&branch.name]);
@@ -184,10 +168,7 @@ async fn what_the_role_may_not_see_is_said() {
     let bank = Bank::open().await;
     let (branch, evidence) = bank.prepared(1).await;
     bank.run("REVOKE SELECT ON pg_catalog.pg_locks FROM PUBLIC").await;
-    let role = format!("looker_{:08x}", rand::random::<u32>());
-    server().psql("postgres", &format!("CREATE ROLE {role} LOGIN PASSWORD 'x'")).unwrap();
-    let (_, address) = bank.url.split_once('@').unwrap();
-    let looker = resource(&format!("postgres://{role}:x@{address}"));
+    let (_, looker) = bank.stranger().await;
     let found = shown(&looker, &branch, Some(&evidence)).await;
     assert_eq!((found.presence, found.locks), (BranchPresence::Prepared, 0));
     assert!(found.note.contains("pg_locks") && found.note.contains("42501"), "{found:?}");
@@ -210,11 +191,7 @@ async fn a_marker_row_is_believed_and_none_proves_nothing() {
     assert_eq!(ask(&committed).await, BranchPresence::Committed);
     assert_eq!(ask(&closed).await, BranchPresence::Aborted);
     assert_eq!(ask(&unheard).await, BranchPresence::Unknown);
-    let rows: i64 = sqlx::query_scalar("SELECT count(*) FROM pactum_participant.marker")
-        .fetch_one(&bank.outside)
-        .await
-        .unwrap();
-    assert_eq!(rows, 2, "a question closes nothing");
+    assert_eq!(bank.count("pactum_participant.marker").await, 2, "a question closes nothing");
 }
 
 /// Questions do not use the connections that end branches.
@@ -222,22 +199,9 @@ async fn a_marker_row_is_believed_and_none_proves_nothing() {
 async fn branches_are_looked_at_on_connections_of_their_own() {
     let bank = Bank::open().await;
     let (branch, evidence) = bank.prepared(1).await;
-    let separator = if bank.url.contains('?') { '&' } else { '?' };
-    let looked = resource(&format!("{}{separator}application_name=looks", bank.url)).ending_connections(1);
+    let looked = resource(&format!("{}?application_name=looks", bank.url)).ending_connections(1);
     assert_eq!(shown(&looked, &branch, None).await.presence, BranchPresence::Prepared);
-    let limits: Vec<String> = sqlx::query_scalar(
-        "SELECT query FROM pg_stat_activity WHERE application_name = 'looks' AND datname = current_database()",
-    )
-    .fetch_all(&bank.outside)
-    .await
-    .unwrap();
-    assert_eq!(limits.len(), 1, "{limits:?}");
+    assert_eq!(bank.sessions("application_name = 'looks'").await, 1);
     looked.commit(&branch, &evidence, Some(&evidence)).await.unwrap();
-    let now: i64 = sqlx::query_scalar(
-        "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'looks' AND datname = current_database()",
-    )
-    .fetch_one(&bank.outside)
-    .await
-    .unwrap();
-    assert_eq!(now, 2, "one looks, and one ends");
+    assert_eq!(bank.sessions("application_name = 'looks'").await, 2, "one looks, and one ends");
 }

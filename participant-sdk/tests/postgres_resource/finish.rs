@@ -5,11 +5,9 @@ use pactum::resource::Resource;
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::Evidence;
 use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::{Sql as _, assert_fails};
 
-use crate::postgres_resource::bank::{Bank, resource, server, until};
-
-const HAZARD: BranchOutcome = BranchOutcome::Heuristic(HeuristicOutcome::Hazard);
-const ABORTED: BranchOutcome = BranchOutcome::Heuristic(HeuristicOutcome::Aborted);
+use crate::postgres_resource::bank::{ABORTED, Bank, COMMITTED, HAZARD, LOST, resource, until};
 
 fn with_xid(evidence: &Evidence, xid: u64) -> Evidence {
     Evidence::new(xid.to_string(), &*evidence.anchor)
@@ -17,17 +15,9 @@ fn with_xid(evidence: &Evidence, xid: u64) -> Evidence {
 
 /// Waits until a session waits for a standby. Cancels the wait if `cancel` is set.
 async fn a_session_waits(bank: &Bank, cancel: bool) {
-    until("a session waits for the standby", async || {
-        sqlx::query_scalar::<_, bool>(
-            "SELECT CASE WHEN $1 THEN pg_cancel_backend(pid) ELSE true END \
-               FROM pg_stat_activity WHERE wait_event = 'SyncRep'",
-        )
-        .bind(cancel)
-        .fetch_optional(&bank.outside)
-        .await
-        .unwrap()
-    })
-    .await;
+    let action = if cancel { "pg_cancel_backend(pid)" } else { "true" };
+    let sql = format!("SELECT {action} FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
+    until("a session waits for the standby", async || bank.outside.column::<bool>(&sql).await.pop()).await;
 }
 
 /// Makes every commit wait for a missing standby. The setting takes effect only after the checkpointer has
@@ -50,8 +40,7 @@ async fn miss_a_standby(server: &PostgresServer, bank: &Bank) {
 /// [D16] Otherwise a failover could bring back a branch that was reported as committed.
 #[tokio::test]
 async fn a_commit_waits_for_the_standby_whatever_was_set() {
-    let server = PostgresServer::start().unwrap();
-    let bank = Bank::open_on(&server).await;
+    let (server, bank) = Bank::on_own_server(&[]).await;
     let (branch, evidence) = bank.prepared(1).await;
     miss_a_standby(&server, &bank).await;
     server.set("synchronous_commit", "local").unwrap();
@@ -62,7 +51,7 @@ async fn a_commit_waits_for_the_standby_whatever_was_set() {
         () = a_session_waits(&bank, false) => {}
     }
     server.set("synchronous_standby_names", "").unwrap();
-    assert_eq!(commit.await, Ok(BranchOutcome::Committed));
+    assert_eq!(commit.await, COMMITTED);
 }
 
 /// [C4, D3]
@@ -72,8 +61,7 @@ async fn gone_and_committed_is_committed() {
     let (branch, evidence) = bank.prepared(1).await;
     bank.by_hand("COMMIT", &branch).await;
     for prepared in [Some(&evidence), None] {
-        let outcome = bank.resource.commit(&branch, &evidence, prepared).await;
-        assert_eq!(outcome, Ok(BranchOutcome::Committed));
+        assert_eq!(bank.resource.commit(&branch, &evidence, prepared).await, COMMITTED);
     }
     let outcome = bank.resource.abort(&branch, Some(&evidence)).await;
     assert_eq!(outcome, Ok(BranchOutcome::Heuristic(HeuristicOutcome::Committed)));
@@ -86,11 +74,9 @@ async fn gone_and_rolled_back_by_hand_is_a_heuristic_abort() {
     let (branch, evidence) = bank.prepared(1).await;
     bank.by_hand("ROLLBACK", &branch).await;
     for prepared in [Some(&evidence), None] {
-        let outcome = bank.resource.commit(&branch, &evidence, prepared).await;
-        assert_eq!(outcome, Ok(ABORTED));
+        assert_eq!(bank.resource.commit(&branch, &evidence, prepared).await, LOST);
     }
-    let outcome = bank.resource.abort(&branch, Some(&evidence)).await;
-    assert_eq!(outcome, Ok(BranchOutcome::Aborted));
+    assert_eq!(bank.resource.abort(&branch, Some(&evidence)).await, ABORTED);
 }
 
 /// [D3] The branch is prepared in another database of the same server.
@@ -98,14 +84,11 @@ async fn gone_and_rolled_back_by_hand_is_a_heuristic_abort() {
 async fn gone_and_in_progress_is_no_outcome() {
     let (bank, elsewhere) = (Bank::open().await, Bank::open().await);
     let (branch, evidence) = bank.prepared(1).await;
-    let error = elsewhere.resource.commit(&branch, &evidence, None).await.unwrap_err();
-    assert!(error.to_string().contains("another database"), "{error}");
+    assert_fails(elsewhere.resource.commit(&branch, &evidence, None).await, "another database");
     elsewhere.resource.abort(&branch, Some(&evidence)).await.unwrap_err();
     // [D11] An order by name gets this answer from the server.
-    let error = elsewhere.resource.commit(&branch, &evidence, Some(&evidence)).await.unwrap_err();
-    assert!(error.to_string().contains("another database"), "{error}");
-    let outcome = bank.resource.commit(&branch, &evidence, None).await;
-    assert_eq!(outcome, Ok(BranchOutcome::Committed));
+    assert_fails(elsewhere.resource.commit(&branch, &evidence, Some(&evidence)).await, "another database");
+    assert_eq!(bank.resource.commit(&branch, &evidence, None).await, COMMITTED);
 }
 
 /// [D3, E7]
@@ -116,7 +99,7 @@ async fn gone_and_too_old_or_never_assigned_is_a_hazard() {
     bank.by_hand("ROLLBACK", &branch).await;
     for xid in [3, u64::MAX >> 8] {
         let outcome = bank.resource.commit(&branch, &with_xid(&evidence, xid), None).await;
-        assert_eq!(outcome, Ok(HAZARD), "{xid}");
+        assert_eq!(outcome, HAZARD, "{xid}");
     }
 }
 
@@ -135,17 +118,14 @@ async fn evidence_that_cannot_be_read_ends_nothing() {
 #[tokio::test]
 async fn another_execution_goes_only_once_the_decided_one_is_known_committed() {
     let bank = Bank::open().await;
-    for (verb, expected, left) in [("ROLLBACK", ABORTED, 1), ("COMMIT", BranchOutcome::Committed, 0)] {
+    for (verb, expected, left) in [("ROLLBACK", LOST, 1), ("COMMIT", COMMITTED, 0)] {
         let key = rand::random();
         let (branch, decided) = bank.prepared(key).await;
         bank.by_hand(verb, &branch).await;
-        let mut work = bank.begin(&branch).await;
-        crate::postgres_resource::bank::write(&mut work, key ^ 1).await;
-        work.enlist().await.unwrap();
-        let other = crate::postgres_resource::bank::yes(bank.resource.prepare(&branch, None).await);
+        let other = bank.prepared_again(&branch, key ^ 1).await;
         for prepared in [Some(&other), None] {
             let outcome = bank.resource.commit(&branch, &decided, prepared).await;
-            assert_eq!(outcome.as_ref(), Ok(&expected));
+            assert_eq!(outcome, expected);
             assert_eq!(bank.prepared_count().await, left);
         }
         assert!(!bank.sees(key ^ 1).await);
@@ -156,18 +136,15 @@ async fn another_execution_goes_only_once_the_decided_one_is_known_committed() {
 /// [D4] Another session is committing it and waits for a missing standby.
 #[tokio::test]
 async fn a_busy_branch_is_waited_for() {
-    let server = PostgresServer::start().unwrap();
-    let bank = Bank::open_on(&server).await;
+    let (server, bank) = Bank::on_own_server(&[]).await;
     let (branch, evidence) = bank.prepared(1).await;
     miss_a_standby(&server, &bank).await;
     let by_hand = bank.by_hand("COMMIT", &branch);
     let asking = async {
         a_session_waits(&bank, false).await;
         for prepared in [Some(&evidence), None] {
-            let error = bank.resource.commit(&branch, &evidence, prepared).await.unwrap_err();
-            assert!(error.to_string().contains("55000"), "{error}");
-            let error = bank.resource.abort(&branch, prepared).await.unwrap_err();
-            assert!(error.to_string().contains("55000"), "{error}");
+            assert_fails(bank.resource.commit(&branch, &evidence, prepared).await, "55000");
+            assert_fails(bank.resource.abort(&branch, prepared).await, "55000");
         }
         for commit in [true, false] {
             let error = bank.resource.overrule(&branch, &evidence, commit).await.unwrap_err();
@@ -177,16 +154,14 @@ async fn a_busy_branch_is_waited_for() {
         server.set("synchronous_standby_names", "").unwrap();
     };
     tokio::join!(by_hand, asking);
-    let outcome = bank.resource.commit(&branch, &evidence, None).await;
-    assert_eq!(outcome, Ok(BranchOutcome::Committed));
+    assert_eq!(bank.resource.commit(&branch, &evidence, None).await, COMMITTED);
 }
 
 /// [D4, H8] A visible commit may not be replicated, if its wait for the standby was cancelled. It is
 /// acknowledged only once it cannot be lost.
 #[tokio::test]
 async fn a_commit_found_by_evidence_is_acknowledged_only_once_replicated() {
-    let server = PostgresServer::start().unwrap();
-    let bank = Bank::open_on(&server).await;
+    let (server, bank) = Bank::on_own_server(&[]).await;
     let (branch, evidence) = bank.prepared(1).await;
     miss_a_standby(&server, &bank).await;
     tokio::join!(bank.by_hand("COMMIT", &branch), a_session_waits(&bank, true));
@@ -196,7 +171,7 @@ async fn a_commit_found_by_evidence_is_acknowledged_only_once_replicated() {
         server.set("synchronous_standby_names", "").unwrap();
     };
     let (outcome, ()) = tokio::join!(bank.resource.commit(&branch, &evidence, None), replicating);
-    assert_eq!(outcome, Ok(BranchOutcome::Committed));
+    assert_eq!(outcome, COMMITTED);
 }
 
 /// [D11]
@@ -204,10 +179,7 @@ async fn a_commit_found_by_evidence_is_acknowledged_only_once_replicated() {
 async fn the_wrong_role_is_told_what_to_do() {
     let bank = Bank::open().await;
     let (branch, evidence) = bank.prepared(1).await;
-    let role = format!("other_{:08x}", rand::random::<u32>());
-    server().psql("postgres", &format!("CREATE ROLE {role} LOGIN PASSWORD 'x'")).unwrap();
-    let (_, address) = bank.url.split_once('@').unwrap();
-    let other = resource(&format!("postgres://{role}:x@{address}"));
+    let (_, other) = bank.stranger().await;
     for error in [
         other.commit(&branch, &evidence, Some(&evidence)).await.unwrap_err(),
         other.abort(&branch, None).await.unwrap_err(),
@@ -225,7 +197,7 @@ async fn names_of_others_are_not_listed() {
     let (ours, evidence) = bank.prepared(1).await;
     for gid in ["by hand", "pactum:test:", "pactum:testing:1", "pactum:test:x:y:z"] {
         let sql = format!("BEGIN; CREATE TABLE \"{gid}\" (); PREPARE TRANSACTION '{gid}'");
-        sqlx::raw_sql(sqlx::AssertSqlSafe(sql)).execute(&bank.outside).await.unwrap();
+        bank.run(&sql).await;
     }
     let found = bank.resource.recover(&bank.cluster).await.unwrap();
     assert_eq!(found.len(), 1, "{found:?}");
@@ -238,22 +210,13 @@ async fn names_of_others_are_not_listed() {
 #[tokio::test]
 async fn branches_are_ended_on_no_more_connections_than_allowed() {
     let bank = Bank::open().await;
-    let mut prepared = Vec::new();
-    for key in 0..24 {
-        prepared.push(bank.prepared(key).await);
-    }
-    let marked =
-        format!("{}{}application_name=few", bank.url, if bank.url.contains('?') { '&' } else { '?' });
-    let few = resource(&marked).ending_connections(2);
+    let prepared = bank.prepared_many(24).await;
+    let few = resource(&format!("{}?application_name=few", bank.url)).ending_connections(2);
     let commits = prepared.iter().map(|(branch, evidence)| few.commit(branch, evidence, Some(evidence)));
     for outcome in futures::future::join_all(commits).await {
-        assert_eq!(outcome, Ok(BranchOutcome::Committed));
+        assert_eq!(outcome, COMMITTED);
     }
-    let opened: i64 =
-        sqlx::query_scalar("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'few'")
-            .fetch_one(&bank.outside)
-            .await
-            .unwrap();
+    let opened = bank.sessions("application_name = 'few'").await;
     assert!((1..=2).contains(&opened), "{opened} connections");
 }
 
@@ -261,10 +224,7 @@ async fn branches_are_ended_on_no_more_connections_than_allowed() {
 #[tokio::test]
 async fn a_recovery_needs_no_more_than_one_connection() {
     let bank = Bank::open().await;
-    let mut prepared = Vec::new();
-    for key in 0..5 {
-        prepared.push(bank.prepared(key).await);
-    }
+    let prepared = bank.prepared_many(5).await;
     let restarted = bank.restarted().ending_connections(1);
     let commits = prepared.iter().map(|(branch, evidence)| restarted.commit(branch, evidence, None));
     let (outcomes, listed, listed_again) = tokio::join!(
@@ -273,7 +233,7 @@ async fn a_recovery_needs_no_more_than_one_connection() {
         restarted.recover(&bank.cluster),
     );
     for outcome in outcomes {
-        assert_eq!(outcome, Ok(BranchOutcome::Committed));
+        assert_eq!(outcome, COMMITTED);
     }
     assert!(listed.is_ok() && listed_again.is_ok(), "{listed:?}, {listed_again:?}");
     assert_eq!(restarted.recover(&bank.cluster).await, Ok(Vec::new()));
@@ -286,12 +246,8 @@ async fn branches_without_memory_share_their_look_ups() {
     const BRANCHES: i64 = 60;
     let settings =
         [("max_prepared_transactions", "100"), ("log_statement", "all"), ("logging_collector", "off")];
-    let server = PostgresServer::start_with(&settings).unwrap();
-    let bank = Bank::open_on(&server).await;
-    let mut prepared = Vec::new();
-    for key in 0..BRANCHES {
-        prepared.push(bank.prepared(key).await);
-    }
+    let (server, bank) = Bank::on_own_server(&settings).await;
+    let prepared = bank.prepared_many(BRANCHES).await;
     let look_ups = || {
         let log = std::fs::read_to_string(server.log_path()).unwrap();
         log.lines().filter(|line| line.contains("FROM pg_catalog.pg_prepared_xacts JOIN")).count()
@@ -300,7 +256,7 @@ async fn branches_without_memory_share_their_look_ups() {
     let restarted = bank.restarted();
     let commits = prepared.iter().map(|(branch, evidence)| restarted.commit(branch, evidence, None));
     for outcome in futures::future::join_all(commits).await {
-        assert_eq!(outcome, Ok(BranchOutcome::Committed));
+        assert_eq!(outcome, COMMITTED);
     }
     assert_eq!(bank.prepared_count().await, 0);
     let shared = look_ups() - before;

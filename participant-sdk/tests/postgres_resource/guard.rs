@@ -1,17 +1,13 @@
 //! A service that ends the local transaction of its branch by hand.
 
-use pactum::resource::{BeginOptions, Operation, PostgresResource, Prepared, RegisterAnswer, Resource as _};
-use pactum::testing;
-use sqlx::{PgConnection, PgPool};
+use pactum::resource::{BeginOptions, PostgresResource, Prepared, RegisterAnswer, Resource as _};
+use pactum_test_kit::{Sql as _, assert_fails};
+use sqlx::PgPool;
 
-use crate::postgres_resource::bank::{Bank, pool, write, yes};
+use crate::postgres_resource::bank::{Bank, operation, pool, write, yes};
 
 const COMMITS: [&str; 5] =
     ["COMMIT", "END", "COMMIT AND CHAIN", "PREPARE TRANSACTION 'mine'", "SAVEPOINT s; COMMIT; BEGIN"];
-
-async fn send(session: &mut PgConnection, sql: &'static str) -> Result<(), sqlx::Error> {
-    sqlx::raw_sql(sql).execute(session).await.map(drop)
-}
 
 /// The process behind the pool's only connection, and whether its session is read-only.
 async fn session(single: &PgPool) -> (i32, bool) {
@@ -28,20 +24,19 @@ async fn a_commit_by_hand_is_refused_before_it_happens() {
         for (resource, options) in
             [(&bank.resource, plain.read_committed()), (&guarded, plain), (&guarded, plain.serializable())]
         {
-            let mut work = testing::begin(resource, &bank.branch(), options).await.unwrap();
+            let (_, mut work) = bank.work_on(resource, options).await;
             write(&mut work, 1).await;
-            send(&mut work, commit).await.unwrap_err();
-            send(&mut work, "INSERT INTO ledger (key) VALUES (1)").await.unwrap_err();
+            work.try_run(commit).await.unwrap_err();
+            work.try_run("INSERT INTO ledger (key) VALUES (1)").await.unwrap_err();
             work.enlist().await.unwrap_err();
         }
         let resource = guarded.clone().operation("careless", move |session, _| {
             Box::pin(async move {
                 write(session, 1).await;
-                Ok(send(session, commit).await?)
+                Ok(session.try_run(commit).await?)
             })
         });
-        let careless = Operation { name: "careless".into(), payload: [].into() };
-        let reason = resource.prepare(&bank.branch(), Some(&careless)).await.unwrap_err();
+        let reason = resource.prepare(&bank.branch(), Some(&operation("careless"))).await.unwrap_err();
         assert!(
             ["do not commit", "WITH HOLD"].iter().any(|cause| reason.message.contains(cause)),
             "{reason}"
@@ -57,9 +52,8 @@ async fn writes_after_a_rollback_by_hand_are_refused() {
     for rest in
         ["ROLLBACK; INSERT INTO ledger VALUES (1)", "ABORT; BEGIN; INSERT INTO ledger VALUES (1); END"]
     {
-        let mut work = bank.begin(&bank.branch()).await;
-        let refused = send(&mut work, rest).await.unwrap_err();
-        assert!(refused.to_string().contains("read-only"), "{refused}");
+        let (_, mut work) = bank.work().await;
+        assert_fails(work.try_run(rest).await, "read-only");
         work.enlist().await.unwrap_err();
         assert!(!bank.sees(1).await);
     }
@@ -73,9 +67,8 @@ async fn a_guarded_branch_ends_in_every_way_and_leaves_its_session_as_it_was() {
         (PostgresResource::new("bank", single.clone()).unwrap().guarded(), session(&single).await);
     let worked = async |sql| {
         assert_eq!(session(&single).await, before);
-        let branch = bank.branch();
-        let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
-        drop(send(&mut work, sql).await);
+        let (branch, mut work) = bank.work_on(&resource, BeginOptions::new()).await;
+        drop(work.try_run(sql).await);
         drop(work.enlist().await);
         branch
     };
@@ -95,8 +88,7 @@ async fn a_guarded_branch_ends_in_every_way_and_leaves_its_session_as_it_was() {
         resource.prepare(&worked(sql).await, None).await.unwrap_err();
     }
     assert_eq!(session(&single).await, before);
-    let keys = sqlx::query_scalar::<_, i64>("SELECT key FROM ledger ORDER BY key").fetch_all(&single).await;
-    assert_eq!(keys.unwrap(), [1, 2, 3]);
+    assert_eq!(single.column::<i64>("SELECT key FROM ledger ORDER BY key").await, [1, 2, 3]);
 }
 
 #[tokio::test]
@@ -108,9 +100,8 @@ async fn a_session_keeps_its_own_choice_between_reading_and_writing() {
         set.bind(own).execute(&single).await.unwrap();
         let (resource, before) =
             (PostgresResource::new("bank", single.clone()).unwrap(), session(&single).await);
-        let mut work = testing::begin(&resource, &bank.branch(), BeginOptions::new()).await.unwrap();
-        let setting = sqlx::query_scalar::<_, String>("SHOW default_transaction_read_only");
-        assert_eq!(setting.fetch_one(&mut *work).await.unwrap(), own);
+        let (_, mut work) = bank.work_on(&resource, BeginOptions::new()).await;
+        assert_eq!(work.value::<String>("SHOW default_transaction_read_only").await, own);
         work.leave().await;
         // A read-only session is taken for one of an old primary, and is closed.
         assert_eq!(session(&single).await == before, own == "off");
@@ -126,8 +117,8 @@ async fn a_branch_takes_no_snapshot_before_its_service_does() {
         (1, BeginOptions::new(), "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"),
         (2, repeatable, "LOCK TABLE ledger IN ROW SHARE MODE"),
     ] {
-        let mut work = testing::begin(&bank.resource, &bank.branch(), options).await.unwrap();
-        send(&mut work, first).await.unwrap();
+        let (_, mut work) = bank.work_with(options).await;
+        work.try_run(first).await.unwrap();
         write(&mut bank.outside.acquire().await.unwrap(), key).await;
         let ask = sqlx::query_as("SELECT count(*), current_setting('transaction_isolation') FROM ledger");
         let seen: (i64, String) = ask.fetch_one(&mut *work).await.unwrap();

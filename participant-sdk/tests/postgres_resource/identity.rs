@@ -1,14 +1,10 @@
 //! [H6] After a restore or failover the xid proves nothing.
 
-use pactum::HeuristicOutcome;
-use pactum::resource::{BeginOptions, PostgresResource, Resource};
-use pactum::testing;
-use pactum_core::outcome::BranchOutcome;
+use pactum::resource::{PostgresResource, Resource};
 use pactum_core::vote::Evidence;
+use pactum_test_kit::assert_fails;
 
-use crate::postgres_resource::bank::{Bank, write, yes};
-
-const HAZARD: BranchOutcome = BranchOutcome::Heuristic(HeuristicOutcome::Hazard);
+use crate::postgres_resource::bank::{Bank, COMMITTED, HAZARD, LOST};
 
 /// The evidence as it would be if the server had gone back or been replaced since.
 fn from_before_a_restore(evidence: &Evidence) -> Vec<Evidence> {
@@ -40,8 +36,7 @@ async fn a_branch_gone_from_a_database_that_went_back_is_a_hazard() {
     bank.by_hand("COMMIT", &branch).await;
     for void in from_before_a_restore(&evidence) {
         for prepared in [Some(&void), None] {
-            let outcome = bank.resource.commit(&branch, &void, prepared).await;
-            assert_eq!(outcome, Ok(HAZARD), "{void:?}");
+            assert_eq!(bank.resource.commit(&branch, &void, prepared).await, HAZARD, "{void:?}");
         }
     }
 }
@@ -59,15 +54,13 @@ async fn an_order_that_reaches_another_server_is_not_acknowledged() {
         }
     }
     // On the same server the xid shows that the branch is prepared in another database.
-    let error = wrong.resource.commit(&branch, &evidence, None).await.unwrap_err().to_string();
-    assert!(error.contains("another database"), "{error}");
+    assert_fails(wrong.resource.commit(&branch, &evidence, None).await, "another database");
     assert_eq!(right.prepared_count().await, 1);
-    let outcome = right.resource.commit(&branch, &evidence, None).await;
-    assert_eq!(outcome, Ok(BranchOutcome::Committed));
+    assert_eq!(right.resource.commit(&branch, &evidence, None).await, COMMITTED);
     // With `replaces`, the end of the branch is reported as unknown.
     let restored = wrong.restarted().replaces(1);
     let [other_system, _] = from_elsewhere(&evidence);
-    assert_eq!(restored.commit(&branch, &other_system, None).await, Ok(HAZARD));
+    assert_eq!(restored.commit(&branch, &other_system, None).await, HAZARD);
 }
 
 /// If the branch is still prepared with the same name and xid, it is the decided work.
@@ -77,8 +70,7 @@ async fn a_branch_still_prepared_in_a_database_that_went_back_is_finished() {
     for (key, kind) in (1..).zip(0..2) {
         let (branch, evidence) = bank.prepared(key).await;
         let void = &from_before_a_restore(&evidence)[kind];
-        let outcome = bank.resource.commit(&branch, void, None).await;
-        assert_eq!(outcome, Ok(BranchOutcome::Committed));
+        assert_eq!(bank.resource.commit(&branch, void, None).await, COMMITTED);
         assert!(bank.sees(key).await);
     }
 }
@@ -88,25 +80,18 @@ async fn a_branch_still_prepared_in_a_database_that_went_back_is_finished() {
 async fn a_witness_row_tells_after_a_restore() {
     let bank = Bank::open_with_marker().await;
     let resource: PostgresResource = bank.restarted().witnessed();
-    for (verb, expected) in [
-        ("COMMIT", BranchOutcome::Committed),
-        ("ROLLBACK", BranchOutcome::Heuristic(HeuristicOutcome::Aborted)),
-    ] {
-        let branch = bank.branch();
-        let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
-        write(&mut work, rand::random()).await;
-        work.enlist().await.unwrap();
-        let evidence = yes(resource.prepare(&branch, None).await);
+    for (verb, expected) in [("COMMIT", COMMITTED), ("ROLLBACK", LOST)] {
+        let (branch, evidence) = bank.prepared_on(&resource, rand::random()).await;
         bank.by_hand(verb, &branch).await;
         for void in from_before_a_restore(&evidence) {
             let outcome = resource.commit(&branch, &void, None).await;
-            assert_eq!(outcome.as_ref(), Ok(&expected), "{void:?}");
+            assert_eq!(outcome, expected, "{void:?}");
         }
         // After its deletion it proves neither outcome.
         resource.forget_markers(branch.name.id.gid).await.unwrap();
         let void = &from_before_a_restore(&evidence)[0];
-        assert_eq!(resource.commit(&branch, void, None).await, Ok(HAZARD));
+        assert_eq!(resource.commit(&branch, void, None).await, HAZARD);
         let outcome = resource.commit(&branch, &evidence, None).await;
-        assert_eq!(outcome.as_ref(), Ok(&expected));
+        assert_eq!(outcome, expected);
     }
 }

@@ -2,28 +2,15 @@
 
 use pactum::resource::{BeginOptions, PostgresResource};
 use pactum::{BoxError, Context, Pactum, Statement, TransactionError};
-use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::{Sql as _, assert_fails, postgres};
 
-use super::bank::{Bank, pool, until};
+use crate::postgres_resource::bank::{Bank, PATIENCE, pool, until};
+use crate::postgres_resource::shop::Shop;
 
-/// A service with two databases. The log is in the first.
-struct Service {
-    pactum: Pactum,
-    banks: [Bank; 2],
-    resources: [PostgresResource; 2],
-}
-
-impl Service {
+impl Shop {
+    /// The log is in the first database.
     async fn start() -> Self {
-        Self::with(Bank::open().await, |resource| resource).await
-    }
-
-    async fn with(first: Bank, options: impl Fn(PostgresResource) -> PostgresResource) -> Self {
-        let (pactum, second) = (Pactum::embedded(&first.url).await.unwrap(), Bank::open().await);
-        let a = options(PostgresResource::new("a", pool(&first.url, 4)).unwrap());
-        pactum.attach(a.clone()).await.unwrap();
-        let b = pactum.postgres("b", pool(&second.url, 4)).await.unwrap();
-        Self { pactum, banks: [first, second], resources: [a, b] }
+        Self::open(0, false).await
     }
 
     /// Writes the key into both databases. `first` runs before that in the first one.
@@ -55,14 +42,13 @@ impl Service {
     /// Whether one local transaction has written the key and a decision.
     async fn was_last(&self, key: i64) -> bool {
         assert!(self.banks[0].sees(key).await && self.banks[1].sees(key).await, "{key}");
-        self.holds(format!("FROM ledger l JOIN pactum.decisions d ON d.xmin = l.xmin WHERE key = {key}"))
+        self.holds(&format!("FROM ledger l JOIN pactum.decisions d ON d.xmin = l.xmin WHERE key = {key}"))
             .await
     }
 
     /// Whether the rest of this query finds a row in the first database.
-    async fn holds(&self, rest: String) -> bool {
-        let query = sqlx::query_scalar(sqlx::AssertSqlSafe(format!("SELECT EXISTS (SELECT {rest})")));
-        query.fetch_one(&self.banks[0].outside).await.unwrap()
+    async fn holds(&self, rest: &str) -> bool {
+        self.banks[0].outside.value(&format!("SELECT EXISTS (SELECT {rest})")).await
     }
 
     /// Waits until the key is free in both databases, and checks that it is in neither.
@@ -73,30 +59,20 @@ impl Service {
     }
 }
 
-async fn eventually<F: Future<Output = bool>>(what: &str, holds: impl Fn() -> F) {
-    until(what, async || holds().await.then_some(())).await;
-}
-
-/// Waits until the rest of this query finds a session.
-async fn pid_in(bank: &Bank, rest: &str) -> i32 {
-    let query = || sqlx::query_scalar(sqlx::AssertSqlSafe(format!("SELECT pid {rest}")));
-    until(rest, async || query().fetch_optional(&bank.outside).await.unwrap()).await
-}
-
 const NOTHING: &str = "SELECT 1";
 
-const BLOCKED: &str = "FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'relation'";
+const BLOCKED: &str = "wait_event = 'relation'";
 
 /// Finds a last branch that has voted.
-const WAITING: &str = "FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction' \
+const WAITING: &str = "state = 'idle in transaction' \
     AND application_name LIKE 'pactum %' AND query ~ 'SET CONSTRAINTS|^SELECT hashtext|^SELECT .CASE WHEN has_schema|^SELECT set_config..pactum.backend|^SELECT .current_setting..synchronous_standby'";
 
 #[tokio::test]
 async fn work_and_decision_are_one_commit_with_the_labels_as_they_were_given() {
-    let service = Service::start().await;
+    let shop = Shop::start().await;
     let label = "it's \\'); -- \u{e9}\u{1f600}";
     // The service's limit for idle sessions would end a branch that waits for a slow vote.
-    service.banks[0]
+    shop.banks[0]
         .run(
             "CREATE FUNCTION patient() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
                  ASSERT current_setting('idle_in_transaction_session_timeout')::interval > '11s'; RETURN NEW; END $$;
@@ -107,25 +83,24 @@ async fn work_and_decision_are_one_commit_with_the_labels_as_they_were_given() {
     for (key, declared) in [(1, false), (2, true)] {
         let first = "SELECT set_config('idle_in_transaction_session_timeout', '10s', true), \
                      set_config('standard_conforming_strings', 'off', true)";
-        let begin = service.pactum.begin().timeout(super::bank::PATIENCE).label("note", label);
-        begin.run(async |tx| service.write(&tx, key, declared, first).await).await.unwrap();
-        assert!(service.was_last(key).await);
+        let begin = shop.pactum.begin().timeout(PATIENCE).label("note", label);
+        begin.run(async |tx| shop.write(&tx, key, declared, first).await).await.unwrap();
+        assert!(shop.was_last(key).await);
     }
-    let stored = sqlx::query_scalar("SELECT details::json -> 'labels' ->> 'note' FROM pactum.decisions");
-    let stored: Vec<String> = stored.fetch_all(&service.banks[0].outside).await.unwrap();
+    let stored = "SELECT details::json -> 'labels' ->> 'note' FROM pactum.decisions";
+    let stored: Vec<String> = shop.banks[0].outside.column(stored).await;
     assert_eq!(stored, [label; 2]);
-    let finished = || service.holds("FROM pactum.progress WHERE finished_through = 2".into());
-    eventually("the finish mark", finished).await;
+    until("the finish mark", async || shop.holds("FROM pactum.progress WHERE finished_through = 2").await)
+        .await;
 }
 
 /// As in the README. This program has neither a subscriber of `tracing` nor a logger of `log`.
 #[tokio::test]
 async fn a_program_that_logs_nothing_does_not_ask_for_standbys_after_a_commit() {
-    let service = Service::start().await;
-    service.commit(1, false, "SELECT 1").await.unwrap();
+    let shop = Shop::start().await;
+    shop.commit(1, false, "SELECT 1").await.unwrap();
     let last_queries = "SELECT query FROM pg_stat_activity WHERE datname = current_database()";
-    let last: Vec<String> =
-        sqlx::query_scalar(last_queries).fetch_all(&service.banks[1].outside).await.unwrap();
+    let last: Vec<String> = shop.banks[1].outside.column(last_queries).await;
     let asks = |query: &String| query.starts_with("SELECT (current_setting('synchronous_standby_names')");
     assert!(!last.iter().any(asks), "{last:?}");
 }
@@ -155,17 +130,17 @@ async fn a_service_may_deallocate_the_statement_of_the_record() {
 
 #[tokio::test]
 async fn a_session_of_sqlx_is_asked_again_after_it_has_lost_all_statements() {
-    let mut service = Service::start().await;
-    let pool = pool(&service.banks[0].url, 2);
-    service.resources[0] = service.pactum.postgres("two", pool.clone()).await.unwrap();
+    let mut shop = Shop::start().await;
+    let pool = pool(&shop.banks[0].url, 2);
+    shop.resources[0] = shop.pactum.postgres("two", pool.clone()).await.unwrap();
     // So all branches get the other one.
     let _taken = pool.acquire().await.unwrap();
     for (key, then) in (1..).zip(["DEALLOCATE ALL", "DISCARD ALL", NOTHING, NOTHING]) {
-        service.commit(key, false, NOTHING).await.unwrap();
-        assert!(service.was_last(key).await);
+        shop.commit(key, false, NOTHING).await.unwrap();
+        assert!(shop.was_last(key).await);
         let mut session = pool.acquire().await.unwrap();
         sqlx::Connection::clear_cached_statements(&mut *session).await.unwrap();
-        sqlx::raw_sql(then).execute(&mut *session).await.unwrap();
+        session.run(then).await;
     }
 }
 
@@ -174,24 +149,23 @@ async fn a_revoked_right_aborts_one_transaction_and_later_branches_are_prepared(
     const AS_CLERK: &str = "SELECT set_config('role', 'clerk_of_log', true)";
     Bank::open().await.run("CREATE ROLE clerk_of_log").await;
     for declared in [false, true] {
-        let service = Service::start().await;
+        let shop = Shop::start().await;
         let grant = "GRANT USAGE ON SCHEMA pactum TO clerk_of_log; \
                      GRANT ALL ON ALL TABLES IN SCHEMA pactum, public TO clerk_of_log";
-        service.banks[0].run(grant).await;
+        shop.banks[0].run(grant).await;
         for key in 0..8 {
-            service.commit(key, declared, AS_CLERK).await.unwrap();
-            assert!(service.was_last(key).await);
+            shop.commit(key, declared, AS_CLERK).await.unwrap();
+            assert!(shop.was_last(key).await);
         }
-        service.banks[0].run("REVOKE INSERT ON pactum.decisions FROM clerk_of_log").await;
+        shop.banks[0].run("REVOKE INSERT ON pactum.decisions FROM clerk_of_log").await;
         let mut aborted = 0;
         for key in 8..16 {
-            let work = async |tx| {
-                service.write(&tx, key, declared, AS_CLERK).await.map_err(TransactionError::Failed)
-            };
-            match service.pactum.transaction_once(work).await {
-                Ok(()) => assert!(!service.was_last(key).await),
+            let work =
+                async |tx| shop.write(&tx, key, declared, AS_CLERK).await.map_err(TransactionError::Failed);
+            match shop.pactum.transaction_once(work).await {
+                Ok(()) => assert!(!shop.was_last(key).await),
                 Err(TransactionError::Aborted { .. }) => {
-                    service.has_lost(key).await;
+                    shop.has_lost(key).await;
                     aborted += 1;
                 }
                 Err(error) => panic!("{error}"),
@@ -204,37 +178,37 @@ async fn a_revoked_right_aborts_one_transaction_and_later_branches_are_prepared(
 #[tokio::test]
 async fn a_granted_right_takes_effect_in_an_open_session() {
     const AS_LEARNER: &str = "SELECT set_config('role', 'learner_of_log', true)";
-    let mut service = Service::start().await;
-    let pool = pool(&service.banks[0].url, 2);
-    service.resources[0] = service.pactum.postgres("two", pool.clone()).await.unwrap();
+    let mut shop = Shop::start().await;
+    let pool = pool(&shop.banks[0].url, 2);
+    shop.resources[0] = shop.pactum.postgres("two", pool.clone()).await.unwrap();
     // So all branches get the other one.
     let _taken = pool.acquire().await.unwrap();
     let set_up = "CREATE ROLE learner_of_log; GRANT USAGE ON SCHEMA pactum TO learner_of_log; \
                   GRANT ALL ON ledger TO learner_of_log";
-    service.banks[0].run(set_up).await;
+    shop.banks[0].run(set_up).await;
     let keys = std::cell::Cell::new(0_i64);
     let is_last = async || {
         let key = keys.replace(keys.get() + 1);
-        service.commit(key, false, AS_LEARNER).await.unwrap();
-        service.was_last(key).await
+        shop.commit(key, false, AS_LEARNER).await.unwrap();
+        shop.was_last(key).await
     };
     assert!(!is_last().await);
-    service.banks[0].run("GRANT ALL ON ALL TABLES IN SCHEMA pactum TO learner_of_log").await;
-    until("a last branch", async || is_last().await.then_some(())).await;
+    shop.banks[0].run("GRANT ALL ON ALL TABLES IN SCHEMA pactum TO learner_of_log").await;
+    until("a last branch", is_last).await;
 }
 
 #[tokio::test]
 async fn a_branch_that_does_not_fit_is_prepared() {
-    let service = Service::start().await;
-    service.banks[0].run("CREATE ROLE not_for_logs; GRANT ALL ON ledger TO not_for_logs").await;
+    let shop = Shop::start().await;
+    shop.banks[0].run("CREATE ROLE not_for_logs; GRANT ALL ON ledger TO not_for_logs").await;
     let role = "SELECT set_config('role', 'not_for_logs', true)";
     for (key, declared, first) in
         [(1, false, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"), (2, false, role), (3, true, role)]
     {
-        service.commit(key, declared, first).await.unwrap();
-        assert!(!service.was_last(key).await, "{first}");
+        shop.commit(key, declared, first).await.unwrap();
+        assert!(!shop.was_last(key).await, "{first}");
     }
-    let witnessed = Service::with(Bank::open_with_marker().await, PostgresResource::witnessed).await;
+    let witnessed = Shop::with(Bank::open_with_marker().await, PostgresResource::witnessed).await;
     witnessed.commit(1, false, NOTHING).await.unwrap();
     assert!(!witnessed.was_last(1).await);
 }
@@ -242,56 +216,56 @@ async fn a_branch_that_does_not_fit_is_prepared() {
 /// [H7, D13] A commit would accept these, and that of the foreign server could not be undone.
 #[tokio::test]
 async fn a_foreign_or_temporary_table_is_refused_as_in_a_prepared_branch() {
-    let service = Service::start().await;
+    let shop = Shop::start().await;
     let refused = async |key, declared, first| {
-        let error = service.commit(key, declared, first).await.unwrap_err();
+        let error = shop.commit(key, declared, first).await.unwrap_err();
         assert!(error.to_string().contains("0A000"), "{first}: {error}");
-        service.has_lost(key).await;
+        shop.has_lost(key).await;
     };
     refused(1, false, "CREATE TEMPORARY TABLE scratch ()").await;
-    service.banks[0].lead_far_to(&service.banks[1]).await;
+    shop.banks[0].lead_far_to(&shop.banks[1]).await;
     refused(2, false, "INSERT INTO far VALUES (4)").await;
     refused(3, true, "INSERT INTO far VALUES (4)").await;
-    assert!(!service.banks[1].sees(4).await);
+    assert!(!shop.banks[1].sees(4).await);
 }
 
 #[tokio::test]
 async fn a_cursor_with_hold_does_not_run_in_the_commit() {
-    let service = Service::start().await;
+    let shop = Shop::start().await;
     let failing = "DECLARE held CURSOR WITH HOLD FOR SELECT current_setting('no such setting')";
-    service.commit(1, false, failing).await.unwrap();
-    assert!(service.was_last(1).await);
+    shop.commit(1, false, failing).await.unwrap();
+    assert!(shop.was_last(1).await);
 }
 
 /// Another vote of the transaction may need it.
 #[tokio::test]
 async fn the_only_connection_of_a_pool_does_not_wait_for_a_decision() {
-    let mut service = Service::start().await;
-    service.resources[0] = service.pactum.postgres("alone", pool(&service.banks[0].url, 1)).await.unwrap();
-    service.commit(1, false, NOTHING).await.unwrap();
-    assert!(!service.was_last(1).await);
+    let mut shop = Shop::start().await;
+    shop.resources[0] = shop.pactum.postgres("alone", pool(&shop.banks[0].url, 1)).await.unwrap();
+    shop.commit(1, false, NOTHING).await.unwrap();
+    assert!(!shop.was_last(1).await);
 }
 
 /// [D15]
 #[tokio::test]
 async fn a_deadlock_through_statements_that_wait_for_their_decision_is_found() {
     const INSERT: &str = "INSERT INTO ledger (key) VALUES (1)";
-    let service = Service::start().await;
-    let [a, b] = &service.resources;
+    let shop = Shop::start().await;
+    let [a, b] = &shop.resources;
     let (has_begun, begun) = tokio::sync::oneshot::channel();
     let work = async |tx| {
         let mut second = b.begin(&tx).await?;
         sqlx::raw_sql(INSERT).execute(&mut *second).await?;
         has_begun.send(()).unwrap();
-        eventually("the younger one's vote", || service.holds(WAITING.into())).await;
+        shop.banks[0].until_session(WAITING).await;
         sqlx::raw_sql(INSERT).execute(&mut *a.begin(&tx).await?).await?;
         Ok::<_, BoxError>(())
     };
-    let older = service.pactum.transaction_once(async |tx| work(tx).await.map_err(TransactionError::Failed));
+    let older = shop.pactum.transaction_once(async |tx| work(tx).await.map_err(TransactionError::Failed));
     let younger = async {
         begun.await.unwrap();
-        let work = async |tx| service.write(&tx, 1, true, NOTHING).await.map_err(TransactionError::Failed);
-        service.pactum.transaction_once(work).await
+        let work = async |tx| shop.write(&tx, 1, true, NOTHING).await.map_err(TransactionError::Failed);
+        shop.pactum.transaction_once(work).await
     };
     let (older, younger) = tokio::join!(older, younger);
     older.unwrap();
@@ -303,32 +277,31 @@ async fn a_deadlock_through_statements_that_wait_for_their_decision_is_found() {
 
 #[tokio::test]
 async fn of_two_branches_in_the_logs_database_one_is_prepared() {
-    let service = Service::start().await;
-    let both = service.pactum.transaction(async |tx| {
-        let mut other = service.resources[0].begin_with(&tx, BeginOptions::new().separate()).await?;
+    let shop = Shop::start().await;
+    let both = shop.pactum.transaction(async |tx| {
+        let mut other = shop.resources[0].begin_with(&tx, BeginOptions::new().separate()).await?;
         sqlx::raw_sql("INSERT INTO ledger (key) VALUES (2)").execute(&mut *other).await?;
-        service.write(&tx, 1, false, NOTHING).await
+        shop.write(&tx, 1, false, NOTHING).await
     });
     both.await.unwrap();
-    service.banks[1].run("INSERT INTO ledger (key) VALUES (2)").await;
-    assert_ne!(service.was_last(1).await, service.was_last(2).await);
+    shop.banks[1].run("INSERT INTO ledger (key) VALUES (2)").await;
+    assert_ne!(shop.was_last(1).await, shop.was_last(2).await);
 }
 
 /// It has the same schema, and the row of the coordinator's incarnation.
 #[tokio::test]
 async fn a_copy_of_the_logs_database_gets_no_decision() {
-    let service = Service::start().await;
-    let [log, copy] = &service.banks;
+    let shop = Shop::start().await;
+    let [log, copy] = &shop.banks;
     Pactum::embedded(&copy.url).await.unwrap().shutdown().await;
-    let id: uuid::Uuid =
-        sqlx::query_scalar("SELECT id FROM pactum.incarnations").fetch_one(&log.outside).await.unwrap();
+    let id: uuid::Uuid = log.outside.value("SELECT id FROM pactum.incarnations").await;
     copy.run(&format!("INSERT INTO pactum.incarnations (id, address) VALUES ('{id}', '')")).await;
-    let only_there = service.pactum.transaction(async |tx| {
-        let mut branch = service.resources[1].begin(&tx).await?;
+    let only_there = shop.pactum.transaction(async |tx| {
+        let mut branch = shop.resources[1].begin(&tx).await?;
         Ok(sqlx::raw_sql("INSERT INTO ledger (key) VALUES (1)").execute(&mut *branch).await.map(drop)?)
     });
     only_there.await.unwrap();
-    assert!(copy.sees(1).await && service.holds("FROM pactum.decisions".into()).await);
+    assert!(copy.sees(1).await && shop.holds("FROM pactum.decisions").await);
 }
 
 /// Each happens after the branch's vote, while the other branch waits for a lock.
@@ -342,65 +315,65 @@ async fn an_abort_the_fence_the_floor_or_a_lost_session_keeps_work_and_decision_
         "SELECT pg_terminate_backend(PID, 60000)",
     ];
     for (harm, declared) in harms.into_iter().flat_map(|harm| [(harm, false), (harm, true)]) {
-        let service = Service::start().await;
-        let mut blocker = service.banks[1].outside.begin().await.unwrap();
-        sqlx::raw_sql("LOCK ledger").execute(&mut *blocker).await.unwrap();
+        let shop = Shop::start().await;
+        let mut blocker = shop.banks[1].outside.begin().await.unwrap();
+        blocker.run("LOCK ledger").await;
         let (told, id) = tokio::sync::oneshot::channel();
-        let committing = service.pactum.transaction_once(async |tx| {
+        let committing = shop.pactum.transaction_once(async |tx| {
             told.send(tx.id()).unwrap();
-            service.write(&tx, 1, declared, NOTHING).await.map_err(TransactionError::Failed)
+            shop.write(&tx, 1, declared, NOTHING).await.map_err(TransactionError::Failed)
         });
         let harming = async {
             let id = id.await.unwrap();
             // A vote has several statements, so the session is not idle all the time.
-            pid_in(&service.banks[1], BLOCKED).await;
-            let pid = pid_in(&service.banks[0], WAITING).await.to_string();
+            shop.banks[1].until_session(BLOCKED).await;
+            let pid = shop.banks[0].until_session(WAITING).await.to_string();
             let harm = harm.replace("GID", &format!("'{}'", id.gid.as_uuid())).replace("PID", &pid);
-            service.banks[0].run(&harm.replace("OWNER", &format!("'{}'", id.incarnation.as_uuid()))).await;
+            shop.banks[0].run(&harm.replace("OWNER", &format!("'{}'", id.incarnation.as_uuid()))).await;
             blocker.rollback().await.unwrap();
         };
         let (ended, ()) = tokio::join!(committing, harming);
         assert!(matches!(ended, Err(TransactionError::Aborted { .. })), "{harm}: {ended:?}");
-        service.has_lost(1).await;
+        shop.has_lost(1).await;
     }
 }
 
 /// The commit is visible then, but a failover could lose it.
 #[tokio::test]
 async fn a_commit_whose_wait_for_the_standby_was_cancelled_is_not_told_before_it_is_replicated() {
-    let server = PostgresServer::start().unwrap();
-    let service = Service::with(Bank::open_on(&server).await, |resource| resource).await;
+    let server = postgres::own(&[]);
+    let shop = Shop::with(Bank::open_on(&server).await, |resource| resource).await;
     let waits =
         |query| format!("FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '{query}'");
     let cancel = async |query| {
         let cancelled =
             format!("FROM (SELECT pg_cancel_backend(pid) AS done {} OFFSET 0) it WHERE done", waits(query));
-        eventually("a wait for the standby", || service.holds(cancelled.clone())).await;
+        until("a wait for the standby", async || shop.holds(&cancelled).await).await;
     };
     server.set("synchronous_standby_names", "missing").unwrap();
     // The setting takes effect a moment after the server has read it.
     let writes = async {
         loop {
-            service.banks[0].run("SELECT pg_logical_emit_message(true, 'first', '')").await;
+            shop.banks[0].run("SELECT pg_logical_emit_message(true, 'first', '')").await;
         }
     };
     tokio::select! { () = writes => {}, () = cancel("%''first''%") => {} }
     let cancelling = async {
         cancel("%EXECUTE pactum_decide%").await;
-        eventually("the local commit", || service.banks[0].sees(1)).await;
+        until("the local commit", async || shop.banks[0].sees(1).await).await;
         // The log's own write, which must reach the standby first.
         let barrier = waits("%pg_logical_emit_message%") + " AND query NOT LIKE '%''first''%'";
-        eventually("the barrier", || service.holds(barrier.clone())).await;
-        assert!(!service.banks[1].sees(1).await);
+        until("the barrier", async || shop.holds(&barrier).await).await;
+        assert!(!shop.banks[1].sees(1).await);
         server.set("synchronous_standby_names", "").unwrap();
     };
-    let mut committing = Box::pin(service.commit(1, false, NOTHING));
+    let mut committing = Box::pin(shop.commit(1, false, NOTHING));
     tokio::select! {
         ended = &mut committing => panic!("without the standby it has ended: {ended:?}"),
         () = cancelling => {}
     }
     committing.await.unwrap();
-    assert!(service.was_last(1).await);
+    assert!(shop.was_last(1).await);
 }
 
 /// All versions end an incarnation and raise the floor in this way.
@@ -410,31 +383,29 @@ async fn a_record_waits_for_the_fence_and_the_floor_and_locks_no_row() {
         ("incarnations", "ended_at = now()"),
         ("log_state", "floor = 'ffffffff-ffff-7fff-bfff-ffffffffffff'"),
     ] {
-        let service = Service::start().await;
-        service.commit(1, false, NOTHING).await.unwrap();
-        assert!(service.was_last(1).await);
-        assert!(!service.holds(format!("FROM pactum.{table} t JOIN ledger l ON t.xmax = l.xmin")).await);
-        let mut other = service.banks[0].outside.begin().await.unwrap();
+        let shop = Shop::start().await;
+        shop.commit(1, false, NOTHING).await.unwrap();
+        assert!(shop.was_last(1).await);
+        assert!(!shop.holds(&format!("FROM pactum.{table} t JOIN ledger l ON t.xmax = l.xmin")).await);
+        let mut other = shop.banks[0].outside.begin().await.unwrap();
         let sql = format!("LOCK pactum.{table} IN EXCLUSIVE MODE; UPDATE pactum.{table} SET {change}");
-        sqlx::raw_sql(sqlx::AssertSqlSafe(sql)).execute(&mut *other).await.unwrap();
-        let work = async |tx| service.write(&tx, 2, false, NOTHING).await.map_err(TransactionError::Failed);
+        other.run(&sql).await;
+        let work = async |tx| shop.write(&tx, 2, false, NOTHING).await.map_err(TransactionError::Failed);
         let ending = async {
-            let waits = "FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock' AND query ~ 'pactum_decide'";
-            eventually("the record's wait", || service.holds(waits.into())).await;
+            shop.banks[0].until_session("wait_event_type = 'Lock' AND query ~ 'pactum_decide'").await;
             other.commit().await.unwrap();
         };
-        let (ended, ()) = tokio::join!(service.pactum.transaction_once(work), ending);
+        let (ended, ()) = tokio::join!(shop.pactum.transaction_once(work), ending);
         assert!(matches!(ended, Err(TransactionError::Aborted { .. })), "{table}: {ended:?}");
-        service.has_lost(2).await;
+        shop.has_lost(2).await;
     }
 }
 
 #[tokio::test]
 async fn a_new_deferred_constraint_is_checked_at_the_vote() {
-    let service = Service::start().await;
-    service.commit(1, false, NOTHING).await.unwrap();
-    service.banks[0].run("CREATE TABLE later (id int UNIQUE DEFERRABLE INITIALLY DEFERRED)").await;
-    let error = service.commit(2, false, "INSERT INTO later VALUES (1), (1)").await.unwrap_err();
-    assert!(error.to_string().contains("later_id_key"), "{error}");
-    service.has_lost(2).await;
+    let shop = Shop::start().await;
+    shop.commit(1, false, NOTHING).await.unwrap();
+    shop.banks[0].run("CREATE TABLE later (id int UNIQUE DEFERRABLE INITIALLY DEFERRED)").await;
+    assert_fails(shop.commit(2, false, "INSERT INTO later VALUES (1), (1)").await, "later_id_key");
+    shop.has_lost(2).await;
 }

@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use pactum::resource::{
-    BeginOptions, BranchContext, BranchError, Evidence, Operation, PostgresResource, Resource as _,
-};
-use pactum::{AbortReason, Lease, LeaseError, Statement, testing};
+use pactum::resource::{BeginOptions, BranchContext, BranchError, Evidence, Resource as _};
+use pactum::{AbortReason, Lease, LeaseError, Statement};
+use pactum_test_kit::{Cut, Proxy};
 
-use crate::postgres_resource::bank::{Bank, PATIENCE, pool, server, until, write, yes};
-use crate::proxy::Proxy;
+use crate::postgres_resource::bank::{Bank, PATIENCE, insert, pool, server, until, write, yes};
 
 const NAME: &str = "pay interest";
 
@@ -38,8 +36,7 @@ async fn vote(
     lease: &Lease,
     options: BeginOptions,
 ) -> (BranchContext, Result<Evidence, AbortReason>) {
-    let branch = bank.branch();
-    let mut work = testing::begin(&bank.resource, &branch, options).await.unwrap();
+    let (branch, mut work) = bank.work_with(options).await;
     let checked = work.check(lease).await;
     if checked.is_ok() {
         write(&mut work, lease.token()).await;
@@ -54,17 +51,9 @@ async fn vote(
     }
 }
 
-/// The same with statements that are sent with the vote.
-async fn vote_by_statements(
-    bank: &Bank,
-    lease: &Lease,
-) -> (PostgresResource, BranchContext, Result<Evidence, AbortReason>) {
-    let work = Statement::new("INSERT INTO ledger (key) VALUES ($1)").bind(lease.token());
-    let statements = vec![Statement::check(lease), work];
-    let resource = bank.restarted().statements("run", move |_| Ok(statements.clone()));
-    let (branch, run) = (bank.branch(), Operation { name: "run".into(), payload: [].into() });
-    let voted = resource.prepare(&branch, Some(&run)).await.map(|vote| yes(Ok(vote)));
-    (resource, branch, voted)
+/// The same work as statements that are sent with the vote.
+fn checked_work(lease: &Lease) -> Vec<Statement> {
+    vec![Statement::check(lease), insert(lease.token())]
 }
 
 #[tokio::test]
@@ -89,7 +78,7 @@ async fn a_holder_that_was_replaced_can_do_nothing_any_more() {
     assert_eq!(first.renew().await, Err(LeaseError::Lost));
     let (_, voted) = vote(&bank, &first, BeginOptions::new()).await;
     assert!(voted.unwrap_err().message.contains("lease is lost"));
-    let (_, _, voted) = vote_by_statements(&bank, &first).await;
+    let (_, _, voted) = bank.vote(checked_work(&first)).await;
     assert!(voted.unwrap_err().message.contains("lease is lost"));
     assert_eq!(bank.prepared_count().await, 0);
 
@@ -107,7 +96,7 @@ async fn nobody_takes_over_between_a_checked_vote_and_the_decision() {
     for by_statements in [false, true] {
         let lease = acquire(&bank).await.unwrap();
         let (resource, branch, voted) = if by_statements {
-            vote_by_statements(&bank, &lease).await
+            bank.vote(checked_work(&lease)).await
         } else {
             let (branch, voted) = vote(&bank, &lease, BeginOptions::new()).await;
             (bank.restarted(), branch, voted)
@@ -143,7 +132,7 @@ async fn a_branch_with_an_old_snapshot_is_refused_only_after_a_takeover() {
     let lease = acquire(&bank).await.unwrap();
     for taken_over in [false, true] {
         let options = BeginOptions::new().repeatable_read();
-        let mut work = testing::begin(&bank.resource, &bank.branch(), options).await.unwrap();
+        let (_, mut work) = bank.work_with(options).await;
         sqlx::query("SELECT FROM ledger").execute(&mut *work).await.unwrap();
         lease.renew().await.unwrap();
         if taken_over {
@@ -221,16 +210,16 @@ async fn leases_need_their_own_table_and_nothing_else() {
 #[tokio::test]
 async fn a_lost_answer_says_neither_yes_nor_no() {
     let bank = open().await;
-    let proxy = Proxy::start(server().port()).await;
-    let unsure = pool(&proxy.url(&bank.url, server().port()), 1);
-    proxy.lose_answer_to("pactum_participant.lease");
+    let proxy = Proxy::for_postgres(server().port()).await;
+    let unsure = pool(&proxy.url(&bank.url), 1);
+    proxy.arm(Cut::Answer, "pactum_participant.lease");
     let acquired = Lease::acquire(&unsure, NAME, PATIENCE).await;
     assert!(matches!(acquired, Err(LeaseError::Unknown(_))), "{acquired:?}");
     assert!(acquire(&bank).await.is_none(), "it was taken nevertheless");
     expire(&bank).await;
 
     let lease = Lease::acquire(&unsure, NAME, PATIENCE).await.unwrap().unwrap();
-    proxy.lose_answer_to("pactum_participant.lease");
+    proxy.arm(Cut::Answer, "pactum_participant.lease");
     assert!(matches!(lease.renew().await, Err(LeaseError::Unknown(_))));
     lease.renew().await.unwrap();
 }
@@ -243,11 +232,8 @@ async fn a_lease_is_renewed_while_its_job_runs() {
         for _ in 0..2 {
             // Only a renewal can undo this.
             expire(&bank).await;
-            let renewed = "SELECT 1 FROM pactum_participant.lease WHERE until > '-infinity'";
-            until("the lease is renewed", async || {
-                sqlx::query_scalar::<_, i32>(renewed).fetch_optional(&bank.outside).await.unwrap()
-            })
-            .await;
+            let renewed = "pactum_participant.lease WHERE until > '-infinity'";
+            until("the lease is renewed", async || bank.count(renewed).await > 0).await;
         }
         "done"
     };
@@ -273,8 +259,8 @@ async fn a_job_is_stopped_when_its_lease_is_lost() {
 #[tokio::test]
 async fn a_job_is_stopped_when_its_lease_cannot_be_renewed() {
     let bank = open().await;
-    let proxy = Proxy::start(server().port()).await;
-    let silent = pool(&proxy.url(&bank.url, server().port()), 1);
+    let proxy = Proxy::for_postgres(server().port()).await;
+    let silent = pool(&proxy.url(&bank.url), 1);
     let lease = Lease::acquire(&silent, NAME, Duration::from_secs(1)).await.unwrap().unwrap();
     proxy.fall_silent();
     let stopped = lease.hold(std::future::pending::<()>()).await;

@@ -2,29 +2,13 @@
 
 use std::time::Duration;
 
-use pactum::resource::{
-    BeginOptions, BranchContext, BranchError, Operation, PostgresBranch, Prepared, Resource as _, Statement,
-};
-use pactum::{AbortKind, AbortReason, testing};
-use pactum_postgres_server::PostgresServer;
-use sqlx::Connection as _;
+use pactum::AbortKind;
+use pactum::resource::{BeginOptions, BranchContext, Resource as _, Statement};
+use pactum_test_kit::{Sql as _, postgres};
 
-use crate::postgres_resource::bank::{Bank, write, yes};
+use crate::postgres_resource::bank::{Bank, refused, write, yes};
 
 const NAME: &str = "accounts";
-
-async fn begin(bank: &Bank, options: BeginOptions) -> (BranchContext, PostgresBranch) {
-    let branch = bank.branch();
-    let work = testing::begin(&bank.resource, &branch, options).await.unwrap();
-    (branch, work)
-}
-
-fn refused(taken: Result<(), BranchError>) -> AbortReason {
-    match taken {
-        Err(BranchError::Ended(reason)) => reason,
-        other => panic!("a refusal was expected, not {other:?}"),
-    }
-}
 
 /// Whether nobody holds the lock. Asks with the key that the documentation names for other programs.
 async fn is_free(bank: &Bank, name: &str) -> bool {
@@ -37,11 +21,10 @@ async fn is_free(bank: &Bank, name: &str) -> bool {
 
 #[tokio::test]
 async fn a_lock_is_held_until_the_decision_even_if_process_and_server_crash() {
-    let server = PostgresServer::start().unwrap();
-    let bank = Bank::open_on(&server).await;
+    let (server, bank) = Bank::on_own_server(&[]).await;
     let mut voted = Vec::new();
     for (name, shared) in [("alone", false), ("together", true)] {
-        let (branch, mut work) = begin(&bank, BeginOptions::new()).await;
+        let (branch, mut work) = bank.work().await;
         if shared { work.lock_shared(name).await } else { work.lock(name).await }.unwrap();
         // Nothing is written, but the branch must not vote read-only.
         work.enlist().await.unwrap();
@@ -63,7 +46,7 @@ async fn a_reader_of_two_databases_does_not_see_half_of_a_transfer() {
     let (a, b) = (Bank::open().await, Bank::open().await);
     let mut transfer = Vec::new();
     for bank in [&a, &b] {
-        let (branch, mut work) = begin(bank, BeginOptions::new()).await;
+        let (branch, mut work) = bank.work().await;
         work.lock(NAME).await.unwrap();
         write(&mut work, 1).await;
         work.enlist().await.unwrap();
@@ -76,10 +59,9 @@ async fn a_reader_of_two_databases_does_not_see_half_of_a_transfer() {
     let reading = async {
         let mut seen = Vec::new();
         for bank in [&a, &b] {
-            let (_, mut work) = begin(bank, BeginOptions::new().read_only()).await;
+            let (_, mut work) = bank.work_with(BeginOptions::new().read_only()).await;
             work.lock_shared(NAME).await.unwrap();
-            let rows: i64 =
-                sqlx::query_scalar("SELECT count(*) FROM ledger").fetch_one(&mut *work).await.unwrap();
+            let rows: i64 = work.value("SELECT count(*) FROM ledger").await;
             seen.push(rows);
         }
         seen
@@ -95,15 +77,13 @@ async fn a_reader_of_two_databases_does_not_see_half_of_a_transfer() {
 #[tokio::test]
 async fn a_read_only_branch_shares_a_lock_until_its_commit() {
     let bank = Bank::open().await;
-    let (branch, mut work) = begin(&bank, BeginOptions::new().read_only()).await;
+    let (branch, mut work) = bank.work_with(BeginOptions::new().read_only()).await;
     work.lock_shared(NAME).await.unwrap();
-    let (_, mut other) = begin(&bank, BeginOptions::new()).await;
+    let (_, mut other) = bank.work().await;
     other.lock_shared(NAME).await.unwrap();
     other.leave().await;
     work.enlist().await.unwrap();
-    let Ok(Prepared::Yes(evidence)) = bank.resource.prepare(&branch, None).await else {
-        panic!("it is not prepared")
-    };
+    let evidence = yes(bank.resource.prepare(&branch, None).await);
     assert!(!is_free(&bank, NAME).await);
     bank.resource.commit(&branch, &evidence, None).await.unwrap();
     assert!(is_free(&bank, NAME).await);
@@ -121,7 +101,7 @@ async fn a_branch_for_which_the_lock_would_mean_too_little_is_refused() {
         (options().repeatable_read(), true, "READ COMMITTED"),
         (options().serializable().read_only(), true, "READ COMMITTED"),
     ] {
-        let (branch, mut work) = begin(&bank, options).await;
+        let (branch, mut work) = bank.work_with(options).await;
         let taken = if shared { work.lock_shared(NAME).await } else { work.lock(NAME).await };
         let reason = refused(taken);
         assert!(reason.kind == AbortKind::VotedNo && reason.message.contains(says), "{options:?}: {reason}");
@@ -142,7 +122,7 @@ async fn a_name_has_1_to_200_bytes() {
         ("x".repeat(201), false),
         (String::from("a\0b"), false),
     ] {
-        let (branch, mut work) = begin(&bank, BeginOptions::new()).await;
+        let (branch, mut work) = bank.work().await;
         assert_eq!(work.lock(&name).await.is_ok(), is_good, "{name:?}");
         assert!(!is_good || !is_free(&bank, &name).await, "{name:?}");
         // A later lock that is taken does not make up for it.
@@ -156,10 +136,10 @@ async fn a_name_has_1_to_200_bytes() {
 #[tokio::test]
 async fn a_lock_that_is_not_free_in_time_makes_the_branch_vote_no() {
     let bank = Bank::open().await;
-    let (_, mut holder) = begin(&bank, BeginOptions::new()).await;
+    let (_, mut holder) = bank.work().await;
     holder.lock(NAME).await.unwrap();
     let short = BeginOptions::new().lock_timeout(Duration::from_millis(1));
-    let (_, mut work) = begin(&bank, short).await;
+    let (_, mut work) = bank.work_with(short).await;
     let reason = refused(work.lock(NAME).await);
     assert_eq!(reason.kind, AbortKind::LockTimeout, "{reason}");
     assert_eq!(refused(work.enlist().await), reason);
@@ -168,9 +148,9 @@ async fn a_lock_that_is_not_free_in_time_makes_the_branch_vote_no() {
 #[tokio::test]
 async fn a_branch_that_stopped_waiting_for_a_lock_votes_no() {
     let bank = Bank::open().await;
-    let (_, mut holder) = begin(&bank, BeginOptions::new()).await;
+    let (_, mut holder) = bank.work().await;
     holder.lock(NAME).await.unwrap();
-    let (_, mut work) = begin(&bank, BeginOptions::new()).await;
+    let (_, mut work) = bank.work().await;
     tokio::select! {
         taken = work.lock(NAME) => panic!("{taken:?}"),
         _ = bank.stuck_backend() => {}
@@ -187,35 +167,31 @@ async fn statements_take_locks_too() {
     let bank = Bank::open().await;
     let vote = async |first: Statement| {
         let add = Statement::new("INSERT INTO ledger (key) SELECT count(*) FROM ledger");
-        let statements = vec![first, add];
-        let resource = bank.restarted().statements("run", move |_| Ok(statements.clone()));
-        let branch = bank.branch();
-        let run = Operation { name: "run".into(), payload: [].into() };
-        (resource.prepare(&branch, Some(&run)).await, resource, branch)
+        bank.vote(vec![first, add]).await
     };
     // The statement after the lock sees what the last holder has written.
-    let (_, mut holder) = begin(&bank, BeginOptions::new()).await;
+    let (_, mut holder) = bank.work().await;
     holder.lock(NAME).await.unwrap();
-    let mut outside = sqlx::PgConnection::connect(&bank.url).await.unwrap();
+    let mut outside = postgres::connect(&bank.url).await;
     let releasing = async {
         bank.stuck_backend().await;
         write(&mut outside, 0).await;
         holder.leave().await;
     };
-    let ((voted, resource, branch), ()) = tokio::join!(vote(Statement::lock(NAME)), releasing);
-    let evidence = yes(voted);
+    let ((resource, branch, voted), ()) = tokio::join!(vote(Statement::lock(NAME)), releasing);
+    let evidence = voted.unwrap();
     assert!(!is_free(&bank, NAME).await);
     resource.commit(&branch, &evidence, Some(&evidence)).await.unwrap();
     assert!(is_free(&bank, NAME).await && bank.sees(1).await);
 
-    let (voted, ..) = vote(Statement::lock_shared("")).await;
+    let (.., voted) = vote(Statement::lock_shared("")).await;
     assert!(voted.unwrap_err().message.contains("1 to 200 bytes"));
     bank.run(
         "DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET default_transaction_isolation = ''serializable''', \
          current_database()); END $$",
     )
     .await;
-    let (voted, ..) = vote(Statement::lock(NAME)).await;
+    let (.., voted) = vote(Statement::lock(NAME)).await;
     assert!(voted.unwrap_err().message.contains("READ COMMITTED"));
     assert_eq!(bank.prepared_count().await, 0);
 }

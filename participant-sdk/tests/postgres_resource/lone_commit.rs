@@ -6,6 +6,7 @@ use pactum::resource::BeginOptions;
 use pactum::{
     BoxError, Certainty, Context, Pactum, PostgresResource, Statement, TransactionError, WithTransaction as _,
 };
+use pactum_test_kit::Sql as _;
 use sqlx::{Executor as _, PgPool};
 
 use crate::postgres_resource::bank::{Bank, pool};
@@ -55,8 +56,7 @@ impl Shop {
 
     /// Since the last call.
     async fn debits(&self) -> i64 {
-        let debits =
-            sqlx::query_scalar("SELECT amount FROM ledger").fetch_one(&self.bank.outside).await.unwrap();
+        let debits = self.bank.outside.value("SELECT amount FROM ledger").await;
         self.bank.run("UPDATE ledger SET amount = 0").await;
         debits
     }

@@ -2,24 +2,17 @@
 
 use std::time::Duration;
 
-use pactum::resource::{BeginOptions, BranchError, PostgresResource, Resource};
+use pactum::resource::{BeginOptions, BranchError, Resource};
 use pactum::testing;
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::outcome::BranchOutcome;
+use pactum_test_kit::Cut;
 use pactum_timers::NEVER;
 use pactum_timers::sdk::{ABANDONED_GRACE, ACQUIRE_TIME_MAX};
 use sqlx::Connection as _;
 use tokio::time::timeout;
 
-use crate::postgres_resource::bank::{Bank, PATIENCE, resource, server, until, write, yes};
-use crate::proxy::Proxy;
-
-async fn behind_proxy(bank: &Bank) -> (Proxy, PostgresResource) {
-    let port = server().port();
-    let proxy = Proxy::start(port).await;
-    let resource = resource(&proxy.url(&bank.url, port));
-    (proxy, resource)
-}
+use crate::postgres_resource::bank::{ABORTED, Bank, COMMITTED, PATIENCE, until, write, yes};
 
 /// [D1] The server process dies.
 #[tokio::test]
@@ -28,10 +21,7 @@ async fn a_backend_killed_during_prepare_votes_no_and_leaves_nothing() {
     bank.install_turnstile().await;
     let blocker = bank.block_turnstile().await;
     let branch = bank.worked(1).await;
-    let killing = async {
-        let pid = bank.stuck_backend().await;
-        sqlx::query("SELECT pg_terminate_backend($1)").bind(pid).execute(&bank.outside).await.unwrap();
-    };
+    let killing = bank.kill_stuck_backend();
     let (vote, ()) = tokio::join!(bank.resource.prepare(&branch, None), killing);
     assert!(vote.is_err(), "{vote:?}");
     blocker.close().await.unwrap();
@@ -39,8 +29,7 @@ async fn a_backend_killed_during_prepare_votes_no_and_leaves_nothing() {
     assert!(!bank.sees(1).await);
     // The lost connection is not used again.
     let (branch, evidence) = bank.prepared(2).await;
-    let outcome = bank.resource.commit(&branch, &evidence, Some(&evidence)).await;
-    assert_eq!(outcome, Ok(BranchOutcome::Committed));
+    assert_eq!(bank.resource.commit(&branch, &evidence, Some(&evidence)).await, COMMITTED);
 }
 
 /// [D1] The connection is cut during PREPARE, but the server process lives on. It would finish the PREPARE
@@ -49,31 +38,19 @@ async fn a_backend_killed_during_prepare_votes_no_and_leaves_nothing() {
 async fn a_backend_that_outlives_its_connection_cannot_prepare_after_the_no() {
     let bank = Bank::open().await;
     bank.install_turnstile().await;
-    let (proxy, resource) = behind_proxy(&bank).await;
+    let (proxy, resource) = bank.behind_proxy().await;
     let blocker = bank.block_turnstile().await;
-    let branch = bank.branch();
-    let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
-    write(&mut work, 1).await;
-    work.enlist().await.unwrap();
+    let branch = bank.worked_on(&resource, 1).await;
     let cutting = async {
         bank.stuck_backend().await;
-        proxy.cut();
+        proxy.cut_all();
     };
     let (vote, ()) = tokio::join!(resource.prepare(&branch, None), cutting);
     assert!(vote.is_err(), "{vote:?}");
     // The vote waited until the server process had ended, so the lock can be released now.
     blocker.close().await.unwrap();
-    until("the backend lets its locks go", async || {
-        let lingering: i64 = sqlx::query_scalar(
-            "SELECT count(*) FROM pg_locks \
-              WHERE relation = 'ledger'::regclass AND mode = 'RowExclusiveLock'",
-        )
-        .fetch_one(&bank.outside)
-        .await
-        .unwrap();
-        (lingering == 0).then_some(())
-    })
-    .await;
+    let locks = "pg_locks WHERE relation = 'ledger'::regclass AND mode = 'RowExclusiveLock'";
+    until("the backend lets its locks go", async || bank.count(locks).await == 0).await;
     assert_eq!(bank.prepared_count().await, 0);
     assert!(!bank.sees(1).await);
 }
@@ -82,14 +59,11 @@ async fn a_backend_that_outlives_its_connection_cannot_prepare_after_the_no() {
 #[tokio::test]
 async fn a_prepare_whose_answer_was_lost_votes_no_and_is_rolled_back() {
     let bank = Bank::open().await;
-    let (proxy, resource) = behind_proxy(&bank).await;
-    let branch = bank.branch();
-    let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
-    write(&mut work, 1).await;
-    work.enlist().await.unwrap();
-    proxy.lose_answer_to("PREPARE TRANSACTION");
+    let (proxy, resource) = bank.behind_proxy().await;
+    let branch = bank.worked_on(&resource, 1).await;
+    proxy.arm(Cut::Answer, "PREPARE TRANSACTION");
     let vote = resource.prepare(&branch, None).await;
-    assert!(proxy.has_lost_an_answer());
+    assert!(proxy.faults() > 0);
     assert!(vote.is_err(), "{vote:?}");
     assert_eq!(bank.prepared_count().await, 0);
 }
@@ -100,11 +74,8 @@ async fn an_end_whose_answer_never_comes_is_found_out_and_not_waited_for() {
     let ends = async |one_phase: bool, arrives: bool| {
         let bank = Bank::open_with_marker().await;
         bank.install_turnstile().await;
-        let (proxy, resource) = behind_proxy(&bank).await;
-        let branch = bank.branch();
-        let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
-        write(&mut work, 1).await;
-        work.enlist().await.unwrap();
+        let (proxy, resource) = bank.behind_proxy().await;
+        let branch = bank.worked_on(&resource, 1).await;
         let blocker = bank.block_turnstile().await;
         let forgetting = async {
             if arrives {
@@ -135,7 +106,7 @@ async fn an_end_whose_answer_never_comes_is_found_out_and_not_waited_for() {
 async fn work_on_a_dead_connection_is_not_handed_over_for_ever() {
     ABANDONED_GRACE.set(Duration::from_millis(100));
     let bank = Bank::open().await;
-    let (proxy, resource) = behind_proxy(&bank).await;
+    let (proxy, resource) = bank.behind_proxy().await;
     let work = until("a branch begins in its short time", async || {
         let branch = testing::branch_context(&bank.cluster, Duration::from_secs(2));
         testing::begin(&resource, &branch, BeginOptions::new()).await.ok()
@@ -150,24 +121,23 @@ async fn work_on_a_dead_connection_is_not_handed_over_for_ever() {
 #[tokio::test]
 async fn a_commit_or_abort_whose_answer_was_lost_is_told_by_evidence() {
     let bank = Bank::open().await;
-    let (proxy, resource) = behind_proxy(&bank).await;
+    let (proxy, resource) = bank.behind_proxy().await;
     for (key, remembered) in [(1, true), (2, false)] {
         let (branch, evidence) = bank.prepared(key).await;
-        proxy.lose_answer_to("COMMIT PREPARED");
+        proxy.arm(Cut::Answer, "COMMIT PREPARED");
         let prepared = remembered.then_some(&evidence);
         let mut outcome = resource.commit(&branch, &evidence, prepared).await;
-        assert!(proxy.has_lost_an_answer());
+        assert!(proxy.faults() > 0);
         if outcome.is_err() {
             // Without memory the first attempt already uses evidence, and the hook is called again.
             outcome = resource.commit(&branch, &evidence, prepared).await;
         }
-        assert_eq!(outcome, Ok(BranchOutcome::Committed));
+        assert_eq!(outcome, COMMITTED);
         assert!(bank.sees(key).await);
     }
     let (branch, evidence) = bank.prepared(3).await;
-    proxy.lose_answer_to("ROLLBACK PREPARED");
-    let outcome = resource.abort(&branch, Some(&evidence)).await;
-    assert_eq!(outcome, Ok(BranchOutcome::Aborted));
+    proxy.arm(Cut::Answer, "ROLLBACK PREPARED");
+    assert_eq!(resource.abort(&branch, Some(&evidence)).await, ABORTED);
     assert_eq!(bank.prepared_count().await, 0);
 }
 
@@ -175,14 +145,11 @@ async fn a_commit_or_abort_whose_answer_was_lost_is_told_by_evidence() {
 #[tokio::test]
 async fn a_one_phase_commit_whose_answer_was_lost_is_told_by_its_register() {
     let bank = Bank::open_with_marker().await;
-    let (proxy, resource) = behind_proxy(&bank).await;
-    let branch = bank.branch();
-    let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
-    write(&mut work, 1).await;
-    work.enlist().await.unwrap();
-    proxy.lose_answer_to("INSERT INTO pactum_participant");
+    let (proxy, resource) = bank.behind_proxy().await;
+    let branch = bank.worked_on(&resource, 1).await;
+    proxy.arm(Cut::Answer, "INSERT INTO pactum_participant");
     let answer = resource.commit_one_phase(&branch, None).await;
-    assert!(proxy.has_lost_an_answer());
+    assert!(proxy.faults() > 0);
     assert_eq!(answer, RegisterAnswer::Committed);
     assert!(bank.sees(1).await);
 }
@@ -193,21 +160,18 @@ async fn a_one_phase_commit_whose_answer_was_lost_is_told_by_its_register() {
 async fn a_one_phase_commit_still_on_its_way_is_unknown_until_it_has_ended() {
     let bank = Bank::open_with_marker().await;
     bank.install_turnstile().await;
-    let (proxy, resource) = behind_proxy(&bank).await;
+    let (proxy, resource) = bank.behind_proxy().await;
     let blocker = bank.block_turnstile().await;
-    let branch = bank.branch();
-    let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
-    write(&mut work, 1).await;
-    work.enlist().await.unwrap();
+    let branch = bank.worked_on(&resource, 1).await;
     let cutting = async {
         bank.stuck_backend().await;
-        proxy.cut();
+        proxy.cut_all();
     };
     let (answer, ()) = tokio::join!(resource.commit_one_phase(&branch, None), cutting);
     assert_eq!(answer, RegisterAnswer::Unknown);
     assert_eq!(bank.restarted().settle(&branch).await, RegisterAnswer::Unknown);
     blocker.close().await.unwrap();
-    until("the backend commits", async || bank.sees(1).await.then_some(())).await;
+    until("the backend commits", async || bank.sees(1).await).await;
     assert_eq!(bank.restarted().settle(&branch).await, RegisterAnswer::Committed);
 }
 
@@ -218,10 +182,7 @@ async fn a_backend_killed_during_one_phase_commit_is_aborted_for_good() {
     bank.install_turnstile().await;
     let blocker = bank.block_turnstile().await;
     let branch = bank.worked(1).await;
-    let killing = async {
-        let pid = bank.stuck_backend().await;
-        sqlx::query("SELECT pg_terminate_backend($1)").bind(pid).execute(&bank.outside).await.unwrap();
-    };
+    let killing = bank.kill_stuck_backend();
     let (answer, ()) = tokio::join!(bank.resource.commit_one_phase(&branch, None), killing);
     assert!(matches!(answer, RegisterAnswer::Aborted(_)), "{answer:?}");
     blocker.close().await.unwrap();
@@ -233,8 +194,7 @@ async fn a_backend_killed_during_one_phase_commit_is_aborted_for_good() {
 /// [D9] [C2]
 #[tokio::test]
 async fn a_prepared_branch_survives_the_death_of_its_server() {
-    let server = pactum_postgres_server::PostgresServer::start().unwrap();
-    let bank = Bank::open_on(&server).await;
+    let (server, bank) = Bank::on_own_server(&[]).await;
     let (committed, evidence) = bank.prepared(1).await;
     let (aborted, _) = bank.prepared(2).await;
     let open = bank.worked(3).await;
@@ -250,11 +210,9 @@ async fn a_prepared_branch_survives_the_death_of_its_server() {
     let found = found.iter().find(|found| found.name == committed.name).unwrap();
     assert!(found.evidence.same_execution(&evidence));
     // After a mere restart the evidence is still valid.
-    let outcome = restarted.commit(&committed, &evidence, None).await;
-    assert_eq!(outcome, Ok(BranchOutcome::Committed));
-    let outcome = restarted.commit(&committed, &evidence, None).await;
-    assert_eq!(outcome, Ok(BranchOutcome::Committed));
-    assert_eq!(restarted.abort(&aborted, None).await, Ok(BranchOutcome::Aborted));
+    assert_eq!(restarted.commit(&committed, &evidence, None).await, COMMITTED);
+    assert_eq!(restarted.commit(&committed, &evidence, None).await, COMMITTED);
+    assert_eq!(restarted.abort(&aborted, None).await, ABORTED);
     assert!(restarted.prepare(&open, None).await.is_err());
     // The first resource recovers as well, since it tests its connections before use.
     let vote = until("the old resource serves again", async || {

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use pactum::resource::{BeginOptions, PostgresResource, Resource};
 use pactum::{AbortKind, testing};
-use pactum_core::coordinator::{Operation, RegisterAnswer};
+use pactum_core::coordinator::RegisterAnswer;
+use pactum_test_kit::{Sql as _, scale};
 use pactum_timers::NEVER;
 use pactum_timers::sdk::SETTLE_LOCK_TIME_MAX;
 use sqlx::Connection as _;
 
-use crate::postgres_resource::bank::{Bank, rounds, until, write};
+use crate::postgres_resource::bank::{Bank, operation, until, write};
 
 fn aborted(answer: &RegisterAnswer) -> bool {
     matches!(answer, RegisterAnswer::Aborted(_))
@@ -61,11 +62,7 @@ async fn under_the_floor_nothing_is_written_and_the_answer_is_forgotten() {
     assert_eq!(bank.resource.commit_one_phase(&first, None).await, RegisterAnswer::Forgotten);
     assert_eq!(bank.resource.commit_one_phase(&second, None).await, RegisterAnswer::Forgotten);
     assert!(!bank.sees(2).await);
-    let rows: i64 = sqlx::query_scalar("SELECT count(*) FROM pactum_participant.marker")
-        .fetch_one(&bank.outside)
-        .await
-        .unwrap();
-    assert_eq!(rows, 0);
+    assert_eq!(bank.count("pactum_participant.marker").await, 0);
     // The floor never goes down.
     assert_eq!(bank.resource.forget_markers(first.name.id.gid).await, Ok(0));
     assert_eq!(bank.resource.settle(&second).await, RegisterAnswer::Forgotten);
@@ -120,17 +117,14 @@ async fn an_operation_executed_again_takes_effect_once() {
             Ok(())
         })
     });
-    let note = Operation { name: "note".into(), payload: [].into() };
+    let note = operation("note");
     let branch = bank.branch();
     for _ in 0..3 {
         let answer = resource.commit_one_phase(&branch, Some(&note)).await;
         assert_eq!(answer, RegisterAnswer::Committed);
     }
-    let count: i64 =
-        sqlx::query_scalar("SELECT count(*) FROM ledger").fetch_one(&bank.outside).await.unwrap();
-    assert_eq!(count, 1);
-    let unknown = Operation { name: "unknown".into(), payload: [].into() };
-    assert!(aborted(&resource.commit_one_phase(&bank.branch(), Some(&unknown)).await));
+    assert_eq!(bank.count("ledger").await, 1);
+    assert!(aborted(&resource.commit_one_phase(&bank.branch(), Some(&operation("unknown"))).await));
 }
 
 /// [C6] The same in one phase.
@@ -138,10 +132,9 @@ async fn an_operation_executed_again_takes_effect_once() {
 async fn a_failed_or_ended_transaction_is_aborted_in_one_phase_too() {
     let bank = Bank::open_with_marker().await;
     for statement in ["SELECT 1/0", "ROLLBACK", "ROLLBACK AND CHAIN"] {
-        let branch = bank.branch();
-        let mut work = bank.begin(&branch).await;
+        let (branch, mut work) = bank.work().await;
         write(&mut work, 1).await;
-        sqlx::raw_sql(statement).execute(&mut *work).await.ok();
+        work.try_run(statement).await.ok();
         testing::hold_unseen(work, 1000);
         let answer = bank.resource.commit_one_phase(&branch, None).await;
         let RegisterAnswer::Aborted(reason) = &answer else { panic!("{statement}: {answer:?}") };
@@ -155,9 +148,7 @@ async fn a_failed_or_ended_transaction_is_aborted_in_one_phase_too() {
 async fn a_read_only_branch_has_a_register_too() {
     let bank = Bank::open_with_marker().await;
     for closed in [false, true] {
-        let branch = bank.branch();
-        let read_only = BeginOptions::new().read_only();
-        let work = testing::begin(&bank.resource, &branch, read_only).await.unwrap();
+        let (branch, work) = bank.work_with(BeginOptions::new().read_only()).await;
         work.enlist().await.unwrap();
         if closed {
             assert!(aborted(&bank.restarted().settle(&branch).await));
@@ -186,15 +177,13 @@ async fn one_phase_commit_is_synchronous_whatever_was_set() {
         (2, "SET LOCAL synchronous_commit = local", "on"),
         (3, "SET LOCAL synchronous_commit = remote_apply", "remote_apply"),
     ] {
-        let branch = bank.branch();
-        let mut work = bank.begin(&branch).await;
+        let (branch, mut work) = bank.work().await;
         write(&mut work, key).await;
-        sqlx::raw_sql(set).execute(&mut *work).await.unwrap();
+        work.run(set).await;
         work.enlist().await.unwrap();
         let answer = bank.resource.commit_one_phase(&branch, None).await;
         assert_eq!(answer, RegisterAnswer::Committed);
-        let seen: Vec<String> =
-            sqlx::query_scalar("DELETE FROM seen RETURNING value").fetch_all(&bank.outside).await.unwrap();
+        let seen: Vec<String> = bank.outside.column("DELETE FROM seen RETURNING value").await;
         assert_eq!(seen, [expected], "{set}");
     }
 }
@@ -205,7 +194,7 @@ async fn one_phase_commit_is_synchronous_whatever_was_set() {
 async fn racing_askers_and_committers_agree() {
     let bank = Bank::open_with_marker().await;
     let other: PostgresResource = bank.restarted();
-    for key in 0..rounds(20, 60) {
+    for key in 0..scale(20, 60) {
         let branch = bank.worked(key).await;
         let (committed, first, second) = tokio::join!(
             bank.resource.commit_one_phase(&branch, None),

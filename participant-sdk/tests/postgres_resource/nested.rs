@@ -11,11 +11,13 @@ mod strict;
 mod tasks;
 mod usual;
 
-use pactum::{BoxError, Context, ContextLayer, Pactum, PostgresResource};
+use pactum::{BoxError, Context, ContextLayer, Pactum};
+use pactum_test_kit::Sql as _;
 use sqlx::Executor as _;
 use tower::{Layer as _, ServiceExt as _};
 
 use crate::postgres_resource::bank::{Bank, pool};
+use crate::postgres_resource::shop::Shop;
 
 const INSERT: &str = "INSERT INTO ledger VALUES (1, 0)";
 const ADD: &str = "UPDATE ledger SET amount = amount + 1";
@@ -26,12 +28,6 @@ const INNER: usize = 1;
 
 type Done = Result<(), BoxError>;
 
-struct Shop {
-    pactum: Pactum,
-    banks: [Bank; 2],
-    resources: [PostgresResource; 2],
-}
-
 impl Shop {
     async fn strict() -> Self {
         Self::open(INNER, true).await
@@ -39,14 +35,6 @@ impl Shop {
 
     async fn lenient() -> Self {
         Self::open(INNER, false).await
-    }
-
-    async fn open(log: usize, is_strict: bool) -> Self {
-        let banks = [Bank::open().await, Bank::open().await];
-        let embedded = Pactum::embedded_with(&banks[log].url);
-        let pactum = if is_strict { embedded.strict() } else { embedded }.start().await.unwrap();
-        let add = async |name, place: usize| pactum.postgres(name, pool(&banks[place].url, 4)).await.unwrap();
-        Self { resources: [add("orders", OUTER).await, add("stock", INNER).await], pactum, banks }
     }
 
     async fn send(&self, place: usize, tx: &Context, sql: &'static str) -> Done {
@@ -84,10 +72,7 @@ impl Shop {
     }
 
     async fn amounts(&self, place: usize) -> Vec<i64> {
-        sqlx::query_scalar("SELECT amount FROM ledger ORDER BY key")
-            .fetch_all(&self.banks[place].outside)
-            .await
-            .unwrap()
+        self.banks[place].outside.column("SELECT amount FROM ledger ORDER BY key").await
     }
 
     async fn assert_refused(&self, done: Done, words: &str) {

@@ -4,9 +4,9 @@ use pactum::HeuristicOutcome;
 use pactum::resource::{BranchPresence, Resource};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::Evidence;
+use pactum_test_kit::Cut;
 
-use crate::postgres_resource::bank::{Bank, resource, server, write, yes};
-use crate::proxy::Proxy;
+use crate::postgres_resource::bank::{ABORTED, Bank, COMMITTED, LOST};
 
 /// D8: a later decision finds out how the branch ended.
 #[tokio::test]
@@ -18,16 +18,15 @@ async fn a_branch_is_ended_either_way_and_its_decision_finds_out() {
     assert!(bank.sees(1).await);
     let outcome = bank.resource.abort(&branch, Some(&evidence)).await;
     assert_eq!(outcome, Ok(BranchOutcome::Heuristic(HeuristicOutcome::Committed)));
-    assert_eq!(bank.resource.commit(&branch, &evidence, None).await, Ok(BranchOutcome::Committed));
+    assert_eq!(bank.resource.commit(&branch, &evidence, None).await, COMMITTED);
 
     let (branch, evidence) = bank.prepared(2).await;
     let stands = bank.resource.overrule(&branch, &evidence, false).await;
     assert_eq!(stands, Ok(BranchPresence::Aborted));
     for prepared in [Some(&evidence), None] {
-        let outcome = bank.resource.commit(&branch, &evidence, prepared).await;
-        assert_eq!(outcome, Ok(BranchOutcome::Heuristic(HeuristicOutcome::Aborted)));
+        assert_eq!(bank.resource.commit(&branch, &evidence, prepared).await, LOST);
     }
-    assert_eq!(bank.resource.abort(&branch, Some(&evidence)).await, Ok(BranchOutcome::Aborted));
+    assert_eq!(bank.resource.abort(&branch, Some(&evidence)).await, ABORTED);
     assert!(!bank.sees(2).await);
     assert_eq!(bank.prepared_count().await, 0);
 }
@@ -38,10 +37,7 @@ async fn another_execution_than_the_one_meant_is_left_alone() {
     let bank = Bank::open().await;
     let (branch, first) = bank.prepared(1).await;
     bank.by_hand("ROLLBACK", &branch).await;
-    let mut work = bank.begin(&branch).await;
-    write(&mut work, 2).await;
-    work.enlist().await.unwrap();
-    let second = yes(bank.resource.prepare(&branch, None).await);
+    let second = bank.prepared_again(&branch, 2).await;
     for commit in [true, false] {
         let error = bank.resource.overrule(&branch, &first, commit).await.unwrap_err().to_string();
         assert!(error.starts_with("nothing was done") && error.contains(&*second.execution), "{error}");
@@ -80,10 +76,7 @@ async fn a_branch_that_ended_before_is_told_as_it_ended() {
 async fn the_wrong_role_is_told_that_nothing_was_done() {
     let bank = Bank::open().await;
     let (branch, evidence) = bank.prepared(1).await;
-    let role = format!("other_{:08x}", rand::random::<u32>());
-    server().psql("postgres", &format!("CREATE ROLE {role} LOGIN PASSWORD 'x'")).unwrap();
-    let (_, address) = bank.url.split_once('@').unwrap();
-    let other = resource(&format!("postgres://{role}:x@{address}"));
+    let (_, other) = bank.stranger().await;
     for commit in [true, false] {
         let error = other.overrule(&branch, &evidence, commit).await.unwrap_err().to_string();
         assert!(error.starts_with("nothing was done") && error.contains("42501"), "{error}");
@@ -99,13 +92,11 @@ async fn an_overruling_whose_answer_was_lost_is_told_by_evidence() {
         (1, true, "COMMIT PREPARED", BranchPresence::Committed),
         (2, false, "ROLLBACK PREPARED", BranchPresence::Aborted),
     ] {
-        let port = server().port();
-        let proxy = Proxy::start(port).await;
-        let resource = resource(&proxy.url(&bank.url, port));
+        let (proxy, resource) = bank.behind_proxy().await;
         let (branch, evidence) = bank.prepared(key).await;
-        proxy.lose_answer_to(statement);
+        proxy.arm(Cut::Answer, statement);
         let stands = resource.overrule(&branch, &evidence, commit).await;
-        assert!(proxy.has_lost_an_answer());
+        assert!(proxy.faults() > 0);
         assert_eq!(stands, Ok(presence));
         assert_eq!(bank.sees(key).await, commit);
     }

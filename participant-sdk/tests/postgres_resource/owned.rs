@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use pactum::resource::{BeginOptions, Operation, Prepared, RegisterAnswer, Resource as _};
-use pactum::{AbortReason, BoxError, Context, Pactum, PostgresResource, SessionOptions, testing};
-use sqlx::{Connection as _, PgConnection};
+use pactum::resource::{BeginOptions, Prepared, RegisterAnswer, Resource as _};
+use pactum::{AbortReason, BoxError, Context, PostgresResource, SessionOptions, testing};
+use pactum_test_kit::{Sql as _, assert_fails};
+use sqlx::Connection as _;
 
-use crate::postgres_resource::bank::{Bank, PATIENCE, owned, write, yes};
-
-async fn send(session: &mut PgConnection, sql: &'static str) -> Result<(), sqlx::Error> {
-    sqlx::raw_sql(sql).execute(session).await.map(drop)
-}
+use crate::postgres_resource::bank::{Bank, operation, owned, until, write, yes};
+use crate::postgres_resource::shop::Shop;
 
 /// Runs the statements as an operation, whose check travels with its PREPARE. Commits it if it votes yes.
 async fn run(bank: &Bank, resource: &PostgresResource, sql: &'static str) -> Result<Prepared, AbortReason> {
@@ -19,10 +17,9 @@ async fn run(bank: &Bank, resource: &PostgresResource, sql: &'static str) -> Res
     resource.check().await.unwrap();
     let resource = resource
         .clone()
-        .operation("work", move |session, _| Box::pin(async move { Ok(send(session, sql).await?) }));
+        .operation("work", move |session, _| Box::pin(async move { Ok(session.try_run(sql).await?) }));
     let branch = bank.branch();
-    let vote =
-        resource.prepare(&branch, Some(&Operation { name: "work".into(), payload: [].into() })).await?;
+    let vote = resource.prepare(&branch, Some(&operation("work"))).await?;
     if let Prepared::Yes(evidence) = &vote {
         resource.commit(&branch, evidence, Some(evidence)).await.unwrap();
     }
@@ -31,8 +28,8 @@ async fn run(bank: &Bank, resource: &PostgresResource, sql: &'static str) -> Res
 
 /// The answer to a query in a new branch.
 async fn ask(bank: &Bank, resource: &PostgresResource, query: &'static str) -> String {
-    let mut work = testing::begin(resource, &bank.branch(), BeginOptions::new()).await.unwrap();
-    let answer = sqlx::query_scalar(query).fetch_one(&mut *work).await.unwrap();
+    let (_, mut work) = bank.work_on(resource, BeginOptions::new()).await;
+    let answer = work.value(query).await;
     work.leave().await;
     answer
 }
@@ -46,10 +43,10 @@ async fn a_commit_by_hand_and_writes_after_a_rollback_are_refused_at_every_level
     let process = ask(&bank, &resource, PROCESS).await;
     for options in [plain, plain.repeatable_read(), plain.serializable(), plain] {
         for end in ["COMMIT", "PREPARE TRANSACTION 'mine'", "ROLLBACK; INSERT INTO ledger VALUES (2)"] {
-            let mut work = testing::begin(&resource, &bank.branch(), options).await.unwrap();
+            let (_, mut work) = bank.work_on(&resource, options).await;
             write(&mut work, 1).await;
-            send(&mut work, end).await.unwrap_err();
-            send(&mut work, "INSERT INTO ledger VALUES (3)").await.unwrap_err();
+            work.try_run(end).await.unwrap_err();
+            work.try_run("INSERT INTO ledger VALUES (3)").await.unwrap_err();
             work.enlist().await.unwrap_err();
         }
     }
@@ -69,8 +66,7 @@ async fn one_session_serves_branches_that_end_in_every_way() {
     assert_eq!(run(&bank, &resource, "SET TRANSACTION READ ONLY").await, Ok(Prepared::ReadOnly));
     yes(run(&bank, &resource, "CLOSE ALL; INSERT INTO ledger VALUES (2)").await);
 
-    let alone = bank.branch();
-    let mut work = testing::begin(&resource, &alone, BeginOptions::new().serializable()).await.unwrap();
+    let (alone, mut work) = bank.work_on(&resource, BeginOptions::new().serializable()).await;
     write(&mut work, 3).await;
     work.enlist().await.unwrap();
     assert_eq!(resource.commit_one_phase(&alone, None).await, RegisterAnswer::Committed);
@@ -127,9 +123,9 @@ async fn no_branch_inherits_what_an_earlier_one_has_done_to_its_session() {
 #[tokio::test]
 async fn a_nested_transaction_is_a_savepoint_and_a_leaked_one_costs_the_session() {
     let bank = Bank::open().await;
-    let (resource, branch) = (owned(&bank.url, 1), bank.branch());
+    let resource = owned(&bank.url, 1);
     let process = ask(&bank, &resource, PROCESS).await;
-    let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
+    let (branch, mut work) = bank.work_on(&resource, BeginOptions::new()).await;
     for (key, keeps) in [(1, true), (2, false)] {
         let mut nested = work.begin().await.unwrap();
         write(&mut nested, key).await;
@@ -158,15 +154,14 @@ async fn a_branch_gets_another_session_if_its_first_has_just_died() {
 async fn the_options_set_up_each_session_and_limit_their_number() {
     let bank = Bank::open().await;
     let options = SessionOptions::new().max_connections(1).acquire_timeout(Duration::from_millis(50));
-    let options = options.after_connect(|session| Box::pin(send(session, "SET lock_timeout = '70ms'")));
+    let options = options.after_connect(|session| session.try_run("SET lock_timeout = '70ms'"));
     let resource = PostgresResource::from_url("bank", &bank.url, options).unwrap();
     let limits =
         "SELECT concat(current_setting('lock_timeout'), ' ', current_setting('statement_timeout') <> '0')";
     assert_eq!(ask(&bank, &resource, limits).await, "70ms t");
 
-    let _holder = testing::begin(&resource, &bank.branch(), BeginOptions::new()).await.unwrap();
-    let refused = testing::begin(&resource, &bank.branch(), BeginOptions::new()).await.unwrap_err();
-    assert!(refused.to_string().contains("in use"), "{refused}");
+    let (_, _holder) = bank.work_on(&resource, BeginOptions::new()).await;
+    assert_fails(testing::begin(&resource, &bank.branch(), BeginOptions::new()).await, "in use");
 }
 
 #[tokio::test]
@@ -182,31 +177,13 @@ async fn a_wrong_address_is_refused_without_its_password() {
     }
 }
 
-/// The README's program on owned sessions, with the log in `second`.
-struct Service {
-    banks: [Bank; 2],
-    pactum: Pactum,
-    first: PostgresResource,
-    second: PostgresResource,
-}
-
-impl Service {
-    async fn start() -> Self {
-        let banks = [Bank::open().await, Bank::open().await];
-        let pactum = Pactum::embedded_strict(banks[1].url.as_str()).await.unwrap();
-        let first = pactum.connect_postgres("first", &banks[0].url).await.unwrap();
-        let second = pactum.connect_postgres("second", &banks[1].url).await.unwrap();
-        Self { banks, pactum, first, second }
-    }
-}
-
 #[tokio::test]
 async fn a_branch_without_changes_is_not_prepared() {
-    let Service { banks, pactum, first, second } = Service::start().await;
+    let Shop { banks, pactum, resources: [first, second] } = Shop::on_owned_sessions().await;
     for key in 1..=3 {
         let work = async |tx: Context| -> Result<(), BoxError> {
             // A PREPARE would refuse the NOTIFY.
-            send(&mut *first.begin(&tx).await?, "SELECT FROM ledger; NOTIFY changes").await?;
+            first.begin(&tx).await?.try_run("SELECT FROM ledger; NOTIFY changes").await?;
             write(&mut *second.begin(&tx).await?, key).await;
             Ok(())
         };
@@ -219,13 +196,13 @@ async fn a_branch_without_changes_is_not_prepared() {
 async fn no_advisory_lock_outlasts_its_branch() {
     const LOCKS: &str = "SELECT count(*) FROM pg_locks JOIN pg_database ON oid = database \
         WHERE locktype = 'advisory' AND objid = 83 AND datname = current_database()";
-    let Service { banks, pactum, first, second } = Service::start().await;
+    let Shop { banks, pactum, resources: [first, second] } = Shop::on_owned_sessions().await;
     // The first run's check is sent with its PREPARE. After a branch without changes, the checks are separate.
     for (key, writes, commits) in [(1, true, true), (2, true, false), (3, false, true), (4, true, true)] {
         let work = async |tx: Context| -> Result<(), BoxError> {
             for resource in [&first, &second] {
                 let mut work = resource.begin(&tx).await?;
-                send(&mut work, "SELECT pg_advisory_lock_shared(83)").await?;
+                work.try_run("SELECT pg_advisory_lock_shared(83)").await?;
                 if writes {
                     write(&mut work, key).await;
                 }
@@ -234,31 +211,22 @@ async fn no_advisory_lock_outlasts_its_branch() {
         };
         assert_eq!(pactum.atomic(work).await.is_ok(), commits);
         for bank in &banks {
-            let mut session = PgConnection::connect(&bank.url).await.unwrap();
-            let released = async {
-                while sqlx::query_scalar::<_, i64>(LOCKS).fetch_one(&mut session).await.unwrap() > 0 {
-                    tokio::time::sleep(Duration::from_millis(5)).await;
-                }
-            };
-            tokio::time::timeout(PATIENCE, released)
-                .await
-                .unwrap_or_else(|_| panic!("run {key} has left a lock"));
+            until(&format!("run {key} frees its locks"), async || {
+                bank.outside.value::<i64>(LOCKS).await == 0
+            })
+            .await;
         }
     }
 }
 
 #[tokio::test]
 async fn a_transaction_that_is_dropped_during_its_first_begin_is_aborted() {
-    let Service { banks: _banks, pactum, first, .. } = Service::start().await;
+    let Shop { banks: _banks, pactum, resources: [first, _second] } = Shop::on_owned_sessions().await;
     let tx = pactum.begin().timeout(Duration::from_mins(5)).await.unwrap();
     let (id, context) = (tx.id(), tx.context().clone());
     assert!(first.begin(&context).now_or_never().is_none());
     drop(tx);
 
-    let aborted = async {
-        while !matches!(pactum.outcome(id, []).await, Ok(pactum::Standing::Decided(_))) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, aborted).await.unwrap();
+    until("the abort", async || matches!(pactum.outcome(id, []).await, Ok(pactum::Standing::Decided(_))))
+        .await;
 }

@@ -1,18 +1,16 @@
 //! A connection pooler between the resource and its server.
 
-use pactum::resource::{BeginOptions, PostgresResource, Resource};
-use pactum::testing;
-use pactum_core::outcome::BranchOutcome;
+use pactum::resource::{PostgresResource, Resource};
 use pactum_postgres_server::{PgBouncer, PoolMode};
+use pactum_test_kit::assert_fails;
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use sqlx::{ConnectOptions as _, Row as _};
 
-use crate::postgres_resource::bank::{Bank, PATIENCE, server, write, yes};
+use crate::postgres_resource::bank::{Bank, COMMITTED, PATIENCE, server};
 
 /// Options as the manual recommends: sqlx sends one parameter that `PgBouncer` refuses by default.
 fn options(pooler: &PgBouncer, bank: &Bank) -> PgConnectOptions {
-    let database = bank.url.rsplit('/').next().unwrap();
-    let options: PgConnectOptions = pooler.url(database).parse().unwrap();
+    let options: PgConnectOptions = pooler.url(&bank.name).parse().unwrap();
     options.extra_float_digits(None)
 }
 
@@ -28,13 +26,9 @@ async fn behind_pgbouncer_in_session_mode_branches_are_prepared_and_ended() {
     let pooler = PgBouncer::start(server(), PoolMode::Session, &[]).unwrap();
     let resource = resource(&pooler, &bank);
     resource.check().await.unwrap();
-    let branch = bank.branch();
-    let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
-    write(&mut work, 1).await;
-    work.enlist().await.unwrap();
-    let evidence = yes(resource.prepare(&branch, None).await);
+    let (branch, evidence) = bank.prepared_on(&resource, 1).await;
     assert_eq!(resource.examine_all(&bank.cluster, 10).await.unwrap().findings.len(), 1);
-    assert_eq!(resource.commit(&branch, &evidence, Some(&evidence)).await, Ok(BranchOutcome::Committed));
+    assert_eq!(resource.commit(&branch, &evidence, Some(&evidence)).await, COMMITTED);
     assert!(bank.sees(1).await);
 }
 
@@ -44,8 +38,7 @@ async fn behind_pgbouncer_in_transaction_mode_the_start_asks_for_session_mode() 
     let bank = Bank::open().await;
     for mode in [PoolMode::Transaction, PoolMode::Statement] {
         let pooler = PgBouncer::start(server(), mode, &[]).unwrap();
-        let error = resource(&pooler, &bank).check().await.unwrap_err().to_string();
-        assert!(error.contains("pool_mode = session"), "{error}");
+        assert_fails(resource(&pooler, &bank).check().await, "pool_mode = session");
         // The next client gets the same server session with its settings.
         let options = options(&pooler, &bank);
         let changed =

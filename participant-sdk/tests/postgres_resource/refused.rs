@@ -3,23 +3,20 @@
 use std::time::Duration;
 
 use pactum::Lease;
-use pactum::participant::Participant;
-use pactum::resource::{Operation, PostgresResource, Resource as _, Statement};
+use pactum::resource::{PostgresResource, Resource as _, Statement};
 use pactum_proto::v1::inquiry_answer::Answer;
 use pactum_proto::v1::participant_message::Message;
 use pactum_proto::v1::vote::Vote;
+use pactum_test_kit::{Cut, Proxy};
 
 use crate::participant::coordinator::{Coordinator, prepare};
 use crate::participant::{OWNER, context};
-use crate::postgres_resource::bank::{Bank, PATIENCE, resource, server, until};
-use crate::proxy::Proxy;
+use crate::postgres_resource::bank::{Bank, PATIENCE, operation, until};
 
 /// A resource that loses its database at the answer to a PREPARE.
 async fn unlucky(bank: &Bank) -> (Proxy, PostgresResource) {
-    let proxy = Proxy::start(server().port()).await;
-    proxy.lose_answer_to("PREPARE TRANSACTION");
-    proxy.stay_away_after_loss(true);
-    let resource = resource(&proxy.url(&bank.url, server().port()));
+    let (proxy, resource) = bank.behind_proxy().await;
+    proxy.arm(Cut::AnswerAndOutage, "PREPARE TRANSACTION");
     (proxy, resource)
 }
 
@@ -31,7 +28,7 @@ fn missing_row() -> Statement {
 async fn votes_no_twice(bank: &Bank, unmet: Statement) {
     let (proxy, resource) = unlucky(bank).await;
     let mut coordinator = Coordinator::start().await;
-    let builder = Participant::builder([coordinator.address.clone()]).resource(resource.clone());
+    let builder = coordinator.participant().resource(resource.clone());
     let _participant = builder.scan_interval(Duration::from_millis(50)).start().await.unwrap();
     let mut stream = coordinator.welcome(OWNER).await;
     let (context, insert) = (context(OWNER), Statement::new("INSERT INTO ledger (key) VALUES (1)"));
@@ -39,12 +36,11 @@ async fn votes_no_twice(bank: &Bank, unmet: Statement) {
     added.unwrap();
     let asking = prepare(&seen.id.unwrap(), &seen.branch.unwrap());
 
-    stream.send([asking.clone()]).await;
-    let first = stream.vote().await;
+    let first = stream.ask(asking.clone()).vote().await;
     assert!(matches!(first, Vote::Abort(_)), "{first:?}");
     assert_eq!(bank.prepared_count().await, 1);
 
-    proxy.stay_away_after_loss(false);
+    proxy.refuse(false);
     let inquiry = stream.inquiry().await;
     stream.send([asking]).await;
     let second = loop {
@@ -55,7 +51,7 @@ async fn votes_no_twice(bank: &Bank, unmet: Statement) {
     assert_eq!(second, first);
 
     stream.answer(inquiry, Answer::Abort(true)).await;
-    until("the rollback", async || (bank.prepared_count().await == 0).then_some(())).await;
+    until("the rollback", async || bank.prepared_count().await == 0).await;
     assert!(!bank.sees(1).await);
 }
 
@@ -79,7 +75,7 @@ async fn the_hook_takes_no_prepared_branch_for_a_yes() {
     let bank = Bank::open().await;
     let (_proxy, resource) = unlucky(&bank).await;
     let resource = resource.statements("run", |_| Ok(vec![missing_row()]));
-    let (branch, run) = (bank.branch(), Operation { name: "run".into(), payload: [].into() });
+    let (branch, run) = (bank.branch(), operation("run"));
     resource.prepare(&branch, Some(&run)).await.unwrap_err();
     assert_eq!(bank.prepared_count().await, 1);
     bank.resource.prepare(&branch, None).await.unwrap_err();

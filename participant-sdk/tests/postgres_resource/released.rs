@@ -6,10 +6,10 @@ use std::path::Path;
 use pactum::resource::{BranchContext, PostgresResource, Resource as _};
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::id::PreparedName;
-use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
 use pactum_core::vote::Evidence;
+use pactum_test_kit::{Psql as _, postgres};
 
-use crate::postgres_resource::bank::{PATIENCE, resource, server};
+use crate::postgres_resource::bank::{COMMITTED, LOST, PATIENCE, resource, server};
 
 const DUMP_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compat/participant.sql");
 
@@ -26,7 +26,7 @@ fn branch(title: &str) -> (BranchContext, Evidence) {
 
 /// Restores the database, and makes a resource that uses witnesses.
 fn restored() -> (String, PostgresResource) {
-    let database = format!("released_{:016x}", rand::random::<u64>());
+    let database = postgres::unique_name("released");
     let url = server().create_database(&database).unwrap();
     server().run_script(&database, Path::new(DUMP_FILE)).unwrap();
     let resource = resource(&url).witnessed();
@@ -49,13 +49,12 @@ async fn markers_of_the_first_version_settle_their_transactions() {
 async fn witnesses_of_the_first_version_prove_what_was_committed() {
     let (_, resource) = restored();
     let (committed, evidence) = branch("witness committed: ");
-    assert_eq!(resource.commit(&committed, &evidence, None).await, Ok(BranchOutcome::Committed));
+    assert_eq!(resource.commit(&committed, &evidence, None).await, COMMITTED);
     let (aborted, evidence) = branch("witness aborted: ");
     // A missing row proves an abort only if the branch cannot still be prepared on its old server.
     assert!(resource.commit(&aborted, &evidence, None).await.is_err());
     let resource = resource.replaces(evidence.anchor.split('/').next().unwrap().parse().unwrap());
-    let against_the_decision = Ok(BranchOutcome::Heuristic(HeuristicOutcome::Aborted));
-    assert_eq!(resource.commit(&aborted, &evidence, None).await, against_the_decision);
+    assert_eq!(resource.commit(&aborted, &evidence, None).await, LOST);
 }
 
 #[tokio::test]
@@ -70,12 +69,12 @@ async fn a_branch_that_the_first_version_prepared_is_found_and_finished() {
         id.incarnation.as_uuid(),
         name.branch
     );
-    server().psql(&database, &again).unwrap();
+    server().sql(&database, &again);
     let found = resource.recover(&name.cluster).await.unwrap();
     assert_eq!(found.iter().map(|branch| &branch.name).collect::<Vec<_>>(), [name]);
     let evidence = &found[0].evidence;
     let ended = resource.commit(&prepared, evidence, Some(evidence)).await;
-    assert_eq!(ended, Ok(BranchOutcome::Committed));
-    assert_eq!(server().psql(&database, "SELECT key FROM ledger ORDER BY key").unwrap().trim(), "1\n3\n5");
+    assert_eq!(ended, COMMITTED);
+    assert_eq!(server().sql(&database, "SELECT key FROM ledger ORDER BY key").trim(), "1\n3\n5");
     assert_eq!(resource.recover(&name.cluster).await.unwrap(), []);
 }

@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use pactum::participant::Participant;
 use pactum::resource::{PostgresResource, Resource as _};
-use pactum_postgres_server::PostgresServer;
-use pactum_process::wait::within;
 use pactum_proto::v1;
+use pactum_test_kit::{Psql as _, postgres};
 use pactum_timers::sdk::{FITNESS_TRUSTED, RECHECK_INTERVAL, SLOTS_HELD_MAX};
 
 use crate::participant::OWNER;
 use crate::participant::coordinator::{Coordinator, Stream};
-use crate::postgres_resource::bank::{Bank, PATIENCE, resource, server};
+use crate::postgres_resource::bank::{Bank, resource, server, until};
 
 struct Attached {
     coordinator: Coordinator,
@@ -26,8 +25,7 @@ impl Attached {
         RECHECK_INTERVAL.set(Duration::from_millis(50));
 
         let mut coordinator = Coordinator::start().await;
-        let builder = Participant::builder([coordinator.address.clone()]);
-        let participant = builder.resource(resource).start().await.unwrap();
+        let participant = coordinator.participant().resource(resource).start().await.unwrap();
         let (stream, mut hello) = coordinator.accept().await;
         stream.welcome(OWNER).await;
         Self { coordinator, stream, registration: hello.resources.remove(0), _participant: participant }
@@ -39,11 +37,11 @@ impl Attached {
 
     async fn until_reported(&mut self, words: &str) -> v1::Waiting {
         let find = async || self.problems().await.into_iter().find(|it| it.text.contains(words));
-        within(PATIENCE, words, find).await
+        until(words, find).await
     }
 
     async fn until_cured(&mut self) {
-        within(PATIENCE, "the cure", async || self.problems().await.is_empty().then_some(())).await;
+        until("the cure", async || self.problems().await.is_empty()).await;
     }
 }
 
@@ -54,9 +52,9 @@ fn host_of(url: &str) -> &str {
 #[tokio::test]
 async fn each_state_in_which_branches_fail_is_reported_until_it_is_cured() {
     SLOTS_HELD_MAX.set(Duration::ZERO);
-    let server = PostgresServer::start_with(&[("max_prepared_transactions", "1")]).unwrap();
+    let server = postgres::own(&[("max_prepared_transactions", "1")]);
     let url = server.create_database("shop").unwrap();
-    let (host, sql) = (host_of(&url), |sql| server.psql("shop", sql).map(drop).unwrap());
+    let (host, sql) = (host_of(&url), |sql| drop(server.sql("shop", sql)));
     sql("CREATE ROLE app LOGIN PASSWORD 'secret'; GRANT CREATE ON DATABASE shop TO app");
     let shop = resource(&format!("postgres://app:secret@{host}/shop"));
     PostgresResource::install(shop.own_pool()).await.unwrap();
@@ -112,9 +110,8 @@ async fn each_state_in_which_branches_fail_is_reported_until_it_is_cured() {
 
 #[tokio::test]
 async fn a_login_that_fails_for_lack_of_room_is_no_verdict() {
-    let (bank, role) = (Bank::open().await, format!("limited_{:08x}", rand::random::<u32>()));
-    bank.run(&format!("CREATE ROLE {role} LOGIN PASSWORD 'x'")).await;
-    let limited = resource(&format!("postgres://{role}:x@{}", bank.url.split_once('@').unwrap().1));
+    let bank = Bank::open().await;
+    let (role, limited) = bank.stranger().await;
     assert_eq!(limited.why_unfit().await, Ok(None));
 
     bank.run(&format!("ALTER ROLE {role} CONNECTION LIMIT 0")).await;
@@ -153,7 +150,10 @@ async fn old_messages_are_critical_only_once_their_relay_has_been_away_for_long(
         UPDATE pactum_participant.outbox SET created_at = now() - interval '1 h'";
     expect(publish, Concern::Critical, "no relay runs").await;
 
-    let lease = pactum::Lease::acquire(&bank.outside, "pactum-relay:mail", PATIENCE).await.unwrap().unwrap();
+    let lease = pactum::Lease::acquire(&bank.outside, "pactum-relay:mail", crate::common::PATIENCE)
+        .await
+        .unwrap()
+        .unwrap();
     expect("", Concern::None, "its relay is behind").await;
     lease.release().await.unwrap();
     expect("", Concern::None, "no relay runs").await;

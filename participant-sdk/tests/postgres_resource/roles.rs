@@ -3,19 +3,20 @@
 use std::sync::Arc;
 
 use pactum::resource::{BeginOptions, NoVote, PostgresResource, Resource};
-use pactum::testing;
-use pactum_core::coordinator::{Operation, RegisterAnswer};
-use pactum_core::outcome::BranchOutcome;
+use pactum_core::coordinator::RegisterAnswer;
+use pactum_test_kit::{Psql as _, Sql as _};
 use sqlx::AssertSqlSafe;
 
-use crate::postgres_resource::bank::{Bank, pool, resource, server, write, yes};
+use crate::postgres_resource::bank::{
+    ABORTED, Bank, COMMITTED, operation, pool, resource, server, write, yes,
+};
 
 /// Creates a role that may use the ledger. Its name needs quotes.
 async fn role(bank: &Bank, kind: &str) -> String {
     let name = format!("\"{kind} {:08x}\"", rand::random::<u32>());
     let sql =
         format!("CREATE ROLE {name} LOGIN PASSWORD 'x'; GRANT SELECT, INSERT, UPDATE ON ledger TO {name}");
-    sqlx::raw_sql(AssertSqlSafe(sql)).execute(&bank.outside).await.unwrap();
+    bank.run(&sql).await;
     name
 }
 
@@ -25,46 +26,32 @@ fn login(bank: &Bank, role: &str) -> PostgresResource {
 }
 
 fn url_of(bank: &Bank, role: &str) -> String {
-    let (_, address) = bank.url.split_once('@').unwrap();
-    format!("postgres://{}:x@{address}", role.trim_matches('"').replace(' ', "%20"))
-}
-
-async fn run(bank: &Bank, sql: String) {
-    sqlx::raw_sql(AssertSqlSafe(sql)).execute(&bank.outside).await.unwrap();
+    bank.url_as(&format!("{}:x", role.trim_matches('"').replace(' ', "%20")))
 }
 
 async fn owner_of_the_only_branch(bank: &Bank) -> Option<String> {
-    sqlx::query_scalar("SELECT owner::text FROM pg_prepared_xacts WHERE database = current_database()")
-        .fetch_one(&bank.outside)
-        .await
-        .unwrap()
+    bank.outside.value("SELECT owner::text FROM pg_prepared_xacts WHERE database = current_database()").await
 }
 
 #[tokio::test]
 async fn work_under_set_role_is_committed_and_aborted_like_any_other() {
     let bank = Bank::open_with_marker().await;
     let (service, tenant) = (role(&bank, "service").await, role(&bank, "tenant").await);
-    run(&bank, format!("GRANT {tenant} TO {service}")).await;
-    run(
-        &bank,
-        format!(
-            "GRANT USAGE ON SCHEMA pactum_participant TO {service}; \
+    bank.run(&format!("GRANT {tenant} TO {service}")).await;
+    bank.run(&format!(
+        "GRANT USAGE ON SCHEMA pactum_participant TO {service}; \
              GRANT SELECT, INSERT ON pactum_participant.marker TO {service}; \
              GRANT SELECT, UPDATE ON pactum_participant.marker_floor TO {service}"
-        ),
-    )
+    ))
     .await;
     // Deferred triggers still run as the tenant.
-    run(
-        &bank,
-        format!(
-            "CREATE FUNCTION who() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+    bank.run(&format!(
+        "CREATE FUNCTION who() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
                  IF current_user <> '{}' THEN RAISE 'run as %', current_user; END IF; RETURN NULL; END $$; \
              CREATE CONSTRAINT TRIGGER who AFTER INSERT ON ledger DEFERRABLE INITIALLY DEFERRED \
              FOR EACH ROW EXECUTE FUNCTION who()",
-            tenant.trim_matches('"')
-        ),
-    )
+        tenant.trim_matches('"')
+    ))
     .await;
     let resource = login(&bank, &service);
     resource.check().await.unwrap();
@@ -72,29 +59,23 @@ async fn work_under_set_role_is_committed_and_aborted_like_any_other() {
     for set in ["SET LOCAL ROLE", "SET ROLE"] {
         for commit in [true, false] {
             key += 1;
-            let branch = bank.branch();
-            let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
-            sqlx::raw_sql(AssertSqlSafe(format!("{set} {tenant}"))).execute(&mut *work).await.unwrap();
+            let (branch, mut work) = bank.work_on(&resource, BeginOptions::new()).await;
+            work.run(&format!("{set} {tenant}")).await;
             write(&mut work, key).await;
             work.enlist().await.unwrap();
             let evidence = yes(resource.prepare(&branch, None).await);
             if commit {
                 let outcome = resource.commit(&branch, &evidence, Some(&evidence)).await;
-                assert_eq!(outcome, Ok(BranchOutcome::Committed), "{set}");
+                assert_eq!(outcome, COMMITTED, "{set}");
             } else {
-                assert_eq!(
-                    resource.abort(&branch, Some(&evidence)).await,
-                    Ok(BranchOutcome::Aborted),
-                    "{set}"
-                );
+                assert_eq!(resource.abort(&branch, Some(&evidence)).await, ABORTED, "{set}");
             }
             assert_eq!((bank.prepared_count().await, bank.sees(key).await), (0, commit), "{set}");
         }
     }
     // A transaction with a single branch. The tenant may not write its marker.
-    let branch = bank.branch();
-    let mut work = testing::begin(&resource, &branch, BeginOptions::new()).await.unwrap();
-    sqlx::raw_sql(AssertSqlSafe(format!("SET LOCAL ROLE {tenant}"))).execute(&mut *work).await.unwrap();
+    let (branch, mut work) = bank.work_on(&resource, BeginOptions::new()).await;
+    work.run(&format!("SET LOCAL ROLE {tenant}")).await;
     write(&mut work, 9).await;
     work.enlist().await.unwrap();
     assert_eq!(resource.commit_one_phase(&branch, None).await, RegisterAnswer::Committed);
@@ -104,7 +85,7 @@ async fn work_under_set_role_is_committed_and_aborted_like_any_other() {
 async fn a_one_shot_operation_may_set_its_role() {
     let bank = Bank::open().await;
     let (service, tenant) = (role(&bank, "service").await, role(&bank, "tenant").await);
-    run(&bank, format!("GRANT {tenant} TO {service}")).await;
+    bank.run(&format!("GRANT {tenant} TO {service}")).await;
     let set: Arc<str> = format!("SET LOCAL ROLE {tenant}").into();
     let resource = login(&bank, &service).operation("write", move |session, _| {
         let set = AssertSqlSafe(set.to_string());
@@ -115,10 +96,9 @@ async fn a_one_shot_operation_may_set_its_role() {
         })
     });
     let branch = bank.branch();
-    let operation = Operation { name: "write".into(), payload: Arc::from([]) };
-    let evidence = yes(resource.prepare(&branch, Some(&operation)).await);
+    let evidence = yes(resource.prepare(&branch, Some(&operation("write"))).await);
     assert_eq!(owner_of_the_only_branch(&bank).await.as_deref(), Some(service.trim_matches('"')));
-    assert_eq!(resource.commit(&branch, &evidence, Some(&evidence)).await, Ok(BranchOutcome::Committed));
+    assert_eq!(resource.commit(&branch, &evidence, Some(&evidence)).await, COMMITTED);
     assert!(bank.sees(1).await);
 }
 
@@ -130,26 +110,22 @@ async fn branches_of_a_common_role_are_ended_by_the_next_login() {
     let name = common.trim_matches('"').to_owned();
     let error = login(&bank, &first).branch_owner(&name).check().await.unwrap_err().to_string();
     assert!(error.contains(&format!("CREATE ROLE {common}")), "{error}");
-    run(&bank, format!("CREATE ROLE {common} NOLOGIN; GRANT {common} TO {second}")).await;
+    bank.run(&format!("CREATE ROLE {common} NOLOGIN; GRANT {common} TO {second}")).await;
     let error = login(&bank, &first).branch_owner(&name).check().await.unwrap_err().to_string();
     // The statement in the error message must solve the problem.
     let cure = format!("GRANT {common} TO {first}");
     assert!(error.contains(&cure), "{error}");
-    run(&bank, cure).await;
+    bank.run(&cure).await;
 
     let before = login(&bank, &first).branch_owner(&name);
     before.check().await.unwrap();
-    let branch = bank.branch();
-    let mut work = testing::begin(&before, &branch, BeginOptions::new()).await.unwrap();
-    write(&mut work, 1).await;
-    work.enlist().await.unwrap();
-    let evidence = yes(before.prepare(&branch, None).await);
+    let (branch, evidence) = bank.prepared_on(&before, 1).await;
     assert_eq!(owner_of_the_only_branch(&bank).await, Some(name.clone()));
     drop(before);
 
     let after = login(&bank, &second).branch_owner(&name);
     after.check().await.unwrap();
-    assert_eq!(after.commit(&branch, &evidence, None).await, Ok(BranchOutcome::Committed));
+    assert_eq!(after.commit(&branch, &evidence, None).await, COMMITTED);
     assert!(bank.sees(1).await);
 }
 
@@ -158,19 +134,15 @@ async fn a_branch_of_the_former_login_is_ended_once_the_new_one_is_a_member_of_i
     let bank = Bank::open().await;
     let (former, new) = (role(&bank, "former").await, role(&bank, "new").await);
     let before = login(&bank, &former);
-    let branch = bank.branch();
-    let mut work = testing::begin(&before, &branch, BeginOptions::new()).await.unwrap();
-    write(&mut work, 1).await;
-    work.enlist().await.unwrap();
-    let evidence = yes(before.prepare(&branch, None).await);
+    let (branch, evidence) = bank.prepared_on(&before, 1).await;
     drop(before);
 
     let after = login(&bank, &new);
     let error = after.commit(&branch, &evidence, None).await.unwrap_err().to_string();
     let cure = format!("GRANT {former} TO {new}");
     assert!(error.contains(&cure), "{error}");
-    run(&bank, cure).await;
-    assert_eq!(after.commit(&branch, &evidence, None).await, Ok(BranchOutcome::Committed));
+    bank.run(&cure).await;
+    assert_eq!(after.commit(&branch, &evidence, None).await, COMMITTED);
     assert!(bank.sees(1).await);
 }
 
@@ -180,23 +152,19 @@ async fn a_branch_of_a_dropped_role_is_left_to_a_superuser_and_said_so() {
     let new = role(&bank, "new").await;
     let branch = bank.branch();
     let former = format!("former_{:08x}", rand::random::<u32>());
-    server().psql("postgres", &format!("CREATE ROLE {former} SUPERUSER")).unwrap();
-    run(
-        &bank,
-        format!(
-            "BEGIN; SET LOCAL ROLE {former}; INSERT INTO ledger (key) VALUES (1); PREPARE TRANSACTION '{}'",
-            branch.name
-        ),
-    )
+    server().sql("postgres", &format!("CREATE ROLE {former} SUPERUSER"));
+    bank.run(&format!(
+        "BEGIN; SET LOCAL ROLE {former}; INSERT INTO ledger (key) VALUES (1); PREPARE TRANSACTION '{}'",
+        branch.name
+    ))
     .await;
-    server().psql("postgres", &format!("DROP ROLE {former}")).unwrap();
+    server().sql("postgres", &format!("DROP ROLE {former}"));
     let after = login(&bank, &new);
     let found = after.recover(&bank.cluster).await.unwrap();
     let error = after.commit(&branch, &found[0].evidence, None).await.unwrap_err().to_string();
     assert!(error.contains("dropped") && error.contains("superuser"), "{error}");
     // The resource itself may act as this role.
-    let outcome = bank.resource.commit(&branch, &found[0].evidence, None).await;
-    assert_eq!(outcome, Ok(BranchOutcome::Committed));
+    assert_eq!(bank.resource.commit(&branch, &found[0].evidence, None).await, COMMITTED);
 }
 
 #[tokio::test]
@@ -205,7 +173,7 @@ async fn the_owner_of_the_schema_installs_without_a_right_on_the_database() {
     let service = role(&bank, "service").await;
     let pool = pool(&url_of(&bank, &service), 1);
     PostgresResource::install(&pool).await.unwrap_err();
-    run(&bank, format!("CREATE SCHEMA pactum_participant AUTHORIZATION {service}")).await;
+    bank.run(&format!("CREATE SCHEMA pactum_participant AUTHORIZATION {service}")).await;
     PostgresResource::install(&pool).await.unwrap();
     pactum::Lease::install(&pool).await.unwrap();
     assert!(login(&bank, &service).check().await.unwrap().marker);

@@ -1,34 +1,13 @@
 //! Branches that consist of statements.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use pactum::AbortKind;
-use pactum::resource::{
-    BranchContext, BranchOutcome, Evidence, Operation, PostgresResource, Resource as _, Statement,
-};
+use pactum::resource::{Operation, PostgresResource, Resource as _, Statement};
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::vote::AbortReason;
-use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::{Proxy, Psql as _, Sql as _, postgres};
 use sqlx::{AssertSqlSafe, PgPool};
 
-use crate::postgres_resource::bank::{Bank, pool, until, yes};
-use crate::proxy::Proxy;
-
-/// Runs the statements in a branch of their own, up to the vote.
-async fn vote(
-    bank: &Bank,
-    statements: Vec<Statement>,
-) -> (PostgresResource, BranchContext, Result<Evidence, AbortReason>) {
-    let resource = bank.restarted().statements("run", move |_| Ok(statements.clone()));
-    let branch = bank.branch();
-    let voted = resource.prepare(&branch, Some(&run())).await.map(|prepared| yes(Ok(prepared)));
-    (resource, branch, voted)
-}
-
-fn run() -> Operation {
-    Operation { name: "run".into(), payload: Arc::new([]) }
-}
+use crate::postgres_resource::bank::{Bank, COMMITTED, operation, pool, until, yes};
 
 fn insert(key: impl ToString) -> Statement {
     Statement::new("INSERT INTO ledger (key) VALUES ($1)").bind(key)
@@ -39,13 +18,11 @@ async fn statements_run_in_order_and_commit_together() {
     let bank = Bank::open().await;
     let add = Statement::new("UPDATE ledger SET amount = amount + $2 WHERE key = $1").bind(1).bind(41);
     let read = Statement::new("SELECT * FROM generate_series(1, 9)").rows(9);
-    let (resource, branch, voted) = vote(&bank, vec![insert(1), insert(2), add.rows(1), read]).await;
+    let (resource, branch, voted) = bank.vote(vec![insert(1), insert(2), add.rows(1), read]).await;
     assert!(!bank.sees(1).await);
     let evidence = voted.unwrap();
-    let ended = resource.commit(&branch, &evidence, Some(&evidence)).await.unwrap();
-    assert_eq!(ended, BranchOutcome::Committed);
-    let amounts: Vec<i64> =
-        sqlx::query_scalar("SELECT amount FROM ledger ORDER BY key").fetch_all(&bank.outside).await.unwrap();
+    assert_eq!(resource.commit(&branch, &evidence, Some(&evidence)).await, COMMITTED);
+    let amounts: Vec<i64> = bank.outside.column("SELECT amount FROM ledger ORDER BY key").await;
     assert_eq!(amounts, [42, 1]);
 }
 
@@ -54,7 +31,7 @@ async fn statements_run_in_order_and_commit_together() {
 async fn a_transaction_ends_if_its_process_is_stopped() {
     let bank = Bank::open().await;
     let limited = "SELECT WHERE current_setting('idle_in_transaction_session_timeout') <> '0'";
-    let (resource, branch, voted) = vote(&bank, vec![Statement::new(limited).rows(1)]).await;
+    let (resource, branch, voted) = bank.vote(vec![Statement::new(limited).rows(1)]).await;
     resource.abort(&branch, Some(&voted.unwrap())).await.unwrap();
 }
 
@@ -75,7 +52,7 @@ async fn a_statement_that_fails_leaves_nothing_and_says_why() {
         (Statement::new("SELECT pg_notify('a', 'b')"), AbortKind::VotedNo, "cannot prepare"),
     ] {
         let text = format!("{statement:?}");
-        let (_, _, voted) = vote(&bank, vec![insert(1), statement]).await;
+        let (_, _, voted) = bank.vote(vec![insert(1), statement]).await;
         let reason = voted.unwrap_err();
         assert_eq!(reason.kind, kind, "{text}: {reason}");
         assert!(reason.message.to_lowercase().contains(&says.to_lowercase()), "{text}: {reason}");
@@ -92,11 +69,8 @@ async fn parameters_stay_text() {
     let say = |word: &str| Statement::new("INSERT INTO words VALUES ($1)").bind(word);
     let mut statements: Vec<Statement> = words.iter().map(|word| say(word)).collect();
     statements.push(Statement::new("INSERT INTO words VALUES ($1)").bind_null());
-    let (resource, branch, voted) = vote(&bank, statements).await;
-    let evidence = voted.unwrap();
-    resource.commit(&branch, &evidence, Some(&evidence)).await.unwrap();
-    let stored: Vec<Option<String>> =
-        sqlx::query_scalar("SELECT word FROM words").fetch_all(&bank.outside).await.unwrap();
+    bank.commit(statements).await;
+    let stored: Vec<Option<String>> = bank.outside.column("SELECT word FROM words").await;
     let expected: Vec<Option<String>> =
         words.iter().map(|word| Some((*word).to_owned())).chain([None]).collect();
     assert_eq!(stored, expected);
@@ -113,11 +87,10 @@ async fn a_warning_of_a_trigger_is_no_reason_to_abort() {
     )
     .await;
     bank.run("CREATE TRIGGER careful BEFORE INSERT ON ledger FOR EACH ROW EXECUTE FUNCTION warn()").await;
-    let (resource, branch, voted) = vote(&bank, vec![insert(1)]).await;
-    let evidence = voted.unwrap();
-    resource.commit(&branch, &evidence, Some(&evidence)).await.unwrap();
+    bank.commit(vec![insert(1)]).await;
     let resource = bank.restarted().statements("run", |_| Ok(vec![insert(2)]));
-    assert_eq!(resource.commit_one_phase(&bank.branch(), Some(&run())).await, RegisterAnswer::Committed);
+    let answer = resource.commit_one_phase(&bank.branch(), Some(&operation("run"))).await;
+    assert_eq!(answer, RegisterAnswer::Committed);
 }
 
 /// The connection is cut after the whole message was sent. (D1)
@@ -126,15 +99,13 @@ async fn a_lost_vote_leaves_nothing_prepared() {
     let bank = Bank::open().await;
     bank.run("INSERT INTO ledger (key) VALUES (1)").await;
     let mut holder = bank.outside.begin().await.unwrap();
-    sqlx::raw_sql("SELECT 1 FROM ledger WHERE key = 1 FOR UPDATE").execute(&mut *holder).await.unwrap();
+    holder.run("SELECT 1 FROM ledger WHERE key = 1 FOR UPDATE").await;
     let update = Statement::new("UPDATE ledger SET amount = 7 WHERE key = 1").rows(1);
-    let voting = vote(&bank, vec![update]);
+    let voting = bank.vote(vec![update]);
     let cutting = async {
         let waiting = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
                        WHERE datname = current_database() AND wait_event_type = 'Lock'";
-        while sqlx::query(waiting).fetch_optional(&bank.outside).await.unwrap().is_none() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        until("a wait for the lock", async || bank.outside.column::<bool>(waiting).await.pop()).await;
         holder.rollback().await.unwrap();
     };
     let ((_, _, voted), ()) = tokio::join!(voting, cutting);
@@ -160,12 +131,7 @@ async fn sessions_are_used_again() {
             resource.commit(&branch, &evidence, Some(&evidence)).await.unwrap();
         }
     }
-    let sessions: i64 = sqlx::query_scalar(
-        "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND query LIKE '%pactum_promise%'",
-    )
-    .fetch_one(&bank.outside)
-    .await
-    .unwrap();
+    let sessions = bank.sessions("query LIKE '%pactum_promise%'").await;
     assert!(sessions <= 2, "{sessions}");
 }
 
@@ -176,7 +142,7 @@ async fn a_single_branch_of_statements_commits_in_one_phase() {
     for (statement, commits) in [(insert(5).rows(1), true), (insert(6).rows(2), false), (insert(5), false)] {
         let resource = bank.restarted().statements("run", move |_| Ok(vec![statement.clone()]));
         let branch = bank.branch();
-        let answer = resource.commit_one_phase(&branch, Some(&run())).await;
+        let answer = resource.commit_one_phase(&branch, Some(&operation("run"))).await;
         assert_eq!(answer == RegisterAnswer::Committed, commits, "{answer:?}");
         assert_eq!(matches!(answer, RegisterAnswer::Aborted(_)), !commits, "{answer:?}");
         assert_eq!(resource.settle(&branch).await == RegisterAnswer::Committed, commits);
@@ -199,7 +165,7 @@ fn sql(text: &str) -> Operation {
 async fn commit(bank: &Bank, resource: &PostgresResource, text: &str) -> Result<(), AbortReason> {
     let branch = bank.branch();
     let evidence = yes(Ok(resource.prepare(&branch, Some(&sql(text))).await?));
-    assert_eq!(resource.commit(&branch, &evidence, Some(&evidence)).await, Ok(BranchOutcome::Committed));
+    assert_eq!(resource.commit(&branch, &evidence, Some(&evidence)).await, COMMITTED);
     Ok(())
 }
 
@@ -211,13 +177,11 @@ async fn a_long_wait_for_a_table_is_not_taken_for_a_dead_connection() {
     let insert = "INSERT INTO ledger (key) VALUES (txid_current())";
     commit(&bank, &warm, insert).await.unwrap();
     let mut holder = bank.outside.begin().await.unwrap();
-    sqlx::raw_sql("LOCK TABLE ledger").execute(&mut *holder).await.unwrap();
+    holder.run("LOCK TABLE ledger").await;
     let release = async {
         let long = "SELECT count(*) FROM pg_locks JOIN pg_stat_activity USING (pid) \
                      WHERE datname = current_database() AND waitstart < now() - interval '4.5 s'";
-        while sqlx::query_scalar::<_, i64>(long).fetch_one(&bank.outside).await.unwrap() < 2 {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        until("two long waits", async || bank.outside.value::<i64>(long).await >= 2).await;
         holder.rollback().await.unwrap();
         Ok(())
     };
@@ -252,19 +216,18 @@ async fn what_a_statement_sets_does_not_reach_the_next_branch() {
 /// The old primary is read-only now, and its connections stay open.
 #[tokio::test]
 async fn after_a_switchover_statements_go_to_the_new_primary() {
-    let (old, new) = (PostgresServer::start().unwrap(), PostgresServer::start().unwrap());
+    let (old, new) = (postgres::own(&[]), postgres::own(&[]));
     for server in [&old, &new] {
         server
-            .psql("postgres", "CREATE TABLE ledger (key int); CREATE ROLE bank SUPERUSER LOGIN PASSWORD 'x'")
-            .unwrap();
+            .sql("postgres", "CREATE TABLE ledger (key int); CREATE ROLE bank SUPERUSER LOGIN PASSWORD 'x'");
     }
-    let (bank, proxy) = (Bank::open().await, Proxy::start(old.port()).await);
-    let url = proxy.url(&format!("postgres://bank:x@127.0.0.1:{}/postgres", old.port()), old.port());
+    let (bank, proxy) = (Bank::open().await, Proxy::for_postgres(old.port()).await);
+    let url = proxy.url(&format!("postgres://bank:x@127.0.0.1:{}/postgres", old.port()));
     let (resource, insert) = (one_session(pool(&url, 1)), "INSERT INTO ledger VALUES (1)");
     commit(&bank, &resource, insert).await.unwrap();
     proxy.lead_to(new.port());
     old.set("default_transaction_read_only", "on").unwrap();
     until("a refusal", async || commit(&bank, &resource, insert).await.err()).await;
     yes(resource.prepare(&bank.branch(), Some(&sql(insert))).await);
-    assert_eq!(new.psql("postgres", "SELECT count(*) FROM pg_prepared_xacts").unwrap(), "1");
+    assert_eq!(new.sql("postgres", "SELECT count(*) FROM pg_prepared_xacts"), "1");
 }

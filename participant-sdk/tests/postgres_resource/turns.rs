@@ -1,11 +1,11 @@
 //! Branches of statements wait for room among the prepared transactions.
 
-use pactum::resource::{BranchContext, Evidence, Operation, PostgresResource, Resource as _, Statement};
-use pactum_postgres_server::PostgresServer;
+use pactum::resource::{BranchContext, Evidence, PostgresResource, Resource as _, Statement};
+use pactum_test_kit::postgres;
 use pactum_timers::NEVER;
 use pactum_timers::sdk::CROWDED_TIME_MAX;
 
-use crate::postgres_resource::bank::{Bank, until, yes};
+use crate::postgres_resource::bank::{Bank, operation, until, yes};
 
 async fn checked(bank: &Bank) -> PostgresResource {
     let resource = bank.restarted().statements("run", |_| Ok(vec![Statement::new("SELECT 1")]));
@@ -14,13 +14,13 @@ async fn checked(bank: &Bank) -> PostgresResource {
 }
 
 async fn vote(resource: &PostgresResource, branch: &BranchContext) -> Evidence {
-    yes(resource.prepare(branch, Some(&Operation { name: "run".into(), payload: [].into() })).await)
+    yes(resource.prepare(branch, Some(&operation("run"))).await)
 }
 
 /// Each transaction has the only turn at one resource, and needs that at the other.
 #[tokio::test]
 async fn turns_at_two_resources_cause_no_deadlock() {
-    let server = PostgresServer::start_with(&[("max_prepared_transactions", "4")]).unwrap();
+    let server = postgres::own(&[("max_prepared_transactions", "4")]);
     let (a, b) = (Bank::open_on(&server).await, Bank::open_on(&server).await);
     let (one, two) = (checked(&a).await, checked(&b).await);
     let branches = [(); 4].map(|()| a.branch());
@@ -32,13 +32,12 @@ async fn turns_at_two_resources_cause_no_deadlock() {
 #[tokio::test]
 async fn a_branch_waits_while_others_use_all_the_room() {
     CROWDED_TIME_MAX.set(NEVER);
-    let server = PostgresServer::start_with(&[("max_prepared_transactions", "1")]).unwrap();
-    let bank = Bank::open_on(&server).await;
+    let (server, bank) = Bank::on_own_server(&[("max_prepared_transactions", "1")]).await;
     let (resource, branch) = (checked(&bank).await, bank.branch());
     let (other, _) = bank.prepared(1).await;
     let make_room = async {
         let log = || std::fs::read_to_string(server.log_path()).unwrap();
-        until("a refusal", async || log().contains("maximum number of prepared").then_some(())).await;
+        until("a refusal", async || log().contains("maximum number of prepared")).await;
         bank.by_hand("ROLLBACK", &other).await;
     };
     tokio::join!(vote(&resource, &branch), make_room);

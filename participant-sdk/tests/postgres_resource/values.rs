@@ -2,12 +2,13 @@
 
 use std::sync::{Arc, Mutex};
 
-use pactum::resource::{Operation, PostgresResource, Resource as _, Statement};
+use pactum::resource::{PostgresResource, Resource as _, Statement};
 use pactum_core::vote::AbortReason;
+use pactum_test_kit::Sql as _;
 use sqlx::AssertSqlSafe;
 use uuid::Uuid;
 
-use crate::postgres_resource::bank::{Bank, yes};
+use crate::postgres_resource::bank::{Bank, operation, yes};
 
 /// Runs each statement in a branch of its own, and all on the same session.
 struct OneSession {
@@ -31,18 +32,14 @@ impl OneSession {
 
     async fn commit(&self, statement: Statement) -> Result<(), AbortReason> {
         *self.next.lock().unwrap() = vec![statement];
-        let (branch, run) = (self.bank.branch(), Operation { name: "run".into(), payload: [].into() });
+        let (branch, run) = (self.bank.branch(), operation("run"));
         let evidence = yes(Ok(self.resource.prepare(&branch, Some(&run)).await?));
         self.resource.commit(&branch, &evidence, Some(&evidence)).await.unwrap();
         Ok(())
     }
 
-    async fn sql(&self, sql: String) {
-        sqlx::raw_sql(AssertSqlSafe(sql)).execute(&self.bank.outside).await.unwrap();
-    }
-
     async fn stored(&self) -> Vec<Option<String>> {
-        sqlx::query_scalar("SELECT value::text FROM t").fetch_all(&self.bank.outside).await.unwrap()
+        self.bank.outside.column("SELECT value::text FROM t").await
     }
 }
 
@@ -67,9 +64,9 @@ async fn a_value_is_stored_as_it_was_bound_after_its_column_has_changed() {
     ] {
         // The session must not know the statement from the last round.
         session = OneSession::on(session.bank);
-        session.sql(format!("DROP TABLE IF EXISTS t; CREATE TABLE t (value {before})")).await;
+        session.bank.run(&format!("DROP TABLE IF EXISTS t; CREATE TABLE t (value {before})")).await;
         session.commit(first).await.unwrap();
-        session.sql(format!("TRUNCATE t; ALTER TABLE t ALTER value TYPE {after} USING NULL")).await;
+        session.bank.run(&format!("TRUNCATE t; ALTER TABLE t ALTER value TYPE {after} USING NULL")).await;
         session.commit(second).await.unwrap_or_else(|reason| panic!("{before} to {after}: {reason}"));
         assert_eq!(session.stored().await, [Some(stored.to_owned())], "{before} to {after}");
     }
@@ -131,7 +128,7 @@ async fn options_bytes_and_arrays_are_stored() {
         // As a double precision it would lose its last digits.
         ("numeric", insert().bind(99_999_999_999_999.98), Some("99999999999999.98")),
     ] {
-        session.sql(format!("DROP TABLE IF EXISTS t; CREATE TABLE t (value {column})")).await;
+        session.bank.run(&format!("DROP TABLE IF EXISTS t; CREATE TABLE t (value {column})")).await;
         session.commit(statement).await.unwrap_or_else(|reason| panic!("{column}: {reason}"));
         assert_eq!(session.stored().await, [stored.map(str::to_owned)], "{column}");
     }

@@ -2,27 +2,34 @@
 
 use std::time::Duration;
 
-use pactum::resource::{BeginOptions, BranchError, NoVote, PostgresResource, Prepared, Resource};
+use pactum::resource::{
+    BeginOptions, BranchContext, NoVote, PostgresBranch, PostgresResource, Prepared, Resource,
+};
 use pactum::{AbortKind, testing};
 use pactum_core::coordinator::Operation;
-use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::AbortReason;
-use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::{Sql as _, assert_fails};
 use sqlx::PgConnection;
 
-use crate::postgres_resource::bank::{Bank, write, yes};
+use crate::postgres_resource::bank::{ABORTED, Bank, COMMITTED, no, operation, refused, write, yes};
 
 async fn xid(session: &mut PgConnection) -> u64 {
-    let xid: String =
-        sqlx::query_scalar("SELECT pg_current_xact_id()::text").fetch_one(session).await.unwrap();
-    xid.parse().unwrap()
+    session.value::<String>("SELECT pg_current_xact_id()::text").await.parse().unwrap()
 }
 
-fn no(vote: Result<Prepared, AbortReason>) -> AbortReason {
-    match vote {
-        Err(reason) => reason,
-        other => panic!("a no was expected, not {other:?}"),
+/// Returns why a branch votes no. With `look`, the enlistment must notice the reason, and otherwise the prepare hook.
+async fn no_vote(
+    bank: &Bank,
+    branch: &BranchContext,
+    work: PostgresBranch,
+    xid: u64,
+    look: bool,
+) -> AbortReason {
+    if look {
+        return refused(work.enlist().await);
     }
+    testing::hold_unseen(work, xid);
+    no(bank.resource.prepare(branch, None).await)
 }
 
 /// [C6] In a failed transaction PREPARE TRANSACTION returns success.
@@ -30,20 +37,11 @@ fn no(vote: Result<Prepared, AbortReason>) -> AbortReason {
 async fn a_failed_transaction_votes_no() {
     let bank = Bank::open().await;
     for look in [true, false] {
-        let branch = bank.branch();
-        let mut work = bank.begin(&branch).await;
+        let (branch, mut work) = bank.work().await;
         write(&mut work, 1).await;
         let xid = xid(&mut work).await;
-        sqlx::raw_sql("SELECT 1/0").execute(&mut *work).await.unwrap_err();
-        let reason = if look {
-            match work.enlist().await {
-                Err(BranchError::Ended(reason)) => reason,
-                other => panic!("{other:?}"),
-            }
-        } else {
-            testing::hold_unseen(work, xid);
-            no(bank.resource.prepare(&branch, None).await)
-        };
+        work.try_run("SELECT 1/0").await.unwrap_err();
+        let reason = no_vote(&bank, &branch, work, xid, look).await;
         assert_eq!(reason.kind, AbortKind::LocalFailure, "{reason}");
         assert!(reason.message.contains("25P02"), "{reason}");
         assert_eq!(bank.prepared_count().await, 0);
@@ -62,19 +60,10 @@ async fn a_transaction_ended_by_its_user_votes_no() {
             if is_replaced && !look {
                 continue;
             }
-            let branch = bank.branch();
-            let mut work = bank.begin(&branch).await;
+            let (branch, mut work) = bank.work().await;
             let xid = xid(&mut work).await;
-            sqlx::raw_sql(ended).execute(&mut *work).await.unwrap();
-            let reason = if look {
-                match work.enlist().await {
-                    Err(BranchError::Ended(reason)) => reason,
-                    other => panic!("{ended}: {other:?}"),
-                }
-            } else {
-                testing::hold_unseen(work, xid);
-                no(bank.resource.prepare(&branch, None).await)
-            };
+            work.run(ended).await;
+            let reason = no_vote(&bank, &branch, work, xid, look).await;
             assert_eq!(reason.kind, AbortKind::LocalFailure, "{ended}: {reason}");
             assert_eq!(bank.prepared_count().await, 0, "{ended}");
         }
@@ -88,13 +77,12 @@ async fn an_operation_that_ended_or_broke_its_transaction_votes_no() {
     for statement in ["SELECT 1/0", "COMMIT", "ROLLBACK", "COMMIT AND CHAIN", "ROLLBACK; BEGIN"] {
         let resource = bank.restarted().operation("careless", move |bank, _| {
             Box::pin(async move {
-                sqlx::raw_sql(statement).execute(&mut *bank).await.ok();
-                sqlx::raw_sql("INSERT INTO ledger (key) VALUES (1)").execute(bank).await.ok();
+                bank.try_run(statement).await.ok();
+                bank.try_run("INSERT INTO ledger (key) VALUES (1)").await.ok();
                 Ok(())
             })
         });
-        let careless = Operation { name: "careless".into(), payload: [].into() };
-        let reason = no(resource.prepare(&bank.branch(), Some(&careless)).await);
+        let reason = no(resource.prepare(&bank.branch(), Some(&operation("careless"))).await);
         assert_eq!(reason.kind, AbortKind::LocalFailure, "{statement}: {reason}");
         assert_eq!(bank.prepared_count().await, 0, "{statement}");
         bank.run("DELETE FROM ledger").await;
@@ -111,16 +99,12 @@ async fn a_prepared_branch_locks_nothing_but_what_its_work_locked() {
     for _ in 0..2 {
         let branch = bank.branch();
         let evidence = yes(resource.prepare(&branch, Some(&add(1))).await);
-        let locked: Vec<String> = sqlx::query_scalar(
-            "SELECT relation::regclass::text FROM pg_locks \
+        let relations = "SELECT relation::regclass::text FROM pg_locks \
               WHERE pid IS NULL AND locktype = 'relation' \
-                AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) ORDER BY 1",
-        )
-        .fetch_all(&bank.outside)
-        .await
-        .unwrap();
+                AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) ORDER BY 1";
+        let locked: Vec<String> = bank.outside.column(relations).await;
         assert_eq!(locked, ["ledger", "ledger_pkey"]);
-        assert_eq!(resource.abort(&branch, Some(&evidence)).await, Ok(BranchOutcome::Aborted));
+        assert_eq!(resource.abort(&branch, Some(&evidence)).await, ABORTED);
     }
 }
 
@@ -129,14 +113,11 @@ async fn a_prepared_branch_locks_nothing_but_what_its_work_locked() {
 async fn a_branch_that_wrote_nothing_votes_read_only_and_holds_nothing() {
     let bank = Bank::open().await;
     for options in [BeginOptions::new(), BeginOptions::new().read_only()] {
-        let branch = bank.branch();
-        let mut work = testing::begin(&bank.resource, &branch, options).await.unwrap();
-        sqlx::raw_sql(
+        let (branch, mut work) = bank.work_with(options).await;
+        work.run(
             "SET TRANSACTION READ ONLY; SELECT count(*) FROM ledger; LOCK TABLE ledger IN ACCESS SHARE MODE",
         )
-        .execute(&mut *work)
-        .await
-        .unwrap();
+        .await;
         work.enlist().await.unwrap();
         assert_eq!(bank.resource.prepare(&branch, None).await, Ok(Prepared::ReadOnly));
         bank.run("BEGIN; LOCK TABLE ledger IN ACCESS EXCLUSIVE MODE NOWAIT; ROLLBACK").await;
@@ -148,15 +129,13 @@ async fn a_branch_that_wrote_nothing_votes_read_only_and_holds_nothing() {
 #[tokio::test]
 async fn a_branch_begun_read_only_that_wrote_all_the_same_is_prepared() {
     let bank = Bank::open().await;
-    let branch = bank.branch();
-    let mut work = testing::begin(&bank.resource, &branch, BeginOptions::new().read_only()).await.unwrap();
-    sqlx::raw_sql("SET TRANSACTION READ WRITE").execute(&mut *work).await.unwrap();
+    let (branch, mut work) = bank.work_with(BeginOptions::new().read_only()).await;
+    work.run("SET TRANSACTION READ WRITE").await;
     write(&mut work, 1).await;
     work.enlist().await.unwrap();
     let evidence = yes(bank.resource.prepare(&branch, None).await);
     assert!(!bank.sees(1).await);
-    let outcome = bank.resource.commit(&branch, &evidence, None).await;
-    assert_eq!(outcome, Ok(BranchOutcome::Committed));
+    assert_eq!(bank.resource.commit(&branch, &evidence, None).await, COMMITTED);
     assert!(bank.sees(1).await);
 }
 
@@ -166,13 +145,9 @@ async fn a_write_through_a_foreign_table_is_not_read_only() {
     let bank = Bank::open().await;
     bank.lead_far_to(&bank).await;
 
-    let branch = bank.branch();
-    let mut work = bank.begin(&branch).await;
-    sqlx::raw_sql("INSERT INTO far (key) VALUES (1)").execute(&mut *work).await.unwrap();
-    let xid: Option<String> = sqlx::query_scalar("SELECT pg_current_xact_id_if_assigned()::text")
-        .fetch_one(&mut *work)
-        .await
-        .unwrap();
+    let (branch, mut work) = bank.work().await;
+    work.run("INSERT INTO far (key) VALUES (1)").await;
+    let xid: Option<String> = work.value("SELECT pg_current_xact_id_if_assigned()::text").await;
     assert_eq!(xid, None, "the premise of this test");
     work.enlist().await.unwrap();
     let reason = no(bank.resource.prepare(&branch, None).await);
@@ -183,13 +158,10 @@ async fn a_write_through_a_foreign_table_is_not_read_only() {
     let branch = bank.branch();
     bank.begin(&branch).await.enlist().await.unwrap();
     let evidence = yes(bank.resource.prepare(&branch, None).await);
-    let outcome = bank.resource.commit(&branch, &evidence, None).await;
-    assert_eq!(outcome, Ok(BranchOutcome::Committed));
+    assert_eq!(bank.resource.commit(&branch, &evidence, None).await, COMMITTED);
 
     // A branch that began READ ONLY could not write there either.
-    let branch = bank.branch();
-    let read_only = BeginOptions::new().read_only();
-    let work = testing::begin(&bank.resource, &branch, read_only).await.unwrap();
+    let (branch, work) = bank.work_with(BeginOptions::new().read_only()).await;
     work.enlist().await.unwrap();
     assert_eq!(bank.resource.prepare(&branch, None).await, Ok(Prepared::ReadOnly));
 }
@@ -197,14 +169,12 @@ async fn a_write_through_a_foreign_table_is_not_read_only() {
 /// [D10]
 #[tokio::test]
 async fn a_full_server_votes_no_and_names_the_setting() {
-    let server = PostgresServer::start_with(&[("max_prepared_transactions", "1")]).unwrap();
-    let bank = Bank::open_on(&server).await;
+    let (server, bank) = Bank::on_own_server(&[("max_prepared_transactions", "1")]).await;
     let (first, evidence) = bank.prepared(1).await;
     let second = bank.worked(2).await;
     let reason = no(bank.resource.prepare(&second, None).await);
     assert!(reason.message.contains("max_prepared_transactions"), "{reason}");
-    let outcome = bank.resource.commit(&first, &evidence, Some(&evidence)).await;
-    assert_eq!(outcome, Ok(BranchOutcome::Committed));
+    assert_eq!(bank.resource.commit(&first, &evidence, Some(&evidence)).await, COMMITTED);
 
     server.set("max_prepared_transactions", "0").unwrap();
     server.restart().unwrap();
@@ -212,8 +182,7 @@ async fn a_full_server_votes_no_and_names_the_setting() {
     let third = bank.worked(3).await;
     let reason = no(bank.resource.prepare(&third, None).await);
     assert!(reason.message.contains("55000"), "{reason}");
-    let refused = bank.resource.check().await.unwrap_err().to_string();
-    assert!(refused.contains("max_prepared_transactions is 0"), "{refused}");
+    assert_fails(bank.resource.check().await, "max_prepared_transactions is 0");
 }
 
 /// [D12]
@@ -226,8 +195,7 @@ async fn a_name_that_is_prepared_already_votes_no_and_leaves_the_first_alone() {
     work.enlist().await.unwrap();
     let reason = no(bank.resource.prepare(&branch, None).await);
     assert!(reason.message.contains("42710"), "{reason}");
-    let outcome = bank.resource.commit(&branch, &evidence, Some(&evidence)).await;
-    assert_eq!(outcome, Ok(BranchOutcome::Committed));
+    assert_eq!(bank.resource.commit(&branch, &evidence, Some(&evidence)).await, COMMITTED);
     assert!(bank.sees(1).await && !bank.sees(2).await);
 }
 
@@ -241,9 +209,8 @@ async fn what_postgresql_cannot_prepare_votes_no_with_the_reason() {
         "LISTEN something; INSERT INTO ledger (key) VALUES (1)",
         "DECLARE c CURSOR WITH HOLD FOR SELECT 1; INSERT INTO ledger (key) VALUES (1)",
     ] {
-        let branch = bank.branch();
-        let mut work = bank.begin(&branch).await;
-        sqlx::raw_sql(statement).execute(&mut *work).await.unwrap();
+        let (branch, mut work) = bank.work().await;
+        work.run(statement).await;
         work.enlist().await.unwrap();
         let reason = no(bank.resource.prepare(&branch, None).await);
         assert!(reason.message.contains("0A000"), "{statement}: {reason}");
@@ -257,9 +224,8 @@ async fn a_deferred_constraint_that_fails_votes_no() {
     let bank = Bank::open().await;
     bank.run("CREATE TABLE child (parent bigint REFERENCES ledger (key) DEFERRABLE INITIALLY DEFERRED)")
         .await;
-    let branch = bank.branch();
-    let mut work = bank.begin(&branch).await;
-    sqlx::raw_sql("INSERT INTO child VALUES (404)").execute(&mut *work).await.unwrap();
+    let (branch, mut work) = bank.work().await;
+    work.run("INSERT INTO child VALUES (404)").await;
     work.enlist().await.unwrap();
     let reason = no(bank.resource.prepare(&branch, None).await);
     assert_eq!(reason.kind, AbortKind::VotedNo);
@@ -301,10 +267,10 @@ async fn a_deadlock_across_databases_ends_with_a_lock_timeout() {
     let short = Duration::from_secs(8);
     let (first_waits, second_waits) =
         (testing::branch_context(&b.cluster, short), testing::branch_context(&a.cluster, short));
-    let operation = add(1);
+    let first_row = add(1);
     let (at_first, at_second) = tokio::join!(
-        at_b.prepare(&first_waits, Some(&operation)),
-        at_a.prepare(&second_waits, Some(&operation)),
+        at_b.prepare(&first_waits, Some(&first_row)),
+        at_a.prepare(&second_waits, Some(&first_row)),
     );
     for vote in [at_first, at_second] {
         let reason = no(vote);
@@ -312,7 +278,7 @@ async fn a_deadlock_across_databases_ends_with_a_lock_timeout() {
     }
     for (resource, branch, evidence) in [(&at_a, &first, &first_evidence), (&at_b, &second, &second_evidence)]
     {
-        assert_eq!(resource.abort(branch, Some(evidence)).await, Ok(BranchOutcome::Aborted));
+        assert_eq!(resource.abort(branch, Some(evidence)).await, ABORTED);
     }
 }
 
@@ -330,9 +296,8 @@ async fn a_lock_that_is_not_had_in_time_is_told_as_such() {
         })
     });
     let mut holder = bank.outside.begin().await.unwrap();
-    sqlx::raw_sql("UPDATE ledger SET amount = 3").execute(&mut *holder).await.unwrap();
-    let hasty = Operation { name: "hasty".into(), payload: [].into() };
-    let reason = no(resource.prepare(&bank.branch(), Some(&hasty)).await);
+    holder.run("UPDATE ledger SET amount = 3").await;
+    let reason = no(resource.prepare(&bank.branch(), Some(&operation("hasty"))).await);
     assert_eq!(reason.kind, AbortKind::LockTimeout, "{reason}");
 }
 
@@ -353,7 +318,6 @@ async fn a_handler_that_panics_or_never_returns_votes_no_and_leaves_nothing() {
                 std::future::pending().await
             })
         });
-    let operation = |name: &str| Operation { name: name.into(), payload: [].into() };
     let reason = no(resource.prepare(&bank.branch(), Some(&operation("panic"))).await);
     assert!(reason.message.contains("on purpose"), "{reason}");
     // The panic has closed the connection. This time must be enough for a new one and the write.

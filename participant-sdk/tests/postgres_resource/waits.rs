@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use pactum::resource::{BeginOptions, BranchContext, Resource as _};
 use pactum::testing;
 use pactum_core::deadlock::LockHolder;
+use pactum_test_kit::{Sql as _, assert_fails};
 
 use crate::postgres_resource::bank::{Bank, until, write, yes};
 
@@ -50,14 +51,14 @@ async fn a_serializable_reader_keeps_no_writer_waiting() {
     let read = async |branch| {
         let mut work =
             testing::begin(&bank.resource, branch, BeginOptions::new().serializable()).await.unwrap();
-        sqlx::raw_sql("SELECT FROM ledger; INSERT INTO other VALUES (1)").execute(&mut *work).await.unwrap();
+        work.run("SELECT FROM ledger; INSERT INTO other VALUES (1)").await;
         work
     };
     read(&prepared).await.enlist().await.unwrap();
     yes(bank.resource.prepare(&prepared, None).await);
     let _reading = read(&open).await;
     let mut holding = bank.begin(&holder).await;
-    sqlx::raw_sql("LOCK TABLE ledger IN SHARE MODE").execute(&mut *holding).await.unwrap();
+    holding.run("LOCK TABLE ledger IN SHARE MODE").await;
     holding.enlist().await.unwrap();
     let mut writing = bank.begin(&writer).await;
     tokio::select! {
@@ -77,8 +78,7 @@ async fn a_wait_that_begins_after_the_abort_is_cancelled_too() {
     let look = until("the end of the wait", async || bank.resource.lock_waits().await.ok().and(None::<()>));
     tokio::select! {
         locked = sqlx::raw_sql("LOCK TABLE ledger").execute(&mut *work) => {
-            let error = locked.unwrap_err().to_string();
-            assert!(error.contains("due to user request"), "{error}");
+            assert_fails(locked, "due to user request");
         }
         () = look => {}
     }

@@ -3,9 +3,9 @@
 use futures::future::try_join_all;
 use pactum::CommitOrder;
 use pactum::resource::BeginOptions;
+use pactum_test_kit::scale;
 
 use super::*;
-use crate::postgres_resource::bank::rounds;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_in_the_outer_database_guards_the_inner_one() {
@@ -25,7 +25,7 @@ async fn a_lock_in_the_outer_database_guards_the_inner_one() {
             sqlx::query("UPDATE ledger SET amount = $1").bind(amount + 1).execute(&mut *inner).await?;
             Ok(())
         };
-        let rounds = rounds(4, 10);
+        let rounds = scale(4, 10);
         for _ in 0..rounds {
             try_join_all((0..4).map(|_| shop.pactum.atomic(count))).await.unwrap();
         }
