@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pactum_test_kit::postgres;
 use pactum_timers::NEVER;
 use pactum_timers::gateway::{CLEAR_WITHIN, REASON_WITHIN};
 
@@ -18,8 +19,8 @@ async fn an_idle_branch_loses_its_locks_and_nothing_commits_after_it() {
     for statement in ["INSERT INTO items VALUES (2)", "SAVEPOINT t", "SELECT pactum.begin()"] {
         assert_eq!(b.ask(statement).await, ["E 40000", "Z E"], "{statement}");
     }
-    assert_eq!(b.exchange(&[extended("COMMIT"), sync()]).await, ["1", "2", "E 40000", "Z I"]);
-    b.run("INSERT INTO items VALUES (3)").await;
+    assert_eq!(b.pipeline(&["COMMIT"]).await, ["1", "2", "E 40000", "Z I"]);
+    b.insert(3).await;
     assert_eq!(stand.items().await, [vec![], vec![3]]);
 }
 
@@ -41,18 +42,17 @@ async fn a_running_statement_is_cancelled_also_inside_a_pipeline() {
 #[tokio::test]
 async fn a_prepared_branch_is_rolled_back_when_its_root_leaves_or_its_time_is_up() {
     let stand = Stand::start().await;
-    let (a, mut b) = stand.open(1).await;
-    b.run("COMMIT").await;
+    let (a, mut b) = stand.prepared(1).await;
     drop(a);
     assert_eq!(stand.items().await, NONE);
 
     let mut a = stand.client("a").await;
     a.run("BEGIN").await;
     let branch = b.join(&a.run("SELECT pactum.begin(5)").await).await;
-    b.run("INSERT INTO items VALUES (1)").await;
+    b.insert(1).await;
     b.run("COMMIT").await;
     a.include(&branch).await;
-    a.run("INSERT INTO items VALUES (1)").await;
+    a.insert(1).await;
     assert_eq!(stand.items().await, NONE);
     assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
     assert!(a.report.contains("deadline"), "{}", a.report);
@@ -79,7 +79,7 @@ async fn the_younger_transaction_of_a_deadlock_is_told_to_repeat() {
     let stand = Stand::start().await;
     let ((mut old_a, mut old_b), (mut young_a, mut young_b)) = (stand.open(1).await, stand.open(2).await);
     young_a.send(&query("INSERT INTO items VALUES (1)")).await;
-    old_b.run("INSERT INTO items VALUES (2)").await;
+    old_b.insert(2).await;
     assert_eq!(young_a.answers().await, ["E 40001", "Z E"]);
     assert!(young_a.report.contains("deadlock"), "{}", young_a.report);
     assert_eq!(young_b.ask("COMMIT").await, ["E 40001", "Z I"]);
@@ -104,13 +104,9 @@ async fn a_session_that_cannot_be_rolled_back_is_closed() {
 #[tokio::test]
 async fn a_client_that_leaves_during_a_statement_keeps_no_lock() {
     let stand = Stand::start().await;
-    let (mut a, mut b) = stand.open(1).await;
-    b.run("COMMIT").await;
+    let (mut a, _b) = stand.prepared(1).await;
     a.send(&query("SELECT pg_sleep(500)")).await;
-    let sleeps =
-        "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
-    let mut watcher = stand.client("a").await;
-    while watcher.run(sleeps).await == "0" {}
+    postgres::until_sessions(&stand.shop.orders, "wait_event = 'PgSleep'", 1).await;
     drop(a);
     assert_eq!(stand.items().await, NONE);
 }
@@ -124,8 +120,7 @@ async fn a_client_cancels_its_own_statement_and_no_other() {
     stand.waiting(0, 1).await;
     let wrong: Vec<u8> = waiter.key[..4].iter().copied().chain([0; 4]).collect();
     for (key, waiting) in [(wrong, 1), (waiter.key.clone(), 0)] {
-        let mut cancel = Client::open(stand.port).await;
-        assert!(cancel.exchange(&[vec![0, 0, 0, 16, 4, 210, 22, 46], key]).await.is_empty());
+        Client::cancel(stand.port, &key).await;
         stand.waiting(0, waiting).await;
     }
     assert_eq!(waiter.answers().await, ["E 57014", "Z I"]);

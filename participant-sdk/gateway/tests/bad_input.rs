@@ -1,10 +1,10 @@
 //! Wrong and large input ends its own connection, and costs no memory.
 
 use pactum_gateway::protocol::{BUFFER_MAX, Proxy};
-use pactum_gateway::{Database, Options};
+use pactum_test_kit::wait::until;
 
-use crate::client::{Client, message, query, start_message, sync};
-use crate::stand::{NONE, Stand, server};
+use crate::client::{Client, SSL_REQUEST, message, query, start_message, sync};
+use crate::stand::{NONE, Stand};
 
 #[tokio::test]
 async fn a_malformed_message_ends_its_connection_and_its_transaction_alone() {
@@ -18,8 +18,7 @@ async fn a_malformed_message_ends_its_connection_and_its_transaction_alone() {
         b"?\0\0\0\x04",
         b"p\0\0\0\x04",
     ] {
-        let (mut a, mut b) = stand.open(1).await;
-        b.run("COMMIT").await;
+        let (mut a, _b) = stand.prepared(1).await;
         assert_eq!(a.exchange(&[bytes.to_vec()]).await, ["F 08P01"], "{bytes:?}");
         assert_eq!(stand.items().await, NONE);
     }
@@ -37,7 +36,6 @@ async fn a_malformed_message_ends_its_connection_and_its_transaction_alone() {
 #[tokio::test]
 async fn a_wrong_start_is_refused_with_an_error() {
     let stand = Stand::start().await;
-    let tls = [0, 0, 0, 8, 4, 210, 22, 47];
     let cases: [(&[u8], &str); 5] = [
         (b"GET ", "F 08P01"),
         (&[0, 0, 0, 4], "F 08P01"),
@@ -47,7 +45,7 @@ async fn a_wrong_start_is_refused_with_an_error() {
     ];
     for (bytes, error) in cases {
         let mut client = Client::open(stand.port).await;
-        client.send(&tls).await;
+        client.send(&SSL_REQUEST).await;
         assert_eq!(tokio::io::AsyncReadExt::read_u8(&mut client.socket).await.unwrap(), b'N');
         assert_eq!(client.exchange(&[bytes.to_vec()]).await.last().unwrap(), error, "{bytes:?}");
     }
@@ -55,14 +53,11 @@ async fn a_wrong_start_is_refused_with_an_error() {
 
 #[tokio::test]
 async fn a_client_beyond_the_limit_is_refused_until_another_leaves() {
-    let mut options = Options::default();
-    options.connections_max = 2;
-    let stand = Stand::with(server(), options, |name, url| Database::new(name, url).unwrap()).await;
+    let stand = Stand::with_options(|options| options.connections_max = 2).await;
     let both = stand.both().await;
     assert!(Client::log_in(stand.port, "app", "a").await.err().unwrap().starts_with("F 53300"));
     drop(both);
-    pactum_process::wait::eventually("room", async || Client::log_in(stand.port, "app", "a").await.ok())
-        .await;
+    until("room", async || Client::log_in(stand.port, "app", "a").await.ok()).await;
 }
 
 /// The shell reads no more into a full buffer.

@@ -5,20 +5,18 @@ use std::time::Duration;
 use pactum_timers::NEVER;
 use pactum_timers::sdk::{CATCH_UP, CATCH_UP_ANSWER};
 
-use crate::client::{extended, sync};
 use crate::stand::{NONE, Stand};
 
 #[tokio::test]
 async fn it_neither_waits_for_an_undecided_branch_nor_decides_it() {
     CATCH_UP_ANSWER.set(NEVER);
     let stand = Stand::start().await;
-    let (mut a, mut b) = stand.open(1).await;
-    b.run("COMMIT").await;
+    let (mut a, mut b) = stand.prepared(1).await;
     let second = stand.second().await;
     for used in ["'a'", "' a_strict, b'", "'unknown'", "'elsewhere?'", ""] {
         assert_eq!(b.run(&format!("SELECT pactum.catch_up({used})")).await, "ok");
     }
-    let answers = second.client("b").await.exchange(&[extended("SELECT pactum.catch_up('a')"), sync()]).await;
+    let answers = second.client("b").await.pipeline(&["SELECT pactum.catch_up('a')"]).await;
     assert!(answers.contains(&"D ok".into()), "{answers:?}");
     a.run("COMMIT").await;
     assert_eq!(stand.items().await, [[1], [1]]);
@@ -29,8 +27,7 @@ async fn it_neither_waits_for_an_undecided_branch_nor_decides_it() {
 async fn after_a_wait_that_cannot_end_no_change_commits() {
     CATCH_UP.set(Duration::from_millis(20));
     let stand = Stand::start().await;
-    let (mut a, mut b) = stand.open(1).await;
-    b.run("COMMIT").await;
+    let (mut a, mut b) = stand.prepared(1).await;
     // The log cannot tell whether that transaction has committed.
     stand.send(0, "ALTER TABLE pactum.decisions RENAME decision TO unreadable").await;
     let call = "SELECT pactum.catch_up('a')";
@@ -66,7 +63,7 @@ async fn a_branch_that_sets_its_level_late_keeps_its_guard_and_loses_no_work() {
     assert_eq!(a.run("SHOW transaction_isolation").await, "serializable");
     assert!(a.ask("INSERT INTO items VALUES (1); COMMIT").await.contains(&"E 42704".into()));
     a.begin().await;
-    a.run("INSERT INTO items VALUES (2)").await;
+    a.insert(2).await;
     assert_eq!(a.ask(level).await, ["E 25001", "Z E"]);
     a.run("ROLLBACK").await;
     assert_eq!(stand.items().await, NONE);

@@ -1,6 +1,8 @@
 //! A client that sends single messages of PostgreSQL's protocol, and shows the answers as text.
 
-use pactum_process::wait::SOON;
+use std::fmt::Display;
+
+use pactum_test_kit::wait::SOON;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
@@ -37,9 +39,26 @@ pub(crate) fn extended(text: &str) -> Vec<u8> {
     [parse("", text), bind("", "", None), execute("")].concat()
 }
 
-pub(crate) fn start_message(user: &str, database: &str) -> Vec<u8> {
-    message(0, format!("\0\x03\0\0user\0{user}\0database\0{database}\0\0").as_bytes())[1..].to_vec()
+/// Executes a prepared statement with one parameter or none, without a Sync.
+pub(crate) fn prepared(name: &str, value: Option<&str>) -> Vec<u8> {
+    [bind("", name, value), execute("")].concat()
 }
+
+/// The first message of a connection has no type.
+fn first_message(body: &[u8]) -> Vec<u8> {
+    message(0, body)[1..].to_vec()
+}
+
+pub(crate) fn start_message(user: &str, database: &str) -> Vec<u8> {
+    first_message(format!("\0\x03\0\0user\0{user}\0database\0{database}\0\0").as_bytes())
+}
+
+pub(crate) fn cancel_request(key: &[u8]) -> Vec<u8> {
+    first_message(&[&[4, 210, 22, 46], key].concat())
+}
+
+pub(crate) const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
+pub(crate) const GSS_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 48];
 
 pub(crate) struct Client {
     pub(crate) socket: BufReader<TcpStream>,
@@ -69,6 +88,11 @@ impl Client {
                 None => return Err(String::from("closed")),
             }
         }
+    }
+
+    /// Sends a cancel request on a new connection, and checks that the gateway closes it without an answer.
+    pub(crate) async fn cancel(port: u16, key: &[u8]) {
+        assert!(Self::open(port).await.exchange(&[cancel_request(key)]).await.is_empty());
     }
 
     pub(crate) async fn send(&mut self, bytes: &[u8]) {
@@ -123,6 +147,11 @@ impl Client {
         self.exchange(&[query(text)]).await
     }
 
+    /// Runs statements in the extended protocol, with one Sync at the end.
+    pub(crate) async fn pipeline(&mut self, texts: &[&str]) -> Vec<String> {
+        self.exchange(&[texts.iter().flat_map(|text| extended(text)).collect(), sync()]).await
+    }
+
     /// Runs a statement that must succeed. Returns its first value, if there is one.
     pub(crate) async fn run(&mut self, text: &str) -> String {
         let answers = self.ask(text).await;
@@ -147,8 +176,32 @@ impl Client {
         self.run(&format!("SELECT pactum.join('{context}')")).await
     }
 
+    /// Begins a root, lets another client join, and includes that branch.
+    pub(crate) async fn begin_with(&mut self, other: &mut Self) {
+        let branch = other.join(&self.begin().await).await;
+        self.include(&branch).await;
+    }
+
     /// Returns the receipt.
     pub(crate) async fn include(&mut self, branch: &str) -> String {
         self.run(&format!("SELECT pactum.include('{branch}')")).await
+    }
+
+    pub(crate) async fn insert(&mut self, item: impl Display) {
+        self.run(&format!("INSERT INTO items VALUES ({item})")).await;
+    }
+
+    /// Commits an item in a transaction that has only this root.
+    pub(crate) async fn commit_item(&mut self, item: impl Display) {
+        self.begin().await;
+        self.insert(item).await;
+        self.run("COMMIT").await;
+    }
+
+    /// Commits a joined branch of another client, includes it, and commits this root.
+    pub(crate) async fn commit_with(&mut self, other: &mut Self, branch: &str) {
+        other.run("COMMIT").await;
+        self.include(branch).await;
+        self.run("COMMIT").await;
     }
 }

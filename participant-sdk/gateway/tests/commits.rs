@@ -1,28 +1,27 @@
 //! The four calls and COMMIT, in both protocols.
 
-use pactum_postgres_server::{MysqlKind, MysqlServer};
-use sqlx::{Connection as _, PgConnection};
+use pactum_postgres_server::MysqlKind;
+use pactum_proto::headers::{EnlistedHeader, format_enlisted};
+use pactum_test_kit::{Psql as _, Sql as _, mysql, postgres};
+use sqlx::Connection as _;
 
-use crate::client::{bind, execute, extended, message, parse, query, sync};
-use crate::stand::{NONE, Stand};
+use crate::client::{extended, message, parse, prepared, query, sync};
+use crate::stand::{NONE, Stand, as_given, server};
 
 #[tokio::test]
 async fn a_joined_commit_prepares_and_the_roots_commits_everywhere() {
     let stand = Stand::start().await;
     let (mut a, mut b) = stand.both().await;
     let branch = b.join(&a.begin().await).await;
-    b.run("INSERT INTO items VALUES (1)").await;
+    b.insert(1).await;
     assert_eq!(b.ask("COMMIT").await, ["C COMMIT", "Z I"]);
     assert_eq!(b.run("SELECT count(*) FROM items").await, "0");
-    a.run("INSERT INTO items VALUES (1)").await;
+    a.insert(1).await;
     let outcome = format!("SELECT pactum.outcome('{}')", a.include(&branch).await);
     assert_eq!(b.run(&outcome).await, "pending");
     assert_eq!(a.ask("end work; -- done").await, ["C COMMIT", "Z I"]);
     assert_eq!(b.run("SELECT count(*) FROM items").await, "1");
-    assert_eq!(
-        b.exchange(&[extended(&outcome), sync()]).await,
-        ["1", "2", "D committed", "C SELECT 1", "Z I"]
-    );
+    assert_eq!(b.pipeline(&[&outcome]).await, ["1", "2", "D committed", "C SELECT 1", "Z I"]);
     assert_eq!(stand.items().await, [[1], [1]]);
     assert!(stand.counts(r#"branches_total{database="a",result="committed"} 1"#));
     assert!(stand.counts(r#"branches_total{database="b",result="prepared"} 1"#));
@@ -36,11 +35,10 @@ async fn prepared_statements_act_at_each_execute_and_the_unnamed_one_survives() 
     let statements = [("b", "BEGIN"), ("c", "COMMIT"), ("j", "SELECT pactum.join($1) AS branch")];
     b.send(&statements.map(|(name, text)| parse(name, text)).concat()).await;
     b.exchange(&[parse("", "INSERT INTO items VALUES ($1)"), sync()]).await;
-    let run = |name, value: Option<&str>| [bind("", name, value), execute("")].concat();
     for id in ["1", "2"] {
         let context = a.begin().await;
-        let all = [run("b", None), run("j", Some(&context)), run("", Some(id)), run("c", None), sync()];
-        let mut answers = b.exchange(&all).await;
+        let work = [prepared("j", Some(&context)), prepared("", Some(id))].concat();
+        let mut answers = b.exchange(&[prepared("b", None), work, prepared("c", None), sync()]).await;
         let branch = answers.remove(3);
         assert_eq!(answers, ["2", "C BEGIN", "2", "C SELECT 1", "2", "C INSERT 0 1", "2", "C COMMIT", "Z I"]);
         a.include(&branch[2..]).await;
@@ -56,20 +54,16 @@ async fn a_parse_that_was_skipped_or_refused_does_not_change_what_a_name_means()
     a.exchange(&[parse("x", "SELECT 7"), parse("c", "COMMIT"), sync()]).await;
     assert_eq!(a.exchange(&[parse("x", "COMMIT"), message(b'C', b"Sc\0"), sync()]).await, ["E 42P05", "Z I"]);
     a.begin().await;
-    a.run("INSERT INTO items VALUES (1)").await;
-    assert_eq!(
-        a.exchange(&[bind("", "x", None), execute(""), sync()]).await,
-        ["2", "D 7", "C SELECT 1", "Z T"]
-    );
-    assert_eq!(a.exchange(&[bind("", "c", None), execute(""), sync()]).await, ["2", "C COMMIT", "Z I"]);
+    a.insert(1).await;
+    assert_eq!(a.exchange(&[prepared("x", None), sync()]).await, ["2", "D 7", "C SELECT 1", "Z T"]);
+    assert_eq!(a.exchange(&[prepared("c", None), sync()]).await, ["2", "C COMMIT", "Z I"]);
     assert_eq!(stand.items().await, [vec![1], vec![]]);
 }
 
 #[tokio::test]
 async fn binary_arguments_and_results_work_also_after_a_pools_reset() {
     let stand = Stand::start().await;
-    let mut a =
-        PgConnection::connect(&format!("postgres://scram:secret@127.0.0.1:{}/a", stand.port)).await.unwrap();
+    let mut a = postgres::connect(&format!("postgres://scram:secret@127.0.0.1:{}/a", stand.port)).await;
     stand.send(0, "GRANT app TO scram").await;
     for id in [1, 2] {
         let mut local = a.begin().await.unwrap();
@@ -79,14 +73,10 @@ async fn binary_arguments_and_results_work_also_after_a_pools_reset() {
             (20..77).contains(&pactum::Context::parse(&context).unwrap().time_left().as_secs()),
             "{context}"
         );
-        sqlx::query("INSERT INTO items VALUES ($1)")
-            .bind(id)
-            .persistent(false)
-            .execute(&mut *local)
-            .await
-            .unwrap();
+        let insert = sqlx::query("INSERT INTO items VALUES ($1)").bind(id).persistent(false);
+        insert.execute(&mut *local).await.unwrap();
         local.commit().await.unwrap();
-        sqlx::raw_sql("DISCARD ALL").execute(&mut a).await.unwrap();
+        a.run("DISCARD ALL").await;
     }
     assert_eq!(stand.items().await, [vec![1, 2], vec![]]);
 }
@@ -133,13 +123,10 @@ async fn a_branch_that_is_not_committed_or_not_included_aborts_all() {
     let (mut a, mut b) = stand.both().await;
     b.join(&a.begin().await).await;
     for client in [&mut b, &mut a] {
-        client.run("INSERT INTO items VALUES (1)").await;
+        client.insert(1).await;
     }
     b.run("COMMIT").await;
-    assert_eq!(
-        a.exchange(&[extended("COMMIT"), extended("SELECT 1"), sync()]).await,
-        ["1", "2", "E 40000", "Z I"]
-    );
+    assert_eq!(a.pipeline(&["COMMIT", "SELECT 1"]).await, ["1", "2", "E 40000", "Z I"]);
     assert_eq!(stand.items().await, NONE);
 }
 
@@ -156,14 +143,14 @@ async fn only_its_own_rollback_withdraws_a_branch_that_is_not_included() {
         let ((mut a, mut fallback), mut first) = (stand.both().await, stand.client("b").await);
         let context = a.begin().await;
         first.join(&context).await;
-        first.run("INSERT INTO items VALUES (0)").await;
+        first.insert(0).await;
         match end {
             Some(end) => drop(first.run(end).await),
             None => drop(first),
         }
         a.include(&fallback.join(&context).await).await;
         for client in [&mut a, &mut fallback] {
-            client.run(&format!("INSERT INTO items VALUES ({id})")).await;
+            client.insert(id).await;
         }
         fallback.run("COMMIT").await;
         assert_eq!(a.ask("COMMIT").await, [answer, "Z I"], "{end:?}");
@@ -182,8 +169,7 @@ async fn a_swallowed_error_and_a_deferred_constraint_fail_the_commit() {
         b.ask(statement).await;
         assert_eq!(b.ask("COMMIT").await, [error, "Z I"]);
         assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
-        let (mut a, mut b) = stand.open(2).await;
-        b.run("COMMIT").await;
+        let (mut a, _b) = stand.prepared(2).await;
         a.ask(statement).await;
         assert_eq!(a.ask("COMMIT").await, [error, "Z I"]);
         assert_eq!(stand.items().await, NONE);
@@ -249,16 +235,14 @@ async fn a_root_whose_settings_outlive_an_abort_is_closed() {
 /// Marker tables would make a single branch commit in one phase, which a prepared one cannot.
 #[tokio::test]
 async fn a_single_branch_commits_in_a_database_with_marker_tables() {
-    let stand = Stand::with(crate::stand::server(), pactum_gateway::Options::default(), |name, url| {
-        let (server, database) = (crate::stand::server(), url.rsplit('/').next().unwrap());
-        server.psql(database, pactum::PostgresResource::install_sql()).unwrap();
-        pactum_gateway::Database::new(name, &server.url(database)).unwrap()
+    let stand = Stand::with(server(), |name, url| {
+        let (server, database) = (server(), url.rsplit('/').next().unwrap());
+        server.sql(database, pactum::PostgresResource::install_sql());
+        as_given(name, &server.url(database))
     })
     .await;
     let mut b = stand.client("b").await;
-    b.begin().await;
-    b.run("INSERT INTO items VALUES (1)").await;
-    b.run("COMMIT").await;
+    b.commit_item(1).await;
     assert_eq!(stand.items().await, [vec![], vec![1]]);
 }
 
@@ -266,9 +250,9 @@ async fn a_single_branch_commits_in_a_database_with_marker_tables() {
 #[tokio::test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs MariaDB: tests/run all")]
 async fn one_transaction_spans_a_client_and_a_rust_service_on_mariadb() {
-    let (stand, server) = (Stand::start().await, MysqlServer::start(MysqlKind::MariaDb).unwrap());
+    let (stand, server) = (Stand::start().await, mysql::own(MysqlKind::MariaDb, &[]));
     let pool = sqlx::MySqlPool::connect(&server.url("bank_a")).await.unwrap();
-    sqlx::raw_sql("CREATE TABLE items (id INT PRIMARY KEY)").execute(&pool).await.unwrap();
+    pool.run("CREATE TABLE items (id INT PRIMARY KEY)").await;
     let mariadb = stand.pactum.mysql("mariadb", pool.clone()).await.unwrap();
     let work = async |context: &pactum::Context, id: i32| {
         let mut branch = mariadb.begin(context).await.unwrap();
@@ -278,26 +262,21 @@ async fn one_transaction_spans_a_client_and_a_rust_service_on_mariadb() {
     let mut a = stand.client("a").await;
     for (id, end) in [(1, "ROLLBACK"), (2, "COMMIT")] {
         let context = pactum::Context::parse(&a.begin().await).unwrap();
-        a.run(&format!("INSERT INTO items VALUES ({id})")).await;
+        a.insert(id).await;
         work(&context, id).await;
-        let enlisted = pactum_proto::headers::EnlistedHeader {
-            branches: context.enlisted(),
-            more: false,
-            too_many: false,
-        };
-        a.include(&pactum_proto::headers::format_enlisted(&enlisted).unwrap()).await;
+        let enlisted = EnlistedHeader { branches: context.enlisted(), more: false, too_many: false };
+        a.include(&format_enlisted(&enlisted).unwrap()).await;
         a.run(end).await;
     }
     let transaction = stand.pactum.begin().await.unwrap();
     let branch = a.join(&transaction.context().header_value()).await;
-    a.run("INSERT INTO items VALUES (3)").await;
+    a.insert(3).await;
     a.run("COMMIT").await;
     let response = [(http::HeaderName::from_static("pactum-enlisted"), branch.parse().unwrap())];
     transaction.context().record_response(&response.into_iter().collect());
     work(transaction.context(), 3).await;
     assert!(transaction.commit().await.unwrap().is_committed());
-    let rows: Vec<i32> =
-        sqlx::query_scalar("SELECT id FROM items ORDER BY id FOR UPDATE").fetch_all(&pool).await.unwrap();
+    let rows: Vec<i32> = pool.column("SELECT id FROM items ORDER BY id FOR UPDATE").await;
     assert_eq!((rows, stand.items().await), (vec![2, 3], [vec![2, 3], vec![]]));
 }
 
@@ -309,7 +288,7 @@ async fn a_rollback_to_a_savepoint_cannot_undo_an_include_and_aborts_all() {
     {
         let branch = b.join(&a.begin().await).await;
         a.run("SAVEPOINT s; INSERT INTO items VALUES (1)").await;
-        b.run("INSERT INTO items VALUES (1)").await;
+        b.insert(1).await;
         b.run("COMMIT").await;
         a.include(&branch).await;
         a.run(end).await;
@@ -323,7 +302,7 @@ async fn the_transaction_after_a_chained_rollback_is_an_ordinary_one() {
     let stand = Stand::start().await;
     let (mut a, _b) = stand.open(1).await;
     let statements = ["SAVEPOINT s", "ROLLBACK AND CHAIN", "INSERT INTO items VALUES (2)", "COMMIT"];
-    let answers = a.exchange(&[statements.map(extended).concat(), sync()]).await;
+    let answers = a.pipeline(&statements).await;
     assert_eq!(answers[11..], ["C COMMIT", "Z I"]);
     assert_eq!(stand.items().await, [vec![2], vec![]]);
 }
@@ -354,14 +333,9 @@ async fn a_setting_of_the_root_chooses_the_commit_order() {
     for (setting, stored) in [("", "unlimited"), ("bounded", "bounded"), ("none", "-")] {
         a.run(&format!("SET pactum.commit_order = '{setting}'")).await;
         let branch = b.join(&a.begin().await).await;
-        b.run("COMMIT").await;
-        a.include(&branch).await;
-        a.run("COMMIT").await;
+        a.commit_with(&mut b, &branch).await;
         let newest = "SELECT coalesce(substring(details FROM '([a-z]+):'), '-') FROM pactum.decisions ORDER BY number DESC LIMIT 1";
-        assert_eq!(
-            sqlx::query_scalar::<_, String>(newest).fetch_one(&stand.direct[0]).await.unwrap(),
-            stored
-        );
+        assert_eq!(stand.shop.orders.value::<String>(newest).await, stored);
     }
     a.run("SET pactum.commit_order = 'sideways'; BEGIN").await;
     assert_eq!(a.ask("SELECT pactum.begin()").await[0], "E 40000");
@@ -377,17 +351,13 @@ async fn a_branch_takes_its_snapshot_at_its_first_statement() {
         stand.send(1, &format!("INSERT INTO items VALUES ({count})")).await;
         assert_eq!(b.run("SELECT count(*) FROM items").await, count);
         assert_eq!(b.run("SHOW transaction_isolation").await, level);
-        b.run("COMMIT").await;
-        a.include(&branch).await;
-        a.run("COMMIT").await;
+        a.commit_with(&mut b, &branch).await;
     }
 
     // Work from before the call stays.
     b.run("BEGIN ISOLATION LEVEL REPEATABLE READ; LOCK items; INSERT INTO items VALUES (3)").await;
     let branch = b.run(&format!("SELECT pactum.join('{}')", a.begin().await)).await;
-    b.run("COMMIT").await;
-    a.include(&branch).await;
-    a.run("COMMIT").await;
+    a.commit_with(&mut b, &branch).await;
     assert_eq!(stand.items().await[1], [1, 2, 3]);
 
     a.run("SET default_transaction_isolation = 'repeatable read'").await;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use pactum::Pactum;
 use pactum_gateway::{ClientTls, Database, Gateway, Listener, Options};
-use pactum_process::wait::{SOON, eventually};
+use pactum_test_kit::wait::{soon, until};
+use pactum_test_kit::{Psql as _, Sql as _};
 use pactum_timers::NEVER;
 use pactum_timers::gateway::{ATTACH_WITHIN, FIRST_ANSWER_WITHIN};
 use pactum_timers::sdk::CATCH_UP;
@@ -15,30 +16,16 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 
-use crate::client::{Client, bind, execute, extended, message, parse, query, start_message, sync};
-use crate::stand::{NONE, Stand, server, start_server, write_file};
-
-const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
-const GSS_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 48];
-
-fn cancel_request(key: &[u8]) -> Vec<u8> {
-    message(0, &[&[4, 210, 22, 46], key].concat())[1..].to_vec()
-}
+use crate::client::{
+    Client, GSS_REQUEST, SSL_REQUEST, cancel_request, extended, message, parse, prepared, query,
+    start_message, sync,
+};
+use crate::stand::{NONE, Stand, as_given, server, start_server, write_file};
 
 /// Sends the messages and a Sync. None may fail.
 async fn succeed(client: &mut Client, messages: &[Vec<u8>]) {
     let answers = client.exchange(&[messages.concat(), sync()]).await;
     assert!(!answers.iter().any(|it| it.starts_with(['E', 'F'])), "{}", client.report);
-}
-
-fn prepared(name: &str) -> Vec<u8> {
-    [bind("", name, None), execute("")].concat()
-}
-
-async fn commit_one(client: &mut Client, id: usize) {
-    client.begin().await;
-    client.run(&format!("INSERT INTO items VALUES ({id})")).await;
-    client.run("COMMIT").await;
 }
 
 #[tokio::test]
@@ -55,12 +42,12 @@ async fn a_prepared_statement_outlasts_any_number_of_other_calls() {
         b.run(&format!("DEALLOCATE freed_{number}")).await;
     }
     let insert = extended("INSERT INTO items VALUES (1)");
-    succeed(&mut b, &[extended("BEGIN"), prepared("begin"), insert, prepared("commit")]).await;
+    succeed(&mut b, &[extended("BEGIN"), prepared("begin", None), insert, prepared("commit", None)]).await;
     assert_eq!(stand.items().await[1], [1]);
 
     // The name has its next meaning before the server has freed it.
     b.exchange(&[query("DEALLOCATE ALL"), parse("begin", "SELECT pactum.begin(600)")]).await;
-    succeed(&mut b, &[extended("BEGIN"), prepared("begin")]).await;
+    succeed(&mut b, &[extended("BEGIN"), prepared("begin", None)]).await;
 }
 
 #[tokio::test]
@@ -77,13 +64,13 @@ async fn a_client_may_free_all_statements_that_it_finds() {
     let list = "SELECT string_agg(name, ',') FROM pg_prepared_statements";
     for database in ["a", "b"] {
         let mut client = stand.client(database).await;
-        commit_one(&mut client, ways.len()).await;
+        client.commit_item(ways.len()).await;
         for (id, free) in ways.iter().enumerate() {
             for name in client.run(list).await.split(',') {
                 client.exchange(&[free(name)]).await;
             }
             assert_eq!(client.run(list).await, "");
-            commit_one(&mut client, id).await;
+            client.commit_item(id).await;
         }
     }
     assert_eq!(stand.items().await, [[0, 1, 2, 3, 4, 5, 6]; 2]);
@@ -95,7 +82,7 @@ async fn the_longest_list_of_branches_is_included_and_a_longer_call_is_refused()
     let mut a = stand.client("a").await;
     let forms = |list: &str| {
         let call = format!("SELECT pactum.include('{list}')");
-        let bound = [parse("", "SELECT pactum.include($1)"), bind("", "", Some(list)), execute(""), sync()];
+        let bound = [parse("", "SELECT pactum.include($1)"), prepared("", Some(list)), sync()];
         [query(&call), [extended(&call), sync()].concat(), bound.concat()]
     };
     let id_of_a_call: u64 = 0xca11_ed00_0000_0000;
@@ -113,7 +100,7 @@ async fn the_longest_list_of_branches_is_included_and_a_longer_call_is_refused()
 
     // A client that leaves within such a call keeps no locks.
     a.begin().await;
-    a.run("INSERT INTO items VALUES (1)").await;
+    a.insert(1).await;
     a.send(&forms(&longest)[0][..100_000]).await;
     drop(a);
     assert_eq!(stand.items().await, NONE);
@@ -121,31 +108,28 @@ async fn the_longest_list_of_branches_is_included_and_a_longer_call_is_refused()
 
 #[tokio::test]
 async fn names_of_databases_and_roles_work_with_every_encoding_of_a_client() {
-    let server = start_server(&[]);
+    let server = start_server();
     write_file(&server, "pg_hba.conf", "host all all all password");
     server.set("log_min_messages", "error").unwrap();
     for command in [
         "CREATE DATABASE küche",
         "CREATE ROLE jürgen LOGIN PASSWORD 'secret'; CREATE ROLE köche_料理 ROLE app, jürgen",
     ] {
-        server.psql("postgres", command).unwrap();
+        server.sql("postgres", command);
     }
-    let stand = Stand::with(&server, Options::default(), |name, url| {
+    let stand = Stand::with(&server, |name, url| {
         let kitchen = format!("{}/k%C3%BCche", url.rsplit_once('/').unwrap().0);
-        Database::new(name, if name == "b" { &kitchen } else { url }).unwrap().branch_owner("köche_料理")
+        as_given(name, if name == "b" { &kitchen } else { url }).branch_owner("köche_料理")
     })
     .await;
     let direct = sqlx::PgPool::connect_lazy(&server.url("k%C3%BCche")).unwrap();
-    sqlx::raw_sql("CREATE TABLE items (id int); GRANT ALL ON items TO PUBLIC")
-        .execute(&direct)
-        .await
-        .unwrap();
+    direct.run("CREATE TABLE items (id int); GRANT ALL ON items TO PUBLIC").await;
     for database in ["a", "b"] {
         let mut client = Client::log_in(stand.port, "jürgen", database).await.unwrap();
         // Some of them cannot even show these names.
         for (id, encoding) in ["LATIN1", "WIN1251", "SJIS", "GB18030", "SQL_ASCII"].into_iter().enumerate() {
             client.run(&format!("SET client_encoding = {encoding}")).await;
-            commit_one(&mut client, id).await;
+            client.commit_item(id).await;
             assert_eq!(client.run("SHOW client_encoding").await, encoding);
         }
         assert_eq!(client.run("SELECT count(*) FROM items").await, "5");
@@ -169,19 +153,18 @@ async fn the_savepoint_of_a_driver_under_a_strict_name_gets_advice() {
 async fn a_cancel_request_ends_the_wait_of_a_call_and_no_later_one() {
     CATCH_UP.set(NEVER);
     let stand = Stand::start().await;
-    let (_root, mut b) = stand.open(1).await;
-    b.run("COMMIT").await;
-    let request = [cancel_request(&b.key)];
-    let cancel = async || Client::open(stand.port).await.exchange(&request).await;
+    let (_root, mut b) = stand.prepared(1).await;
+    let key = b.key.clone();
+    let cancel = async || Client::cancel(stand.port, &key).await;
     cancel().await;
     assert_eq!(b.run("SELECT pactum.catch_up('')").await, "ok");
 
     // The log cannot tell whether that transaction has committed.
     stand.send(0, "ALTER TABLE pactum.decisions RENAME decision TO unreadable").await;
     let waiting = tokio::spawn(async move { (b.ask("SELECT pactum.catch_up('a')").await, b) });
-    eventually("the end of the call", async || {
+    until("the end of the call", async || {
         cancel().await;
-        waiting.is_finished().then_some(())
+        waiting.is_finished()
     })
     .await;
     let (answers, mut b) = waiting.await.unwrap();
@@ -252,5 +235,5 @@ async fn a_gateway_that_has_never_attached_stops_without_a_wait_for_that() {
     let mut options = Options::default();
     options.drain = NEVER;
     let gateway = Gateway::start(pactum, vec![database], options).await.unwrap();
-    tokio::time::timeout(SOON, gateway.stop()).await.unwrap();
+    soon("the stop", gateway.stop()).await;
 }

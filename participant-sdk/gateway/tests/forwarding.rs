@@ -4,7 +4,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::client::{Client, bind, execute, extended, message, parse, query, sync};
+use crate::client::{Client, bind, extended, message, parse, prepared, query, sync};
 use crate::stand::{Stand, server};
 
 const STATEMENTS: [&str; 14] = [
@@ -76,7 +76,8 @@ async fn transcript(client: &mut Client, messages: &[Vec<u8>], is_slow: bool) ->
 #[tokio::test]
 async fn random_pipelines_get_the_servers_answers_and_a_transaction_can_follow() {
     let stand = Stand::start().await;
-    let mut direct = Client::log_in(server().port(), "app", &stand.names[0]).await.unwrap();
+    stand.send(0, "CREATE VIEW no_copy AS SELECT 1 AS id; GRANT ALL ON no_copy TO PUBLIC").await;
+    let mut direct = Client::log_in(server().port(), "app", &stand.shop.orders.name).await.unwrap();
     let mut through = stand.client("a").await;
     for seed in crate::seeds(200, 50_000) {
         let mut dice = StdRng::seed_from_u64(seed);
@@ -99,7 +100,7 @@ async fn copy_and_a_long_pipeline_work_inside_a_branch() {
     a.begin().await;
     let copy = [extended("COPY items FROM STDIN"), sync(), message(b'd', b"1\n2\n"), message(b'c', &[])];
     a.send(&copy.concat()).await;
-    let many = [bind("", "", None), execute("")].concat().repeat(5000);
+    let many = prepared("", None).repeat(5000);
     let answers = a.exchange(&[parse("", "SELECT"), many, extended("COMMIT"), sync()]).await;
     assert_eq!(answers[..4], ["1", "2", "G", "C COPY 2"]);
     assert_eq!(answers[5 + 15_000..], ["1", "2", "C COMMIT", "Z I"]);

@@ -1,6 +1,5 @@
 //! A root in the log's database commits together with the decision, if no other branch must commit before it.
 
-use crate::client::{extended, sync};
 use crate::stand::{NONE, Stand};
 
 async fn stand() -> Stand {
@@ -30,12 +29,7 @@ async fn it_does_alone_or_without_an_order() {
         if has_inner {
             a.include(&branch).await;
         }
-        assert_eq!(
-            a.exchange(&[extended("COMMIT"), sync()]).await,
-            ["1", "2", "C COMMIT", "Z I"],
-            "{}",
-            a.report
-        );
+        assert_eq!(a.pipeline(&["COMMIT"]).await, ["1", "2", "C COMMIT", "Z I"], "{}", a.report);
     }
     assert_eq!(stand.items().await, [vec![1, 2, 3, 4], vec![2, 3]]);
     let were_last =
@@ -53,10 +47,9 @@ async fn it_is_rolled_back_if_it_or_another_branch_or_the_log_refuses() {
         ("SELECT", "ROLLBACK", "E 4000"),
         ("UPDATE pactum.incarnations SET ended_at = now()", "COMMIT", "E 4000"),
     ] {
-        let branch = b.join(&a.begin().await).await;
-        a.include(&branch).await;
+        a.begin_with(&mut b).await;
         for (client, end) in [(&mut b, at_inner), (&mut a, at_root)] {
-            client.run("INSERT INTO items VALUES (1)").await;
+            client.insert(1).await;
             client.run(end).await;
         }
         let answers = a.ask("COMMIT").await;

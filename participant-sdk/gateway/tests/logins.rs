@@ -2,30 +2,25 @@
 
 use std::time::Duration;
 
-use pactum_gateway::{Database, Options};
-use pactum_process::wait::eventually;
+use pactum_gateway::Database;
+use pactum_test_kit::wait::until;
+use pactum_test_kit::{Psql as _, Sql as _};
 use pactum_timers::gateway::LOOK_EVERY;
 use sqlx::{Connection as _, PgConnection};
 
 use crate::client::{Client, query, start_message};
-use crate::stand::{Stand, server, start_server, write_file};
-
-fn as_given(name: &str, url: &str) -> Database {
-    Database::new(name, url).unwrap()
-}
+use crate::stand::{Stand, as_given, server, start_server, write_file};
 
 #[tokio::test]
 async fn the_database_checks_the_password_and_only_configured_ones_are_reached() {
     let stand = Stand::start().await;
     let connect =
         async |login| PgConnection::connect(&format!("postgres://{login}@127.0.0.1:{}/b", stand.port)).await;
-    let who = sqlx::query_scalar::<_, String>("SELECT current_user || ' ' || current_database()");
-    assert_eq!(
-        who.fetch_one(&mut connect("scram:secret").await.unwrap()).await.unwrap(),
-        format!("scram {}", stand.names[1])
-    );
+    let mut session = connect("scram:secret").await.unwrap();
+    let who: String = session.value("SELECT current_user || ' ' || current_database()").await;
+    assert_eq!(who, format!("scram {}", stand.shop.stock.name));
     assert!(connect("scram:wrong").await.unwrap_err().to_string().contains("password authentication failed"));
-    for database in ["postgres", &stand.names[0]] {
+    for database in ["postgres", &stand.shop.orders.name] {
         assert!(Client::log_in(stand.port, "app", database).await.err().unwrap().starts_with("F 3D000"));
     }
 }
@@ -40,9 +35,7 @@ async fn a_login_that_the_database_only_trusts_is_refused_and_runs_nothing() {
     );
     assert!(client.report.contains("--unsafe-trust"));
     assert!(stand.items().await[0].is_empty());
-    let mut options = Options::default();
-    options.unsafe_trust = true;
-    let trusting = Stand::with(server(), options, as_given).await;
+    let trusting = Stand::with_options(|options| options.unsafe_trust = true).await;
     assert_eq!(
         Client::log_in(trusting.port, "trusted", "a").await.unwrap().run("SELECT current_user").await,
         "trusted"
@@ -60,11 +53,9 @@ async fn another_login_needs_a_common_role_or_a_superuser_that_ends_its_branches
     let with_role = |name: &str, url: &str| as_given(name, url).branch_owner("branches");
     let as_superuser = |name: &str, url: &str| as_given(name, &server().url(url.rsplit('/').next().unwrap()));
     for database in [&with_role as &dyn Fn(&str, &str) -> Database, &as_superuser] {
-        let stand = Stand::with(server(), Options::default(), database).await;
+        let stand = Stand::with(server(), database).await;
         let mut client = Client::log_in(stand.port, "other", "b").await.unwrap();
-        client.begin().await;
-        client.run("INSERT INTO items VALUES (1)").await;
-        client.run("COMMIT").await;
+        client.commit_item(1).await;
         assert_eq!(client.run("SELECT current_user").await, "other");
         assert_eq!(stand.items().await, [vec![], vec![1]]);
     }
@@ -73,13 +64,13 @@ async fn another_login_needs_a_common_role_or_a_superuser_that_ends_its_branches
 #[tokio::test]
 async fn while_its_own_login_fails_a_gateway_is_not_ready_and_no_branch_begins() {
     LOOK_EVERY.set(Duration::from_millis(200));
-    server().psql("postgres", "CREATE ROLE fickle LOGIN SUPERUSER PASSWORD 'secret'").unwrap();
+    server().sql("postgres", "CREATE ROLE fickle LOGIN SUPERUSER PASSWORD 'secret'");
     let as_fickle = |name: &str, url: &str| as_given(name, &url.replace("//app:", "//fickle:"));
-    let stand = Stand::with(server(), Options::default(), as_fickle).await;
+    let stand = Stand::with(server(), as_fickle).await;
     stand.send(0, "ALTER ROLE fickle PASSWORD 'new'").await;
     stand.send(0, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'fickle'").await;
     let is_named = |reason: &String| reason.contains("own login cannot use a");
-    eventually("not ready", async || stand.gateway.not_ready().iter().any(is_named).then_some(())).await;
+    until("not ready", async || stand.gateway.not_ready().iter().any(is_named)).await;
     let mut client = stand.client("a").await;
     client.run("BEGIN").await;
     assert_eq!(client.ask("SELECT pactum.begin()").await, ["E 57P03", "Z E"]);
@@ -87,16 +78,14 @@ async fn while_its_own_login_fails_a_gateway_is_not_ready_and_no_branch_begins()
     client.run("ROLLBACK").await;
 
     stand.send(0, "ALTER ROLE fickle PASSWORD 'secret'").await;
-    eventually("ready", async || stand.gateway.not_ready().is_empty().then_some(())).await;
-    client.begin().await;
-    client.run("INSERT INTO items VALUES (1)").await;
-    client.run("COMMIT").await;
+    until("ready", async || stand.gateway.not_ready().is_empty()).await;
+    client.commit_item(1).await;
     assert_eq!(stand.items().await, [vec![1], vec![]]);
 }
 
 #[tokio::test]
 async fn tls_to_the_database_is_verified_and_its_channel_binding_is_not_offered() {
-    let server = start_server(&[]);
+    let server = start_server();
     let [own, foreign] =
         [(); 2].map(|()| rcgen::generate_simple_self_signed([String::from("localhost")]).unwrap());
     write_file(&server, "server.crt", &own.cert.pem());
@@ -105,7 +94,7 @@ async fn tls_to_the_database_is_verified_and_its_channel_binding_is_not_offered(
     let root = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&root, own.cert.pem()).unwrap();
     let verified = |url: &str| format!("{url}?sslmode=verify-full&sslrootcert={}", root.path().display());
-    let stand = Stand::with(&server, Options::default(), |name, url| {
+    let stand = Stand::with(&server, |name, url| {
         // The gateway's own connections read the file each time, and those of clients at the start.
         std::fs::write(&root, if name == "a" { own.cert.pem() } else { foreign.cert.pem() }).unwrap();
         let database = as_given(name, &verified(url));
@@ -126,7 +115,7 @@ async fn tls_to_the_database_is_verified_and_its_channel_binding_is_not_offered(
     let mut a = stand.client("a").await;
     a.begin().await;
     assert_eq!(a.run("SELECT repeat('x', 3000000)").await.len(), 3_000_000);
-    a.run("INSERT INTO items VALUES (1)").await;
+    a.insert(1).await;
     a.run("COMMIT").await;
     assert_eq!(stand.items().await[0], [1]);
 }

@@ -26,7 +26,5 @@ mod surroundings;
 /// As many as this scale has, from `PACTUM_SEED_BASE` on.
 fn seeds(ordinary: u64, full: u64) -> std::ops::Range<u64> {
     let first = std::env::var("PACTUM_SEED_BASE").map_or(0, |base| base.parse().unwrap());
-    first
-        ..first
-            + if std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full") { full } else { ordinary }
+    first..first + pactum_test_kit::scale(ordinary, full)
 }

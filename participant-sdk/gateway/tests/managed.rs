@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pactum_timers::sdk::CATCH_UP;
 
-use crate::client::{Client, bind, execute, extended, parse, sync};
+use crate::client::{Client, extended, parse, prepared, sync};
 use crate::stand::{NONE, Stand};
 
 async fn try_enter(client: &mut Client, options: &str) -> Vec<String> {
@@ -16,7 +16,7 @@ async fn try_enter(client: &mut Client, options: &str) -> Vec<String> {
 async fn enter(client: &mut Client, options: &str, item: i32) -> String {
     client.run("BEGIN").await;
     let context = client.run(&format!("SELECT pactum.enter('timeout_ms=600000&{options}')")).await;
-    client.run(&format!("INSERT INTO items VALUES ({item})")).await;
+    client.insert(item).await;
     context
 }
 
@@ -36,9 +36,7 @@ async fn a_root_gets_a_receipt_with_and_without_other_branches() {
     let receipt = commit(&mut a, &commit(&mut b, "").await).await;
     assert_eq!(b.run(&format!("SELECT pactum.outcome('{receipt}')")).await, "committed");
 
-    let call = |name| {
-        [parse("", &format!("SELECT pactum.{name}($1)")), bind("", "", Some("")), execute("")].concat()
-    };
+    let call = |name| [parse("", &format!("SELECT pactum.{name}($1)")), prepared("", Some(""))].concat();
     let work = extended("INSERT INTO items VALUES (2)");
     let answers = a
         .exchange(&[extended("BEGIN"), call("enter"), work, call("finish"), extended("COMMIT"), sync()])
@@ -141,8 +139,7 @@ async fn a_failed_wait_is_an_error_that_no_savepoint_undoes() {
     let (mut a, mut b) = stand.both().await;
     let context = enter(&mut a, "", 1).await;
     enter(&mut b, &format!("context={context}"), 1).await;
-    let (mut other_root, mut other_branch) = stand.open(2).await;
-    other_branch.run("COMMIT").await;
+    let (mut other_root, _other_branch) = stand.prepared(2).await;
 
     // The log cannot tell whether the other transaction has committed.
     stand.send(0, "ALTER TABLE pactum.decisions RENAME decision TO unreadable").await;

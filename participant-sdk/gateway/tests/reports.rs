@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use pactum::Pactum;
-use pactum_gateway::{Database, Gateway, Listener, Options};
-use pactum_process::wait::until_ok;
+use pactum_gateway::{Gateway, Options};
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
+use pactum_test_kit::Psql as _;
+use pactum_test_kit::wait::until;
 use pactum_timers::coordinator::FAILURES_CURED;
 use pactum_timers::sdk::FITNESS_TRUSTED;
-use tokio::net::TcpListener;
 
 use crate::client::Client;
-use crate::stand::start_server;
+use crate::stand::{as_given, listen, start_server};
 
 /// With more than three, the databases of a server share a session, and an idle one is seldom visited.
 const TENANTS: [&str; 5] = ["t0", "t1", "t2", "t3", "t4"];
@@ -37,18 +37,14 @@ async fn until_reported(admin: &str, expected: &[(&str, &str)]) {
         let is_listed = |(name, words): &(&str, &str)| {
             all.iter().any(|it| it.resources == [*name] && it.text.contains(words))
         };
-        if all.len() == expected.len() && expected.iter().all(is_listed) {
-            Ok(())
-        } else {
-            Err(format!("{all:?}"))
-        }
+        if all.len() == expected.len() && expected.iter().all(is_listed) { Ok(()) } else { Err(all) }
     };
-    until_ok("the reports", check).await;
+    until("the reports", check).await;
 }
 
 async fn order(client: &mut Client, id: i32) -> Vec<String> {
     client.begin().await;
-    client.run(&format!("INSERT INTO items VALUES ({id})")).await;
+    client.insert(id).await;
     client.ask("COMMIT").await
 }
 
@@ -64,8 +60,8 @@ async fn fail(client: &mut Client, sqlstate: &str) {
 async fn an_unfit_tenant_failing_branches_and_a_missing_relay_are_reported_until_they_are_cured() {
     FITNESS_TRUSTED.set(Duration::ZERO);
     FAILURES_CURED.set(Duration::ZERO);
-    let server = start_server(&[]);
-    let sql = |database, sql: &str| server.psql(database, sql).map(drop).unwrap();
+    let server = start_server();
+    let sql = |database, sql: &str| drop(server.sql(database, sql));
     let urls = TENANTS.map(|name| server.create_database(name).unwrap());
     sql("t2", FULL_DISK);
     pactum::outbox::install(&sqlx::PgPool::connect_lazy(&urls[3]).unwrap()).await.unwrap();
@@ -74,13 +70,10 @@ async fn an_unfit_tenant_failing_branches_and_a_missing_relay_are_reported_until
     let admin = pactum_process::free_address();
     let pactum = Pactum::embedded_with(server.url("postgres")).admin(admin).start().await.unwrap();
     let (admin, host) = (format!("http://{admin}"), format!("localhost:{}", server.port()));
-    let databases =
-        TENANTS.map(|name| Database::new(name, &format!("postgres://app:secret@{host}/{name}")).unwrap());
+    let databases = TENANTS.map(|name| as_given(name, &format!("postgres://app:secret@{host}/{name}")));
     let gateway = Gateway::start(pactum, databases.into(), Options::default()).await.unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
-    gateway.listen(Listener::Tcp(listener));
-    until_ok("the start", async || gateway.problems().pop().map_or(Ok(()), Err)).await;
+    let port = listen(&gateway).await;
+    until("the start", async || gateway.problems().pop().map_or(Ok(()), Err)).await;
 
     sql("postgres", "ALTER DATABASE t4 SET default_transaction_read_only = on");
     let mut client = Client::log_in(port, "app", "t2").await.unwrap();

@@ -2,13 +2,11 @@
 
 use std::sync::{Arc, Mutex};
 
-use pactum_gateway::{Database, Options};
-use pactum_process::Forwarder;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use pactum_test_kit::Proxy;
+use pactum_test_kit::proxy::{Direction, contains};
 
-use crate::client::{Client, bind, execute, extended, message, query, sync};
-use crate::stand::{NONE, Stand, server};
+use crate::client::{Client, extended, message, parse, prepared, query, sync};
+use crate::stand::{NONE, Stand, as_given, server};
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Counts {
@@ -54,48 +52,28 @@ impl Wire {
 }
 
 /// A client's session counts from its first branch on. The gateway's own sessions count only when they commit.
-async fn forward(mut gateway: TcpStream, wire: Arc<Mutex<Wire>>) -> std::io::Result<()> {
-    let mut server = TcpStream::connect(("127.0.0.1", server().port())).await?;
-    let (mut up, mut down) = (vec![0; 65536], vec![0; 65536]);
+fn watch(wire: Arc<Mutex<Wire>>) -> impl FnMut(Direction, &mut Vec<u8>) {
     let mut is_lent = false;
     let mut is_answered = true;
-    loop {
-        let (bytes, to) = tokio::select! {
-            read = gateway.read(&mut up) => {
-                let bytes = &mut up[..read?];
-                let text = String::from_utf8_lossy(bytes).into_owned();
-                is_lent |= text.contains("pactum_guard");
-                if is_lent || text.contains("COMMIT PREPARED") {
-                    let mut wire = wire.lock().unwrap();
-                    wire.counts.round_trips += usize::from(is_answered);
-                    wire.pass(bytes);
-                }
-                is_answered = false;
-                (&*bytes, &mut server)
+    move |direction, bytes| {
+        if direction == Direction::Up {
+            is_lent |= contains(bytes, "pactum_guard");
+            if is_lent || contains(bytes, "COMMIT PREPARED") {
+                let mut wire = wire.lock().unwrap();
+                wire.counts.round_trips += usize::from(is_answered);
+                wire.pass(bytes);
             }
-            read = server.read(&mut down) => {
-                is_answered = true;
-                (&down[..read?], &mut gateway)
-            }
-        };
-        if bytes.is_empty() {
-            return Ok(());
         }
-        to.write_all(bytes).await?;
+        is_answered = direction == Direction::Down;
     }
 }
 
-async fn watched() -> (Stand, Arc<Mutex<Wire>>, Forwarder) {
+async fn watched() -> (Stand, Arc<Mutex<Wire>>, Proxy) {
     let wire = Arc::<Mutex<Wire>>::default();
     let shared = Arc::clone(&wire);
-    let forwarder = Forwarder::start(move |socket| {
-        let forwarding = forward(socket, Arc::clone(&shared));
-        async { drop(forwarding.await) }
-    });
-    let forwarder = forwarder.await.unwrap();
-    let database = |name: &str, url: &str| Database::new(name, &forwarder.url(url)).unwrap();
-    let stand = Stand::with(server(), Options::default(), database).await;
-    (stand, wire, forwarder)
+    let proxy = Proxy::inspecting(server().port(), move || watch(Arc::clone(&shared))).await;
+    let stand = Stand::with(server(), |name, url| as_given(name, &proxy.url(url))).await;
+    (stand, wire, proxy)
 }
 
 /// A client whose next BEGIN is delayed.
@@ -152,7 +130,7 @@ impl Protocol {
 /// trips of their own.
 #[tokio::test]
 async fn a_transfer_takes_these_round_trips_and_statements() {
-    let (stand, wire, _forwarder) = watched().await;
+    let (stand, wire, _proxy) = watched().await;
     let (mut a, mut b) = stand.both().await;
     let take_counts = || std::mem::take(&mut wire.lock().unwrap().counts);
     // The first transfer asks which server each session has, and finds no pooler. After the second, all statements are prepared.
@@ -177,7 +155,7 @@ async fn a_transfer_takes_these_round_trips_and_statements() {
 
 #[tokio::test]
 async fn nothing_runs_after_a_delayed_begin_that_fails() {
-    let (stand, wire, _forwarder) = watched().await;
+    let (stand, wire, _proxy) = watched().await;
     let insert = "INSERT INTO items VALUES (1)";
     let call = "SELECT pactum.begin()";
     let starts = [
@@ -216,9 +194,7 @@ async fn a_statement_that_travels_with_its_begin_can_be_cancelled() {
     client.run("BEGIN").await;
     client.send(&query("SELECT pg_advisory_lock(1)")).await;
     stand.waiting(1, 1).await;
-    let mut canceller = Client::open(stand.port).await;
-    let request = [&80_877_102_u32.to_be_bytes()[..], &client.key].concat();
-    canceller.send(&message(0, &request)[1..]).await;
+    Client::cancel(stand.port, &client.key).await;
     assert_eq!(client.answers().await[1..], ["E 57014", "Z E"]);
 }
 
@@ -246,17 +222,9 @@ async fn after_a_failed_bind_the_rest_is_skipped_as_by_the_server() {
         if is_branch {
             a.run("SELECT pactum.begin()").await;
         }
-        a.run("INSERT INTO items VALUES (1)").await;
+        a.insert(1).await;
         let later = extended("INSERT INTO items VALUES (2)");
-        let answers = a
-            .exchange(&[
-                crate::client::parse("", text),
-                bind("", "", Some("too many")),
-                execute(""),
-                later,
-                sync(),
-            ])
-            .await;
+        let answers = a.exchange(&[parse("", text), prepared("", Some("too many")), later, sync()]).await;
         assert_eq!(
             (&answers[..2], answers.len()),
             (&["1", "E 08P01"].map(String::from)[..], 3),
@@ -264,8 +232,6 @@ async fn after_a_failed_bind_the_rest_is_skipped_as_by_the_server() {
         );
         a.ask("ROLLBACK").await;
     }
-    a.begin().await;
-    a.run("INSERT INTO items VALUES (3)").await;
-    a.run("COMMIT").await;
+    a.commit_item(3).await;
     assert_eq!(stand.items().await, [vec![3], vec![]]);
 }

@@ -39,8 +39,8 @@ async fn a_call_inside_a_savepoint_holds_for_the_whole_transaction() {
         b.run(&format!("BEGIN; INSERT INTO items VALUES ({id}); SAVEPOINT s")).await;
         let branch = b.run(&format!("SELECT pactum.join('{}')", a.begin().await)).await;
         for _ in 0..2 {
-            b.run("INSERT INTO items VALUES (0)").await;
-            b.exchange(&[extended("ROLLBACK TO s"), extended("SELECT 1/0"), sync()]).await;
+            b.insert(0).await;
+            b.pipeline(&["ROLLBACK TO s", "SELECT 1/0"]).await;
             b.run("ROLLBACK TO s").await;
             assert!(b.run("SHOW application_name").await.starts_with("pactum "));
         }
@@ -68,7 +68,7 @@ async fn a_commit_fails_if_and_only_if_a_rollback_has_passed_an_include() {
             } else if step == include_at {
                 a.include(&b.join(&context).await).await;
                 b.run("COMMIT").await;
-                a.run(&format!("INSERT INTO items VALUES ({id})")).await;
+                a.insert(id).await;
             }
             let (name, written) =
                 *[("a", "A"), ("a", "\"a\""), ("A", "\"A\""), ("b", "b")].choose(&mut dice).unwrap();

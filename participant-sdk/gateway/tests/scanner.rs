@@ -1,6 +1,7 @@
 //! The scanner sees a COMMIT or a call only where the server does.
 
 use pactum_gateway::protocol::scan::{Argument, Statement, Verb, scan};
+use pactum_test_kit::Psql as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -74,8 +75,7 @@ async fn the_server_reads_each_recognised_text_in_the_same_way() {
     let without = |name| format!("CREATE FUNCTION pactum.{name}() RETURNS text RETURN '{name} ';");
     let functions = ["join", "include", "outcome"].map(|name| function(name) + &without(name)).concat();
     server()
-        .psql("scanner", &format!("CREATE SCHEMA pactum; GRANT USAGE ON SCHEMA pactum TO app; {functions}"))
-        .unwrap();
+        .sql("scanner", &format!("CREATE SCHEMA pactum; GRANT USAGE ON SCHEMA pactum TO app; {functions}"));
     let mut client = Client::log_in(server().port(), "app", "scanner").await.unwrap();
     let (mut commits, mut calls) = (0, 0);
     let all = crate::seeds(10_000, 3_000_000);

@@ -15,7 +15,7 @@ async fn split_transactions_commit_and_their_deadlock_is_found() {
     let (mut old_a, mut old_b) = one.open_with(&two, 1).await;
     let (mut young_a, mut young_b) = two.open_with(&one, 2).await;
     young_b.send(&query("INSERT INTO items VALUES (1)")).await;
-    old_a.run("INSERT INTO items VALUES (2)").await;
+    old_a.insert(2).await;
     assert_eq!(young_b.answers().await, ["E 40001", "Z E"]);
     assert_eq!(young_a.ask("COMMIT").await, ["E 40001", "Z I"]);
     old_b.run("COMMIT").await;
@@ -41,6 +41,6 @@ async fn a_statement_is_cancelled_through_the_other_gateway() {
     holder.run("BEGIN; LOCK items").await;
     waiter.send(&query("SELECT FROM items")).await;
     one.waiting(1, 1).await;
-    Client::open(two.port).await.exchange(&[vec![0, 0, 0, 16, 4, 210, 22, 46], waiter.key.clone()]).await;
+    Client::cancel(two.port, &waiter.key).await;
     assert_eq!(waiter.answers().await, ["E 57014", "Z I"]);
 }

@@ -3,40 +3,37 @@
 use std::time::Duration;
 
 use pactum::observe::{Observer, Step};
-use pactum_gateway::{Database, Options};
-use pactum_process::wait::eventually;
+use pactum_test_kit::wait::until;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::client::{Client, extended, sync};
-use crate::stand::{Stand, items, server};
+use crate::client::Client;
+use crate::stand::Stand;
 
 #[tokio::test]
 async fn nothing_is_refused_and_a_connection_ends_when_its_pool_checks_it() {
-    let mut options = Options::default();
-    options.drain = Duration::from_hours(1);
-    let stand = Stand::with(server(), options, |name, url| Database::new(name, url).unwrap()).await;
+    let stand = Stand::with_options(|options| options.drain = Duration::from_hours(1)).await;
     let mut a = stand.client("a").await;
     let mut context = a.begin().await;
-    let Stand { gateway, direct, port, .. } = stand;
+    let Stand { gateway, shop, port, .. } = stand;
     let stopping = tokio::spawn(gateway.stop());
     let mut b = Client::log_in(port, "app", "b").await.unwrap();
     for id in [1, 2] {
         a.include(&b.join(&context).await).await;
         for client in [&mut b, &mut a] {
-            client.run(&format!("INSERT INTO items VALUES ({id})")).await;
+            client.insert(id).await;
             client.run("SELECT 1").await;
             client.run("COMMIT").await;
         }
         let connecting = async || TcpStream::connect(("127.0.0.1", port)).await.err();
-        eventually("the end of the listener", connecting).await;
+        until("the end of the listener", connecting).await;
         context = a.begin().await;
     }
     a.run("ROLLBACK").await;
     assert_eq!(a.ask("SELECT 1").await, ["F 57P01"]);
-    assert_eq!(b.exchange(&[extended("-- ping"), sync()]).await, ["F 57P01"]);
+    assert_eq!(b.pipeline(&["-- ping"]).await, ["F 57P01"]);
     stopping.await.unwrap();
-    assert_eq!(items(&direct).await, [[1, 2], [1, 2]]);
+    assert_eq!(shop.items().await, [[1, 2], [1, 2]]);
 }
 
 #[tokio::test]
@@ -45,26 +42,23 @@ async fn other_connections_end_when_they_are_idle() {
     let (mut idle, mut plain) = stand.both().await;
     plain.run("BEGIN; INSERT INTO items VALUES (2)").await;
     assert_eq!(stand.gateway.not_ready(), [""; 0]);
-    let Stand { gateway, direct, .. } = stand;
+    let Stand { gateway, shop, .. } = stand;
     let stopping = tokio::spawn(gateway.stop());
     assert_eq!(idle.answers().await, ["F 57P01"]);
     plain.run("COMMIT").await;
     assert_eq!(plain.answers().await, ["F 57P01"]);
     stopping.await.unwrap();
-    assert_eq!(items(&direct).await, [vec![], vec![2]]);
+    assert_eq!(shop.items().await, [vec![], vec![2]]);
 }
 
 #[tokio::test]
 async fn a_dead_task_fails_the_health_checks_and_another_gateway_ends_its_branch() {
-    let mut options = Options::default();
-    options.observer =
-        Observer::new(|step| assert!(!matches!(step, Step::PrepareReceived { .. }), "a defect"));
-    let stand = Stand::with(server(), options, |name, url| Database::new(name, url).unwrap()).await;
+    let observer = Observer::new(|step| assert!(!matches!(step, Step::PrepareReceived { .. }), "a defect"));
+    let stand = Stand::with_options(|options| options.observer = observer).await;
     let monitor = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = monitor.local_addr().unwrap();
     stand.gateway.monitor(monitor);
-    let (mut a, mut b) = stand.open(1).await;
-    b.run("COMMIT").await;
+    let (mut a, _b) = stand.prepared(1).await;
     let answers = a.ask("COMMIT").await;
     assert!(answers[0].starts_with(['E', 'F']), "{answers:?}");
     for path in ["live", "ready"] {

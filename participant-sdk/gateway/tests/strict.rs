@@ -1,6 +1,6 @@
 //! Under the strict name of a database, only branches write.
 
-use crate::client::{bind, execute, extended, parse, sync};
+use crate::client::{extended, parse, prepared, sync};
 use crate::stand::Stand;
 
 #[tokio::test]
@@ -10,10 +10,9 @@ async fn a_write_outside_of_a_branch_is_refused() {
     let write = "INSERT INTO items VALUES (0)";
     b.run("SET default_transaction_isolation = serializable").await;
     for (id, end) in [(1, "COMMIT"), (2, "ROLLBACK")] {
-        let branch = b.join(&a.begin().await).await;
-        a.include(&branch).await;
+        a.begin_with(&mut b).await;
         for client in [&mut b, &mut a] {
-            client.run(&format!("INSERT INTO items VALUES ({id})")).await;
+            client.insert(id).await;
             client.run(end).await;
             assert_eq!(client.ask(write).await, ["E 25006", "Z I"]);
             assert!(client.report.contains("pactum.join"), "{}", client.report);
@@ -22,7 +21,7 @@ async fn a_write_outside_of_a_branch_is_refused() {
     }
     for begin in ["BEGIN", "BEGIN READ WRITE"] {
         for (work, answer) in [("SELECT FROM items", "C COMMIT"), (write, "E 25006")] {
-            let answers = a.exchange(&[[begin, work, "COMMIT"].map(extended).concat(), sync()]).await;
+            let answers = a.pipeline(&[begin, work, "COMMIT"]).await;
             assert_eq!(answers[answers.len() - 2], answer, "{begin}");
             a.run("COMMIT").await;
         }
@@ -36,7 +35,7 @@ async fn a_write_outside_of_a_branch_is_refused() {
 async fn a_prepared_call_allows_writes_only_if_it_runs() {
     let stand = Stand::start().await;
     let mut a = stand.client("a_strict").await;
-    let (call, run) = ("SELECT pactum.begin()", [bind("", "c", None), execute("")].concat());
+    let (call, run) = ("SELECT pactum.begin()", prepared("c", None));
     for (id, messages) in [(1, parse("c", call)), (2, run), (3, extended(call))] {
         let insert = extended(&format!("INSERT INTO items VALUES ({id})"));
         a.exchange(&[extended("BEGIN"), messages, insert, extended("COMMIT"), sync()]).await;

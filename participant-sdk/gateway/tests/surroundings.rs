@@ -1,7 +1,5 @@
 //! Servers that are full or slow, and poolers.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -10,36 +8,20 @@ use pactum_gateway::{Database, Gateway, Options};
 use pactum_guards::pooler::shares_sessions_of;
 use pactum_guards::session::{SharedSessions, refuse_pooler};
 use pactum_postgres_server::{PgBouncer, PoolMode};
-use pactum_process::Forwarder;
-use pactum_process::wait::eventually;
+use pactum_test_kit::wait::until;
+use pactum_test_kit::{Proxy, Psql as _, Sql as _, assert_fails, postgres};
 use pactum_timers::{NEVER, gateway, guards, log, sdk};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use sqlx::{Connection as _, PgConnection, Row as _};
-use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-use crate::stand::{Stand, server};
+use crate::stand::{Stand, as_given, server};
 
 const MOMENT: Duration = Duration::from_millis(20);
 
 /// Lets a database refuse all new connections, also those of a superuser.
 fn refuse_connections(database: &str) {
-    server().psql("postgres", &format!("ALTER DATABASE {database} ALLOW_CONNECTIONS false")).unwrap();
-}
-
-/// An address whose new connections lead to the port that is stored last.
-async fn switch() -> (Forwarder, Arc<AtomicU16>) {
-    let port = Arc::new(AtomicU16::new(server().port()));
-    let target = Arc::clone(&port);
-    let forwarder = Forwarder::start(move |mut client| {
-        let port = target.load(Ordering::Relaxed);
-        async move {
-            let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-            server.set_nodelay(true).unwrap();
-            tokio::io::copy_bidirectional(&mut client, &mut server).await.ok();
-        }
-    });
-    (forwarder.await.unwrap(), port)
+    server().sql("postgres", &format!("ALTER DATABASE {database} ALLOW_CONNECTIONS false"));
 }
 
 fn transaction_pooler() -> PgBouncer {
@@ -61,25 +43,19 @@ async fn after_an_idle_time_connected_clients_commit_without_a_new_connection() 
 
     let others = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND usename = current_user \
         AND pid <> pg_backend_pid()";
-    let mut watcher = stand.direct[0].acquire().await.unwrap();
-    let pooled = i64::from(stand.direct[0].size()) - 1;
-    let is_idle = async {
-        while sqlx::query_scalar::<_, i64>(others).fetch_one(&mut *watcher).await.unwrap() > pooled + 2 {
-            sleep(5 * MOMENT).await;
-        }
-    };
-    tokio::time::timeout(pactum_process::wait::SOON, is_idle).await.unwrap();
-    for name in &stand.names {
-        refuse_connections(name);
+    let mut watcher = stand.shop.orders.acquire().await.unwrap();
+    let pooled = i64::from(stand.shop.orders.size()) - 1;
+    until("idle pools", async || watcher.value::<i64>(others).await <= pooled + 2).await;
+    for database in stand.shop.databases() {
+        refuse_connections(&database.name);
     }
 
     let sales = (0..).zip(clients).map(async |(id, (mut a, mut b))| {
         // The root does not commit first, so the log's writer has the decision.
-        let branch = b.join(&a.begin().await).await;
-        a.include(&branch).await;
+        a.begin_with(&mut b).await;
         assert_eq!(b.run("SELECT pactum.catch_up('a')").await, "ok");
         for client in [&mut b, &mut a] {
-            client.run(&format!("INSERT INTO items VALUES ({id})")).await;
+            client.insert(id).await;
             client.run("COMMIT").await;
         }
         b
@@ -98,12 +74,10 @@ async fn the_last_connection_of_a_resource_is_closed_only_after_its_successor_is
     resource.check().await.unwrap();
 
     let newest = || {
-        server()
-            .psql("postgres", "SELECT max(backend_start) FROM pg_stat_activity WHERE datname = 'aging'")
-            .unwrap()
+        server().sql("postgres", "SELECT max(backend_start) FROM pg_stat_activity WHERE datname = 'aging'")
     };
     let first = newest();
-    eventually("a successor", async || (newest() > first).then_some(())).await;
+    until("a successor", async || newest() > first).await;
 
     refuse_connections("aging");
     sleep(15 * MOMENT).await;
@@ -119,8 +93,8 @@ async fn a_database_that_lets_the_gateway_in_and_is_then_slow_counts_as_down() {
     gateway::FIRST_LOOK_WITHIN.set(MOMENT);
     sdk::CHECK_TIMEOUT.set(Duration::from_secs(5));
     let [quick, slow] = ["quick", "slow"].map(|name| server().create_database(name).unwrap());
-    let mut blocker = PgConnection::connect(&slow).await.unwrap();
-    sqlx::raw_sql("BEGIN; ALTER VIEW pg_prepared_xacts OWNER TO other").execute(&mut blocker).await.unwrap();
+    let mut blocker = postgres::connect(&slow).await;
+    blocker.run("BEGIN; ALTER VIEW pg_prepared_xacts OWNER TO other").await;
 
     let pactum = Pactum::embedded(&quick).await.unwrap();
     let databases = vec![Database::new("quick", &quick).unwrap(), Database::new("slow", &slow).unwrap()];
@@ -128,36 +102,33 @@ async fn a_database_that_lets_the_gateway_in_and_is_then_slow_counts_as_down() {
     assert!(gateway.not_ready().concat().contains("slow"));
 
     blocker.close().await.unwrap();
-    eventually("ready", async || gateway.not_ready().is_empty().then_some(())).await;
+    until("ready", async || gateway.not_ready().is_empty()).await;
 }
 
 #[tokio::test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 async fn a_pooler_that_shares_only_the_sessions_of_clients_is_named_and_keeps_no_statement() {
-    let (pooler, (address, port)) = (transaction_pooler(), switch().await);
-    let through = |database: &str| address.url(&server().url(database));
-    let stand = Stand::with(server(), Options::default(), |name, url| {
-        Database::new(name, &through(url.rsplit('/').next().unwrap())).unwrap()
-    })
-    .await;
+    let (pooler, proxy) = (transaction_pooler(), Proxy::start(server().port()).await);
+    let through = |database: &str| proxy.url(&server().url(database));
+    let stand =
+        Stand::with(server(), |name, url| as_given(name, &through(url.rsplit('/').next().unwrap()))).await;
 
-    port.store(pooler.port(), Ordering::Relaxed);
+    proxy.lead_to(pooler.port());
     let login = through("b").parse::<PgConnectOptions>().unwrap().port(stand.port);
     let mut client = PgConnection::connect_with(&login).await.unwrap();
-    port.store(server().port(), Ordering::Relaxed);
+    proxy.lead_to(server().port());
     for statement in ["BEGIN", "SELECT pactum.begin(600)", "INSERT INTO items VALUES (1)", "COMMIT"] {
-        sqlx::raw_sql(statement).execute(&mut client).await.unwrap();
+        client.run(statement).await;
     }
 
     // Another program takes the session that the client had.
-    let mut other = PgConnection::connect(&pooler.url(&stand.names[1])).await.unwrap();
+    let mut other = postgres::connect(&pooler.url(&stand.shop.stock.name)).await;
     let left =
         sqlx::raw_sql("BEGIN; SELECT count(*) FROM pg_prepared_statements").fetch_all(&mut other).await;
     assert_eq!(left.unwrap()[0].get::<i64, _>(0), 0);
 
-    sqlx::raw_sql("BEGIN").execute(&mut client).await.unwrap();
-    let refused = sqlx::raw_sql("SELECT pactum.begin(600)").execute(&mut client).await.unwrap_err();
-    assert!(refused.to_string().contains("a pooler in front of b"), "{refused}");
+    client.run("BEGIN").await;
+    assert_fails(client.try_run("SELECT pactum.begin(600)").await, "a pooler in front of b");
     assert_eq!(stand.items().await, [vec![], vec![1]]);
 }
 
@@ -165,11 +136,11 @@ async fn a_pooler_that_shares_only_the_sessions_of_clients_is_named_and_keeps_no
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 async fn a_passed_check_for_a_pooler_expires() {
     guards::POOLER_TRUSTED.set(Duration::ZERO);
-    let (pooler, (address, port)) = (transaction_pooler(), switch().await);
-    let options = address.url(&server().url("postgres")).parse().unwrap();
+    let (pooler, proxy) = (transaction_pooler(), Proxy::start(server().port()).await);
+    let options = proxy.url(&server().url("postgres")).parse().unwrap();
     refuse_pooler(&options).await.unwrap();
 
-    port.store(pooler.port(), Ordering::Relaxed);
+    proxy.lead_to(pooler.port());
     assert!(SharedSessions::caused(&refuse_pooler(&options).await.unwrap_err()));
 }
 
