@@ -1,6 +1,13 @@
 //! A coordinator with the in-memory log, and scripted peers that send and receive the protocol's messages.
 
-#![allow(dead_code, unreachable_pub, reason = "each test binary uses its own part of this")]
+#![allow(
+    dead_code,
+    unreachable_pub,
+    unused_imports,
+    unused_macros,
+    reason = "each test binary uses its own part of this"
+)]
+#![allow(clippy::wildcard_enum_match_arm, reason = "an unexpected message fails the test, whatever it is")]
 
 pub mod acts;
 pub mod clock;
