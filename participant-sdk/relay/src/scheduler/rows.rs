@@ -60,15 +60,17 @@ pub(crate) struct Hold {
     pub(crate) attempts: i32,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Source {
     /// The messages that are not held, and whose key is not, by position.
+    #[default]
     New,
     /// Those that are held and due, longest due first.
     Held,
 }
 
 /// Asks for the first messages of a source, except for these.
+#[derive(Default)]
 pub(crate) struct Read {
     pub(crate) source: Source,
     pub(crate) rows_max: u16,

@@ -229,12 +229,14 @@ fn a_receiver_that_is_down_is_not_hammered_and_gets_all_soon_after_its_return() 
 #[test]
 fn nothing_is_sent_during_a_pause_that_the_receiver_has_asked_for() {
     for allowed in [0, 30] {
-        let (mut left, mut refused_at) = (allowed, None);
+        let (mut left, mut refused_at, mut ignored) = (allowed, None, 0);
         let mut world = World::new(MANY, move |_, now, _| {
-            if let Some(at) = refused_at.take_if(|at| now > *at + ms(1)) {
-                assert!(now >= at + ms(60_000), "{now:?}");
-                left = 30;
+            if refused_at.take_if(|at| now >= *at + ms(60_000)).is_some() {
+                (left, ignored) = (30, 0);
             }
+            // One refusal may concern only its message. It takes five to learn that all must wait.
+            ignored += usize::from(refused_at.is_some_and(|at| now > at + ms(1)));
+            assert!(ignored <= 9, "{now:?}");
             left -= 1;
             if left >= 0 {
                 return Works(ms(5), Delivered);

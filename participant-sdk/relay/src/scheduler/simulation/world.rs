@@ -7,7 +7,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::super::rows::{BYTES_MAX, Due, Exchange, Obstacle, Read, Rows, Source, hash};
-use super::super::{Call, Scheduler, Time, WEIGHT_MAX};
+use super::super::{Call, Scheduler, Time};
 use crate::sink::{Delivery, Limits, Outgoing};
 
 pub(super) const fn ms(count: u64) -> Duration {
@@ -153,10 +153,7 @@ impl World {
                 }
                 Event::Exchanged(rows) => {
                     scheduler.exchanged(rows, self.now);
-                    assert!(
-                        scheduler.keys.weight() <= WEIGHT_MAX + 2200,
-                        "memory grows beyond one more read"
-                    );
+                    assert!(scheduler.memory.weight() <= 8000 + 2200, "memory grows beyond one more read");
                 }
                 Event::RetryAll => self.outbox.values_mut().for_each(|row| row.retry_at = None),
                 Event::Crash => {
