@@ -46,8 +46,8 @@ const TICK: Duration = Duration::from_millis(10);
 /// The longest pause after a failure. The pause begins at [`POLL`], and the next read ends it within 10 s.
 const RETRY_MAX: Duration = Duration::from_millis(9800);
 
-/// A message of an unfinished transaction is held once it has this age. Most transactions end sooner, and cost no write.
-const HOLD_AFTER: Duration = Duration::from_secs(1);
+/// A message is recent up to this age. Most transactions end sooner, so only an older message is held for its transaction.
+const RECENT: Duration = Duration::from_secs(1);
 
 /// One call of the sink. Its messages come back with the answer.
 pub(crate) struct Call {
@@ -101,7 +101,7 @@ impl Scheduler {
     pub(crate) fn poll_call(&mut self, now: Time) -> Option<Call> {
         while let Some(&(_, key)) = self.sleeping.first().filter(|(at, _)| *at <= now) {
             self.sleeping.pop_first();
-            self.memory.line_up(key, &mut self.turns);
+            self.memory.line_up(key, &mut self.turns, false);
         }
 
         let turn = if self.is_stopping { None } else { self.turns.next(now) }?;
@@ -122,7 +122,7 @@ impl Scheduler {
                 Delivery::Delivered => {
                     self.writes.deletes.push(row);
                     self.memory.remove_first(key);
-                    self.memory.line_up(key, &mut self.turns);
+                    self.memory.line_up(key, &mut self.turns, false);
                     continue;
                 }
                 Delivery::Again(why) => (why, Some(backoff.max(asked.unwrap_or_default()))),
@@ -172,18 +172,12 @@ impl Scheduler {
             }
             let Some(obstacle) = due.obstacle.take() else {
                 has_found = true;
-                let is_recent = due.age < HOLD_AFTER;
-                if self.memory.push(key, source, due) {
-                    self.memory.line_up(key, &mut self.turns);
-                    if is_recent {
-                        self.turns.try_arrival();
-                    }
-                }
+                self.memory.push(key, source, due, &mut self.turns);
                 continue;
             };
 
             blocked.insert(key);
-            if (obstacle.is_final || due.age >= HOLD_AFTER) && self.memory.first(key).is_none() {
+            if (obstacle.is_final || due.age >= RECENT) && self.memory.first(key).is_none() {
                 has_found = true;
                 let pause = (!obstacle.is_final).then(|| RETRY_MAX.min(due.age / 4));
                 self.hold(Hold { row: due.row, why: obstacle.why, pause, attempts: 0 }, now);

@@ -69,7 +69,8 @@ pub enum Delivery {
 }
 
 impl Delivery {
-    /// [`Again`](Self::Again), and the receiver wants no message for this time, as with `Retry-After`. At most an hour counts.
+    /// [`Again`](Self::Again), and the receiver asks for a pause, as with `Retry-After`. The message waits for this time, at most
+    /// an hour. The other messages wait too if several calls in a row have failed.
     pub fn again_after(pause: Duration, why: &str) -> Self {
         Self::Again(format!("{PAUSE}{} s: {why}", pause.min(HOUR).as_secs_f64()))
     }

@@ -6,9 +6,9 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use super::Time;
 use super::rows::{Due, Hasher, ROWS, Read, RowId, Rows, Source};
-use super::turns::Turns;
+use super::turns::{Kind, Turns};
+use super::{RECENT, Time};
 use crate::sink::Outgoing;
 
 /// The memory for new and for held messages, about 64 MiB together. Each has its own, so that neither keeps the other out.
@@ -45,7 +45,7 @@ pub(super) struct Memory {
     keys: HashMap<u64, VecDeque<Entry>, Hasher>,
     /// The keys that leave memory with the next exchange. It writes their holds, so no later message can overtake.
     leaving: Vec<u64>,
-    /// The keys with a good record, by the last 16 bits of their hash. A newer key displaces an older one.
+    /// The keys that have had a delivery, by the last 16 bits of their hash. A newer key displaces an older one.
     known: HashMap<u64, u64, Hasher>,
     readings: [Reading; 2],
 }
@@ -59,20 +59,22 @@ impl Memory {
         self.keys.get_mut(&key)?.front_mut()
     }
 
-    /// Returns whether the message is the first of its key.
-    pub(super) fn push(&mut self, key: u64, source: Source, due: Due) -> bool {
+    pub(super) fn push(&mut self, key: u64, source: Source, due: Due, turns: &mut Turns) {
         let (weight, entries) = (due.weight(), self.keys.entry(key).or_default());
         self.readings[source as usize].weight += weight;
-        let Due { row, attempts, message, .. } = due;
+        let Due { row, attempts, age, message, .. } = due;
         entries.push_back(Entry { row, source, attempts, weight, message: Some(message) });
-        entries.len() == 1
+        if entries.len() == 1 {
+            self.line_up(key, turns, age < RECENT);
+        }
     }
 
     /// Lets the first message of a key wait for its turn.
-    pub(super) fn line_up(&mut self, key: u64, turns: &mut Turns) {
+    pub(super) fn line_up(&mut self, key: u64, turns: &mut Turns, is_recent: bool) {
         let is_known = self.known.get(&slot(key)) == Some(&key);
         if let Some(Entry { message: Some(message), source, attempts, .. }) = self.first(key) {
-            turns.push(key, &message.topic, *source, is_known, *attempts);
+            let kind = Kind { source: *source, is_known, is_repetition: *attempts > 0 };
+            turns.push(key, &message.topic, kind, is_recent);
         }
     }
 
@@ -89,6 +91,7 @@ impl Memory {
 
     /// The first message of this key has failed. Returns whether it stays in memory, which it should if it `is_promising`.
     pub(super) fn keeps_failed(&mut self, key: u64, is_promising: bool) -> bool {
+        // Without room, a known key can stay once.
         let has_room = self.keys.len() < WEIGHT_MAX[0] / 3 || self.known.remove(&slot(key)) == Some(key);
         if !(is_promising && has_room) {
             self.leaving.push(key);
@@ -128,7 +131,9 @@ impl Memory {
             self.share_out(&mut read, turns, weight_max);
         }
 
-        let room = weight_max.saturating_sub(self.readings[source as usize].weight);
+        // Only a search may use the last fifth, so that a plain backlog never makes memory tight.
+        let Reading { weight, is_search, .. } = self.readings[source as usize];
+        let room = if is_search { weight_max } else { weight_max * 4 / 5 }.saturating_sub(weight);
         read.rows_max = ROWS.min(room.try_into().ok().filter(|room| *room > 0)?);
         read.positions.extend(self.keys.values().flatten().map(|entry| entry.row.0));
         read.positions.sort_unstable();
@@ -138,10 +143,10 @@ impl Memory {
     /// Leaves out of the read each lane and each key that has its share of this weight. If memory is tight, the messages beyond
     /// the share leave it. The lanes get a third together, and so do the keys, which leaves room for a read.
     fn share_out(&mut self, read: &mut Read, turns: &mut Turns, weight: usize) {
-        let is_tight = self.readings[read.source as usize].weight > weight * 3 / 4;
+        let is_tight = self.readings[read.source as usize].weight > weight * 4 / 5;
         let share = |among: usize| weight / 3 / among.max(2);
 
-        let lanes = turns.lanes.values_mut().filter(|lane| lane.source == read.source);
+        let lanes = turns.lanes.values_mut().filter(|lane| lane.kind.source == read.source);
         let queues: Vec<_> = lanes.map(|lane| &mut lane.keys).filter(|keys| !keys.is_empty()).collect();
         let lane_share = share(queues.len());
         for queue in queues {
@@ -154,7 +159,7 @@ impl Memory {
         }
         self.forget_leaving();
 
-        let key_share = share(self.keys.len());
+        let key_share = share(self.keys.values().filter(|entries| entries.len() > 1).count());
         for entries in self.keys.values_mut().filter(|_| read.source == Source::New) {
             let Some(count) = reaching(key_share, entries.iter()) else { continue };
             read.keys.extend(entries[1].message.as_ref().and_then(|second| second.key.clone()));

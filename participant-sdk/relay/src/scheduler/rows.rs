@@ -60,7 +60,7 @@ pub(crate) struct Hold {
     pub(crate) attempts: i32,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Source {
     /// The messages that are not held, and whose key is not, by position.
     #[default]

@@ -8,7 +8,7 @@ use self::world::{World, ms};
 use super::Time;
 use super::rows::hash;
 use crate::sink::Delivery::{self, Delivered};
-use crate::sink::Outgoing;
+use crate::sink::{Limits, Outgoing};
 
 const MANY: usize = 10_000;
 
@@ -234,9 +234,10 @@ fn nothing_is_sent_during_a_pause_that_the_receiver_has_asked_for() {
             if refused_at.take_if(|at| now >= *at + ms(60_000)).is_some() {
                 (left, ignored) = (30, 0);
             }
-            // One refusal may concern only its message. It takes five to learn that all must wait.
+            // One refusal may concern only its message. It takes five each to stop the repetitions, the untried
+            // keys and the topics that have worked.
             ignored += usize::from(refused_at.is_some_and(|at| now > at + ms(1)));
-            assert!(ignored <= 9, "{now:?}");
+            assert!(ignored < 15, "{now:?}");
             left -= 1;
             if left >= 0 {
                 return Works(ms(5), Delivered);
@@ -308,9 +309,7 @@ fn a_receiver_that_refuses_what_it_cannot_take_gets_fewer_at_once() {
 #[test]
 fn with_any_receiver_and_crashes_nothing_is_lost_out_of_order_or_starves() {
     static LARGE: [u8; 900_000] = [0; 900_000];
-    let base: u64 = std::env::var("PACTUM_SEED_BASE").map_or(0, |seed| seed.parse().unwrap());
-    let seeds = if is_full_scale() { 2000 } else { 6 };
-    for seed in base..base + seeds {
+    for seed in seeds(6, 2000) {
         let run = std::thread::Builder::new().name(format!("seed {seed}")).spawn(move || {
             let mut state = seed;
             let mut below = move |bound: u64| {
@@ -346,4 +345,166 @@ fn with_any_receiver_and_crashes_nothing_is_lost_out_of_order_or_starves() {
         });
         run.unwrap().join().unwrap();
     }
+}
+
+/// Healthy messages without a key, with few keys, and with a topic and a key for each.
+const SHAPES: [(&str, &str, u64); 3] = [("t", "", 1), ("t", "k#", 200), ("t#", "k#", 1_000_000)];
+
+/// So many seeds in CI, or at full scale.
+fn seeds(ordinary: u64, full: u64) -> std::ops::Range<u64> {
+    let base = std::env::var("PACTUM_SEED_BASE").map_or(0, |seed| seed.parse().unwrap());
+    base..base + if is_full_scale() { full } else { ordinary }
+}
+
+#[test]
+fn a_receiver_with_many_workers_gets_many_at_once_whatever_its_mix_of_fast_and_slow_answers() {
+    for (slow, percent, within) in [(4000, 90, 50), (4000, 50, 50), (4000, 10, 20), (10_000, 90, 180)] {
+        for (seed, names) in seeds(3, 100).zip(SHAPES.into_iter().cycle()) {
+            let time = move |it: &Outgoing| if hash((seed, it.id)) % 100 < percent { slow } else { 1 };
+            let mut world = World::new(MANY, move |it, _, _| Works(ms(time(it)), Delivered));
+            publish(&mut world, (0, 0, 200), names);
+            let took = world.run(is_healthy);
+            assert!(
+                took <= ms(within * 1000) && world.repetitions() == 0,
+                "{slow} {percent} {seed}: {took:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_single_worker_is_not_flooded_although_some_answers_come_at_once() {
+    for at_once in [|| Works(ms(1), Delivered), || Refuses(Delivered)] {
+        for (seed, names) in seeds(3, 100).zip(SHAPES.into_iter().cycle()) {
+            let is_fast = move |it: &Outgoing| hash((seed, it.id)).is_multiple_of(10);
+            let mut world = World::new(
+                1,
+                move |it, _, _| if is_fast(it) { at_once() } else { Works(ms(500), Delivered) },
+            );
+            publish(&mut world, (0, 0, 200), names);
+            let (took, repeated) = (world.run(is_healthy), world.repetitions());
+            assert!(took <= ms(110_000) && repeated <= 20, "{seed}: {took:?}, {repeated}");
+        }
+    }
+}
+
+#[test]
+fn after_an_outage_a_topic_for_each_message_is_as_fast_as_one_topic() {
+    for names in SHAPES {
+        let mut world =
+            World::new(
+                MANY,
+                |_, now, _| if now < ms(5000) { Refuses(again()) } else { Works(ms(1), Delivered) },
+            );
+        world.limits = Limits::new(ms(5000), 2000);
+        publish(&mut world, (0, 0, 4000), names);
+        let (took, repeated) = (world.run(is_healthy), world.repetitions());
+        assert!(took <= ms(9000) && repeated <= 4000 + 1000, "{names:?}: {took:?}, {repeated}");
+    }
+}
+
+#[test]
+fn a_receiver_that_is_up_half_of_the_time_gets_each_message_soon() {
+    for names in SHAPES {
+        let is_down = |now: Time| now.as_secs() % 4 >= 2;
+        let mut world =
+            World::new(
+                MANY,
+                move |_, now, _| if is_down(now) { Refuses(again()) } else { Works(ms(50), Delivered) },
+            );
+        publish(&mut world, (0, 5, 3000), names);
+        world.run(is_healthy);
+        assert!(world.worst_wait(Time::ZERO) <= ms(5000), "{names:?}: {:?}", world.worst_wait(Time::ZERO));
+    }
+}
+
+#[test]
+fn keys_that_always_ask_for_a_pause_delay_only_themselves() {
+    for names in SHAPES {
+        for (at, dead, pause) in [(0, 1, 5000), (3000, 20, 5000), (3000, 20, 60_000)] {
+            let asks = move || Refuses(Delivery::again_after(ms(pause), ""));
+            let mut world = World::new(
+                MANY,
+                move |it, _, _| if is_healthy(it) { Works(ms(20), Delivered) } else { asks() },
+            );
+            publish(&mut world, (at, 0, dead), (names.0, "dead#", dead));
+            publish(&mut world, (0, 60, 600), names);
+            world.run(is_healthy);
+            let wait = world.worst_wait(Time::ZERO);
+            assert!(wait <= ms(1000), "{names:?} {dead} {pause}: {wait:?}");
+        }
+    }
+}
+
+#[test]
+fn a_receiver_with_a_rate_limit_gets_that_rate_and_few_requests_beyond_it() {
+    for names in SHAPES {
+        let (mut second, mut count) = (0, 0);
+        let mut world = World::new(MANY, move |_, now, _| {
+            count = if std::mem::replace(&mut second, now.as_secs()) == second { count + 1 } else { 1 };
+            if count > 50 { Refuses(Delivery::again_after(ms(1000), "")) } else { Works(ms(20), Delivered) }
+        });
+        publish(&mut world, (0, 0, 2000), names);
+        let (took, repeated) = (world.run(is_healthy), world.repetitions());
+        assert!(took <= ms(52_000) && repeated <= 600, "{names:?}: {took:?}, {repeated}");
+    }
+}
+
+#[test]
+fn a_backlog_passes_thousands_of_dead_keys_or_topics_at_the_front() {
+    for (case, names) in SHAPES.into_iter().enumerate() {
+        for (number, failure) in failures_for(case) {
+            let mut world = with_dead(MANY, failure);
+            publish(&mut world, (0, 0, 3000), (&names.0.replace("t#", "dead#"), "dead#", 3000));
+            publish(&mut world, (0, 0, 2000), names);
+            // Nothing tells the keys that hang from the others, so they can take all places once.
+            let (took, within) = (world.run(is_healthy), if number == 0 { 20_000 } else { 3000 });
+            assert!(took <= ms(within), "{names:?} {number}: {took:?}");
+        }
+    }
+}
+
+#[test]
+fn the_messages_of_an_outage_do_not_queue_behind_thousands_of_dead_topics() {
+    for names in cases(&SHAPES[..1], &SHAPES[1..2]) {
+        let works = |it: &Outgoing, now| is_healthy(it) && !(ms(20_000)..ms(25_000)).contains(&now);
+        let mut world =
+            World::new(
+                MANY,
+                move |it, now, _| if works(it, now) { Works(ms(20), Delivered) } else { Refuses(again()) },
+            );
+        publish(&mut world, (0, 0, 3000), ("dead#", "", 3000));
+        publish(&mut world, (0, 50, 600), names);
+        world.run(is_healthy);
+        assert!(world.worst_wait(Time::ZERO) <= ms(10_000), "{names:?}: {:?}", world.worst_wait(Time::ZERO));
+    }
+}
+
+#[test]
+fn a_busy_topic_that_becomes_slow_or_hangs_leaves_places_for_the_others() {
+    for (names, failure) in SHAPES.into_iter().zip([|| Hangs, || Works(ms(4000), Delivered), || Hangs]) {
+        let works = |it: &Outgoing, now| is_healthy(it) || now < ms(1000);
+        let mut world = World::new(
+            MANY,
+            move |it, now, _| if works(it, now) { Works(ms(20), Delivered) } else { failure() },
+        );
+        publish(&mut world, (0, 0, 6000), ("dead", "x#", 500));
+        publish(&mut world, (1, 100, 300), names);
+        world.run(is_healthy);
+        assert!(world.worst_wait(ms(1)) <= ms(1000), "{names:?}: {:?}", world.worst_wait(ms(1)));
+    }
+}
+
+#[test]
+fn the_rest_after_many_timeouts_is_no_longer_than_one_timeout() {
+    let is_down = |now| (ms(20_000)..ms(30_000)).contains(&now);
+    let mut world =
+        World::new(MANY, move |_, now, _| if is_down(now) { Hangs } else { Works(ms(2000), Delivered) });
+    world.limits = Limits::new(ms(10_000), 256);
+    publish(&mut world, (0, 0, 3000), ("t", "", 1));
+    world.run(is_healthy);
+
+    // The last calls time out 12 s after the outage has begun.
+    let next = world.messages.iter().flat_map(|it| &it.sent).filter(|at| **at > ms(32_000)).min().unwrap();
+    assert!(*next <= ms(42_000), "{next:?}");
 }

@@ -1,8 +1,8 @@
 //! How many messages the receiver gets at once.
 //!
-//! The window grows by one with each answer that is in time, and shrinks by a half with each that is late. So it doubles or halves
-//! in a round trip, and a minority of slow messages does not close it. An answer is *late* if it has used a quarter of the time that
-//! the timeout leaves for a queue, because the queue can double before the relay sees that.
+//! The window grows by one with each delivery that is in time, and shrinks by one with each that is late. A delivery is *late* if it
+//! has used a quarter of the time that the timeout leaves for a queue, because the queue can double before the relay sees that.
+//! The time that the receiver needs without a queue does not count, so a slow receiver with many workers gets a full window.
 //!
 //! Messages that hang must not keep the window shut. After a silence, one *probe* is therefore sent beyond it, as in TCP.
 
@@ -17,8 +17,11 @@ pub(super) const START: usize = 2;
 /// The shortest silence before a probe. It doubles with each probe, so a receiver with one slow worker gets only a few.
 const SILENCE: Duration = Duration::from_millis(200);
 
-/// After an overload, the window takes no risk for so many answers, or for so many times the timeout.
-const CAUTION: u16 = 60;
+/// After a timeout, the window risks no other for so many times as long.
+const CAUTION: u32 = 60;
+
+/// After several refusals, the window does not grow for this time.
+const CALM: Duration = Duration::from_millis(1500);
 
 /// A call that waits for its answer.
 #[derive(Clone, Copy)]
@@ -38,16 +41,16 @@ pub(super) struct Window {
     /// The numbers of the latest call, and of the latest call that was delivered.
     pub(super) sent: u64,
     pub(super) delivered: u64,
-    /// The longest time that the receiver has needed for a message with no other before it, and the time of its latest delivery.
-    longest_alone: Duration,
+    /// The time that this delivery took, and the longest time of a delivery that has waited in no queue.
     latest: Duration,
+    longest_alone: Duration,
+    /// A call that was sent since this time has waited for no other. After a timeout, that is not known.
     idle_since: Time,
-    /// The time of the latest call or delivery, and the probes since the latest delivery.
+    /// When the latest call was sent or the latest of them delivered, and the probes since that delivery.
     active_at: Time,
     pub(super) probes: u32,
-    /// The window does not grow for so many answers.
-    frozen_for: u16,
-    halved_at: u64,
+    /// The ends of [`CALM`] and [`CAUTION`].
+    calm_until: Time,
     cautious_until: Time,
     /// Until this time the receiver may still work on calls that have timed out.
     busy_until: Time,
@@ -62,7 +65,7 @@ impl Window {
         self.in_flight >= self.size
     }
 
-    /// How many messages the next call may have.
+    /// How many messages the next call may have. A receiver that hangs gets a probe at least every two thirds of the timeout.
     pub(super) fn room(&self, now: Time) -> usize {
         let silence = (SILENCE * (1 << self.probes.min(16))).min(self.timeout * 2 / 3).max(self.latest * 2);
         let size = self.size.max(self.in_flight + usize::from(now >= self.active_at + silence));
@@ -81,50 +84,54 @@ impl Window {
     pub(super) fn leave(&mut self, flight: Flight, count: usize, delivered: usize, now: Time) -> bool {
         let took = now.saturating_sub(flight.sent_at);
         self.in_flight -= count;
-        self.frozen_for = self.frozen_for.saturating_sub(1);
         if delivered > 0 {
             if count == 1 && flight.sent_at >= self.idle_since {
                 self.longest_alone = self.longest_alone.max(took);
             }
-            (self.latest, self.active_at, self.idle_since, self.probes) = (took, now, now, 0);
-            self.delivered = self.delivered.max(flight.number);
-            self.resize(flight.load, delivered, now);
+            self.idle_since = now;
+            if flight.number > self.delivered {
+                (self.delivered, self.latest, self.active_at, self.probes) = (flight.number, took, now, 0);
+            }
+            self.resize(flight, delivered, now);
         }
 
         // A sink's own timer may end a call a little early. If a later call was delivered, this one has waited in no queue.
         let is_timeout = delivered == 0 && took >= self.timeout * 9 / 10;
         if is_timeout && flight.number > self.delivered {
             (self.size, self.idle_since) = ((self.size / 2).max(1), Time::MAX);
-            self.cautious_until = now + self.timeout * CAUTION.into();
-            self.busy_until = (self.busy_until.max(now) + self.longest_alone).min(now + self.timeout);
+            self.cautious_until = now + self.timeout * CAUTION;
+            let rest = self.latest.min(self.longest_alone);
+            self.busy_until = (self.busy_until.max(now) + rest).min(now + self.timeout);
         }
         is_timeout
     }
 
-    fn resize(&mut self, load: usize, delivered: usize, now: Time) {
-        let late = (self.longest_alone * 3 + self.timeout) / 4;
-        if self.latest > late {
+    fn resize(&mut self, Flight { number, sent_at, load }: Flight, delivered: usize, now: Time) {
+        // A call that a later one has overtaken is probably slow by itself, so it may take twice as much.
+        let quarters = if number < self.delivered { 2 } else { 1 };
+        let late = self.longest_alone + self.timeout.saturating_sub(self.longest_alone) * quarters / 4;
+        let took = now.saturating_sub(sent_at);
+        if took > late {
             self.size = self.size.saturating_sub(delivered).max(1);
-        } else if self.frozen_for == 0 {
+        } else if now >= self.calm_until {
+            // Even at a single worker, so many messages would be only a little late. One more shows whether there are others.
+            let for_one_worker = late.as_micros() * load as u128 * 3 / 2 / (took.as_micros() + 1);
+            let one_more = usize::from(now >= self.cautious_until);
+            let bearable = usize::try_from(for_one_worker).unwrap_or(load) + one_more;
+
             // Room that was never used would let a burst hit a receiver that has become slow.
-            let for_one_worker = late.as_micros() * load as u128 * 3 / 2 / (self.latest.as_micros() + 1);
-            let bearable =
-                usize::try_from(for_one_worker).unwrap_or(load) + usize::from(now >= self.cautious_until);
             let bound = self.size_max.min(2 * load + START).min(bearable);
+            // Calls that hang may exceed the window. A delivery beside them shows that the receiver bears them.
             let grown = self.size.max(load.min(self.in_flight + 1)) + delivered;
             self.size = self.size.max(grown.min(bound));
         }
     }
 
-    /// The receiver has refused several calls in a row. It may have no room for more than it works on.
-    pub(super) fn overloaded(&mut self, call: u64, wants_pause: bool) {
-        if call > self.halved_at {
-            let accepted = if wants_pause { 1 } else { self.in_flight.max(1) };
-            (self.size, self.halved_at) = (self.size.min(accepted).max(self.size / 2), self.sent);
-            self.frozen_for = 0;
-        }
-        if wants_pause || self.in_flight > 0 {
-            self.frozen_for = CAUTION;
+    /// The receiver has refused several calls in a row. It may have no room for more than it works on, or limit their rate.
+    pub(super) fn overloaded(&mut self, pause: Duration, now: Time) {
+        if self.in_flight > 0 {
+            self.size = self.size.min(if pause.is_zero() { self.in_flight } else { 2 * START });
+            self.calm_until = now + pause.min(CALM) + CALM;
         }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
+use super::super::memory::WEIGHT_MAX;
 use super::super::rows::{BYTES_MAX, Due, Exchange, Obstacle, Read, Rows, Source, hash};
 use super::super::{Call, Scheduler, Time};
 use crate::sink::{Delivery, Limits, Outgoing};
@@ -153,7 +154,10 @@ impl World {
                 }
                 Event::Exchanged(rows) => {
                     scheduler.exchanged(rows, self.now);
-                    assert!(scheduler.memory.weight() <= 8000 + 2200, "memory grows beyond one more read");
+                    assert!(
+                        scheduler.memory.weight() <= WEIGHT_MAX.iter().sum::<usize>() + 2200,
+                        "memory grows beyond one more read"
+                    );
                 }
                 Event::RetryAll => self.outbox.values_mut().for_each(|row| row.retry_at = None),
                 Event::Crash => {
