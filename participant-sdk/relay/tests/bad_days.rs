@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pactum::{BoxError, Cluster, TransactionId};
-use pactum_process::wait::eventually;
 use pactum_relay::{Delivery, Outbox, OutboxError, Outgoing, Progress, Relay, Sink};
+use pactum_test_kit::Sql as _;
+use pactum_test_kit::wait::until;
 use pactum_timers::NEVER;
 use pactum_timers::relay::REJECTED_PAUSE;
 use sqlx::PgPool;
@@ -37,11 +38,11 @@ async fn a_rejected_message_holds_only_its_key_and_an_operator_can_retry_or_drop
         "rejected{destination=\"events\"} 1",
         "relay{destination=\"events\"} 1",
     ];
-    let has_all = |page: String| expected.iter().all(|line| page.contains(line)).then_some(());
-    eventually("the metrics", async || has_all(shop.outbox.metrics().await.unwrap())).await;
+    let has_all = |page: String| expected.iter().all(|line| page.contains(line));
+    until("the metrics", async || has_all(shop.outbox.metrics().await.unwrap())).await;
 
     assert_eq!(shop.outbox.retry(&[odd.id]).await.unwrap(), [odd.id]);
-    eventually("a second try", async || (shop.held("too odd").await.attempts == 2).then_some(())).await;
+    until("a second try", async || shop.held("too odd").await.attempts == 2).await;
     assert_eq!(shop.outbox.drop_messages(&[odd.id], "ada", "it's odd").await.unwrap(), [odd.id]);
     sink.gets(&["other", "later", "behind", "last"]).await;
     let kept = sqlx::query_as("SELECT body, dropped_by, reason FROM pactum_participant.outbox_dropped");
@@ -54,9 +55,9 @@ async fn more_messages_behind_a_rejected_one_than_a_read_has_do_not_stop_other_k
     REJECTED_PAUSE.set(NEVER);
     let (shop, sink) = (Shop::open().await, Memory::default());
     sink.answer(rejecting("odd"));
-    shop.sql("SELECT pactum_participant.publish('events', 't', 'odd', 'a') FROM generate_series(1, 2500)")
-        .await
-        .unwrap();
+    shop.pool
+        .run("SELECT pactum_participant.publish('events', 't', 'odd', 'a') FROM generate_series(1, 2500)")
+        .await;
     shop.publish(&[message("b", "other")]).await.unwrap();
     let _relay = shop.relay(sink.clone()).await;
     sink.gets(&["other"]).await;
@@ -74,7 +75,7 @@ async fn a_failure_in_a_long_backlog_lets_no_message_that_was_read_ahead_overtak
         if fails { Delivery::Again("once".into()) } else { Delivery::Delivered }
     });
     let publish = "SELECT pactum_participant.publish('events', 't', n::text, (n % 50)::text) FROM generate_series(0, 4999) n";
-    shop.sql(publish).await.unwrap();
+    shop.pool.run(publish).await;
     let _relay = shop.relay(sink.clone()).await;
     shop.drained().await;
     let mut arrived: Vec<u32> = sink.bodies().iter().map(|body| body.parse().unwrap()).collect();
@@ -91,8 +92,8 @@ async fn thousands_of_messages_that_wait_or_fail_do_not_stop_a_later_one() {
     let publish = |body| {
         format!("SELECT pactum_participant.publish('events', 't', '{body}') FROM generate_series(1, 5000)")
     };
-    shop.sql(&format!("SET LOCAL pactum.branch = 'of another cluster'; {}", publish("waits"))).await.unwrap();
-    shop.sql(&publish("fails")).await.unwrap();
+    shop.pool.run(&format!("SET LOCAL pactum.branch = 'of another cluster'; {}", publish("waits"))).await;
+    shop.pool.run(&publish("fails")).await;
     shop.publish(&[message("b", "other")]).await.unwrap();
     let _relay = shop.relay(sink.clone()).await;
     sink.gets(&["other"]).await;
@@ -122,12 +123,11 @@ async fn neither_a_repetition_that_hangs_nor_a_long_backlog_of_one_key_stops_the
     shop.publish(&[message("c", "hangs")]).await.unwrap();
     sink.gets(&["hangs"]).await;
     // They take five minutes.
-    shop.sql("SELECT pactum_participant.publish('events', 't', 'busy', 'a') FROM generate_series(1, 30000)")
-        .await
-        .unwrap();
-    shop.publish(&[message("b", "other")]).await.unwrap();
-    eventually("the other key", async || sink.bodies().iter().any(|body| body == "other").then_some(()))
+    shop.pool
+        .run("SELECT pactum_participant.publish('events', 't', 'busy', 'a') FROM generate_series(1, 30000)")
         .await;
+    shop.publish(&[message("b", "other")]).await.unwrap();
+    until("the other key", async || sink.bodies().iter().any(|body| body == "other")).await;
     assert_eq!(shop.held("once").await.attempts, 1);
 }
 
@@ -137,7 +137,7 @@ async fn the_rights_on_the_page_are_enough() {
     let rights = "CREATE ROLE worker LOGIN PASSWORD 'secret'; GRANT USAGE ON SCHEMA pactum_participant TO worker; \
         SET LOCAL search_path = pactum_participant; GRANT INSERT ON outbox, inbox, outbox_dropped TO worker; \
         GRANT SELECT, UPDATE, DELETE ON outbox TO worker; GRANT SELECT, INSERT, UPDATE ON lease TO worker";
-    shop.sql(rights).await.unwrap();
+    shop.pool.run(rights).await;
     let pool = PgPool::connect_lazy_with(
         (*shop.pool.connect_options()).clone().username("worker").password("secret"),
     );
@@ -170,7 +170,7 @@ async fn large_messages_are_read_in_parts() {
     let (shop, sink) = (Shop::open().await, Memory::default());
     let publish = "SELECT pactum_participant.publish('events', 't', repeat('x', 900000)::bytea) FROM generate_series(1, 25); \
         UPDATE pactum_participant.outbox SET branch = concat_ws(':', 'pactum:shop', md5(''), md5(id::text), '0000000000000001')";
-    shop.sql(publish).await.unwrap();
+    shop.pool.run(publish).await;
     let reads = Reads::default();
     let _relay = Relay::start(&reads, &shop.pool, "events", sink.clone()).await.unwrap();
     shop.drained().await;
@@ -209,7 +209,7 @@ async fn a_message_passes_the_backlog_of_a_dead_topic_unless_its_key_waits_there
     let (shop, sink) = (Shop::open().await, Memory::default());
     let publish = "SELECT pactum_participant.publish('events', 'dead', '') FROM generate_series(1, 20000); \
                    SELECT pactum_participant.publish('events', 'dead', '', 'a')";
-    shop.sql(publish).await.unwrap();
+    shop.pool.run(publish).await;
     shop.publish(&[message("a", "behind"), message("b", "1"), message("b", "2")]).await.unwrap();
     let _relay = shop.relay(Deaf(sink.clone())).await;
     sink.gets(&["1", "2"]).await;
@@ -234,7 +234,7 @@ async fn a_message_that_is_no_utf8_is_rejected_alone_and_can_be_dropped() {
     for encoding in ["sql_ascii", "win1252"] {
         let (shop, sink) = (Shop::with_encoding(encoding).await, Memory::default());
         shop.publish(&[message("a", "odd"), message("b", "other")]).await.unwrap();
-        shop.sql(r"UPDATE pactum_participant.outbox SET key = E'\x81' WHERE key = 'a'").await.unwrap();
+        shop.pool.run(r"UPDATE pactum_participant.outbox SET key = E'\x81' WHERE key = 'a'").await;
         let _relay = shop.relay(sink.clone()).await;
         sink.gets(&["other"]).await;
         shop.outbox.drop_messages(&[shop.held("UTF-8").await.id], "ada", "odd").await.unwrap();
@@ -258,7 +258,7 @@ async fn one_relay_sends_and_another_takes_over_and_outlasts_its_connections() {
     shop.drained().await;
     let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() \
                AND pid <> pg_backend_pid() AND query ~ 'outbox|lease'; SELECT pactum_participant.publish('events', 't', '4')";
-    shop.sql(end).await.unwrap();
+    shop.pool.run(end).await;
     second.gets(&["3", "4"]).await;
     waiting.stop().await;
     assert_eq!(shop.outbox.backlog().await.unwrap(), []);

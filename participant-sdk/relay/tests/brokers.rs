@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 
 use futures::StreamExt as _;
 use pactum_postgres_server::Broker;
-use pactum_process::wait::eventually;
 use pactum_relay::async_nats::{self, jetstream};
 use pactum_relay::{Delivery, Nats, Outgoing, Sink};
+use pactum_test_kit::wait::until;
 
 use crate::stand::{Shop, message};
 
@@ -43,8 +43,7 @@ async fn story(broker: &mut Broker, sink: impl Sink) {
     tokio::task::block_in_place(|| broker.restart()).unwrap();
     shop.drained().await;
     shop.publish(&[message("a", &"x".repeat(2 * BYTES_MAX as usize)), message("a", "4")]).await.unwrap();
-    let large =
-        eventually("a rejection", async || Some(shop.held("").await).filter(|it| it.is_rejected)).await;
+    let large = until("a rejection", async || Some(shop.held("").await).filter(|it| it.is_rejected)).await;
     shop.outbox.drop_messages(&[large.id], "ada", "too large").await.unwrap();
     shop.drained().await;
 }

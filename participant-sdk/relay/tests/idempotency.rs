@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use pactum::BoxError;
 use pactum::idempotency::{self, Key, KeyError};
 use pactum::resource::BeginOptions;
-use pactum_process::wait::eventually;
+use pactum_test_kit::Sql as _;
+use pactum_test_kit::wait::until;
 use sqlx::AssertSqlSafe;
 
 use crate::stand::{Shop, message};
@@ -69,11 +70,9 @@ async fn a_key_belongs_to_one_scope_and_one_request_until_it_expires() {
     assert!(matches!(order(&shop, other("me")).await.unwrap_err().downcast_ref(), Some(KeyError::Reused)));
     assert_ne!(order(&shop, other("you")).await.unwrap(), first);
 
-    shop.sql("UPDATE pactum_participant.inbox SET expires_at = expires_at - interval '24 hours'")
-        .await
-        .unwrap();
+    shop.pool.run("UPDATE pactum_participant.inbox SET expires_at = expires_at - interval '24 hours'").await;
     assert_ne!(order(&shop, other("me")).await.unwrap(), first);
-    shop.sql(&requests(1, 300)).await.unwrap();
+    shop.pool.run(&requests(1, 300)).await;
     let left = sqlx::query_scalar::<_, String>("SELECT DISTINCT consumer FROM pactum_participant.inbox");
     assert_eq!(left.fetch_all(&shop.pool).await.unwrap(), ["request:me"]);
 }
@@ -101,7 +100,7 @@ async fn what_fails_or_is_over_a_limit_stores_nothing() {
         (&claim.repeat(2), "already"),
         (store, "not claimed"),
     ] {
-        assert!(shop.sql(sql).await.unwrap_err().to_string().contains(words), "{sql}");
+        assert!(shop.pool.try_run(sql).await.unwrap_err().to_string().contains(words), "{sql}");
     }
     order(&shop, a).await.unwrap();
     assert_eq!(messages(&shop).await, 1);
@@ -119,7 +118,7 @@ async fn an_inbox_keeps_its_messages_when_it_gets_keys() {
     };
     assert!(is_new("a").await);
     assert!(format!("{:?}", order(&shop, key("a")).await).contains("install --keys"));
-    shop.sql(&idempotency::install_sql().repeat(2)).await.unwrap();
+    shop.pool.run(&idempotency::install_sql().repeat(2)).await;
     order(&shop, key("a")).await.unwrap();
     assert_eq!([is_new("a").await, is_new("b").await], [false, true]);
 }
@@ -174,7 +173,7 @@ async fn repetitions_leave_the_pool_to_the_first_request() {
         let hasty = shop.pactum.begin().timeout(std::time::Duration::from_millis(200));
         let error = hasty.idempotent(&shop.orders, &a, async |_| Ok::<_, BoxError>(0)).await.unwrap_err();
         assert!(matches!(error.downcast_ref(), Some(KeyError::InUse(None))), "{error:?}");
-        shop.sql("SELECT 1").await?;
+        shop.pool.try_run("SELECT 1").await?;
         Ok(u32::MAX)
     });
     assert_eq!(first.await.unwrap(), u32::MAX);
@@ -190,15 +189,14 @@ async fn a_wait_that_the_server_ends_says_that_the_key_is_in_use() {
     sqlx::raw_sql(AssertSqlSafe(requests(1, 1))).execute(&mut *other).await.unwrap();
     let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity \
         WHERE datname = current_database() AND wait_event = 'transactionid'";
-    let cancelled =
-        eventually("a wait", async || sqlx::query(cancel).fetch_optional(&shop.pool).await.unwrap());
+    let cancelled = until("a wait", async || sqlx::query(cancel).fetch_optional(&shop.pool).await.unwrap());
     let error = tokio::join!(order(&shop, key("1")), cancelled).0.unwrap_err();
     assert!(matches!(error.downcast_ref(), Some(KeyError::InUse(Some(_)))), "{error:?}");
 }
 
 /// How many of four serializable requests at once commit, and how many of 100 others search for expired keys.
 async fn commits_and_searches(shop: &Shop, first: u32) -> (u32, i64) {
-    shop.sql("ANALYZE pactum_participant.inbox").await.unwrap();
+    shop.pool.run("ANALYZE pactum_participant.inbox").await;
     let mut open = Vec::new();
     for n in first..first + 4 {
         let mut session = shop.pool.begin_with("BEGIN ISOLATION LEVEL SERIALIZABLE").await.unwrap();
@@ -221,12 +219,12 @@ async fn commits_and_searches(shop: &Shop, first: u32) -> (u32, i64) {
 #[tokio::test]
 async fn installing_again_mends_the_released_functions_and_keeps_their_keys() {
     let shop = Shop::open().await;
-    shop.sql(RELEASED).await.unwrap();
+    shop.pool.run(RELEASED).await;
     let first = order(&shop, key("a")).await.unwrap();
     let guest = "CREATE ROLE no_owner; GRANT USAGE ON SCHEMA pactum_participant TO no_owner; SET LOCAL ROLE no_owner;";
-    shop.sql(&format!("{guest}{}", include_str!("../../src/resource/postgres/tables/idempotency.sql")))
-        .await
-        .unwrap();
+    shop.pool
+        .run(&format!("{guest}{}", include_str!("../../src/resource/postgres/tables/idempotency.sql")))
+        .await;
     let (commits, searches) = commits_and_searches(&shop, 10).await;
     assert!(commits < 4 && searches >= 100, "{commits} {searches}");
 
@@ -239,7 +237,7 @@ async fn installing_again_mends_the_released_functions_and_keeps_their_keys() {
         .unwrap();
     running.commit().await.unwrap();
     // A released service starts afterwards.
-    shop.sql(RELEASED).await.unwrap();
+    shop.pool.run(RELEASED).await;
     let (commits, searches) = commits_and_searches(&shop, 20).await;
     assert!(commits == 4 && searches < 20, "{commits} {searches}");
     assert_eq!(order(&shop, key("a")).await.unwrap(), first);

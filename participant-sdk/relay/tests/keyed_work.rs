@@ -8,7 +8,7 @@ use futures::future::join_all;
 use pactum::idempotency::{self, Key, KeyError};
 use pactum::resource::BeginOptions;
 use pactum::{BoxError, Context, Pactum, PostgresResource, Statement};
-use pactum_process::wait::eventually;
+use pactum_test_kit::wait::until;
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgExecutor, PgPool};
 use tokio::sync::Notify;
@@ -155,7 +155,7 @@ async fn other_processes_and_clients_of_sql_wait_for_the_work_until_its_deadline
         text(&mut *first.orders.begin(&tx).await?, ADD).await?;
         second.expect_in_use(key("ü")).await;
         works.notify_one();
-        eventually("a wait", async || text(&first.outside, WAITS).await.ok().filter(|it| it == "yes")).await;
+        until("a wait", async || text(&first.outside, WAITS).await.ok().filter(|it| it == "yes")).await;
         text(&mut *first.stock.begin(&tx).await?, ADD).await
     });
     let repetitions = async {

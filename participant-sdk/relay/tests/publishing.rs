@@ -2,7 +2,8 @@
 
 use pactum::Statement;
 use pactum::outbox::{self, Message};
-use pactum_process::wait::eventually;
+use pactum_test_kit::Sql as _;
+use pactum_test_kit::wait::until;
 
 use crate::stand::{Memory, Shop, message};
 
@@ -22,7 +23,7 @@ async fn a_message_arrives_as_it_was_published_and_only_if_it_commits() {
         .transaction(async |tx| Ok(shop.orders.at_commit(&tx, Statement::publish(odd.clone())).await?))
         .await
         .unwrap();
-    eventually("two messages", async || (sink.bodies().len() == 2).then_some(())).await;
+    until("two messages", async || sink.bodies().len() == 2).await;
     let arrived = sink.arrived.lock().unwrap().clone();
     for message in &arrived {
         assert_eq!((&*message.topic, message.key.as_deref(), &message.body[..]), ("a'b", Some(key), body));
@@ -36,10 +37,10 @@ async fn a_message_arrives_as_it_was_published_and_only_if_it_commits() {
 async fn a_string_stays_as_it_is_and_a_missing_outbox_names_its_cure() {
     let (shop, sink) = (Shop::open().await, Memory::default());
     let relay = shop.relay(sink.clone()).await;
-    shop.sql(r"SELECT pactum_participant.publish('events', 't', '\x41 \\ é')").await.unwrap();
+    shop.pool.run(r"SELECT pactum_participant.publish('events', 't', '\x41 \\ é')").await;
     sink.gets(&[r"\x41 \\ é"]).await;
     relay.stop().await;
-    shop.sql("DROP SCHEMA pactum_participant CASCADE").await.unwrap();
+    shop.pool.run("DROP SCHEMA pactum_participant CASCADE").await;
     let error = shop.publish(&[message("a", "")]).await.unwrap_err();
     assert!(format!("{error:?}").contains("pactum outbox install"), "{error:?}");
 }
@@ -86,7 +87,7 @@ async fn a_key_has_the_order_of_its_commits_and_an_open_transaction_hides_no_oth
     let second = [message("a", "second"), message("a", "third")];
     let meanwhile = async {
         let waits = "SELECT 1 / count(*) FROM pg_stat_activity WHERE wait_event = 'advisory' AND datname = current_database()";
-        eventually("a wait for the key", async || shop.sql(waits).await.ok()).await;
+        until("a wait for the key", async || shop.pool.try_run(waits).await.ok()).await;
         shop.publish(&[message("b", "other")]).await.unwrap();
         sink.gets(&["other"]).await;
         first.commit().await.unwrap();
@@ -115,10 +116,10 @@ async fn the_inbox_lets_one_of_many_deliveries_work_and_forgets_one_that_aborts(
 #[tokio::test]
 async fn installing_again_does_not_wait_for_a_prepared_branch() {
     let shop = Shop::open().await;
-    shop.sql("BEGIN; SELECT pactum_participant.publish('events', 'a', ''); PREPARE TRANSACTION 'publishing'")
-        .await
-        .unwrap();
+    shop.pool
+        .run("BEGIN; SELECT pactum_participant.publish('events', 'a', ''); PREPARE TRANSACTION 'publishing'")
+        .await;
     outbox::install(&shop.pool).await.unwrap();
-    shop.sql(&outbox::install_sql()).await.unwrap();
-    shop.sql("ROLLBACK PREPARED 'publishing'").await.unwrap();
+    shop.pool.run(&outbox::install_sql()).await;
+    shop.pool.run("ROLLBACK PREPARED 'publishing'").await;
 }

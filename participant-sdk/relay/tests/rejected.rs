@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use pactum_process::wait::eventually;
 use pactum_relay::Delivery;
+use pactum_test_kit::Sql as _;
+use pactum_test_kit::wait::until;
 use pactum_timers::NEVER;
 use pactum_timers::relay::REJECTED_PAUSE;
 
@@ -14,7 +15,7 @@ async fn publish_to_all_keys(shop: &Shop, body: &str) {
     let publish = format!("pactum_participant.publish('events', 't', '{body}', n::text)");
     // One transaction cannot use so many keys.
     for keys in ["1, 60", "61, 120"] {
-        shop.sql(&format!("SELECT {publish} FROM generate_series({keys}) n")).await.unwrap();
+        shop.pool.run(&format!("SELECT {publish} FROM generate_series({keys}) n")).await;
     }
 }
 
@@ -22,7 +23,7 @@ async fn publish_to_all_keys(shop: &Shop, body: &str) {
 async fn mark_as_rejected(shop: &Shop) {
     let mark =
         "UPDATE pactum_participant.outbox SET retry_at = 'infinity', attempts = 1, error = 'status 400'";
-    shop.sql(mark).await.unwrap();
+    shop.pool.run(mark).await;
 }
 
 /// Rejects each message with the body `odd`. Its first call stops the timer of the rounds.
@@ -64,7 +65,7 @@ async fn a_round_is_small_and_other_deliveries_begin_none() {
         assert!(all.iter().all(|it| it.is_rejected));
         all.iter().map(|it| it.attempts - 1).sum::<u32>()
     };
-    eventually("a whole round", async || (retries().await >= 50).then_some(())).await;
+    until("a whole round", async || retries().await >= 50).await;
     for count in 1..=5 {
         shop.publish(&[message("other", "fine")]).await.unwrap();
         sink.gets(&vec!["fine"; count]).await;
@@ -78,7 +79,7 @@ async fn a_round_takes_those_that_have_waited_longest() {
     publish_to_all_keys(&shop, "odd").await;
     shop.publish(&[message("last", "fine")]).await.unwrap();
     mark_as_rejected(&shop).await;
-    shop.sql("UPDATE pactum_participant.outbox SET attempts = 2 WHERE key <> 'last'").await.unwrap();
+    shop.pool.run("UPDATE pactum_participant.outbox SET attempts = 2 WHERE key <> 'last'").await;
     let sink = sink_with_one_timed_round();
     let _relay = shop.relay(sink.clone()).await;
     sink.gets(&["fine"]).await;
@@ -88,7 +89,7 @@ async fn a_round_takes_those_that_have_waited_longest() {
 async fn a_message_that_cannot_be_read_stops_no_round() {
     let shop = Shop::with_encoding("win1250").await;
     shop.publish(&[message("a", "unreadable"), message("b", "fine")]).await.unwrap();
-    shop.sql(r"UPDATE pactum_participant.outbox SET key = E'\x81' WHERE key = 'a'").await.unwrap();
+    shop.pool.run(r"UPDATE pactum_participant.outbox SET key = E'\x81' WHERE key = 'a'").await;
     mark_as_rejected(&shop).await;
     let sink = sink_with_one_timed_round();
     let _relay = shop.relay(sink.clone()).await;
@@ -100,13 +101,13 @@ async fn a_message_that_cannot_be_read_stops_no_round() {
 async fn the_rounds_after_a_repair_do_not_each_read_all_rejected_rows() {
     let shop = Shop::open().await;
     let publish = "SELECT pactum_participant.publish('events', 't', n::text) FROM generate_series(1, 1000) n";
-    shop.sql(publish).await.unwrap();
+    shop.pool.run(publish).await;
     mark_as_rejected(&shop).await;
     let _relay = shop.relay(sink_with_one_timed_round()).await;
     let sql = "SELECT i.idx_tup_fetch FROM pg_stat_user_indexes i JOIN pg_stat_user_tables t USING (relid) \
                WHERE i.indexrelname = 'outbox_retries' AND t.n_tup_del = 1000";
     let counted = async || sqlx::query_scalar::<_, i64>(sql).fetch_optional(&shop.pool).await.unwrap();
-    let rows = eventually("the statistics of all deliveries", counted).await;
+    let rows = until("the statistics of all deliveries", counted).await;
     // A sort in each round reads 10 500.
     assert!(rows < 7000, "{rows}");
 }

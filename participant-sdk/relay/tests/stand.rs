@@ -1,22 +1,17 @@
 //! A service with an outbox, and a sink that tests control.
 
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, Mutex};
 
 use pactum::embedded::Config;
 use pactum::outbox::{self, Message};
 use pactum::{Pactum, PostgresResource, TransactionError};
-use pactum_postgres_server::PostgresServer;
-use pactum_process::wait::eventually;
 use pactum_relay::{Delivery, Outbox, Outgoing, Relay, Sink, Waiting};
-use sqlx::{AssertSqlSafe, PgPool};
-
-static SERVER: LazyLock<PostgresServer> =
-    LazyLock::new(|| PostgresServer::start_with(&[("max_connections", "200")]).unwrap());
+use pactum_test_kit::wait::until;
+use pactum_test_kit::{Psql as _, postgres};
+use sqlx::PgPool;
 
 pub(crate) fn database() -> String {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    SERVER.create_database(&format!("shop_{}", NEXT.fetch_add(1, Ordering::Relaxed))).unwrap()
+    postgres::database(postgres::shared(), "shop")
 }
 
 pub(crate) fn message(key: &str, body: &str) -> Message {
@@ -42,8 +37,8 @@ impl Shop {
 
     pub(crate) async fn with_encoding(encoding: &str) -> Self {
         let create = format!("CREATE DATABASE {encoding} ENCODING {encoding} LOCALE 'C' TEMPLATE template0");
-        SERVER.psql("postgres", &create).unwrap();
-        Self::at(&SERVER.url(encoding), Config::default()).await
+        postgres::shared().sql("postgres", &create);
+        Self::at(&postgres::shared().url(encoding), Config::default()).await
     }
 
     async fn at(url: &str, config: Config) -> Self {
@@ -70,21 +65,14 @@ impl Shop {
         published.await
     }
 
-    pub(crate) async fn sql(&self, sql: &str) -> sqlx::Result<()> {
-        sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).execute(&self.pool).await.map(drop)
-    }
-
     pub(crate) async fn drained(&self) {
-        eventually("an empty outbox", async || {
-            self.outbox.list(None, 1).await.unwrap().is_empty().then_some(())
-        })
-        .await;
+        until("an empty outbox", async || self.outbox.list(None, 1).await.unwrap().is_empty()).await;
     }
 
     /// Waits until a message is held back for a reason with these words.
     pub(crate) async fn held(&self, words: &str) -> Waiting {
         let is_held = |message: &Waiting| message.error.as_ref().is_some_and(|error| error.contains(words));
-        eventually(words, async || self.outbox.list(None, 100).await.unwrap().into_iter().find(is_held)).await
+        until(words, async || self.outbox.list(None, 100).await.unwrap().into_iter().find(is_held)).await
     }
 }
 
@@ -108,8 +96,7 @@ impl Memory {
     }
 
     pub(crate) async fn gets(&self, expected: &[&str]) {
-        eventually(&format!("{expected:?}"), async || (self.bodies().len() >= expected.len()).then_some(()))
-            .await;
+        until(&format!("{expected:?}"), async || self.bodies().len() >= expected.len()).await;
         assert_eq!(self.bodies(), expected);
     }
 }

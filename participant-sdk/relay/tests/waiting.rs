@@ -9,6 +9,7 @@ use pactum::resource::{
 };
 use pactum::{AbortReason, BranchId, Cluster, Pactum, Resource, ResourceName, Statement};
 use pactum_relay::Relay;
+use pactum_test_kit::Sql as _;
 use tokio::sync::watch;
 
 use crate::stand::{Memory, Shop, database, message};
@@ -127,7 +128,7 @@ async fn without_the_right_coordinator_only_messages_of_plain_transactions_are_s
         let sink = Memory::default();
         let relay = Relay::start(&asked, &shop.pool, "events", sink.clone()).await.unwrap();
         shop.held(words).await;
-        shop.sql("SELECT pactum_participant.publish('events', 'topic', 'plain')").await.unwrap();
+        shop.pool.run("SELECT pactum_participant.publish('events', 'topic', 'plain')").await;
         sink.gets(&["plain"]).await;
         relay.stop().await;
     }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use pactum_postgres_server::Broker;
-use pactum_process::wait::{eventually, within};
 use pactum_relay::async_nats::header::NATS_MESSAGE_ID;
 use pactum_relay::async_nats::jetstream::stream::{Config, DiscardPolicy, Stream};
 use pactum_relay::async_nats::{self, Client, jetstream};
 use pactum_relay::{Delivery, Nats, Outgoing, Sink as _};
+use pactum_test_kit::wait::{until, within};
 
 use crate::stand::{Shop, message};
 
@@ -33,8 +33,7 @@ async fn cluster(config: Config) -> (Vec<Broker>, Client, Stream) {
     servers.swap(0, leader);
     let client = async_nats::connect(servers[0].address()).await.unwrap();
     let stream =
-        eventually("the stream", async || jetstream::new(client.clone()).get_stream("orders").await.ok())
-            .await;
+        until("the stream", async || jetstream::new(client.clone()).get_stream("orders").await.ok()).await;
     (servers, client, stream)
 }
 
@@ -49,7 +48,7 @@ async fn repeated(shop: &Shop) {
     let is_repeated = async || {
         let waiting = shop.outbox.list(None, 100).await.unwrap();
         assert!(!waiting.is_empty(), "messages were deleted that the stream does not have");
-        waiting.iter().any(|message| message.attempts >= 2).then_some(())
+        waiting.iter().any(|message| message.attempts >= 2)
     };
     within(PATIENCE, "a repetition", is_repeated).await;
 }
@@ -62,7 +61,7 @@ async fn consume(stream: &Stream) -> u64 {
         let stored =
             within(PATIENCE, "the next message", async || stream.get_raw_message(sequence).await.ok());
         bodies.insert(stored.await.payload);
-        eventually("room", async || stream.purge().sequence(sequence + 1).await.ok()).await;
+        until("room", async || stream.purge().sequence(sequence + 1).await.ok()).await;
     }
     sequence
 }

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use pactum_relay::async_nats::{HeaderMap, jetstream};
 use pactum_relay::{Delivery, Limits, Nats, Outgoing, Sink};
+use pactum_test_kit::Sql as _;
 use uuid::Uuid;
 
 use crate::stand::Shop;
@@ -55,14 +56,14 @@ async fn fill(shop: &Shop, backlog: u32) {
     sqlx::query(ended).bind(owner).execute(&log).await.unwrap();
     let branch = format!("pactum:{}:{}", shop.pactum.cluster().unwrap(), owner.simple());
     // The planner's statistics are those of an empty table, as after a quiet time.
-    shop.sql("TRUNCATE pactum_participant.outbox; ANALYZE pactum_participant.outbox").await.unwrap();
+    shop.pool.run("TRUNCATE pactum_participant.outbox; ANALYZE pactum_participant.outbox").await;
     let fill = format!(
         "INSERT INTO pactum_participant.outbox (destination, id, branch, topic, key, body) \
          SELECT 'events', gen_random_uuid(), '{branch}:' || md5(n::text) || ':0000000000000001', 'orders.placed', \
                 n % {KEYS}, repeat('x', 256)::bytea FROM generate_series(1, {backlog}) n"
     );
-    shop.sql(&fill).await.unwrap();
-    shop.sql("CHECKPOINT").await.unwrap();
+    shop.pool.run(&fill).await;
+    shop.pool.run("CHECKPOINT").await;
 }
 
 /// The rate at which PostgreSQL alone reads and deletes a backlog, 1 000 rows at a time.
