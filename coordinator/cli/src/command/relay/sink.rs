@@ -2,6 +2,8 @@
 
 #[cfg(feature = "kafka")]
 mod kafka;
+#[cfg(any(feature = "kafka", test))]
+mod kafka_conflicts;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -96,7 +98,8 @@ impl Target {
         match scheme.to_ascii_lowercase().as_str() {
             "nats" | "tls" => nats(url, credentials.as_deref()).await,
             #[cfg(feature = "kafka")]
-            "kafka" => kafka::open(url, credentials.as_deref().unwrap_or_default()).map(AnySink::Kafka),
+            "kafka" => kafka::open(url, credentials.as_deref().unwrap_or_default(), self.send_timeout)
+                .map(AnySink::Kafka),
             #[cfg(not(feature = "kafka"))]
             "kafka" => Err(Failure::usage("this program was built without Kafka")
                 .next("build it with --features kafka-tls")),

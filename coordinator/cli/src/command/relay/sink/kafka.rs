@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use pactum_relay::Kafka;
 use rdkafka::ClientConfig;
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN;
 
+use super::kafka_conflicts::conflict;
 use super::{read, unusable};
 use crate::failure::Failure;
 
@@ -25,7 +27,7 @@ struct Setting<'a> {
     value: &'a str,
 }
 
-pub(super) fn open(url: &str, settings: &str) -> Result<Kafka, Failure> {
+pub(super) fn open(url: &str, settings: &str, timeout: Option<Duration>) -> Result<Kafka, Failure> {
     let (_, brokers) = url.split_once("://").unwrap_or_default();
     let brokers = brokers.replace("kafka://", "");
     if brokers.is_empty() || brokers.contains('@') {
@@ -33,12 +35,18 @@ pub(super) fn open(url: &str, settings: &str) -> Result<Kafka, Failure> {
             unusable().next("write its URL like kafka://host:9092, and put a login into --credentials")
         );
     }
-    let settings = parse(settings)?;
+
+    let (brokers, settings) = (brokers.trim_end_matches('/'), parse(settings)?);
     let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", brokers.trim_end_matches('/'));
-    for (name, setting) in &settings {
-        config.set(name, setting.value);
+    config.set("bootstrap.servers", brokers);
+    for (name, Setting { line, value }) in &settings {
+        if let Some(reason) = conflict(name, value, brokers, timeout) {
+            let cause = format!("line {line} of its settings sets {name}, but {reason}");
+            return Err(unusable().cause(cause).next("remove that line from --credentials"));
+        }
+        config.set(name, *value);
     }
+
     #[cfg(feature = "kafka-tls")]
     default_to_system_authorities(&mut config);
     Kafka::new(config).map_err(|error| {
