@@ -6,8 +6,12 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::http::{HeaderMap, StatusCode};
 use pactum_relay::{Delivery, Outgoing, Sink as _, Webhook};
+use pactum_test_kit::Sql as _;
+use pactum_test_kit::wait::until_eq;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
+
+use crate::stand::{Shop, message};
 
 /// It answers with the status that the body names.
 async fn receiver() -> (String, mpsc::UnboundedReceiver<HeaderMap>) {
@@ -113,4 +117,17 @@ async fn text_arrives_whole_or_is_rejected_and_an_empty_request_has_the_usual_he
     assert!(
         headers["user-agent"].as_bytes().starts_with(b"pactum-relay/") && headers["content-length"] == "0"
     );
+}
+
+#[tokio::test]
+async fn a_message_that_is_asked_to_wait_an_hour_stops_no_other() {
+    let ((url, _requests), shop) = (receiver().await, Shop::open().await);
+    shop.publish(&[message("a", "503").header("pause", "3600")]).await.unwrap();
+    let _relay = shop.relay(Webhook::new(&url).unwrap()).await;
+    shop.held("asked to wait 3600 s").await;
+
+    shop.pool
+        .run("SELECT pactum_participant.publish('events', 't' || n, '200') FROM generate_series(1, 600) n")
+        .await;
+    until_eq("only that message waits", 1, async || shop.outbox.list(None, 2).await.unwrap().len()).await;
 }

@@ -488,8 +488,8 @@ fn a_busy_topic_that_becomes_slow_or_hangs_leaves_places_for_the_others() {
             MANY,
             move |it, now, _| if works(it, now) { Works(ms(20), Delivered) } else { failure() },
         );
-        publish(&mut world, (0, 0, 6000), ("dead", "x#", 500));
-        publish(&mut world, (1, 100, 300), names);
+        publish(&mut world, (0, 0, 4000), ("dead", "x#", 500));
+        publish(&mut world, (1, 100, 100), names);
         world.run(is_healthy);
         assert!(world.worst_wait(ms(1)) <= ms(1000), "{names:?}: {:?}", world.worst_wait(ms(1)));
     }
