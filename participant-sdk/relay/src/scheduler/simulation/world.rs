@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
+use super::super::memory::WEIGHT_MAX;
 use super::super::rows::{BYTES_MAX, Due, Exchange, Obstacle, Read, Rows, Source, hash};
-use super::super::{Call, Scheduler, Time, WEIGHT_MAX};
+use super::super::{Call, Scheduler, Time};
 use crate::sink::{Delivery, Limits, Outgoing};
 
 pub(super) const fn ms(count: u64) -> Duration {
@@ -154,7 +155,7 @@ impl World {
                 Event::Exchanged(rows) => {
                     scheduler.exchanged(rows, self.now);
                     assert!(
-                        scheduler.keys.weight() <= WEIGHT_MAX + 2200,
+                        scheduler.memory.weight() <= WEIGHT_MAX.iter().sum::<usize>() + 2200,
                         "memory grows beyond one more read"
                     );
                 }
