@@ -3,9 +3,6 @@
 
 use std::time::Duration;
 
-use crate::common::database::Database;
-use crate::common::{Node, config, until};
-use crate::support::{run, stdout};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::decision_log::{DecisionLog as _, HeuristicRecord};
@@ -13,7 +10,10 @@ use pactum_core::id::TransactionId;
 use pactum_core::outcome::HeuristicOutcome;
 use pactum_proto::v1;
 use serde_json::Value;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::common::database::Database;
+use crate::common::{Node, config, until};
+use crate::support::{find, get, run};
 
 /// The names of one situation.
 struct Told {
@@ -29,51 +29,26 @@ struct Told {
     words: &'static str,
 }
 
-/// Runs the command, and returns its exit code and its output.
-async fn pactum(node: &Node, args: &[&str]) -> (i32, String) {
-    let server = node.coordinator.admin_url();
-    let args: Vec<String> = args.iter().chain(&["--server", &server]).map(ToString::to_string).collect();
-    let asked =
-        tokio::task::spawn_blocking(move || run(&args.iter().map(String::as_str).collect::<Vec<_>>()));
-    let output = asked.await.unwrap();
-    (output.status.code().unwrap(), stdout(&output))
-}
-
-async fn json(node: &Node, args: &[&str]) -> (i32, Value) {
-    let (code, text) = pactum(node, &[args, &["-o", "json"]].concat()).await;
-    (code, serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}")))
-}
-
-/// Gets a page from the admin address. Returns its HTTP status and its text.
-async fn page(node: &Node, path: &str) -> (u16, String) {
-    let address = node.coordinator.admin_addr();
-    let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
-    let request =
-        format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nAccept: text/html\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    (answer.split(' ').nth(1).unwrap().parse().unwrap(), answer)
+/// Runs a command that may report a problem by its exit code. Returns that code and the JSON.
+fn json(node: &Node, command: &str) -> (i32, Value) {
+    let output = run(&[command, "-o", "json", "--server", &node.coordinator.admin_url()]);
+    (output.status.code().unwrap(), output.json())
 }
 
 /// The value of a metric.
-async fn metric(node: &Node, series: &str) -> f64 {
-    let (_, scrape) = page(node, "/metrics").await;
+fn metric(node: &Node, series: &str) -> f64 {
+    let scrape = get(&node.coordinator.admin_url(), "/metrics").body;
     let line = scrape.lines().find_map(|line| line.strip_prefix(series));
     line.unwrap_or_else(|| panic!("no {series}: {scrape}")).trim().parse().unwrap()
-}
-
-fn find<'a>(all: &'a Value, key: &str, name: &str) -> &'a Value {
-    let mut all = all.as_array().unwrap().iter();
-    all.find(|one| one[key] == name).unwrap_or_else(|| panic!("no {name}"))
 }
 
 /// Checks that all of them report that something of this kind has waited too long.
 async fn all_tell(node: &Node, told: Told) {
     let Told { kind, problem, check, doctor, words } = told;
+    let admin = node.coordinator.admin_url();
     let mut status = Value::Null;
     until(words, async || {
-        status = json(node, &["status"]).await.1;
+        status = json(node, "status").1;
         let waiting = status["waiting"]["waiting"].as_array().unwrap();
         let is_listed = status["problems"].as_array().unwrap().iter().any(|one| one["id"] == problem);
         is_listed && waiting.iter().any(|one| one["kind"] == kind && one["concern"] != "none")
@@ -82,41 +57,31 @@ async fn all_tell(node: &Node, told: Told) {
     let one = find(&status["waiting"]["waiting"], "kind", kind);
     assert!(one["text"].as_str().unwrap().contains(words), "{one}");
     let cause = find(&status["problems"], "id", problem)["cause"].as_str().unwrap();
-    let (_, table) = pactum(node, &["status"]).await;
-    assert!(table.contains(cause), "{table}");
+    run(&["status", "--server", &admin]).prints(cause);
 
-    let (code, checked) = json(node, &["check"]).await;
+    let (code, checked) = json(node, "check");
     let item = find(&checked["items"], "name", check);
     assert!(code > 0 && item["level"] != "ok", "{kind}: {checked}");
     assert!(item["text"].as_str().unwrap().contains(words) || kind == "heuristic", "{item}");
     assert_eq!(find(&checked["problems"], "id", problem)["cause"], cause);
-    let (_, found) = json(node, &["doctor"]).await;
-    assert!(
-        find(&found["findings"], "what", problem)["found"].as_str().unwrap().starts_with(cause),
-        "{found}"
-    );
+    let (_, found) = json(node, "doctor");
+    let listed = find(&found["findings"], "what", problem);
+    assert!(listed["found"].as_str().unwrap().starts_with(cause), "{found}");
     let finding = find(&found["findings"], "what", doctor);
     assert_ne!(finding["level"], "ok", "{kind}: {finding}");
     assert!(finding["found"].as_str().unwrap().contains(words) && finding["next"].is_string(), "{finding}");
 
-    assert!(metric(node, &format!("pactum_waiting{{kind=\"{kind}\"}}")).await >= 1.0);
-    let (_, console) = page(node, "/").await;
+    assert!(metric(node, &format!("pactum_waiting{{kind=\"{kind}\"}}")) >= 1.0);
+    let console = get(&admin, "/").body;
     assert!(console.contains(cause), "{console}");
-    let is_ready = page(node, "/health/ready").await.0 == 200;
-    assert_eq!(is_ready, kind != "not_ready", "{kind}");
-}
-
-fn impatient() -> Config {
-    Config {
-        examine_timeout: Duration::from_millis(300),
-        participant_grace: crate::common::DEADLINE,
-        ..config()
-    }
+    assert_eq!(get(&admin, "/health/ready").status == 200, kind != "not_ready", "{kind}");
 }
 
 /// Two banks, and the id of a new transaction.
 async fn scene() -> (Node, Database, Database, v1::TransactionId) {
-    let node = Node::with(impatient(), MemoryLog::new()).await;
+    let examine_timeout = Duration::from_millis(300);
+    let impatient = Config { examine_timeout, participant_grace: crate::common::DEADLINE, ..config() };
+    let node = Node::with(impatient, MemoryLog::new()).await;
     let (a, b) = (Database::attach(&node, "bank-a").await, Database::attach(&node, "bank-b").await);
     for bank in [&a, &b] {
         bank.prepared_for(420);
@@ -130,20 +95,21 @@ async fn where_nothing_waits_all_of_them_say_so() {
     let (node, a, _b, _) = scene().await;
     // Another cluster, which is running, uses the same database.
     a.put_other_cluster("neighbour", 2);
-    let (code, status) = json(&node, &["status"]).await;
+    let (code, status) = json(&node, "status");
     assert_eq!((code, &status["waiting"]["concern"]), (0, &Value::from("none")), "{status}");
     assert_eq!(status["waiting"]["summary"], "log history complete; nothing waits");
     assert_eq!(status["waiting"]["waiting"], serde_json::json!([]));
     assert_eq!(status["problems"], serde_json::json!([]));
-    let (code, checked) = json(&node, &["check"]).await;
+    let (code, checked) = json(&node, "check");
     assert_eq!((code, &checked["status"]), (0, &Value::from("ok")), "{checked}");
-    let (_, found) = json(&node, &["doctor"]).await;
+    let (_, found) = json(&node, "doctor");
     assert_eq!(found["bad"], 0, "{found}");
     for kind in ["transaction", "heuristic", "other_cluster", "unanswered", "resource", "not_ready"] {
-        assert!(metric(&node, &format!("pactum_waiting{{kind=\"{kind}\"}}")).await < 0.5, "{kind}");
+        assert!(metric(&node, &format!("pactum_waiting{{kind=\"{kind}\"}}")) < 0.5, "{kind}");
     }
-    assert!(page(&node, "/").await.1.contains("log history complete; nothing waits"));
-    assert_eq!(page(&node, "/health/ready").await.0, 200);
+    let admin = node.coordinator.admin_url();
+    assert!(get(&admin, "/").body.contains("log history complete; nothing waits"));
+    assert_eq!(get(&admin, "/health/ready").status, 200);
     node.end().await;
 }
 
@@ -158,9 +124,9 @@ async fn a_prepared_branch_of_an_undecided_transaction_is_told_by_all() {
     let problem = "transactions_stuck:bank-a";
     all_tell(&node, Told { kind: "transaction", problem, check: "in-doubt", doctor: "in doubt", words })
         .await;
-    assert!(metric(&node, "pactum_branches_prepared{resource=\"bank-a\"}").await >= 1.0);
-    assert!(metric(&node, "pactum_branches_prepared_oldest_age_seconds{resource=\"bank-a\"}").await >= 420.0);
-    assert!(metric(&node, "pactum_transactions_in_doubt ").await >= 1.0);
+    assert!(metric(&node, "pactum_branches_prepared{resource=\"bank-a\"}") >= 1.0);
+    assert!(metric(&node, "pactum_branches_prepared_oldest_age_seconds{resource=\"bank-a\"}") >= 420.0);
+    assert!(metric(&node, "pactum_transactions_in_doubt ") >= 1.0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -198,11 +164,8 @@ async fn a_heuristic_outcome_is_told_by_all() {
     node.log.record_heuristics(&[record]).await.unwrap();
     let words = "at bank-a was rolled back, and nothing is decided";
     let problem = "heuristic:bank-a";
-    all_tell(
-        &node,
-        Told { kind: "heuristic", problem, check: "heuristics", doctor: "heuristic outcomes", words },
-    )
-    .await;
+    let told = Told { kind: "heuristic", problem, check: "heuristics", doctor: "heuristic outcomes", words };
+    all_tell(&node, told).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -222,11 +185,8 @@ async fn a_participant_that_does_not_say_what_it_holds_is_told_by_all() {
     a.habits(|habits| habits.answers = false);
     let words = "the prepared branches of bank-a are not known: the participant did not answer in time";
     let problem = "unanswered:bank-a";
-    all_tell(
-        &node,
-        Told { kind: "unanswered", problem, check: "answers", doctor: "prepared branches", words },
-    )
-    .await;
+    let told = Told { kind: "unanswered", problem, check: "answers", doctor: "prepared branches", words };
+    all_tell(&node, told).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -238,6 +198,6 @@ async fn a_log_that_cannot_be_written_is_told_by_all() {
     let problem = "log_unavailable:log";
     all_tell(&node, Told { kind: "not_ready", problem, check: "ready", doctor: "takes transactions", words })
         .await;
-    let (_, checked) = json(&node, &["check"]).await;
+    let (_, checked) = json(&node, "check");
     assert_eq!(find(&checked["items"], "name", "log")["level"], "critical");
 }

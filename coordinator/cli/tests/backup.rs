@@ -1,14 +1,12 @@
 //! Dumps beside migrations, and the sessions of a backup. `tests/runbooks/test_backup.py` has backups under load.
 
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 
-use pactum_postgres_server::{PgBouncer, PoolMode, PostgresServer};
-use tempfile::TempDir;
+use pactum_postgres_server::{PgBouncer, PoolMode};
 
 use crate::certificates::{certificates, serve_tls};
-use crate::support::{assert_exit, first, pactum, run, stderr, stdout};
+use crate::support::{Ran, Run as _, Site, first, pactum, run};
 
 const SHOP: &str = "
 CREATE SCHEMA a; CREATE SCHEMA b;
@@ -28,86 +26,63 @@ const REPEATED: &str = "beginning again";
 const DUMP: &str = r#""$BIN/pg_dump" "$@""#;
 const MIGRATE: &str = r#""$BIN/psql" -Xq -v ON_ERROR_STOP=1 -f migration.sql"#;
 
-/// A server with a log and the database `shop`. Commands run in `home`.
-struct Site {
-    server: PostgresServer,
-    home: TempDir,
+/// Starts a server with a log and the database `shop`.
+fn start() -> Site {
+    let site = Site::start(&[]);
+    run(&["log", "migrate", "--log", &site.server.superuser_url()]).exits(0);
+    site.server.create_database("shop").unwrap();
+    site.sql("shop", SHOP);
+    site
 }
 
-impl Site {
-    fn start() -> Self {
-        let site = Self { server: PostgresServer::start().unwrap(), home: tempfile::tempdir().unwrap() };
-        assert_exit(&run(&["log", "migrate", "--log", &site.server.superuser_url()]), 0);
-        site.server.create_database("shop").unwrap();
-        site.server.psql("shop", SHOP).unwrap();
-        site
+/// Runs `backup dump`, which must succeed. The script stands in for the first `pg_dump` of `shop`.
+fn dump(site: &Site, url: &str, script: &str) -> Ran {
+    for folder in ["backup", "once"] {
+        std::fs::remove_dir_all(site.home.file(folder)).ok();
     }
+    let text = format!("#!/bin/sh -e\n[ $PGDATABASE = shop ] && mkdir once || exec {DUMP}\n{script}\n");
+    site.home.write_with(0o755, "pg_dump", text);
 
-    /// The script stands in for the first `pg_dump` of `shop`.
-    fn dump(&self, url: &str, script: &str) -> Output {
-        let home = self.home.path();
-        for folder in ["backup", "once"] {
-            std::fs::remove_dir_all(home.join(folder)).ok();
-        }
-        let text = format!("#!/bin/sh -e\n[ $PGDATABASE = shop ] && mkdir once || exec {DUMP}\n{script}\n");
-        std::fs::write(home.join("pg_dump"), text).unwrap();
-        std::fs::set_permissions(home.join("pg_dump"), std::fs::Permissions::from_mode(0o755)).unwrap();
-        pactum(&["backup", "dump", "--to=backup", "--log", &self.server.superuser_url()])
-            .arg(format!("--database=shop={url}"))
-            .current_dir(home)
-            .env("BIN", self.server.bin())
-            .env("PATH", format!("{}:{}", home.display(), std::env::var("PATH").unwrap()))
-            .output()
-            .unwrap()
-    }
+    let mut dump =
+        site.at_home(pactum(&["backup", "dump", "--to=backup", "--log", &site.server.superuser_url()]));
+    dump.arg(format!("--database=shop={url}")).env("BIN", site.server.bin()).run().exits(0)
+}
 
-    /// The dump must then have the database as it is after the migration.
-    fn assert_repeated(&self, migration: &str, script: &str) {
-        assert!(self.is_repeated(migration, script), "{migration}");
-        assert_eq!(self.dumped(), self.current(), "{migration}");
-    }
+/// The dump must then have the database as it is after the migration.
+fn assert_repeated(site: &Site, migration: &str, script: &str) {
+    assert!(is_repeated(site, migration, script), "{migration}");
+    assert_eq!(dumped(site), current(site), "{migration}");
+}
 
-    /// The dump must then have the database as it was before the migration.
-    fn assert_not_repeated(&self, migration: &str, script: &str) {
-        let before = self.current();
-        assert!(!self.is_repeated(migration, script), "{migration}");
-        assert_eq!(self.dumped(), before, "{migration}");
-    }
+/// The dump must then have the database as it was before the migration.
+fn assert_not_repeated(site: &Site, migration: &str, script: &str) {
+    let before = current(site);
+    assert!(!is_repeated(site, migration, script), "{migration}");
+    assert_eq!(dumped(site), before, "{migration}");
+}
 
-    fn is_repeated(&self, migration: &str, script: &str) -> bool {
-        std::fs::write(self.home.path().join("migration.sql"), migration).unwrap();
-        let output = self.dump(&self.server.url("shop"), script);
-        assert_exit(&output, 0);
-        stderr(&output).contains(REPEATED)
-    }
+fn is_repeated(site: &Site, migration: &str, script: &str) -> bool {
+    site.home.write("migration.sql", migration);
+    dump(site, &site.server.url("shop"), script).stderr.contains(REPEATED)
+}
 
-    fn current(&self) -> Vec<String> {
-        self.statements("pg_dump", &[&self.server.url("shop")])
-    }
+fn current(site: &Site) -> Vec<String> {
+    statements(site.program("pg_dump").arg(site.server.url("shop")))
+}
 
-    fn dumped(&self) -> Vec<String> {
-        self.statements("pg_restore", &["--file=-", "backup/shop.dump"])
-    }
+fn dumped(site: &Site) -> Vec<String> {
+    statements(site.program("pg_restore").args(["--file=-", "backup/shop.dump"]))
+}
 
-    /// Without comments, and without the commands for `psql`, which have a random key.
-    fn statements(&self, program: &str, arguments: &[&str]) -> Vec<String> {
-        let output = Command::new(self.server.bin().join(program))
-            .args(arguments)
-            .current_dir(&self.home)
-            .output()
-            .unwrap();
-        assert_exit(&output, 0);
-        stdout(&output)
-            .lines()
-            .filter(|line| !line.is_empty() && !line.starts_with(['-', '\\']))
-            .map(str::to_owned)
-            .collect()
-    }
+/// The SQL that a program prints, without comments, and without the commands for `psql`, which have a random key.
+fn statements(program: &mut Command) -> Vec<String> {
+    let sql = program.run().exits(0).stdout;
+    sql.lines().filter(|line| !line.is_empty() && !line.starts_with(['-', '\\'])).map(str::to_owned).collect()
 }
 
 #[test]
 fn a_migration_after_the_snapshot_repeats_the_dump() {
-    let site = Site::start();
+    let site = start();
     let migrations = [
         "ALTER TABLE a.sales RENAME TO old; CREATE TABLE a.sales AS TABLE a.old",
         "ALTER TABLE items ADD new int8; UPDATE items SET new = price; ALTER TABLE items DROP price; \
@@ -119,15 +94,15 @@ fn a_migration_after_the_snapshot_repeats_the_dump() {
         "DROP TABLE a.old",
     ];
     for migration in first(2, migrations) {
-        site.assert_repeated(migration, &format!("{MIGRATE}; {DUMP}"));
+        assert_repeated(&site, migration, &format!("{MIGRATE}; {DUMP}"));
     }
     // The names are the old ones again before the command hears of the first table.
-    site.assert_repeated(SWAP_SCHEMAS, &format!("{MIGRATE}; {DUMP} 2>/dev/null; {MIGRATE}"));
+    assert_repeated(&site, SWAP_SCHEMAS, &format!("{MIGRATE}; {DUMP} 2>/dev/null; {MIGRATE}"));
 }
 
 #[test]
 fn amid_the_rows_only_what_no_lock_keeps_out_repeats_the_dump() {
-    let site = Site::start();
+    let site = start();
     // The command reads no messages during its first comparison. So that has ended when more than a pipe holds was written.
     let script = format!("{DUMP}; head -c 2000000 /dev/zero >&2; {MIGRATE}");
     let migrations = [
@@ -137,18 +112,18 @@ fn amid_the_rows_only_what_no_lock_keeps_out_repeats_the_dump() {
         "ALTER SEQUENCE items_id_seq RENAME TO numbers",
     ];
     for migration in first(2, migrations) {
-        site.assert_repeated(migration, &script);
+        assert_repeated(&site, migration, &script);
     }
     let harmless = "TRUNCATE items; ALTER TABLE items DROP price; DROP TABLE a.sales; \
         SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'shop' AND pid <> pg_backend_pid()";
-    site.assert_not_repeated(harmless, &script);
+    assert_not_repeated(&site, harmless, &script);
 }
 
 #[tokio::test]
 async fn daily_work_does_not_repeat_the_dump() {
     use sqlx::{Connection as _, Executor as _};
 
-    let site = Site::start();
+    let site = start();
     let mut other = sqlx::PgConnection::connect(&site.server.url("shop")).await.unwrap();
     let earlier = "SET application_name = other; ANALYZE items; SELECT lo_from_bytea(7, 'a'); \
         CREATE TYPE pg_temp.kind AS ENUM ('a'); CREATE TEMP TABLE basket (id serial PRIMARY KEY, note text CHECK (note > '')); \
@@ -158,12 +133,12 @@ async fn daily_work_does_not_repeat_the_dump() {
         UPDATE items SET price = 11; VACUUM (FREEZE, ANALYZE); REINDEX TABLE items; REFRESH MATERIALIZED VIEW notes; \
         SELECT lo_put(7, 0, 'b'); CREATE TEMP TABLE more (); CREATE TABLE later (); CREATE INDEX ON a.sales (id); \
         CREATE TABLE tuesday PARTITION OF days FOR VALUES IN (2); ALTER TYPE state ADD VALUE 'lost'";
-    site.assert_not_repeated(work, &format!("{MIGRATE}; {DUMP}"));
+    assert_not_repeated(&site, work, &format!("{MIGRATE}; {DUMP}"));
 }
 
 #[test]
 fn pg_dump_gets_the_protection_of_the_url() {
-    let site = Site::start();
+    let site = start();
     let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [own, other] = folders.each_ref().map(|folder| certificates(folder.path(), 2100));
     serve_tls(&site.server, Path::new(&own[1]), Path::new(&own[2]));
@@ -179,28 +154,27 @@ fn pg_dump_gets_the_protection_of_the_url() {
     for (parameters, mode) in first(2, cases) {
         let ask = "SELECT '$PGSSLMODE', ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
         let script = format!(r#""$BIN/psql" -XAtc "{ask}" > seen; {DUMP}"#);
-        assert_exit(&site.dump(&format!("{}?{parameters}", site.server.url("shop")), &script), 0);
-        let seen = std::fs::read_to_string(site.home.path().join("seen")).unwrap();
-        assert_eq!(seen, format!("{mode}|t\n"), "{parameters}");
+        dump(&site, &format!("{}?{parameters}", site.server.url("shop")), &script);
+        assert_eq!(site.home.read("seen"), format!("{mode}|t\n"), "{parameters}");
     }
 }
 
 #[test]
 fn the_settings_of_a_database_end_no_session_of_a_dump() {
-    let site = Site::start();
+    let site = start();
     let presets = "SELECT format('ALTER DATABASE shop SET %s = 2000;', name) FROM pg_settings \
         WHERE name ~ '^(statement|lock|idle.*session|transaction)_timeout'";
-    site.server.psql("postgres", &site.server.psql("postgres", presets).unwrap()).unwrap();
-    site.server.psql("postgres", "ALTER DATABASE shop SET client_encoding = LATIN1").unwrap();
+    site.sql("postgres", &site.sql("postgres", presets));
+    site.sql("postgres", "ALTER DATABASE shop SET client_encoding = LATIN1");
     let script = format!(r#""$BIN/psql" -Xc "SELECT pg_sleep(2.2)"; {DUMP}"#);
-    assert_exit(&site.dump(&site.server.url("shop"), &script), 0);
+    dump(&site, &site.server.url("shop"), &script);
 }
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 fn a_pooler_in_session_mode_gets_no_options_that_it_refuses() {
-    let site = Site::start();
-    site.server.psql("postgres", "ALTER DATABASE shop SET statement_timeout = '1min'").unwrap();
+    let site = start();
+    site.sql("postgres", "ALTER DATABASE shop SET statement_timeout = '1min'");
     let pooler = PgBouncer::start(&site.server, PoolMode::Session, &[]).unwrap();
-    assert_exit(&site.dump(&pooler.url("shop"), DUMP), 0);
+    dump(&site, &pooler.url("shop"), DUMP);
 }

@@ -7,15 +7,7 @@ use std::process::Stdio;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{assert_exit, pactum, run, send, stderr, stdout, until, wait};
-
-/// Runs a bench, which must succeed, and returns its JSON.
-#[track_caller]
-fn bench(args: &[&str]) -> Value {
-    let output = run(&[&["bench"], args, &["-o", "json"]].concat());
-    assert_exit(&output, 0);
-    serde_json::from_str(&stdout(&output)).unwrap()
-}
+use crate::support::{children, document, end, find, pactum, run, until};
 
 #[track_caller]
 fn number(value: &Value, path: &str) -> f64 {
@@ -27,23 +19,27 @@ fn count(value: &Value, path: &str) -> u64 {
     value.pointer(path).and_then(Value::as_u64).unwrap_or_else(|| panic!("no count at {path}: {value:#}"))
 }
 
-/// The row in which `field` has this value.
-fn row<'a>(report: &'a Value, field: &str, is: &str) -> &'a Value {
-    let mut rows = report["runs"].as_array().unwrap().iter();
-    rows.find(|row| row[field] == is).unwrap_or_else(|| panic!("no run with {field} {is}: {report:#}"))
-}
-
 #[test]
 #[ignore = "tests/full benches"]
 fn recovery_finishes_every_commit_and_every_prepared_branch() {
-    let report =
-        bench(&["recover", "--commits", "300", "--prepared", "40", "--connections", "2", "--rounds", "2"]);
+    let report = document(&[
+        "bench",
+        "recover",
+        "--commits",
+        "300",
+        "--prepared",
+        "40",
+        "--connections",
+        "2",
+        "--rounds",
+        "2",
+    ]);
     assert_eq!((&report["bench"], &report["rounds"]), (&"recover".into(), &2.into()));
     assert_eq!(count(&report, "/errors"), 0);
-    let log = row(&report, "kind", "log");
+    let log = find(&report["runs"], "kind", "log");
     assert_eq!((count(log, "/transactions"), count(log, "/branches")), (300, 600));
     assert!(log.get("ratio_to_bare_loop").is_none());
-    let prepared = row(&report, "kind", "prepared");
+    let prepared = find(&report["runs"], "kind", "prepared");
     assert_eq!((count(prepared, "/transactions"), count(prepared, "/branches")), (20, 40));
     assert_eq!(count(prepared, "/connections_per_database"), 2);
     assert!(number(prepared, "/ratio_to_bare_loop/median") > 0.0);
@@ -57,18 +53,29 @@ fn recovery_finishes_every_commit_and_every_prepared_branch() {
 
 #[test]
 fn one_part_of_recovery_can_be_left_out() {
-    let report = bench(&["recover", "--log-only", "--commits", "20", "--rounds", "1"]);
+    let report = document(&["bench", "recover", "--log-only", "--commits", "20", "--rounds", "1"]);
     assert_eq!(report["runs"].as_array().unwrap().len(), 1);
-    row(&report, "kind", "log");
+    find(&report["runs"], "kind", "log");
 }
 
 #[test]
 #[ignore = "tests/full benches"]
 fn a_participant_that_is_gone_for_a_moment_costs_no_outcome() {
-    let report = bench(&["blip", "--gone", "1s", "--measure", "100ms", "--in-flight", "4", "--rounds", "1"]);
+    let report = document(&[
+        "bench",
+        "blip",
+        "--gone",
+        "1s",
+        "--measure",
+        "100ms",
+        "--in-flight",
+        "4",
+        "--rounds",
+        "1",
+    ]);
     assert!((number(&report, "/gone_ms") - 1000.0).abs() < 1e-6);
     for absence in ["pause", "restart"] {
-        let row = row(&report, "absence", absence);
+        let row = find(&report["runs"], "absence", absence);
         assert_eq!(count(row, "/errors"), 0, "{row:#}");
         assert!(number(row, "/absent_ms/median") >= 1000.0, "{row:#}");
         assert!(number(row, "/others_per_second_before/median") > 0.0, "{row:#}");
@@ -77,7 +84,7 @@ fn a_participant_that_is_gone_for_a_moment_costs_no_outcome() {
         assert!(row["others_aborted"].as_object().unwrap().is_empty(), "{row:#}");
     }
     // A paused participant loses no state, so no transaction aborts.
-    let paused = row(&report, "absence", "pause");
+    let paused = find(&report["runs"], "absence", "pause");
     assert!(paused["touching_aborted"].as_object().unwrap().is_empty(), "{paused:#}");
     // Four transactions were always open, so some waited for the end of the pause, even if the load began them late.
     assert!(number(paused, "/touching_longest_commit_ms/median") >= 250.0, "{paused:#}");
@@ -85,9 +92,9 @@ fn a_participant_that_is_gone_for_a_moment_costs_no_outcome() {
 
 #[test]
 fn open_transactions_are_counted_and_recorded_as_told() {
-    let report = bench(&["open", "--transactions", "700"]);
+    let report = document(&["bench", "open", "--transactions", "700"]);
     for (records, recorded) in [("without", 0), ("with", 700)] {
-        let row = row(&report, "records", records);
+        let row = find(&report["runs"], "records", records);
         assert_eq!(count(row, "/recorded"), recorded);
         assert_eq!(count(row, "/transactions"), 700);
         assert!(number(row, "/resident_mib") <= number(row, "/peak_mib"), "{row:#}");
@@ -99,7 +106,7 @@ fn open_transactions_are_counted_and_recorded_as_told() {
 #[ignore = "tests/full benches"]
 fn under_overload_what_is_accepted_is_committed_and_stands_in_the_log() {
     let args = ["--in-flight", "4,16", "--applications", "2", "--measure", "300ms", "--rounds", "1"];
-    let report = bench(&[&["overload"], &args[..]].concat());
+    let report = document(&[&["bench", "overload"], &args[..]].concat());
     assert_eq!((count(&report, "/lost"), count(&report, "/errors")), (0, 0), "{report:#}");
     let row = &report["runs"][0];
     assert!([4, 16].contains(&count(row, "/in_flight")));
@@ -115,9 +122,7 @@ fn under_overload_what_is_accepted_is_committed_and_stands_in_the_log() {
 #[test]
 fn people_get_a_table() {
     let output = run(&["bench", "open", "--transactions", "100", "--records", "without"]);
-    assert_exit(&output, 0);
-    let text = stdout(&output);
-    assert!(text.contains("BYTES EACH") && text.contains(" cores of "), "{text}");
+    output.exits(0).prints("BYTES EACH").prints(" cores of ");
 }
 
 #[test]
@@ -134,18 +139,8 @@ fn wrong_input_is_refused_before_anything_is_started() {
         (&["overload", "--measure", "1ms"], "between 100ms and 1m"),
     ];
     for (args, said) in cases {
-        let output = run(&[&["bench"], args].concat());
-        assert_exit(&output, 2);
-        assert!(stderr(&output).contains(said), "{args:?}: {}", stderr(&output));
+        run(&[&["bench"], args].concat()).exits(2).says(said);
     }
-}
-
-/// The running child processes of a process.
-fn children(pid: u32) -> Vec<u32> {
-    let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten();
-    let listed = tasks.filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("children")).ok());
-    let ids: Vec<String> = listed.collect();
-    ids.iter().flat_map(|ids| ids.split_whitespace()).filter_map(|pid| pid.parse().ok()).collect()
 }
 
 #[test]
@@ -155,13 +150,11 @@ fn an_interrupt_in_the_middle_leaves_no_process_behind() {
     let mut bench = pactum(&args).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     // The PostgreSQL server and its watchdog, a coordinator, three participants and two load generators.
     let started = until("everything has been started", || {
-        let children = children(bench.id());
-        (children.len() >= 7).then_some(children)
+        Some(children(&bench)).filter(|children| children.len() >= 7)
     });
-    send(&bench, Signal::INT);
-    assert_eq!(wait(&mut bench).code(), Some(130));
+    assert_eq!(end(&mut bench, Signal::INT).code(), Some(130));
     for pid in started {
-        until("its children have ended", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
+        until("its children have ended", || !Path::new(&format!("/proc/{pid}")).exists());
     }
 }
 
@@ -171,10 +164,11 @@ fn an_interrupt_in_the_middle_leaves_no_process_behind() {
 fn under_contention_transfers_go_on_and_the_money_stays() {
     // Only a slow machine needs the longer run to see both a commit and a deadlock.
     let has_seen_both = ["3s", "20s"].into_iter().any(|time| {
-        let report = bench(&["contention", "--in-flight", "4", "--accounts", "1", "--measure", time]);
+        let report =
+            document(&["bench", "contention", "--in-flight", "4", "--accounts", "1", "--measure", time]);
         assert_eq!((count(&report, "/in_flight"), count(&report, "/accounts")), (4, 1));
         let (recognised, hidden) =
-            (row(&report, "kind", "recognised"), row(&report, "kind", "timeouts-only"));
+            (find(&report["runs"], "kind", "recognised"), find(&report["runs"], "kind", "timeouts-only"));
         assert_eq!(count(hidden, "/deadlocks"), 0);
         for row in [recognised, hidden] {
             assert_eq!(count(row, "/errors"), 0, "{report:#}");

@@ -1,20 +1,17 @@
 //! `pactum bench floors`: which figures it judges, and that its report and its exit code agree. Speed is not checked.
 
-use crate::support::{assert_exit, run, stderr, stdout};
-use serde_json::Value;
+use crate::support::{column, run};
 
 #[test]
 fn transactions_that_force_nothing_are_measured_and_judged() {
     let options = ["--only", "unforced", "--rounds", "1", "--measure", "100ms", "-o", "json"];
     let output = run(&[&["bench", "floors"], &options[..]].concat());
-    let report: Value =
-        serde_json::from_str(&stdout(&output)).unwrap_or_else(|_| panic!("{}", stderr(&output)));
+    let report = output.json();
     assert_eq!(report["bench"], "floors");
     assert!(report.get("failed").is_none(), "{report:#}");
     let floors = report["floors"].as_array().unwrap();
-    let names: Vec<&str> = floors.iter().map(|floor| floor["name"].as_str().unwrap()).collect();
     assert_eq!(
-        names,
+        column(&report["floors"], "name"),
         [
             "commit: forced log writes each, aborted",
             "commit: forced log writes each, read-only",
@@ -32,11 +29,13 @@ fn transactions_that_force_nothing_are_measured_and_judged() {
     }
     let held = floors.iter().all(|floor| floor["held"] == true);
     assert_eq!([&report["held"], &report["goals_met"]], [held, held], "{report:#}");
-    assert_exit(&output, i32::from(!held));
+    output.exits(i32::from(!held));
 
     let runs = report["reports"]["unforced"]["runs"].as_array().unwrap();
-    let kinds: Vec<&str> = runs.iter().map(|row| row["kind"].as_str().unwrap()).collect();
-    assert_eq!(kinds, ["aborted", "read-only", "one-branch"]);
+    assert_eq!(
+        column(&report["reports"]["unforced"]["runs"], "kind"),
+        ["aborted", "read-only", "one-branch"]
+    );
     for row in runs {
         assert_eq!(row["errors"], 0, "{row}");
         assert!(row["tx_per_second"].as_f64().unwrap() > 0.0, "{row}");
@@ -47,18 +46,11 @@ fn transactions_that_force_nothing_are_measured_and_judged() {
 #[ignore = "tests/full benches"]
 fn people_read_what_is_missed_and_a_script_sees_it_by_the_exit_code() {
     let output = run(&["bench", "floors", "--only", "unforced", "--rounds", "1", "--measure", "100ms"]);
-    let text = stdout(&output);
-    let rows = text.lines().filter(|line| line.starts_with("commit: "));
+    let rows = output.stdout.lines().filter(|line| line.starts_with("commit: "));
     let missed = rows.filter(|line| line.ends_with(" missed")).count();
-    assert!(
-        text.contains("WHAT") && text.contains(&format!("3 floors, {missed} missed")),
-        "{text}{}",
-        stderr(&output)
-    );
-    for said in ["GUARD", "GOAL", &format!("goals: {missed} of 3 missed")] {
-        assert!(text.contains(said), "{text}");
-    }
-    assert_exit(&output, i32::from(missed > 0));
+    let (floors, goals) = (format!("3 floors, {missed} missed"), format!("goals: {missed} of 3 missed"));
+    let output = output.exits(i32::from(missed > 0));
+    output.prints("WHAT").prints(&floors).prints("GUARD").prints("GOAL").prints(&goals);
 }
 
 #[test]
@@ -69,8 +61,6 @@ fn wrong_input_is_refused_before_anything_is_started() {
         (&["--rounds", "0"], "1..=99"),
     ];
     for (args, said) in cases {
-        let output = run(&[&["bench", "floors"], args].concat());
-        assert_exit(&output, 2);
-        assert!(stderr(&output).contains(said), "{args:?}: {}", stderr(&output));
+        run(&[&["bench", "floors"], args].concat()).exits(2).says(said);
     }
 }

@@ -2,8 +2,9 @@
 
 use std::process::Command;
 
-use crate::support::{assert_exit, run, run_with, stderr, stdout, without_settings};
 use serde_json::Value;
+
+use crate::support::{Run as _, column, in_repository, run, run_with, without_settings};
 
 fn number(row: &Value, name: &str) -> f64 {
     row[name].as_f64().unwrap_or_else(|| panic!("{name} in {row}"))
@@ -39,14 +40,9 @@ fn small_run(more: &[&str]) -> Value {
         &[&["bench", "transfer", "--chart", chart.to_str().unwrap()], &options[..], more].concat(),
     );
     // Zero also means that after each measurement the total was the same and no branch was still prepared.
-    assert_exit(&output, 0);
-    let report: Value = serde_json::from_str(&stdout(&output)).unwrap();
+    let report = output.exits(0).json();
 
-    assert_eq!(
-        (&report["bench"], &report["rounds"]),
-        (&Value::from("transfer"), &Value::from(1)),
-        "{report}"
-    );
+    assert!(report["bench"] == "transfer" && report["rounds"] == 1, "{report}");
     let drawn = std::fs::read_to_string(&chart).unwrap();
     let drawn = roxmltree::Document::parse(&drawn).unwrap();
     let named =
@@ -98,19 +94,15 @@ fn a_small_run_measures_everybody_and_counts_their_round_trips() {
     let report = small_run(&[]);
     let runs = report["runs"].as_array().unwrap();
     let beside = report["beside"].as_array().unwrap();
-    let kinds =
-        |rows: &[Value]| rows.iter().map(|row| row["kind"].as_str().unwrap().to_owned()).collect::<Vec<_>>();
-    assert_eq!(
-        kinds(runs),
-        [
-            "transfer",
-            "one-process",
-            "one-process-sqlx",
-            "one-process-unordered",
-            "readme",
-            "readme-at-commit"
-        ]
-    );
+    let with_pactum = [
+        "transfer",
+        "one-process",
+        "one-process-sqlx",
+        "one-process-unordered",
+        "readme",
+        "readme-at-commit",
+    ];
+    assert_eq!(column(&report["runs"], "kind"), with_pactum);
     let by_hand = [
         "hand-written-safe",
         "hand-written-grouped",
@@ -119,13 +111,13 @@ fn a_small_run_measures_everybody_and_counts_their_round_trips() {
         "hand-written-readme",
         "hand-written-in-bank",
     ];
-    assert_eq!(kinds(beside), by_hand);
+    assert_eq!(column(&report["beside"], "kind"), by_hand);
     // The run is too small for meaningful ratios, so only check that they exist.
     for ratio in ["ratio_to_safe", "ratio_one_process_to_safe", "ratio_to_unsafe"] {
         assert!(number(&report, ratio) > 0.0, "{report}");
     }
 
-    let baselines: Vec<&str> = runs.iter().map(|row| row["compared_with"].as_str().unwrap()).collect();
+    let baselines = column(&report["runs"], "compared_with");
     assert_eq!(baselines, [by_hand[0], by_hand[0], by_hand[0], by_hand[0], by_hand[4], by_hand[5]]);
 
     let [grouped, unsafe_, one] = [1, 2, 3].map(|place| &beside[place]);
@@ -145,9 +137,7 @@ fn a_small_run_measures_everybody_and_counts_their_round_trips() {
 fn hot_rows_run_with_delayed_databases_and_show_their_memory() {
     let options = ["--accounts", "1", "--in-flight", "2", "--database-delay", "5ms", "--memory", "200ms"];
     let only = ["--only", "readme,hand-written-readme", "-o", "json"];
-    let output = run(&[&["bench", "transfer"], &options[..], &only].concat());
-    assert_exit(&output, 0);
-    let report: Value = serde_json::from_str(&stdout(&output)).unwrap();
+    let report = run(&[&["bench", "transfer"], &options[..], &only].concat()).exits(0).json();
     assert_eq!(report["accounts"], 1);
     // The delay is a least time, however slow the machine is.
     assert!(number(&report["round_trip"], "measured_ms") >= 5.0, "{report}");
@@ -163,21 +153,18 @@ fn hot_rows_run_with_delayed_databases_and_show_their_memory() {
 #[test]
 fn a_row_that_would_never_leave_a_deadlock_is_refused_on_hot_rows() {
     let output = run(&["bench", "transfer", "--accounts", "10", "--only", "hand-written-safe"]);
-    assert_exit(&output, 2);
-    assert!(stderr(&output).contains("hand-written-readme"), "{}", stderr(&output));
+    output.exits(2).says("hand-written-readme");
 }
 
 /// The script writes orders and reads reports of `bench-child` by itself.
 #[test]
 #[ignore = "tests/full benches"]
 fn the_comparison_with_peers_can_run_this_command() {
-    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/peers/run"));
+    let mut script = Command::new(in_repository("tests/peers/run"));
     script.args(["--pactum", env!("CARGO_BIN_EXE_pactum"), "--only", "pactum-readme", "--in-flight", "1"]);
     script.args(["--rounds", "1", "--measure", "0.1", "--database-delay", "1", "-o", "json"]);
     without_settings(&mut script);
-    let output = script.output().unwrap();
-    assert_exit(&output, 0);
-    let report: Value = serde_json::from_str(&stdout(&output)).unwrap();
+    let report = script.run().exits(0).json();
     assert!(number(&report["runs"][0], "tx_per_second") > 0.0, "{report}");
     assert!(number(&report["round_trip"], "measured_ms") >= 1.0, "{report}");
 }
@@ -186,9 +173,6 @@ fn the_comparison_with_peers_can_run_this_command() {
 fn a_chart_that_cannot_be_written_is_refused_before_anything_is_measured() {
     for bench in ["commit", "transfer"] {
         let output = run(&["bench", bench, "--chart", "no/such/folder/chart.svg"]);
-        assert_exit(&output, 1);
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(told.contains("the chart cannot be written to no/such/folder/chart.svg"), "{told}");
-        assert!(!told.contains("warming up"), "{told}");
+        output.exits(1).says("the chart cannot be written to no/such/folder/chart.svg").omits("warming up");
     }
 }

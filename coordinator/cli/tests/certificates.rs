@@ -5,9 +5,11 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::support::{Coordinator, assert_exit, run, serve, stderr, stdout};
 use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::postgres;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
+
+use crate::support::{Run as _, Running, find, pactum, run, serve, until};
 
 /// Writes a CA certificate, and a server certificate that expires in this year, with its key. Returns their paths.
 pub(crate) fn certificates(directory: &Path, year: i32) -> [String; 3] {
@@ -46,25 +48,21 @@ pub(crate) fn serve_tls(server: &PostgresServer, certificate: &Path, key: &Path)
 fn a_command_that_speaks_tls_where_the_port_does_not_is_told_so_and_the_reverse() {
     let directory = tempfile::tempdir().unwrap();
     let [ca, certificate, key] = &certificates(directory.path(), 2100);
-    let plain = Coordinator::start(serve("memory:", &[]));
-    let with_tls = Coordinator::start(serve("memory:", &["--tls-cert", certificate, "--tls-key", key]));
-    for port in [|one: &Coordinator| one.admin.clone(), |one: &Coordinator| one.public.clone()] {
-        let address = port(&plain).replace("http://", "https://");
-        let refused = run(&["status", "--server", &address, "--tls-ca", ca]);
-        assert_exit(&refused, 4);
-        assert!(stderr(&refused).contains("this port does not speak TLS"), "{}", stderr(&refused));
-        let address = port(&with_tls).replace("https://", "http://");
-        let refused = run(&["status", "--server", &address]);
-        assert_exit(&refused, 4);
-        assert!(stderr(&refused).contains("this port speaks TLS"), "{}", stderr(&refused));
+    let plain = Running::coordinator("memory:");
+    let with_tls = Running::start(serve("memory:", &["--tls-cert", certificate, "--tls-key", key]));
+    for port in ["admin", "public"] {
+        let address = plain.address(port).replace("http://", "https://");
+        run(&["status", "--server", &address, "--tls-ca", ca]).exits(4).says("this port does not speak TLS");
+        let address = with_tls.address(port).replace("https://", "http://");
+        run(&["status", "--server", &address]).exits(4).says("this port speaks TLS");
     }
     // An act was not sent either, so its outcome is not unknown.
-    let address = with_tls.admin.replace("https://", "http://");
-    assert_exit(&run(&["participant", "drain", "bank", "--reason", "x", "--yes", "--server", &address]), 4);
+    let address = with_tls.admin().replace("https://", "http://");
+    run(&["participant", "drain", "bank", "--reason", "x", "--yes", "--server", &address]).exits(4);
     // Without a scheme, the other options decide between http and https.
-    let bare = with_tls.admin.trim_start_matches("https://");
-    assert_exit(&run(&["status", "--server", bare, "--tls-ca", ca]), 0);
-    assert_exit(&run(&["status", "--server", plain.admin.trim_start_matches("http://")]), 0);
+    let bare = with_tls.admin().trim_start_matches("https://");
+    run(&["status", "--server", bare, "--tls-ca", ca]).exits(0);
+    run(&["status", "--server", plain.admin().trim_start_matches("http://")]).exits(0);
 }
 
 #[test]
@@ -72,55 +70,33 @@ fn an_expired_certificate_is_told_at_the_start_by_the_metrics_and_by_doctor() {
     let directory = tempfile::tempdir().unwrap();
     let [ca, certificate, key] = &certificates(directory.path(), 2021);
     let mut command = serve("memory:", &["--tls-cert", certificate, "--tls-key", key]);
-    let mut coordinator = Coordinator::start({
-        command.stderr(Stdio::piped());
-        command
-    });
+    let mut coordinator = Running::start(command.stderr(Stdio::piped()));
     let mut told = BufReader::new(coordinator.child.stderr.take().unwrap()).lines().map_while(Result::ok);
     let warning = told.find(|line| line.contains("has expired")).unwrap();
     assert!(warning.contains("WARN") && warning.contains("tls.certificate"), "{warning}");
     // A client reports it as well.
-    let doctor = run(&["doctor", "--server", &coordinator.admin, "--tls-ca", ca]);
-    assert_exit(&doctor, 1);
-    assert!(stdout(&doctor).contains("certificate has expired"), "{}", stdout(&doctor));
-    let own = run(&[
-        "doctor",
-        "--server",
-        &coordinator.admin,
-        "--tls-ca",
-        ca,
-        "--tls-cert",
-        certificate,
-        "--tls-key",
-        key,
-    ]);
-    assert!(stdout(&own).contains("has expired: it was valid until 2021-01-01"), "{}", stdout(&own));
+    let doctor = ["doctor", "--server", coordinator.admin(), "--tls-ca", ca];
+    run(&doctor).exits(1).prints("certificate has expired");
+    let own = pactum(&doctor).args(["--tls-cert", certificate, "--tls-key", key]).run();
+    own.prints("has expired: it was valid until 2021-01-01");
 }
 
 #[test]
 fn doctor_warns_before_the_coordinators_certificate_expires() {
     let directory = tempfile::tempdir().unwrap();
     let [ca, certificate, key] = &certificates(directory.path(), 2100);
-    let coordinator = Coordinator::start(serve("memory:", &["--tls-cert", certificate, "--tls-key", key]));
-    let doctor = run(&["doctor", "--server", &coordinator.admin, "--tls-ca", ca, "-o", "json"]);
-    let told: serde_json::Value = serde_json::from_str(&stdout(&doctor)).unwrap();
-    let findings = told["findings"].as_array().unwrap();
-    let own = findings.iter().find(|one| one["what"] == "the coordinator's").unwrap();
-    assert_eq!(
-        (own["level"].as_str(), own["found"].as_str().unwrap().contains("2100-01-01")),
-        (Some("ok"), true),
-        "{own}"
-    );
+    let coordinator = Running::start(serve("memory:", &["--tls-cert", certificate, "--tls-key", key]));
+    let doctor = run(&["doctor", "--server", coordinator.admin(), "--tls-ca", ca, "-o", "json"]);
+    let told = doctor.json();
+    let own = find(&told["findings"], "what", "the coordinator's");
+    assert!(own["level"] == "ok" && own["found"].as_str().unwrap().contains("2100-01-01"), "{own}");
 }
 
 /// The commands are from PostgreSQL's manual, section "Creating Certificates".
 #[test]
 fn a_log_with_a_certificate_of_postgresqls_own_recipe_is_told_what_is_wrong_with_it() {
     let directory = tempfile::tempdir().unwrap();
-    let openssl = |line: &str| {
-        let output = Command::new("sh").args(["-c", line]).current_dir(directory.path()).output().unwrap();
-        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
-    };
+    let openssl = |line| Command::new("sh").args(["-c", line]).current_dir(&directory).run().exits(0);
     openssl(
         "openssl req -new -x509 -days 365 -nodes -text -out self.crt -keyout self.key -subj /CN=localhost",
     );
@@ -128,7 +104,7 @@ fn a_log_with_a_certificate_of_postgresqls_own_recipe_is_told_what_is_wrong_with
     openssl(
         "openssl x509 -req -in server.csr -text -days 365 -CA self.crt -CAkey self.key -CAcreateserial -out old.crt",
     );
-    let server = PostgresServer::start().unwrap();
+    let server = postgres::own(&[]);
     let ca = directory.path().join("self.crt").display().to_string();
     for (name, problem) in [("self", "CA:TRUE"), ("old", "X.509 version 1")] {
         let file = |ending: &str| directory.path().join(format!("{name}.{ending}"));
@@ -137,15 +113,10 @@ fn a_log_with_a_certificate_of_postgresqls_own_recipe_is_told_what_is_wrong_with
             "{}?sslmode=verify-full&sslrootcert={ca}",
             server.superuser_url().replace("127.0.0.1", "localhost")
         );
-        let refused = crate::support::until("the server speaks TLS", || {
-            let refused = run(&["log", "status", "--log", &url]);
-            let is_new = stderr(&refused).contains("certificate");
-            is_new.then_some(refused)
+        let refused = until("the server speaks TLS", || {
+            Some(run(&["log", "status", "--log", &url]))
+                .filter(|refused| refused.stderr.contains("certificate"))
         });
-        assert!(
-            stderr(&refused).contains(problem) && stderr(&refused).contains("docs/operations.md"),
-            "{}",
-            stderr(&refused)
-        );
+        refused.says(problem).says("docs/operations.md");
     }
 }

@@ -2,27 +2,23 @@
 //! `tests/tests/conformance.rs` checks participants.
 
 use std::net::TcpListener;
-use std::time::{Duration, Instant};
 
-use crate::support::{LONG, assert_exit, pactum, run, stderr, stdout};
-use pactum_postgres_server::PostgresServer;
-use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use pactum_test_kit::postgres;
+use rustix::process::{Pid, Signal, test_kill_process};
+
+use crate::support::{document, end, find, pactum, run, send, until};
 
 #[test]
 fn the_rules_are_listed_with_their_sections() {
-    let output = run(&["conformance", "--list", "-o", "json"]);
-    assert_exit(&output, 0);
-    let rules: serde_json::Value = serde_json::from_str(&stdout(&output)).unwrap();
-    let commit = rules.as_array().unwrap().iter().find(|rule| rule["rule"] == "commit").unwrap();
-    assert_eq!(commit["section"], "End a branch");
-    assert!(stdout(&run(&["conformance", "--list"])).contains("\naborted-by-hand "));
+    assert_eq!(find(&document(&["conformance", "--list"]), "rule", "commit")["section"], "End a branch");
+    run(&["conformance", "--list"]).prints("\naborted-by-hand ");
 }
 
 #[test]
 fn wrong_input_is_refused_with_the_reason() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = taken.local_addr().unwrap().to_string();
-    let server = PostgresServer::start_with(&[("max_prepared_transactions", "0")]).unwrap();
+    let server = postgres::own(&[("max_prepared_transactions", "0")]);
     let database = server.create_database("shop").unwrap();
     let second_host = database.replace('@', "@127.0.0.1:1,");
     let cases: [(&[&str], &str, i32, &str); 8] = [
@@ -38,10 +34,9 @@ fn wrong_input_is_refused_with_the_reason() {
     for (options, program, code, reason) in cases {
         let program: &[&str] = if program.starts_with('/') { &[program] } else { &["sh", "-c", program] };
         let output = run(&[&["conformance", "--work", "true"], options, &["--"], program].concat());
-        assert_exit(&output, code);
-        assert!(stderr(&output).contains(reason), "{}", stderr(&output));
+        output.exits(code).says(reason);
     }
-    assert_exit(&run(&["conformance", "--", "true"]), 2);
+    run(&["conformance", "--", "true"]).exits(2);
 }
 
 #[test]
@@ -52,18 +47,10 @@ fn an_interrupt_stops_the_participant_and_its_children() {
     for signal in [Signal::INT, Signal::TERM] {
         let mut command =
             pactum(&["conformance", "--work", "true", "--", "sh", "-c", &program]).spawn().unwrap();
-        let (until, pid) = (Instant::now() + LONG, |text: String| Pid::from_raw(text.trim().parse().ok()?));
-        let child = loop {
-            if let Some(child) = std::fs::read_to_string(&file).ok().and_then(pid) {
-                break child;
-            }
-            assert!(Instant::now() < until, "the program does not start");
-            std::thread::sleep(Duration::from_millis(10));
-        };
+        let child =
+            until("the program", || Pid::from_raw(std::fs::read_to_string(&file).ok()?.trim().parse().ok()?));
         std::fs::remove_file(&file).unwrap();
-        let own = Pid::from_raw(command.id().try_into().unwrap()).unwrap();
-        kill_process(own, signal).unwrap();
-        assert_eq!(command.wait().unwrap().code(), Some(130));
+        assert_eq!(end(&mut command, signal).code(), Some(130));
         assert!(test_kill_process(child).is_err(), "it still runs");
     }
 }
@@ -81,13 +68,13 @@ fn an_interrupt_is_handled_before_the_participant_starts() {
         full.set_nonblocking(false).unwrap();
         let arguments = ["conformance", "--work", "true", "--", "sleep", "600"];
         let mut command = pactum(&arguments).stderr(std::os::fd::OwnedFd::from(full)).spawn().unwrap();
-        crate::support::until("a handler of SIGTERM", || {
+        until("a handler of SIGTERM", || {
             let status = std::fs::read_to_string(format!("/proc/{}/status", command.id())).unwrap();
             let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:"))?;
             (u64::from_str_radix(caught.trim(), 16).ok()? >> (Signal::TERM.as_raw() - 1) & 1 == 1)
                 .then_some(())
         });
-        crate::support::send(&command, Signal::INT);
+        send(&command, Signal::INT);
         std::thread::spawn(move || std::io::copy(&mut reader, &mut std::io::sink()));
         assert_eq!(command.wait().unwrap().code(), Some(130));
     }

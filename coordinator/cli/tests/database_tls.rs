@@ -3,71 +3,58 @@
 use std::path::Path;
 use std::process::Command;
 
-use pactum_postgres_server::PostgresServer;
-use tempfile::TempDir;
-
 use crate::certificates::{certificates, serve_tls};
-use crate::support::running::Running;
-use crate::support::{assert_exit, pactum, run, stderr, stdout, until};
+use crate::support::{Run as _, Running, Site, gateway_on, pactum, psql, run, until};
 
 /// Names the URL that works.
 const CURE: &str = "sslmode=verify-full&sslrootcert=";
 
-/// A server with a log. In `files`, `own/ca.pem` has signed its certificate for 127.0.0.1, and `other/ca.pem` has not.
-struct Site {
-    server: PostgresServer,
-    files: TempDir,
+/// Starts a server with a log. `own/ca.pem` has signed its certificate for 127.0.0.1, and `other/ca.pem` has not.
+fn start(has_tls: bool) -> Site {
+    let site = Site::start(&[]);
+    run(&["log", "migrate", "--log", &site.server.superuser_url()]).exits(0);
+    let [[_, certificate, key], _] = ["own", "other"].map(|name| {
+        let home = site.home.path().join(name);
+        std::fs::create_dir_all(home.join(".postgresql")).unwrap();
+        let files = certificates(&home, 2100);
+        std::fs::copy(&files[0], home.join(".postgresql/root.crt")).unwrap();
+        files
+    });
+
+    if has_tls {
+        serve_tls(&site.server, Path::new(&certificate), Path::new(&key));
+        until("TLS", || libpq_connects(&site, "sslmode=require"));
+    }
+    site
 }
 
-impl Site {
-    fn start(has_tls: bool) -> Self {
-        let site = Self { server: PostgresServer::start().unwrap(), files: tempfile::tempdir().unwrap() };
-        assert_exit(&run(&["log", "migrate", "--log", &site.server.superuser_url()]), 0);
-        let [[_, certificate, key], _] = ["own", "other"].map(|name| {
-            let home = site.files.path().join(name);
-            std::fs::create_dir_all(home.join(".postgresql")).unwrap();
-            let files = certificates(&home, 2100);
-            std::fs::copy(&files[0], home.join(".postgresql/root.crt")).unwrap();
-            files
-        });
-        if has_tls {
-            serve_tls(&site.server, Path::new(&certificate), Path::new(&key));
-            until("TLS", || site.libpq_connects("sslmode=require").then_some(()));
-        }
-        site
-    }
+/// Ends the command with a URL. A case has its parameters, and then variables. Returns the error.
+fn connect(site: &Site, command: &mut Command, case: &str) -> Option<String> {
+    let mut words = case.split(' ');
+    command.arg(format!("{}?{}", site.server.superuser_url(), words.next().unwrap()));
+    let output = command.envs(words.map(|word| word.split_once('=').unwrap())).run();
+    (!output.status.success()).then_some(output.stderr)
+}
 
-    /// Ends the command with a URL. A case has its parameters, and then variables. Returns the error.
-    fn connect(&self, mut command: Command, case: &str) -> Option<String> {
-        let mut words = case.split(' ');
-        command.arg(format!("{}?{}", self.server.superuser_url(), words.next().unwrap()));
-        command.current_dir(&self.files).env("HOME", self.files.path());
-        let output = command.envs(words.map(|word| word.split_once('=').unwrap())).output().unwrap();
-        (!output.status.success()).then(|| stderr(&output))
-    }
+fn libpq_connects(site: &Site, case: &str) -> bool {
+    connect(site, site.program("psql").args(["-Xc", "SELECT"]), case).is_none()
+}
 
-    fn libpq_connects(&self, case: &str) -> bool {
-        let mut psql = Command::new(self.server.bin().join("psql"));
-        psql.args(["-Xc", "SELECT"]);
-        self.connect(psql, case).is_none()
-    }
+/// The errors of the URL as the log, and as a participant's database.
+fn errors(site: &Site, case: &str) -> [Option<String>; 2] {
+    let lines = [["log", "status", "--log"], ["branch", "list", "--database"]];
+    lines.map(|line| connect(site, &mut site.at_home(pactum(&line)), case))
+}
 
-    /// As the log, and as a participant's database.
-    fn errors(&self, case: &str) -> [Option<String>; 2] {
-        [["log", "status", "--log"], ["branch", "list", "--database"]]
-            .map(|line| self.connect(pactum(&line), case))
-    }
-
-    fn assert_refused(&self, case: &str, words: &str) {
-        for error in self.errors(case) {
-            assert!(error.as_ref().is_some_and(|error| error.contains(words)), "{case}: {error:?}");
-        }
+fn assert_refused(site: &Site, case: &str, words: &str) {
+    for error in errors(site, case) {
+        assert!(error.as_ref().is_some_and(|error| error.contains(words)), "{case}: {error:?}");
     }
 }
 
 #[test]
 fn no_demand_for_tls_ends_in_plain_text() {
-    let site = Site::start(false);
+    let site = start(false);
     for case in [
         "sslmode=require",
         "ssl=true",
@@ -83,13 +70,13 @@ fn no_demand_for_tls_ends_in_plain_text() {
         " PGREQUIRESSL=1",
         " PGCHANNELBINDING=require",
     ] {
-        assert!(!site.libpq_connects(case), "{case}");
-        site.assert_refused(case, "does not support TLS");
+        assert!(!libpq_connects(&site, case), "{case}");
+        assert_refused(&site, case, "does not support TLS");
     }
-    site.assert_refused("connect_timeout=5?sslmode=require", "& before each other");
+    assert_refused(&site, "connect_timeout=5?sslmode=require", "& before each other");
     // libpq has these from version 16 on.
     for case in ["sslrootcert=system", " PGSSLROOTCERT=system"] {
-        site.assert_refused(case, "does not support TLS");
+        assert_refused(&site, case, "does not support TLS");
     }
     for case in [
         "ssl=false",
@@ -97,13 +84,13 @@ fn no_demand_for_tls_ends_in_plain_text() {
         "sslmode=disable PGREQUIRESSL=1",
         " HOME=other",
     ] {
-        assert_eq!(site.errors(case), [None, None], "{case}");
+        assert_eq!(errors(&site, case), [None, None], "{case}");
     }
 }
 
 #[test]
 fn a_certificate_is_verified_whenever_libpq_would_notice_another_server() {
-    let site = Site::start(true);
+    let site = start(true);
     for (case, is_like_libpq) in [
         ("sslmode=require&sslrootcert=own/ca.pem", true),
         ("sslmode=verify-ca&sslrootcert=own/ca.pem", true),
@@ -114,14 +101,14 @@ fn a_certificate_is_verified_whenever_libpq_would_notice_another_server() {
         ("sslmode=require&channel_binding=require SSL_CERT_FILE=own/ca.pem", false),
     ] {
         let foreign = case.replace("own", "other");
-        assert!(!is_like_libpq || site.libpq_connects(case) && !site.libpq_connects(&foreign), "{case}");
-        assert_eq!(site.errors(case), [None, None], "{case}");
-        site.assert_refused(&foreign, CURE);
+        assert!(!is_like_libpq || libpq_connects(&site, case) && !libpq_connects(&site, &foreign), "{case}");
+        assert_eq!(errors(&site, case), [None, None], "{case}");
+        assert_refused(&site, &foreign, CURE);
     }
-    assert_eq!(site.errors("sslmode=require"), [None, None]);
+    assert_eq!(errors(&site, "sslmode=require"), [None, None]);
     // Without the name, any public certificate would pass.
-    site.assert_refused("host=localhost&sslmode=verify-ca&sslrootcert=own/ca.pem", "hostaddr=");
-    site.assert_refused("sslmode=require&sslrootcert=missing.pem", "sslrootcert");
+    assert_refused(&site, "host=localhost&sslmode=verify-ca&sslrootcert=own/ca.pem", "hostaddr=");
+    assert_refused(&site, "sslmode=require&sslrootcert=missing.pem", "sslrootcert");
     for case in [
         "sslmode=verify-full&sslrootcert=own/ca.pem&sslcrl=list.pem",
         "sslmode=disable&channel_binding=require",
@@ -134,21 +121,18 @@ fn a_certificate_is_verified_whenever_libpq_would_notice_another_server() {
         "service=orders&sslmode=require",
         " PGSSLMODE=required",
     ] {
-        site.assert_refused(case, CURE);
+        assert_refused(&site, case, CURE);
     }
 }
 
 #[test]
 fn clients_of_the_gateway_get_tls_at_the_hostaddr() {
-    let site = Site::start(true);
-    let (url, any) = (site.server.superuser_url(), "127.0.0.1:0");
+    let site = start(true);
+    let url = site.server.superuser_url();
     let database = format!("postgres={url}?host=db.invalid&hostaddr=127.0.0.1&sslmode=disable&ssl=true");
-    let free = ["--listen", any, "--monitor-listen", any, "--admin-listen", any];
-    let gateway = Running::start(&[&["gateway", "--log", &url, "--database", &database], &free[..]].concat());
-    let through = url.replace(pactum_process::host_and_port(&url), gateway.1["clients"].as_str().unwrap());
-    let mut psql = Command::new(site.server.bin().join("psql"));
-    psql.args([&through, "-XAtc", "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"]);
-    assert_eq!(stdout(&psql.output().unwrap()), "t\n");
+    let gateway = Running::start(gateway_on(&url, &[&database]));
+    let ask = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
+    assert_eq!(psql(&site.server, &gateway.through(&url), &[ask]).stdout, "t\n");
 }
 
 #[test]
@@ -159,6 +143,6 @@ fn a_url_of_mysql_loses_no_demand_either() {
     assert!(!verifies("ssl-mode=required&ssl-ca=ca.pem") && !verifies("useSSL=false"));
     for query in ["tls=true", "useSSL=true", "sslMode=REQUIRED"] {
         let output = run(&["branch", "list", "--database", &format!("mysql://me@127.0.0.1:0/shop?{query}")]);
-        assert!(stderr(&output).contains("ssl-mode=verify_identity"), "{}", stderr(&output));
+        output.says("ssl-mode=verify_identity");
     }
 }

@@ -1,19 +1,19 @@
 //! `pactum demo transfer` with its options, and that it leaves no processes or files behind.
 
-use std::collections::BTreeSet;
 use std::process::Stdio;
 
-use crate::support::{Coordinator, assert_exit, first, pactum, run, serve, stderr, stdout};
+use pactum_test_kit::Psql as _;
+use pactum_test_kit::postgres;
 use rustix::process::Signal;
 use serde_json::Value;
 
+use crate::support::{Run as _, Running, children, end, first, pactum, path_with, run, server_with, until};
+
 /// Runs the demo, which must succeed, and returns its JSON object.
 fn transfer(args: &[&str]) -> Value {
-    let output = run(&[&["demo", "transfer", "--transfers", "40", "-o", "json"], args].concat());
-    assert_exit(&output, 0);
-    let text = stdout(&output);
-    let summary: Value = serde_json::from_str(text.lines().last().unwrap()).unwrap();
-    assert_eq!(text.lines().count(), 1, "{text}");
+    let output = run(&[&["demo", "transfer", "--transfers", "40", "-o", "json"], args].concat()).exits(0);
+    let summary = output.json();
+    assert_eq!(output.stdout.lines().count(), 1, "{output:?}");
     assert_eq!(summary["ok"], true, "{summary}");
     assert_eq!(summary["in_doubt"], 0, "{summary}");
     assert_eq!(summary["sum_before"], summary["sum_after"], "{summary}");
@@ -26,16 +26,23 @@ fn transfer(args: &[&str]) -> Value {
     summary
 }
 
+/// Runs the demo without a crash. Exactly the tenth of the transfers that exceeds the balance must be refused.
+fn moves_money(args: &[&str], database: &str) {
+    let summary = transfer(args);
+    assert_eq!(summary["database"], database);
+    assert_eq!([&summary["committed"], &summary["refused"]], [36, 4], "{summary}");
+}
+
+/// Runs the demo with a crash, which must happen. Returns what the demo reports of the crash.
+fn crash(args: &[&str], at: &str) -> Value {
+    let report = transfer(&[args, &["--crash", at]].concat())["crash"].take();
+    assert_eq!(report["happened"], true, "{at}");
+    report
+}
+
 #[test]
 fn money_is_moved_and_none_is_lost() {
-    let summary = transfer(&[]);
-    assert_eq!(summary["database"], "sqlite");
-    // Exactly the tenth of the transfers that exceeds the balance.
-    assert_eq!(
-        (summary["committed"].as_u64(), summary["refused"].as_u64()),
-        (Some(36), Some(4)),
-        "{summary}"
-    );
+    moves_money(&[], "sqlite");
 }
 
 /// The README's first command.
@@ -43,39 +50,32 @@ fn money_is_moved_and_none_is_lost() {
 fn money_is_moved_on_a_machine_without_database_servers() {
     let empty = tempfile::tempdir().unwrap();
     let places = ["PATH", "PACTUM_POSTGRES_BIN", "PACTUM_MARIADB_BIN", "PACTUM_MYSQL_BIN"];
-    let run = |args| pactum(args).envs(places.map(|name| (name, empty.path()))).output().unwrap();
-    let output = run(&["demo", "transfer"]);
-    assert_exit(&output, 0);
-    let page = stdout(&output) + &stderr(&output);
+    let run = |args| pactum(args).envs(places.map(|name| (name, empty.path()))).run();
+    let output = run(&["demo", "transfer"]).exits(0);
+    let page = output.text();
     for words in ["SQLite", "bank-a committed", "bank-b committed", "the same"] {
         assert!(page.contains(words), "{words}:\n{page}");
     }
-    let refused = run(&["demo", "transfer", "--postgres"]);
-    assert!(stderr(&refused).contains("PACTUM-0042"), "PostgreSQL is missing: {refused:?}");
+    run(&["demo", "transfer", "--postgres"]).says("PACTUM-0042");
 }
 
 /// As in `docs/install.md`.
 #[test]
 fn a_visit_to_a_running_coordinator_shows_the_banks_steps_and_spoils_no_backup() {
-    let server = pactum_postgres_server::PostgresServer::start().unwrap();
-    let shop = server.create_database("shop").unwrap();
-    server.psql("shop", "CREATE TABLE items (id int)").unwrap();
-    let coordinator = Coordinator::start(serve(&shop, &[]));
+    let (server, shop) = server_with("shop");
+    server.sql("shop", "CREATE TABLE items (id int)");
+    let coordinator = Running::coordinator(&shop);
 
-    let output = run(&["demo", "transfer", "--transfers", "3", "--coordinator", &coordinator.public]);
-    assert_exit(&output, 0);
-    let page = stdout(&output);
+    let output = run(&["demo", "transfer", "--transfers", "3", "--coordinator", coordinator.public()]);
+    let page = output.exits(0).stdout;
     let counts =
         ["bank-a YES", "bank-b committed", "a bank had refused"].map(|words| page.matches(words).count());
     assert_eq!(counts, [2, 2, 0], "{page}");
 
     let folder = tempfile::tempdir().unwrap();
-    let path = format!("{}:{}", server.bin().display(), std::env::var("PATH").unwrap());
     let mut dump = pactum(&["backup", "dump", "--require-all", "--to=backup", "--log", &shop]);
-    dump.arg(format!("--database=shop={shop}")).env("PATH", path).current_dir(&folder);
-    let output = dump.output().unwrap();
-    assert_exit(&output, 0);
-    assert!(stdout(&output).contains("is complete") && !stderr(&output).contains("bank"), "{output:?}");
+    dump.arg(format!("--database=shop={shop}")).env("PATH", path_with(&[server.bin()])).current_dir(&folder);
+    dump.run().exits(0).prints("is complete").omits("bank");
 }
 
 #[test]
@@ -87,33 +87,20 @@ fn money_is_moved_over_mutual_tls_also_through_a_crash() {
 
 #[test]
 fn money_is_moved_between_postgresql_databases() {
-    let summary = transfer(&["--postgres"]);
-    assert_eq!(summary["database"], "postgres");
-    assert_eq!(
-        (summary["committed"].as_u64(), summary["refused"].as_u64()),
-        (Some(36), Some(4)),
-        "{summary}"
-    );
+    moves_money(&["--postgres"], "postgres");
 }
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs MariaDB: tests/run all")]
 fn money_is_moved_between_postgresql_and_mariadb() {
-    let summary = transfer(&["--mysql"]);
-    assert_eq!(summary["database"], "postgres+mysql");
-    assert_eq!(
-        (summary["committed"].as_u64(), summary["refused"].as_u64()),
-        (Some(36), Some(4)),
-        "{summary}"
-    );
+    moves_money(&["--mysql"], "postgres+mysql");
 }
 
 #[test]
 #[ignore = "tests/full repetitions"]
 fn crashes_lose_no_money_in_mariadb_either() {
-    for crash in ["coordinator@decided", "participant@prepared", "participant@promised"] {
-        let summary = transfer(&["--mysql", "--crash", crash]);
-        assert_eq!(summary["crash"]["happened"], true, "{crash}");
+    for at in ["coordinator@decided", "participant@prepared", "participant@promised"] {
+        crash(&["--mysql"], at);
     }
 }
 
@@ -137,85 +124,52 @@ fn the_database_made_on_a_mysql_server_that_was_given_is_dropped_again() {
 
 #[test]
 fn a_coordinator_killed_after_the_decision_commits_all_the_same() {
-    let summary = transfer(&["--crash", "coordinator@decided"]);
-    assert_eq!(summary["crash"]["happened"], true);
     // The decision was durable before the kill, so the application must learn it (law 2).
-    assert_eq!(summary["crash"]["outcome"], "committed", "{summary}");
+    assert_eq!(crash(&[], "coordinator@decided")["outcome"], "committed");
 }
 
 #[test]
 fn a_participant_killed_after_its_vote_keeps_its_promise() {
-    let summary = transfer(&["--crash", "participant@prepared"]);
-    assert_eq!(summary["crash"]["happened"], true);
-    assert!(summary["crash"]["down_ms"].as_f64().unwrap() > 0.0, "{summary}");
+    assert!(crash(&[], "participant@prepared")["down_ms"].as_f64().unwrap() > 0.0);
 }
 
 #[test]
 #[ignore = "tests/full repetitions"]
 fn crashes_lose_no_money_in_postgresql_either() {
-    for crash in ["coordinator@decided", "participant@prepared"] {
-        let summary = transfer(&["--postgres", "--crash", crash]);
-        assert_eq!(summary["crash"]["happened"], true, "{crash}");
+    for at in ["coordinator@decided", "participant@prepared"] {
+        crash(&["--postgres"], at);
     }
 }
 
 #[test]
 #[ignore = "tests/full repetitions"]
 fn every_other_step_can_be_crashed_at_too() {
-    for crash in ["coordinator@vote-received", "participant@prepare-received", "participant@branch-ended"] {
-        let summary = transfer(&["--crash", crash]);
-        assert_eq!(summary["crash"]["happened"], true, "{crash}");
+    for at in ["coordinator@vote-received", "participant@prepare-received", "participant@branch-ended"] {
+        crash(&[], at);
     }
 }
 
 #[test]
 fn databases_made_on_a_server_that_was_given_are_dropped_again() {
-    let server = pactum_postgres_server::PostgresServer::start().unwrap();
+    let server = postgres::own(&[]);
     // The first host is down.
     transfer(&["--postgres", &server.superuser_url().replace('@', "@127.0.0.1:1,")]);
-    let left = server
-        .psql("postgres", "select count(*) from pg_database where datname like 'pactum_demo%'")
-        .unwrap();
-    assert_eq!(left.trim(), "0");
+    let left = "select count(*) from pg_database where datname like 'pactum_demo%'";
+    assert_eq!(server.sql("postgres", left), "0");
 }
 
 #[test]
 fn people_see_the_steps_the_crash_and_the_sums() {
-    let output = run(&["demo", "transfer", "--transfers", "20", "--crash", "coordinator@decided"]);
-    assert_exit(&output, 0);
-    let page = stdout(&output);
-    for word in [
-        "prepare",
-        "COMMIT durable",
-        "bank-a committed",
-        "refused: bank-",
-        "KILLED",
-        "STARTED AGAIN",
-        "the same",
-    ] {
-        assert!(page.contains(word), "{word}:\n{page}");
-    }
-    assert!(stderr(&output).contains("Next: pactum demo transfer"), "{}", stderr(&output));
+    let output = run(&["demo", "transfer", "--transfers", "20", "--crash", "coordinator@decided"]).exits(0);
+    let steps =
+        output.prints("prepare").prints("COMMIT durable").prints("bank-a committed").prints("refused: bank-");
+    steps.prints("KILLED").prints("STARTED AGAIN").prints("the same").says("Next: pactum demo transfer");
 }
 
 #[test]
 fn a_run_too_short_for_a_refusal_does_not_count_as_done() {
-    let output = run(&["demo", "transfer", "--transfers", "1", "-o", "json"]);
-    assert_exit(&output, 1);
-    let summary: Value = serde_json::from_str(stdout(&output).lines().last().unwrap()).unwrap();
-    assert_eq!(summary["ok"], false);
-    assert!(stderr(&output).contains("PACTUM-0041"), "{}", stderr(&output));
-}
-
-/// The child processes of this process.
-fn children_of(parent: u32) -> BTreeSet<u32> {
-    let processes = std::fs::read_dir("/proc").unwrap().filter_map(|entry| {
-        let pid: u32 = entry.ok()?.file_name().to_str()?.parse().ok()?;
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        let its_parent: u32 = stat.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()?;
-        (its_parent == parent).then_some(pid)
-    });
-    processes.collect()
+    let output = run(&["demo", "transfer", "--transfers", "1", "-o", "json"]).exits(1);
+    assert_eq!(output.says("PACTUM-0041").json_lines().pop().unwrap()["ok"], false);
 }
 
 /// Whether the process runs. A zombie does not count.
@@ -228,22 +182,16 @@ fn runs(pid: u32) -> bool {
 fn no_child_outlives_the_command_however_that_ends() {
     for signal in [Signal::KILL, Signal::INT, Signal::TERM] {
         let directory = tempfile::tempdir().unwrap();
-        let mut parent = pactum(&["demo", "transfer", "--transfers", "1000000", "-o", "json"])
-            .env("TMPDIR", directory.path())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let children = crate::support::until("three children run", || {
-            Some(children_of(parent.id())).filter(|children| children.len() == 3)
-        });
-        crate::support::send(&parent, signal);
-        let status = crate::support::wait(&mut parent);
+        let mut demo = pactum(&["demo", "transfer", "--transfers", "1000000", "-o", "json"]);
+        demo.env("TMPDIR", directory.path()).stdout(Stdio::null()).stderr(Stdio::null());
+        let mut parent = demo.spawn().unwrap();
+        let children = until("three children run", || Some(children(&parent)).filter(|all| all.len() == 3));
+        let status = end(&mut parent, signal);
         if signal != Signal::KILL {
             assert_eq!(status.code(), Some(130), "{signal:?}");
         }
         for child in children {
-            crate::support::until("the child has ended", || (!runs(child)).then_some(()));
+            until("the child has ended", || !runs(child));
         }
         let left: Vec<_> = std::fs::read_dir(directory.path()).unwrap().collect();
         assert!(left.is_empty(), "{signal:?} left {left:?}");

@@ -12,17 +12,10 @@ mod package;
 mod relay;
 mod service;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-/// A file of the repository.
-fn in_repository(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
-}
-
-fn read(path: &str) -> String {
-    std::fs::read_to_string(in_repository(path)).unwrap()
-}
+use crate::support::{Folder, chmod, in_repository, read};
 
 /// Lets a command run as an unprivileged user, if this test may choose: as root it uses this user, whom no file belongs
 /// to, and otherwise the user of the test.
@@ -35,27 +28,17 @@ fn unprivileged(command: &mut Command) -> &mut Command {
 
 /// Makes a file belong to the user of [`unprivileged`], and readable for nobody else.
 fn hand_over(path: &Path) {
-    use std::os::unix::fs::PermissionsExt as _;
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o400)).unwrap();
+    chmod(path, 0o400);
     if rustix::process::geteuid().is_root() {
         std::os::unix::fs::chown(path, Some(USER), Some(USER)).unwrap();
     }
 }
 
 /// A directory that every user may enter.
-fn open_directory() -> tempfile::TempDir {
-    use std::os::unix::fs::PermissionsExt as _;
-    let mode = std::fs::Permissions::from_mode(0o755);
-    tempfile::Builder::new().permissions(mode).tempdir().unwrap()
-}
-
-/// Runs a command that must succeed, and returns its output.
-#[track_caller]
-fn succeed(command: &mut Command) -> String {
-    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let (said, told) = (crate::support::stdout(&output), crate::support::stderr(&output));
-    assert!(output.status.success(), "{command:?}\nstdout:\n{said}\nstderr:\n{told}");
-    said
+fn open_directory() -> Folder {
+    let directory = Folder::new();
+    chmod(&directory, 0o755);
+    directory
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! Each exit code of the command, with a scripted server.
 
-use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::process::Stdio;
 
+use rustix::process::Signal;
+
 use crate::support::scripted::Server;
-use crate::support::{assert_exit, pactum, run, stderr, stdout};
+use crate::support::{Run as _, end, first_line, pactum, run};
 
 #[test]
 fn each_kind_of_answer_has_its_exit_code_and_names_its_error() {
@@ -40,9 +41,7 @@ fn each_kind_of_answer_has_its_exit_code_and_names_its_error() {
         (&["tx", "list", "--filter", "name=nobody"], &[], 0, "no transaction matches"),
     ];
     for (args, more, code, said) in cases {
-        let output = server.ask(&[args, more].concat());
-        assert_exit(&output, code);
-        assert!(stderr(&output).contains(said), "{args:?}: {}", stderr(&output));
+        server.ask(&[args, more].concat()).exits(code).says(said);
     }
 }
 
@@ -50,9 +49,8 @@ fn each_kind_of_answer_has_its_exit_code_and_names_its_error() {
 fn a_server_that_is_not_there_cannot_be_connected_to() {
     let free = pactum_process::free_address();
     let output = run(&["tx", "list", "--server", &format!("http://{free}")]);
-    assert_exit(&output, 4);
-    assert!(stderr(&output).contains("CANNOT_CONNECT (PACTUM-0037)"), "{}", stderr(&output));
-    assert!(stdout(&output).is_empty());
+    let output = output.exits(4).says("CANNOT_CONNECT (PACTUM-0037)");
+    assert!(output.stdout.is_empty());
 }
 
 #[test]
@@ -86,7 +84,7 @@ fn wrong_usage_is_told_apart_from_failure() {
         &["tx", "list", "--token-file", "/nowhere/token"],
         &["demo", "transfer", "--crash", "coordinator@lunch"],
     ] {
-        assert_exit(&run(args), 2);
+        run(args).exits(2);
     }
 }
 
@@ -94,13 +92,10 @@ fn wrong_usage_is_told_apart_from_failure() {
 #[test]
 fn a_number_of_threads_that_cannot_be_is_refused() {
     for threads in ["0", "-1", "many", ""] {
-        let output =
-            pactum(&["explain", "PACTUM-1001"]).env("TOKIO_WORKER_THREADS", threads).output().unwrap();
-        assert_exit(&output, 2);
-        assert!(stderr(&output).contains("at least 1"), "{}", stderr(&output));
+        let output = pactum(&["explain", "PACTUM-1001"]).env("TOKIO_WORKER_THREADS", threads).run();
+        output.exits(2).says("at least 1");
     }
-    let output = pactum(&["explain"]).env("TOKIO_WORKER_THREADS", "3").output().unwrap();
-    assert_exit(&output, 0);
+    pactum(&["explain"]).env("TOKIO_WORKER_THREADS", "3").run().exits(0);
 }
 
 #[test]
@@ -108,11 +103,9 @@ fn an_interrupt_has_its_own_code() {
     let server = Server::start();
     let mut child =
         pactum(&["tx", "watch", "8888", "--server", &server.url]).stdout(Stdio::piped()).spawn().unwrap();
-    let mut line = String::new();
-    BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+    let line = first_line(&mut child).unwrap();
     assert!(line.contains("ACTIVE"), "{line}");
-    crate::support::send(&child, rustix::process::Signal::INT);
-    assert_eq!(crate::support::wait(&mut child).code(), Some(130));
+    assert_eq!(end(&mut child, Signal::INT).code(), Some(130));
 }
 
 #[test]
@@ -120,49 +113,40 @@ fn json_is_data_alone_and_jsonl_is_a_line_each() {
     let server = Server::start();
     let list = |form: &str| {
         let output = run(&["tx", "list", "--in-doubt", "--limit", "7", "-o", form, "--server", &server.url]);
-        assert_exit(&output, 0);
-        assert!(stderr(&output).is_empty(), "{}", stderr(&output));
-        stdout(&output)
+        let output = output.exits(0);
+        assert!(output.stderr.is_empty(), "{output:?}");
+        output
     };
-    let json: serde_json::Value = serde_json::from_str(&list("json")).unwrap();
+    let json = list("json").json();
     assert_eq!(json["next_page_token"], "next");
     let asked = server.seen().listed[0].clone();
     assert_eq!((asked.page_size, asked.in_doubt, asked.finished), (7, true, false));
     assert_eq!(json["transactions"][0]["gid"], "77777777-7777-7777-7777-777777777777");
     assert_eq!(json["transactions"][0]["state"], "active");
-    let lines: Vec<serde_json::Value> =
-        list("jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert_eq!(lines.len(), 2);
+    assert_eq!(list("jsonl").json_lines().len(), 2);
 
     let failed = run(&["tx", "show", "0000", "-o", "json", "--server", &server.url]);
-    let error: serde_json::Value = serde_json::from_str(&stderr(&failed)).unwrap();
+    let error: serde_json::Value = serde_json::from_str(&failed.stderr).unwrap();
     assert_eq!((error["code"].as_str(), error["exit_code"].as_u64()), (Some("PACTUM-0016"), Some(3)));
 }
 
 #[test]
 fn every_option_has_a_variable_and_what_is_typed_wins() {
     let server = Server::start();
-    let from_variable = pactum(&["participant", "list"])
-        .env("PACTUM_SERVER", &server.url)
-        .env("PACTUM_OUTPUT", "json")
-        .output();
-    let json: serde_json::Value = serde_json::from_slice(&from_variable.unwrap().stdout).unwrap();
-    assert_eq!(json["participants"][0]["resource"], "bank-a");
-    let typed = pactum(&["participant", "list", "-o", "table"])
-        .env("PACTUM_SERVER", &server.url)
-        .env("PACTUM_OUTPUT", "json")
-        .output();
-    assert!(stdout(&typed.unwrap()).starts_with("RESOURCE"));
+    let mut list = pactum(&["participant", "list"]);
+    list.env("PACTUM_SERVER", &server.url).env("PACTUM_OUTPUT", "json");
+    assert_eq!(list.run().json()["participants"][0]["resource"], "bank-a");
+    assert!(list.args(["-o", "table"]).run().stdout.starts_with("RESOURCE"));
 }
 
 #[test]
 fn the_help_tells_the_exit_codes_and_the_variables() {
-    let help = stdout(&run(&["--help"]));
+    let help = run(&["--help"]).stdout;
     for word in ["Exit codes:", "130", "PACTUM_SERVER", "PACTUM_TIMEOUT", "demo", "completion"] {
         assert!(help.contains(word), "{word}:\n{help}");
     }
     assert!(!help.contains("demo-bank"), "hidden commands are shown:\n{help}");
     for shell in ["bash", "zsh", "fish"] {
-        assert!(stdout(&run(&["completion", shell])).contains("pactum"), "{shell}");
+        run(&["completion", shell]).prints("pactum");
     }
 }

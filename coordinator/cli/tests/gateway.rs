@@ -10,19 +10,19 @@ mod settings;
 mod tenants;
 mod tls;
 
-use std::io::{BufRead as _, BufReader};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::Command;
 
-use pactum_postgres_server::PostgresServer;
-use serde_json::Value;
+use pactum_test_kit::Psql as _;
+use pactum_test_kit::postgres::{self, PostgresServer};
+use sqlx::{Connection as _, Executor as _, PgConnection};
 
-pub(crate) use self::examples::PYTHON;
-use crate::support::{LONG, pactum};
+use crate::support::{Ran, Running, SOON, gateway_on, psql, read};
 
-fn example(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/gateway").join(path)
-}
+/// A global transaction with one branch, which orders a lamp.
+const ORDER: [&str; 4] =
+    ["BEGIN", "SELECT pactum.begin()", "INSERT INTO orders (item) VALUES ('lamp')", "COMMIT"];
+
+const TAKE_LAMP: &str = "UPDATE items SET pieces = pieces - 1 WHERE name = 'lamp'";
 
 /// A server with the databases and the login of the examples.
 struct Shop(PostgresServer);
@@ -33,12 +33,12 @@ impl Shop {
     }
 
     fn with(settings: &[(&str, &str)]) -> Self {
-        let server = PostgresServer::start_with(settings).unwrap();
-        server.psql("postgres", "CREATE ROLE me LOGIN PASSWORD 'secret'").unwrap();
+        let server = postgres::own(settings);
+        server.sql("postgres", "CREATE ROLE me LOGIN PASSWORD 'secret'");
         for name in ["orders", "stock"] {
             server.create_database(name).unwrap();
-            let tables = std::fs::read_to_string(example(&format!("{name}.sql"))).unwrap();
-            server.psql(name, &format!("ALTER DATABASE {name} OWNER TO me; SET ROLE me; {tables}")).unwrap();
+            let tables = read(&format!("examples/gateway/{name}.sql"));
+            server.sql(name, &format!("ALTER DATABASE {name} OWNER TO me; SET ROLE me; {tables}"));
         }
         Self(server)
     }
@@ -47,19 +47,23 @@ impl Shop {
         url(self.0.port(), database)
     }
 
-    /// The command with a coordinator inside. It reaches the databases at this port.
-    fn command(&self, port: u16) -> Command {
-        let mut command = gateway(&["--log", &self.url("orders"), "--admin-listen", "127.0.0.1:0"]);
-        command.args(["orders", "stock"].map(|name| format!("--database={name}={}", url(port, name))));
-        command
+    /// The gateway's command for both databases, with a coordinator inside.
+    fn command(&self) -> Command {
+        self.command_at(self.0.port())
+    }
+
+    /// Like [`Self::command`], for a gateway that reaches the databases at this port.
+    fn command_at(&self, port: u16) -> Command {
+        let [orders, stock] = ["orders", "stock"].map(|name| format!("{name}={}", url(port, name)));
+        gateway_on(&self.url("orders"), &[&orders, &stock])
     }
 
     /// Waits until no branch has a lock. Returns the number of orders, which must be that of the missing pieces.
     #[track_caller]
     fn sold(&self) -> u32 {
         let count = |database, table, what| {
-            let lock = format!("SET lock_timeout = {}; LOCK {table} IN EXCLUSIVE MODE", LONG.as_millis());
-            let counted = self.0.psql(database, &format!("{lock}; SELECT {what} FROM {table}")).unwrap();
+            let lock = format!("SET lock_timeout = {}; LOCK {table} IN EXCLUSIVE MODE", SOON.as_millis());
+            let counted = self.0.sql(database, &format!("{lock}; SELECT {what} FROM {table}"));
             counted.trim().parse::<u32>().unwrap()
         };
         let (orders, missing) =
@@ -68,11 +72,9 @@ impl Shop {
         orders
     }
 
-    fn psql(&self, url: &str, statements: &[&str]) -> Output {
-        let mut psql = Command::new(self.0.bin().join("psql"));
-        psql.args(["-XAtq", "-v", "ON_ERROR_STOP=1", url])
-            .args(statements.iter().flat_map(|sql| ["-c", sql]));
-        psql.output().unwrap()
+    /// Runs statements in a database, through the gateway.
+    fn through(&self, gateway: &Running, database: &str, statements: &[&str]) -> Ran {
+        psql(&self.0, &url(gateway.port(), database), statements)
     }
 }
 
@@ -80,48 +82,24 @@ fn url(port: u16, database: &str) -> String {
     format!("postgres://me:secret@127.0.0.1:{port}/{database}")
 }
 
-/// The command on free ports, with these other options.
-fn gateway(more: &[&str]) -> Command {
-    pactum(
-        &[&["gateway", "--listen", "127.0.0.1:0", "--monitor-listen", "127.0.0.1:0", "-o", "json"], more]
-            .concat(),
-    )
-}
+/// Begins a transaction with one statement in each of two databases, whose URLs lead through a gateway. The second branch is
+/// then prepared. Returns the session of the first, which has yet to commit.
+pub(crate) async fn begin_in_both(
+    urls: [String; 2],
+    statements: [&'static str; 2],
+) -> sqlx::Result<PgConnection> {
+    let mut root = PgConnection::connect(&urls[0]).await?;
+    root.execute("BEGIN").await?;
+    let context: String = sqlx::query_scalar("SELECT pactum.begin(300)").fetch_one(&mut root).await?;
+    root.execute(statements[0]).await?;
 
-/// A gateway that is ready. It is killed when dropped.
-struct Gateway {
-    child: Child,
-    addresses: Value,
-}
+    let mut inner = PgConnection::connect(&urls[1]).await?;
+    inner.execute("BEGIN").await?;
+    let join = sqlx::query_scalar("SELECT pactum.join($1)").bind(context);
+    let branch: String = join.fetch_one(&mut inner).await?;
+    inner.execute(statements[1]).await?;
+    inner.execute("COMMIT").await?;
 
-impl Gateway {
-    fn start(command: &mut Command) -> Self {
-        let (mut child, mut line) = (command.stdout(Stdio::piped()).spawn().unwrap(), String::new());
-        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        let gateway = Self { child, addresses: serde_json::from_str(&line).unwrap_or_default() };
-        assert!(gateway.addresses.is_object(), "the gateway has not started: {line:?}");
-        gateway
-    }
-
-    fn port(&self) -> u16 {
-        self.addresses["clients"].as_str().unwrap().rsplit_once(':').unwrap().1.parse().unwrap()
-    }
-
-    /// The body and the status of an answer of its HTTP address.
-    fn get(&self, path: &str) -> String {
-        let url = format!("{}{path}", self.addresses["monitor"].as_str().unwrap());
-        crate::support::stdout(
-            &Command::new("curl")
-                .args(["-s", "--noproxy", "*", "-w", "%{http_code}", &url])
-                .output()
-                .unwrap(),
-        )
-    }
-}
-
-impl Drop for Gateway {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
+    sqlx::query("SELECT pactum.include($1)").bind(branch).execute(&mut root).await?;
+    Ok(root)
 }

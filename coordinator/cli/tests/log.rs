@@ -1,19 +1,13 @@
 //! `pactum log status`, `doubt` and `release`, with a log in a file and with one in PostgreSQL.
 
-use std::os::unix::fs::PermissionsExt as _;
+use pactum_postgres_server::Restored;
+use pactum_test_kit::Psql as _;
 
-use crate::support::{Coordinator, assert_exit, pactum, run, serve, stderr, stdout, until};
-use pactum_postgres_server::{PostgresServer, Restored};
-
-fn document(args: &[&str]) -> serde_json::Value {
-    let answer = run(&[args, &["-o", "json"]].concat());
-    assert_exit(&answer, 0);
-    serde_json::from_str(&stdout(&answer)).unwrap()
-}
+use crate::support::{Folder, Ran, Running, document, find, pactum, password, run, server_with, until};
 
 /// The command can show and release doubts without a coordinator (B5).
 fn doubts_are_seen_and_released(url: &str) {
-    assert_exit(&run(&["log", "migrate", "--log", url]), 0);
+    run(&["log", "migrate", "--log", url]).exits(0);
     let fresh = document(&["log", "status", "--log", url]);
     assert_eq!((fresh["switches"].as_u64(), fresh["absent_doubted"].as_bool()), (Some(0), Some(false)));
     let doubted = document(&["log", "doubt", "--log", url, "--reason", "put back on Tuesday"]);
@@ -22,15 +16,12 @@ fn doubts_are_seen_and_released(url: &str) {
     assert_eq!((status["switches"].as_u64(), status["absent_doubted"].as_bool()), (Some(1), Some(true)));
     let told = status["events"][0]["detail"].as_str().unwrap();
     assert!(told.starts_with("put back on Tuesday"), "{told}");
-    let page = run(&["log", "status", "--log", url]);
-    assert_exit(&page, 0);
-    assert!(stdout(&page).contains("incarnations that are not listed are in doubt"), "{}", stdout(&page));
+    run(&["log", "status", "--log", url]).exits(0).prints("incarnations that are not listed are in doubt");
     let one = "0199c3d0-0000-7000-8000-000000000001";
     let released =
         document(&["log", "release", "--log", url, "--incarnation", one, "--reason", "compared with bank-a"]);
     assert_eq!(released["released"], 1);
-    let all = run(&["log", "release", "--log", url, "--all", "--reason", "compared with all banks"]);
-    assert_exit(&all, 0);
+    run(&["log", "release", "--log", url, "--all", "--reason", "compared with all banks"]).exits(0);
     let status = document(&["log", "status", "--log", url]);
     assert_eq!(status["absent_doubted"], false);
     assert_eq!(status["events"][0]["kind"], "released");
@@ -39,21 +30,18 @@ fn doubts_are_seen_and_released(url: &str) {
 
 #[test]
 fn doubts_of_a_log_in_a_file_are_seen_and_released() {
-    let directory = tempfile::tempdir().unwrap();
-    doubts_are_seen_and_released(&format!("sqlite:{}", directory.path().join("log.db").display()));
+    let directory = Folder::new();
+    doubts_are_seen_and_released(&directory.log());
 }
 
 #[test]
 fn doubts_of_a_log_in_postgresql_are_seen_and_released() {
-    let server = PostgresServer::start().unwrap();
-    let url = server.create_database("log").unwrap();
+    let (_server, url) = server_with("log");
     doubts_are_seen_and_released(&url);
     let status = document(&["log", "status", "--log", &url]);
     assert_eq!(status["timeline"], 1);
     assert_eq!(status["replication"]["required"], 0);
-    let password =
-        url.split_once("postgres:").unwrap().1.split_once(':').unwrap().1.split_once('@').unwrap().0;
-    assert!(!status.to_string().contains(password), "no password is shown: {status}");
+    assert!(!status.to_string().contains(password(&url)), "no password is shown: {status}");
     let who = status["events"][0]["who"].as_str().unwrap();
     assert!(who.starts_with("postgres from "), "{who}");
 }
@@ -70,65 +58,54 @@ fn what_is_not_meant_is_refused_before_the_log_is_touched() {
         (&["log", "status", "--log", "memory:"], 2),
         (&["log", "status", "--log", nowhere], 4),
     ] {
-        let refused = run(args);
-        assert_exit(&refused, exit);
-        assert!(!stderr(&refused).is_empty());
+        let refused = run(args).exits(exit);
+        assert!(!refused.stderr.is_empty());
     }
 }
 
 #[test]
 fn a_coordinator_reads_a_new_password_from_its_files() {
-    let server = PostgresServer::start().unwrap();
-    server.create_database("log").unwrap();
-    let directory = tempfile::tempdir().unwrap();
-    let (urls, passwords) = (directory.path().join("url"), directory.path().join("pgpass"));
+    let ((server, _), directory) = (server_with("log"), Folder::new());
     let url = |user: &str| format!("postgres://{user}@127.0.0.1:{}/log", server.port());
     let set = |verb: &str, password: &str| {
-        std::fs::write(&urls, url(&format!("one:{password}"))).unwrap();
-        std::fs::write(&passwords, format!("*:*:*:two:{password}\n")).unwrap();
-        std::fs::set_permissions(&passwords, std::fs::Permissions::from_mode(0o600)).unwrap();
+        directory.write("url", url(&format!("one:{password}")));
+        directory.write_with(0o600, "pgpass", format!("*:*:*:two:{password}\n"));
         for role in ["one", "two"] {
-            server.psql("log", &format!("{verb} ROLE {role} SUPERUSER LOGIN PASSWORD '{password}'")).unwrap();
+            server.sql("log", &format!("{verb} ROLE {role} SUPERUSER LOGIN PASSWORD '{password}'"));
         }
     };
     set("CREATE", "first");
-    let coordinators = [["--log-file", urls.to_str().unwrap()], ["--log", &url("two")]].map(|log| {
+    let coordinators = [["--log-file", &directory.file("url")], ["--log", &url("two")]].map(|log| {
         let serve = ["serve", "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", "-o", "json"];
         let mut command = pactum(&[&serve[..], &log].concat());
-        command.env("PGPASSFILE", &passwords).env_remove("PGPASSWORD");
-        Coordinator::start(command)
+        command.env("PGPASSFILE", directory.file("pgpass")).env_remove("PGPASSWORD");
+        Running::start(command)
     });
 
     set("ALTER", "second");
     server.restart().unwrap();
     for coordinator in coordinators {
-        until("it reads the log again", || {
-            coordinator.ask(&["audit", "verify"]).status.success().then_some(())
-        });
+        until("it reads the log again", || coordinator.ask(&["audit", "verify"]).status.success());
     }
 }
 
 /// The original is in use. Its copy is in doubt, until it is forked.
 fn a_copy_is_forked_and_the_original_is_not(original: &str, copy: &str) {
     let status = |url| document(&["log", "status", "--log", url]);
-    let fork = |url| ["log", "fork", "--log", url, "--reason", "for tests"];
-    let refused = |url, why| {
-        let output = run(&fork(url));
-        assert!(!output.status.success() && stderr(&output).contains(why), "{output:?}");
-    };
+    let refused = |url, why| fork(url).fails().says(why);
     let cluster = status(original)["cluster"].clone();
     refused(original, "not known to be a copy");
     assert_eq!(status(original)["cluster"], cluster);
     assert_eq!(status(copy)["absent_doubted"], true, "a command that only reads sees it too");
 
-    drop(Coordinator::start(serve(copy, &[])));
+    drop(Running::coordinator(copy));
     let told = status(copy)["events"][0]["detail"].to_string();
     assert!(told.contains("pactum log fork"), "{told}");
     refused(copy, "in use by 1 coordinators");
     document(&["log", "doubt", "--log", copy]);
 
     refused(copy, "gives up the open transactions of the incarnation");
-    let forked = document(&[&fork(copy)[..], &["--yes"]].concat());
+    let forked = document(&["log", "fork", "--log", copy, "--reason", "for tests", "--yes"]);
     assert!(forked["cluster_before"] == cluster && forked["cluster"] != cluster, "{forked}");
     let after = status(copy);
     assert!(after["cluster"] == forked["cluster"] && after["absent_doubted"] == false, "{after}");
@@ -138,25 +115,21 @@ fn a_copy_is_forked_and_the_original_is_not(original: &str, copy: &str) {
 
 #[test]
 fn a_copy_of_a_file_is_in_doubt_until_it_is_forked() {
-    let (original, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let [from, to] = [&original, &copy].map(|folder| format!("sqlite:{}/log.db", folder.path().display()));
-    drop(Coordinator::start(serve(&from, &[])));
-    for file in std::fs::read_dir(&original).unwrap().map(Result::unwrap) {
-        std::fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
-    }
-    a_copy_is_forked_and_the_original_is_not(&from, &to);
+    let original = Folder::new();
+    drop(Running::coordinator(&original.log()));
+    let copy = Folder::copy_of(&original);
+    a_copy_is_forked_and_the_original_is_not(&original.log(), &copy.log());
 }
 
 #[test]
 fn a_copy_of_a_server_is_in_doubt_until_it_is_forked() {
-    let server = PostgresServer::start().unwrap();
-    let url = server.create_database("log").unwrap();
-    let _original = Coordinator::start(serve(&url, &[]));
+    let (server, url) = server_with("log");
+    let _original = Running::coordinator(&url);
     let copy = server.start_copy().unwrap();
     a_copy_is_forked_and_the_original_is_not(&url, &copy.url("log"));
 }
 
-fn fork(url: &str) -> std::process::Output {
+fn fork(url: &str) -> Ran {
     run(&["log", "fork", "--log", url, "--reason", "for tests"])
 }
 
@@ -164,8 +137,7 @@ fn is_not_forked(url: &str, exit: i32, why: &str) {
     let cluster = || document(&["log", "status", "--log", url])["cluster"].clone();
     let (before, refused) = (cluster(), fork(url));
     assert_eq!(cluster(), before, "{refused:?}");
-    assert!(stderr(&refused).contains(why), "{refused:?}");
-    assert_exit(&refused, exit);
+    refused.says(why).exits(exit);
 }
 
 #[test]
@@ -185,7 +157,7 @@ fn a_file_is_forked_only_after_a_move_that_was_not_released() {
 
     // It gives up nothing, and so does not ask.
     std::fs::rename(&second, &third).unwrap();
-    assert_exit(&fork(&url(&third)), 0);
+    fork(&url(&third)).exits(0);
 }
 
 #[test]
@@ -193,8 +165,7 @@ fn a_restored_original_is_not_forked_and_a_promoted_standby_asks() {
     const GID: &str = "0199c3d0-0000-7000-8000-000000000002";
     const BRANCHES: &str = r#"[{"branch":"00000000000000b1","resource":"bank",
         "instance":"0199c3d0-0000-7000-8000-000000000003","marker":false,"execution":"7"}]"#;
-    let server = PostgresServer::start().unwrap();
-    let url = server.create_database("log").unwrap();
+    let (server, url) = server_with("log");
     document(&["log", "migrate", "--log", &url]);
     document(&["log", "release", "--log", &url, "--all", "--reason", "the first use"]);
     let standby = server.standby("other").unwrap();
@@ -210,7 +181,7 @@ fn a_restored_original_is_not_forked_and_a_promoted_standby_asks() {
          INSERT INTO pactum.decisions (gid, incarnation, number, decision, branches)
          VALUES ('{GID}', '{GID}', 1, 'commit', '{BRANCHES}')"
     );
-    standby.psql("log", &commit).unwrap();
+    standby.sql("log", &commit);
     let url = standby.url("log");
     is_not_forked(&url, 2, &format!("gives up the unfinished commit {GID}"));
     document(&["log", "fork", "--log", &url, "--reason", "for tests", "--yes"]);
@@ -218,26 +189,20 @@ fn a_restored_original_is_not_forked_and_a_promoted_standby_asks() {
 
 #[test]
 fn an_older_log_gets_the_table_of_addresses_with_its_rights_or_says_why_not() {
-    let server = PostgresServer::start().unwrap();
-    let owner = server.create_database("log").unwrap();
+    let (server, owner) = server_with("log");
     let serving = format!("postgres://serving:secret@127.0.0.1:{}/log", server.port());
-    let sql = |sql: &str| server.psql("log", sql).unwrap();
+    let sql = |sql: &str| server.sql("log", sql);
     let copies = || {
-        let report = run(&["doctor", "--no-coordinator", "--log", &serving, "-o", "json"]);
-        let report: serde_json::Value = serde_json::from_str(&stdout(&report)).unwrap();
-        let mut findings = report["findings"].as_array().unwrap().iter();
-        findings
-            .find(|finding| finding["what"] == "copies of the log")
-            .map(|finding| finding["level"].clone())
+        let report = run(&["doctor", "--no-coordinator", "--log", &serving, "-o", "json"]).json();
+        find(&report["findings"], "what", "copies of the log")["level"].clone()
     };
     document(&["log", "migrate", "--log", &owner]);
     sql("DROP TABLE pactum.addresses; CREATE ROLE serving LOGIN PASSWORD 'secret';
          GRANT USAGE ON SCHEMA pactum TO serving;
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA pactum TO serving");
 
-    let denied = run(&["log", "migrate", "--log", &serving]);
-    assert!(!denied.status.success() && stderr(&denied).contains("pactum.addresses"), "{denied:?}");
-    assert_eq!(copies().unwrap(), "warn");
+    run(&["log", "migrate", "--log", &serving]).fails().says("pactum.addresses");
+    assert_eq!(copies(), "warn");
     // The log works without the table.
     document(&["log", "doubt", "--log", &serving]);
 
@@ -249,10 +214,10 @@ fn an_older_log_gets_the_table_of_addresses_with_its_rights_or_says_why_not() {
         ))
     };
     assert_eq!(rights("addresses"), rights("incarnations"));
-    assert_eq!(copies().unwrap(), "ok");
+    assert_eq!(copies(), "ok");
     document(&["log", "doubt", "--log", &serving]);
     assert_eq!(sql("SELECT count(*) FROM pactum.addresses").trim(), "1");
 
     sql("REVOKE DELETE ON pactum.addresses FROM serving");
-    assert_eq!(copies().unwrap(), "warn");
+    assert_eq!(copies(), "warn");
 }

@@ -1,11 +1,13 @@
 //! `pactum log move`: from a SQLite file to PostgreSQL, also if it is interrupted. `tests/tests/log_move.rs` has the
 //! prepared branches.
 
-use std::process::{Child, Output, Stdio};
+use std::process::{Child, Stdio};
 
-use crate::support::{Coordinator, assert_exit, pactum, run, serve, stderr, stdout, until, wait};
 use pactum_postgres_server::PostgresServer;
-use serde_json::Value;
+use pactum_test_kit::Psql as _;
+use pactum_test_kit::postgres;
+
+use crate::support::{Folder, Ran, Running, document, in_repository, pactum, run, serve, until, wait};
 
 /// The cluster of the log that the first version wrote, with its 8 commits.
 const CLUSTER: &str = "aee043aa0232";
@@ -16,35 +18,36 @@ struct Move<'a> {
     database: &'a str,
     from: String,
     to: String,
-    _folder: tempfile::TempDir,
+    _folder: Folder,
 }
 
 impl<'a> Move<'a> {
     fn new(server: &'a PostgresServer, database: &'a str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let released = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/log-sqlite");
-        for file in std::fs::read_dir(released).unwrap().map(Result::unwrap) {
-            std::fs::copy(file.path(), folder.path().join(file.file_name())).unwrap();
+        let folder = Folder::copy_of(in_repository("tests/compat/log-sqlite"));
+        Self {
+            server,
+            database,
+            from: folder.log(),
+            to: server.create_database(database).unwrap(),
+            _folder: folder,
         }
-        let from = format!("sqlite:{}/log.db", folder.path().display());
-        Self { server, database, from, to: server.create_database(database).unwrap(), _folder: folder }
     }
 
     fn args(&self) -> [&str; 8] {
         ["log", "move", "--log", &self.from, "--to", &self.to, "-o", "json"]
     }
 
-    fn run(&self) -> Output {
+    fn run(&self) -> Ran {
         run(&self.args())
     }
 
     fn sql(&self, sql: &str) -> String {
-        self.server.psql(self.database, sql).unwrap()
+        self.server.sql(self.database, sql)
     }
 
     /// Makes an empty log whose trigger runs `action` for each decision that arrives: at once, or in the COMMIT.
     fn trap(&self, when: &str, action: &str) {
-        assert_exit(&run(&["log", "migrate", "--log", &self.to]), 0);
+        run(&["log", "migrate", "--log", &self.to]).exits(0);
         self.sql(&format!(
             "CREATE TABLE trap AS SELECT true AS is_set;
              CREATE FUNCTION trap() RETURNS trigger LANGUAGE plpgsql AS
@@ -67,16 +70,14 @@ impl<'a> Move<'a> {
     }
 
     fn until_waiting(&self, what: &str) {
-        let sql = format!(
-            "SELECT count(*) > 0 FROM pg_stat_activity WHERE datname = current_database() AND {what}"
-        );
-        until(what, || (self.sql(&sql) == "t").then_some(()));
+        let sessions = format!("pg_stat_activity WHERE datname = current_database() AND {what}");
+        until(what, || self.server.count(self.database, &sessions) > 0);
     }
 
     /// Leaves the file sealed and the database empty.
     fn fails_in_its_commit(&self) {
         self.trap("DEFERRED", "RAISE 'the disk is full'");
-        assert_exit(&self.run(), 9);
+        self.run().exits(9);
         self.open_trap();
         self.file_is_refused("run `pactum log move` again");
     }
@@ -86,24 +87,20 @@ impl<'a> Move<'a> {
         for mut command in [serve(&self.from, &[]), pactum(&["log", "doubt", "--log", &self.from])] {
             let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
             wait(&mut child);
-            let refused = child.wait_with_output().unwrap();
-            assert!(!refused.status.success() && stderr(&refused).contains(why), "{refused:?}");
+            Ran::wait_for(child).fails().says(why);
         }
-        let doctor = run(&["doctor", "--no-coordinator", "--log", &self.from, "-o", "json"]);
-        assert!(!doctor.status.success() && stdout(&doctor).contains(why), "{doctor:?}");
+        run(&["doctor", "--no-coordinator", "--log", &self.from, "-o", "json"]).fails().prints(why);
     }
 
     #[track_caller]
     fn file_is_usable(&self) {
-        drop(Coordinator::start(serve(&self.from, &["--set", "retention=36500days"])));
+        drop(Running::start(serve(&self.from, &["--set", "retention=36500days"])));
     }
 
     /// Runs the command to its end. Returns whether this run copied the rows.
     #[track_caller]
     fn completes(&self) -> bool {
-        let output = self.run();
-        assert_exit(&output, 0);
-        let moved: Value = serde_json::from_str(&stdout(&output)).unwrap();
+        let moved = self.run().exits(0).json();
         assert!(moved["cluster"] == CLUSTER && moved["in_doubt"] == false, "{moved}");
         let found = "SELECT cluster, (SELECT count(*) FROM pactum.decisions), (SELECT count(*) FROM pactum.audit) \
                      FROM pactum.log_state";
@@ -113,19 +110,13 @@ impl<'a> Move<'a> {
     }
 }
 
-#[track_caller]
-fn is_refused(output: &Output, exit: i32, why: &str) {
-    assert_exit(output, exit);
-    assert!(stderr(output).contains(why), "{output:?}");
-}
-
 #[test]
 fn a_move_that_is_killed_is_completed_by_the_next_run() {
-    let server = PostgresServer::start().unwrap();
+    let server = postgres::own(&[]);
     for (database, when, is_sealed) in [("copying", "IMMEDIATE", false), ("committing", "DEFERRED", true)] {
         let log = Move::new(&server, database);
         let mut first = log.held(when);
-        is_refused(&log.run(), 6, "in use by another process");
+        log.run().exits(6).says("in use by another process");
         first.kill().unwrap();
         first.wait().unwrap();
         if is_sealed {
@@ -142,56 +133,54 @@ fn a_move_that_is_killed_is_completed_by_the_next_run() {
 
 #[test]
 fn a_sealed_file_goes_only_to_its_own_target_and_only_once() {
-    let server = PostgresServer::start().unwrap();
+    let server = postgres::own(&[]);
     let log = Move::new(&server, "log");
     log.fails_in_its_commit();
     let other = server.create_database("other").unwrap();
-    let elsewhere =
-        || is_refused(&run(&["log", "move", "--log", &log.from, "--to", &other]), 6, "its move to");
+    let elsewhere = || run(&["log", "move", "--log", &log.from, "--to", &other]).exits(6).says("its move to");
     elsewhere();
-    assert_eq!(server.psql("other", "SELECT to_regnamespace('pactum') IS NULL").unwrap(), "t");
-    assert_exit(&run(&["log", "migrate", "--log", &other]), 0);
+    assert_eq!(server.sql("other", "SELECT to_regnamespace('pactum') IS NULL"), "t");
+    run(&["log", "migrate", "--log", &other]).exits(0);
     elsewhere();
 
-    let idle = "SELECT count(*) FROM pg_stat_activity WHERE datname = 'log'";
-    until("no session is left", || (server.psql("postgres", idle).unwrap() == "0").then_some(()));
-    server.psql("postgres", "CREATE DATABASE backup TEMPLATE log").unwrap();
+    until("no session is left", || server.count("postgres", "pg_stat_activity WHERE datname = 'log'") == 0);
+    server.sql("postgres", "CREATE DATABASE backup TEMPLATE log");
     assert!(log.completes());
     // The new log may have decided something since. Neither its backup nor a new log at its address knows that.
-    is_refused(&run(&["log", "move", "--log", &log.from, "--to", &server.url("backup")]), 6, "its move to");
+    run(&["log", "move", "--log", &log.from, "--to", &server.url("backup")]).exits(6).says("its move to");
     log.sql("DROP SCHEMA pactum CASCADE");
-    is_refused(&log.run(), 6, "its move to");
+    log.run().exits(6).says("its move to");
     log.file_is_refused("it was moved to");
 }
 
 #[test]
 fn a_log_that_is_in_use_on_either_side_is_left_alone() {
-    let server = PostgresServer::start().unwrap();
+    let server = postgres::own(&[]);
     let log = Move::new(&server, "log");
-    let coordinator = Coordinator::start(serve(&log.from, &["--set", "retention=36500days"]));
-    is_refused(&log.run(), 6, "in use by another process");
+    let coordinator = Running::start(serve(&log.from, &["--set", "retention=36500days"]));
+    log.run().exits(6).says("in use by another process");
     assert_eq!(log.sql("SELECT to_regnamespace('pactum') IS NULL"), "t");
     drop(coordinator);
 
     // A coordinator is started on the target between two runs.
     log.fails_in_its_commit();
-    let _other = Coordinator::start(serve(&log.to, &[]));
+    let _other = Running::coordinator(&log.to);
     for _ in 0..2 {
-        is_refused(&log.run(), 6, "already used");
+        log.run().exits(6).says("already used");
         log.file_is_usable();
     }
     assert_eq!(log.sql("SELECT count(*) FROM pactum.decisions"), "0");
 
     // It has no incarnation, like one whose coordinator has only just read the cluster's name.
     let opened = server.create_database("opened").unwrap();
-    assert_exit(&run(&["log", "migrate", "--log", &opened]), 0);
-    assert_exit(&run(&["log", "release", "--log", &opened, "--all", "--reason", "opens it"]), 0);
-    is_refused(&run(&["log", "move", "--log", &log.from, "--to", &opened]), 6, "already used");
+    run(&["log", "migrate", "--log", &opened]).exits(0);
+    run(&["log", "release", "--log", &opened, "--all", "--reason", "opens it"]).exits(0);
+    run(&["log", "move", "--log", &log.from, "--to", &opened]).exits(6).says("already used");
 }
 
 #[test]
 fn of_two_files_that_go_to_one_database_only_the_first_arrives() {
-    let server = PostgresServer::start().unwrap();
+    let server = postgres::own(&[]);
     let log = Move::new(&server, "log");
     let mut first = log.held("IMMEDIATE");
     let copy = Move { to: log.to.clone(), ..Move::new(&server, "unused") };
@@ -199,39 +188,36 @@ fn of_two_files_that_go_to_one_database_only_the_first_arrives() {
     log.until_waiting("wait_event_type = 'Lock'");
     log.open_trap();
     assert!(wait(&mut first).success());
-    is_refused(&second.wait_with_output().unwrap(), 6, "start no coordinator on this file");
-    is_refused(&copy.run(), 6, "from another copy of the file");
+    Ran::wait_for(second).exits(6).says("start no coordinator on this file");
+    copy.run().exits(6).says("from another copy of the file");
     assert!(!log.completes());
-    assert_exit(&Coordinator::start(serve(&log.to, &[])).ask(&["audit", "verify"]), 0);
+    Running::coordinator(&log.to).ask(&["audit", "verify"]).exits(0);
 }
 
 #[test]
 fn a_file_can_still_be_put_in_doubt_after_a_move_that_has_failed() {
-    let folder = tempfile::tempdir().unwrap();
-    let from = format!("sqlite:{}/log.db", folder.path().display());
-    let coordinator = Coordinator::start(serve(&from, &[]));
-    until("its incarnation", || coordinator.ask(&["check"]).status.success().then_some(()));
+    let folder = Folder::new();
+    let from = folder.log();
+    let coordinator = Running::coordinator(&from);
+    until("its incarnation", || coordinator.ask(&["check"]).status.success());
     drop(coordinator);
-    let to = folder.path().join("to");
-    std::fs::write(&to, "postgres://nobody@127.0.0.1:1/log\n").unwrap();
-    is_refused(&run(&["log", "move", "--log", &from, "--to-file", to.to_str().unwrap()]), 4, "127.0.0.1:1");
-    let doubt = run(&["log", "doubt", "--log", &from, "-o", "json"]);
-    assert_exit(&doubt, 0);
-    let doubt: Value = serde_json::from_str(&stdout(&doubt)).unwrap();
+    let to = folder.write("to", "postgres://nobody@127.0.0.1:1/log\n");
+    run(&["log", "move", "--log", &from, "--to-file", &to]).exits(4).says("127.0.0.1:1");
+    let doubt = document(&["log", "doubt", "--log", &from]);
     assert_eq!(doubt["doubted"].as_array().unwrap().len(), 1, "{doubt}");
 }
 
 #[test]
 fn wrong_addresses_are_refused_before_anything_is_made() {
-    let folder = tempfile::tempdir().unwrap();
-    let missing = format!("sqlite:{}/log.db", folder.path().display());
+    let folder = Folder::new();
+    let missing = folder.log();
     let database = "postgres://nobody@127.0.0.1:1/log";
     for (from, to, exit, why) in [
         (database, database, 2, "not a SQLite file"),
         (&missing, &missing, 2, "not the URL of one PostgreSQL database"),
         (&missing, database, 4, "no such file"),
     ] {
-        is_refused(&run(&["log", "move", "--log", from, "--to", to]), exit, why);
+        run(&["log", "move", "--log", from, "--to", to]).exits(exit).says(why);
     }
     assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 0);
 }

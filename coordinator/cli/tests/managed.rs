@@ -2,25 +2,25 @@
 
 use pactum::Pactum;
 use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::Psql as _;
+use pactum_test_kit::postgres;
 use serde_json::Value;
 use sqlx::PgPool;
 
-use crate::support::{Coordinator, assert_exit, run, serve, stderr, stdout};
+use crate::support::{Ran, Run as _, Running, run, serve, server_with};
 
 /// The parameter that declares the storage durable.
 pub(crate) const DURABLE: &str = "options=-cpactum.durable_storage%3Don";
 
 /// The refusal of a coordinator.
 fn refusal(log: &str) -> String {
-    let output = serve(log, &[]).output().unwrap();
-    assert!(!output.status.success(), "{output:?}");
-    stderr(&output)
+    serve(log, &[]).run().fails().stderr
 }
 
 /// A finding of `doctor`.
 #[track_caller]
-fn finding(doctor: &std::process::Output, about: &str, what: &str) -> Value {
-    let document: Value = serde_json::from_str(&stdout(doctor)).unwrap();
+fn finding(doctor: &Ran, about: &str, what: &str) -> Value {
+    let document = doctor.json();
     let mut findings = document["findings"].as_array().unwrap().iter();
     let found = findings.find(|finding| finding["about"] == about && finding["what"] == what);
     found.unwrap_or_else(|| panic!("no {what} of {about}: {document}")).clone()
@@ -33,13 +33,12 @@ fn of_log(log: &str, what: &str) -> Value {
 /// Runs the statements that a message names, as the provider would.
 fn grant(server: &PostgresServer, database: &str, message: &str) {
     let (_, grants) = message.split_once("in that database: ").unwrap_or_else(|| panic!("{message}"));
-    server.psql(database, grants).unwrap();
+    server.sql(database, grants);
 }
 
 #[test]
 fn durable_storage_replaces_fsync_and_full_page_writes_of_a_log_and_nothing_else() {
-    let server = PostgresServer::start().unwrap();
-    let plain = server.create_database("log").unwrap();
+    let (server, plain) = server_with("log");
     let declared = format!("{plain}?{DURABLE}");
     for setting in ["full_page_writes", "fsync"] {
         server.set(setting, "off").unwrap();
@@ -51,9 +50,9 @@ fn durable_storage_replaces_fsync_and_full_page_writes_of_a_log_and_nothing_else
         assert!(bad["level"] == "bad" && bad["next"].as_str().unwrap().contains(DURABLE), "{bad}");
         assert_eq!(of_log(&declared, setting)["found"], "off: left to the storage");
     }
-    assert_exit(&run(&["log", "migrate", "--log", &declared]), 0);
-    server.psql("log", "ALTER DATABASE log SET pactum.durable_storage = on").unwrap();
-    assert_exit(&run(&["log", "status", "--log", &plain]), 0);
+    run(&["log", "migrate", "--log", &declared]).exits(0);
+    server.sql("log", "ALTER DATABASE log SET pactum.durable_storage = on");
+    run(&["log", "status", "--log", &plain]).exits(0);
 
     server.set("synchronous_commit", "off").unwrap();
     assert!(refusal(&declared).contains("synchronous_commit"));
@@ -62,13 +61,12 @@ fn durable_storage_replaces_fsync_and_full_page_writes_of_a_log_and_nothing_else
 /// Amazon Aurora does this by default.
 #[test]
 fn a_log_whose_server_hides_its_write_ahead_log_is_refused_with_the_setting() {
-    let server = PostgresServer::start().unwrap();
-    let log = server.create_database("log").unwrap();
+    let (server, log) = server_with("log");
     let hide = "SET allow_system_table_mods = on; \
          ALTER FUNCTION pg_catalog.pg_current_wal_lsn() RENAME TO pg_real_wal_lsn; \
          CREATE FUNCTION pg_catalog.pg_current_wal_lsn() RETURNS pg_lsn LANGUAGE plpgsql AS $$ BEGIN \
              RAISE 'wal_level must be set to ''logical''' USING ERRCODE = '55000'; END $$";
-    server.psql("log", hide).unwrap();
+    server.sql("log", hide);
     let refused = refusal(&log);
     assert!(refused.contains("rds.logical_replication"), "{refused}");
 }
@@ -91,12 +89,12 @@ async fn work(pactum: &Pactum, pools: &[PgPool; 2]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_providers_role_is_told_what_it_lacks_and_works_with_only_that() {
-    let server = PostgresServer::start_with(&[("fsync", "off"), ("full_page_writes", "off")]).unwrap();
+    let server = postgres::own(&[("fsync", "off"), ("full_page_writes", "off")]);
     let names = ["orders", "stock"];
     let urls = names.map(|name| {
         server.create_database(name).unwrap();
-        server.psql(name, include_str!("../../../tests/provider.sql")).unwrap();
-        server.psql(name, "SET ROLE customer; CREATE TABLE rows (id int)").unwrap();
+        server.sql(name, include_str!("../../../tests/provider.sql"));
+        server.sql(name, "SET ROLE customer; CREATE TABLE rows (id int)");
         format!("postgres://customer:secret@127.0.0.1:{}/{name}?{DURABLE}", server.port())
     });
     let (log, pools) = (&urls[0], urls.each_ref().map(|url| PgPool::connect_lazy(url).unwrap()));
@@ -105,9 +103,9 @@ async fn a_providers_role_is_told_what_it_lacks_and_works_with_only_that() {
     assert!(refused.contains("pg_control_system()") && refused.contains("pg_stat_replication"), "{refused}");
     grant(&server, "orders", of_log(log, "withheld")["next"].as_str().unwrap());
     // The log does not need this view.
-    server.psql("orders", "REVOKE SELECT ON pg_stat_activity FROM PUBLIC").unwrap();
+    server.sql("orders", "REVOKE SELECT ON pg_stat_activity FROM PUBLIC");
     assert_eq!(of_log(log, "connections")["level"], "ok");
-    server.psql("orders", "GRANT SELECT ON pg_stat_activity TO PUBLIC").unwrap();
+    server.sql("orders", "GRANT SELECT ON pg_stat_activity TO PUBLIC");
 
     let embedded = Pactum::embedded(log).await.unwrap();
     for (name, pool) in names.iter().zip(&pools) {
@@ -117,8 +115,8 @@ async fn a_providers_role_is_told_what_it_lacks_and_works_with_only_that() {
     work(&embedded, &pools).await;
     embedded.shutdown().await;
 
-    let coordinator = Coordinator::start(serve(log, &[]));
-    let connected = Pactum::connect(&coordinator.public).await.unwrap();
+    let coordinator = Running::coordinator(log);
+    let connected = Pactum::connect(coordinator.public()).await.unwrap();
     work(&connected, &pools).await;
     let doctor = coordinator.ask(&["doctor", "-o", "json"]);
     for about in ["log", "participant stock"] {
@@ -131,8 +129,8 @@ async fn a_providers_role_is_told_what_it_lacks_and_works_with_only_that() {
     connected.shutdown().await;
 
     assert_eq!(of_log(log, "schema")["level"], "ok");
-    assert_exit(&run(&["branch", "list", "--database", &urls[1], "--log", log]), 0);
+    run(&["branch", "list", "--database", &urls[1], "--log", log]).exits(0);
     for name in names {
-        assert_eq!(server.psql(name, "LOCK rows; SELECT count(*) FROM rows").unwrap(), "2");
+        assert_eq!(server.sql(name, "LOCK rows; SELECT count(*) FROM rows"), "2");
     }
 }

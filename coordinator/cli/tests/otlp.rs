@@ -8,8 +8,6 @@ mod embedded;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use crate::gateway::PYTHON;
-use crate::support::{Coordinator, LONG, pactum, stdout};
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
@@ -28,6 +26,8 @@ use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::transport::{Channel, Server};
 use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
+
+use crate::support::{Run as _, Running, SOON, end, pactum, python};
 
 const APPLICATION: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 const TRACE: [u8; 16] = 0x0af7_6519_16cd_43dd_8448_eb21_1c80_319c_u128.to_be_bytes();
@@ -67,23 +67,18 @@ impl Collector {
 
     async fn named(&self, name: &str, count: usize) -> Vec<Span> {
         let named = || -> Vec<Span> { self.spans().into_iter().filter(|span| span.name == name).collect() };
-        let found = async {
-            while named().len() < count {
-                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-            }
-        };
-        tokio::time::timeout(LONG, found).await.unwrap_or_else(|_| panic!("{name}: {:?}", self.spans()));
-        named()
+        let enough = async || Some(named()).filter(|spans| spans.len() >= count).ok_or_else(|| self.spans());
+        pactum_test_kit::wait::until(name, enough).await
     }
 }
 
 /// Starts a coordinator that sends its spans to `collector`, with its log in `directory`.
-fn coordinator(directory: &Path, collector: &str) -> Coordinator {
+fn coordinator(directory: &Path, collector: &str) -> Running {
     let data = directory.join("data").display().to_string();
     let arguments = ["dev", "--random-ports", "--data", &data, "-o", "json", "--otlp-endpoint", collector];
     let mut command = pactum(&arguments);
     command.env("OTEL_BSP_SCHEDULE_DELAY", "50").env("OTEL_SERVICE_NAME", "the-coordinator");
-    Coordinator::start(command)
+    Running::start(command)
 }
 
 /// A participant that uses the protocol's messages directly, without the SDK.
@@ -96,8 +91,8 @@ struct Participant {
 }
 
 impl Participant {
-    async fn attach(coordinator: &Coordinator) -> Self {
-        let channel = Channel::from_shared(coordinator.public.clone()).unwrap().connect().await.unwrap();
+    async fn attach(coordinator: &Running) -> Self {
+        let channel = Channel::from_shared(coordinator.public().to_owned()).unwrap().connect().await.unwrap();
         let (up, requests) = mpsc::channel(8);
         let instance = Uuid::now_v7();
         let registration = v1::Registration { resource: "bank".to_owned(), ..v1::Registration::default() };
@@ -137,7 +132,7 @@ impl Participant {
                     return message;
                 }
             }
-            let batch = tokio::time::timeout(LONG, self.down.message()).await.unwrap().unwrap().unwrap();
+            let batch = tokio::time::timeout(SOON, self.down.message()).await.unwrap().unwrap().unwrap();
             self.waiting.extend(batch.messages.into_iter().filter_map(|message| message.message));
         }
     }
@@ -150,7 +145,7 @@ impl Participant {
     }
 
     /// Commits a traced transaction up to its decision, without an acknowledgement. Returns the Prepare message.
-    async fn decided(&mut self, coordinator: &Coordinator) -> v1::Prepare {
+    async fn decided(&mut self, coordinator: &Running) -> v1::Prepare {
         let gid = Uuid::now_v7().as_bytes().to_vec();
         let id = Some(v1::TransactionId { incarnation: self.welcome.incarnation.clone(), gid });
         let branch = self.branch();
@@ -160,7 +155,8 @@ impl Participant {
             .next(|message| if let Down::EnlistAnswer(answer) = message { Some(answer) } else { None })
             .await;
         assert_eq!(answer.error, None);
-        let mut application = TransactionsServiceClient::connect(coordinator.public.clone()).await.unwrap();
+        let mut application =
+            TransactionsServiceClient::connect(coordinator.public().to_owned()).await.unwrap();
         let details = v1::Details { traceparent: APPLICATION.to_owned(), ..v1::Details::default() };
         let request = v1::CommitRequest {
             id,
@@ -185,17 +181,14 @@ impl Participant {
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs Django: tests/run all")]
 fn django_python_and_plain_clients_reach_a_collector_with_tls() {
-    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
     // pytest itself leaves its directories behind.
     let temporary = tempfile::tempdir().unwrap();
-    let output = std::process::Command::new(&*PYTHON)
-        .args(["-B", "-m", "pytest", "--quiet", "--basetemp"])
+    let mut pytest = python("tests/traces");
+    pytest
+        .args(["-m", "pytest", "--quiet", "--basetemp"])
         .arg(temporary.path().join("pytest"))
-        .current_dir(format!("{root}/tests/traces"))
-        .env("PACTUM", env!("CARGO_BIN_EXE_pactum"))
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{}", stdout(&output));
+        .run()
+        .exits(0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -225,8 +218,7 @@ async fn a_collector_gets_one_trace_and_after_recovery_a_link_to_it() {
 
     // The transaction is decided but not acknowledged when the coordinator is killed. Its successor finishes it.
     participant.decided(&first).await;
-    first.signal(Signal::KILL);
-    first.ended();
+    end(&mut first.child, Signal::KILL);
     let second = coordinator(directory.path(), &url);
     let mut participant = Participant::attach(&second).await;
     participant.ack_commit().await;

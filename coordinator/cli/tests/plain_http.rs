@@ -3,12 +3,12 @@
 
 use std::fs::read_to_string;
 use std::os::unix::fs::symlink;
-use std::path::Path;
-use std::process::{Command, ExitStatus};
 
-use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::Psql as _;
+use pactum_test_kit::postgres;
 
-use crate::support::page::{Ran, blocks, run_script, with_addresses};
+use crate::support::page::{blocks, run_script, with_addresses};
+use crate::support::{Folder, PYTHON_PROGRAMS, build_example, in_repository, path_with, programs};
 
 const PAGE: &str = include_str!("../../../docs/http.md");
 
@@ -19,30 +19,13 @@ fn without_names(printed: &str) -> String {
     printed.split('"').map(|part| if is_name(part) { "…" } else { part }).collect::<Vec<_>>().join("\"")
 }
 
-/// The programs of the Python environment that all tests share.
-fn shared_python() -> String {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/python/environment");
-    let output = Command::new(script).output().unwrap();
-    crate::support::assert_exit(&output, 0);
-    crate::support::stdout(&output).trim_end().to_owned()
-}
-
-/// What came of the page's commands.
-struct Played {
-    printed: String,
-    /// Of the commands and the services.
-    errors: String,
-    ended: ExitStatus,
-    server: PostgresServer,
-}
-
-/// Runs the page with new databases.
-fn play(page: &str) -> Played {
-    let server = PostgresServer::start_with(&[("max_prepared_transactions", "20")]).unwrap();
-    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap();
-    let directory = tempfile::tempdir().unwrap();
+/// Runs the page with new databases, and checks its output and the balances.
+fn check(page: &str) {
+    build_example("bank");
+    let server = postgres::own(&[("max_prepared_transactions", "20")]);
+    let directory = Folder::new();
     for part in ["examples", "participant-sdk"] {
-        symlink(repository.join(part), directory.path().join(part)).unwrap();
+        symlink(in_repository(part), directory.path().join(part)).unwrap();
     }
 
     let url = server.superuser_url();
@@ -55,20 +38,22 @@ fn play(page: &str) -> Played {
     ];
     let commands = with_addresses(&blocks(page, "sh"), &replaced);
 
-    let programs = Path::new(env!("CARGO_BIN_EXE_pactum")).parent().unwrap();
-    let path = std::env::var("PATH").unwrap();
     let variables = [
-        ("PATH", format!("{}:{}:{path}", programs.display(), server.bin().display())),
-        ("SHARED_PYTHON", shared_python()),
+        ("PATH", path_with(&[programs(), server.bin()])),
+        ("SHARED_PYTHON", PYTHON_PROGRAMS.display().to_string()),
         ("PACTUM_LISTEN", format!("127.0.0.1:{}", free[0])),
         ("PACTUM_ADMIN_LISTEN", "127.0.0.1:0".to_owned()),
     ];
-    let Ran { printed, errors, ended } =
-        run_script(&format!("cargo() {{ :; }}\n{commands}"), directory.path(), &variables);
-    let logs = ["target/pactum.log", "target/python.log"].map(|log| directory.path().join(log));
-    let errors = [errors].into_iter().chain(logs.map(|log| read_to_string(log).unwrap_or_default()));
-    let errors = errors.collect::<Vec<_>>().join("\n");
-    Played { printed: without_names(&printed), errors, ended, server }
+    let ran = run_script(&format!("cargo() {{ :; }}\n{commands}"), directory.path(), &variables);
+
+    let logs = ["target/pactum.log", "target/python.log"].map(|log| read_to_string(directory.file(log)));
+    let errors = format!("{}\n{}", ran.stderr, logs.map(Result::unwrap_or_default).join("\n"));
+    assert_eq!(without_names(&ran.stdout), blocks(page, "text"), "{errors}");
+    assert!(ran.status.success(), "{errors}");
+    assert_eq!(
+        ["bank_a", "bank_b"].map(|bank| server.sql(bank, "SELECT balance FROM account")),
+        ["95", "105"]
+    );
 }
 
 /// The two commands that install the Python SDK are left to the next test.
@@ -85,18 +70,4 @@ fn curl_moves_money_between_two_services_as_the_manual_says() {
 #[ignore = "tests/full package"]
 fn the_python_sdk_is_installed_as_the_manual_says() {
     check(PAGE);
-}
-
-fn check(page: &str) {
-    crate::support::build_example("bank");
-    let Played { printed, errors, ended, server } = play(page);
-    assert_eq!(printed, blocks(page, "text"), "{errors}");
-    assert!(ended.success(), "{errors}");
-    for (database, balance) in [("bank_a", "95"), ("bank_b", "105")] {
-        assert_eq!(
-            server.psql(database, "SELECT balance FROM account").unwrap().trim(),
-            balance,
-            "{database}"
-        );
-    }
 }

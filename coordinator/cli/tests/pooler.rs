@@ -1,16 +1,15 @@
 //! No command leaves anything in a session that a pooler gives to other applications.
 
 use std::cell::{Cell, RefCell};
-use std::process::Command;
 
 use pactum_guards::pooler::{postgres_session, shares_sessions_of};
 use pactum_postgres_server::{PgBouncer, PoolMode, PostgresServer};
-use pactum_process::wait::SOON;
+use pactum_test_kit::Psql as _;
+use pactum_test_kit::postgres;
 use sqlx::{Connection as _, PgConnection};
 
 use crate::relay::receiver;
-use crate::support::running::Running;
-use crate::support::{assert_exit, run, stderr, stdout, until};
+use crate::support::{Running, SOON, psql, relay, run, server_with, until};
 
 /// What the next client finds. PgBouncer itself sets some parameters for each client. The server resets
 /// `transaction_…` for each transaction, but not their source.
@@ -27,17 +26,14 @@ struct Shared {
 
 impl Shared {
     fn start() -> Self {
-        let server = PostgresServer::start().unwrap();
-        assert_exit(&run(&["log", "migrate", "--log", &server.create_database("orders").unwrap()]), 0);
+        let (server, url) = server_with("orders");
+        run(&["log", "migrate", "--log", &url]).exits(0);
         let pooler = PgBouncer::start(&server, PoolMode::Transaction, &[("default_pool_size", "1")]).unwrap();
         Self { server, url: pooler.url("orders"), _pooler: pooler }
     }
 
     fn psql(&self, sql: &str) -> String {
-        let output =
-            Command::new(self.server.bin().join("psql")).args([&self.url, "-XAtc", sql]).output().unwrap();
-        assert_exit(&output, 0);
-        stdout(&output)
+        psql(&self.server, &self.url, &[sql]).exits(0).stdout
     }
 }
 
@@ -45,33 +41,17 @@ impl Shared {
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 fn the_relay_and_the_commands_of_the_outbox_work_in_a_shared_session() {
     let (shared, (hook, bodies)) = (Shared::start(), receiver());
-    let outbox = |command: &[&str]| {
-        let output = run(&[&["outbox"], command, &["--database", &shared.url]].concat());
-        assert_exit(&output, 0);
-        stdout(&output)
-    };
-    shared
-        .server
-        .psql("orders", "ALTER DATABASE orders SET default_transaction_isolation = serializable")
-        .unwrap();
+    let outbox = |command: &[&str]| crate::relay::outbox(&shared.url, command).exits(0).stdout;
+    shared.server.sql("orders", "ALTER DATABASE orders SET default_transaction_isolation = serializable");
     outbox(&["install"]);
     shared.psql(
         "SELECT pactum_participant.publish('events', 'orders', body) FROM unnest('{one,bad}'::text[]) body",
     );
-    let _relay = Running::start(&[
-        "relay",
-        "--database",
-        &shared.url,
-        "--destination",
-        "events",
-        "--to",
-        &hook,
-        "--at-once",
-    ]);
+    let _relay = Running::start(relay(&shared.url, &hook, &["--at-once"]));
     assert_eq!(bodies.recv_timeout(SOON).unwrap(), "one");
     assert_eq!(shared.psql(LEFT), "");
     assert_eq!(shared.psql("SHOW transaction_isolation"), "serializable\n");
-    until("a rejection", || outbox(&["list"]).contains("status 422").then_some(()));
+    until("a rejection", || outbox(&["list"]).contains("status 422"));
     outbox(&["retry", "--all"]);
     assert_eq!(shared.psql(LEFT), "");
 }
@@ -80,7 +60,7 @@ fn the_relay_and_the_commands_of_the_outbox_work_in_a_shared_session() {
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 fn commands_that_need_settings_refuse_a_shared_session() {
     let shared = Shared::start();
-    assert_exit(&run(&["outbox", "install", "--database", &shared.url]), 0);
+    run(&["outbox", "install", "--database", &shared.url]).exits(0);
     let folder = tempfile::tempdir().unwrap();
     for command in [
         "branch list --database URL",
@@ -102,7 +82,7 @@ fn commands_that_need_settings_refuse_a_shared_session() {
         let line = line.replace("FOLDER", folder.path().to_str().unwrap());
         let output = run(&line.split(' ').collect::<Vec<_>>());
         assert_eq!(shared.psql(LEFT), "", "{command}");
-        let said = stdout(&output) + &stderr(&output);
+        let said = output.text();
         assert!(!output.status.success() && said.contains("pooler"), "{command}: {said}");
     }
 }
@@ -113,11 +93,11 @@ fn a_pooler_that_is_slow_to_answer_is_refused_too() {
     let shared = Shared::start();
     std::thread::scope(|scope| {
         scope.spawn(|| shared.psql("SELECT pg_sleep(5)"));
-        let sleepers = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
-        until("a busy session", || (shared.server.psql("orders", sleepers).unwrap() == "1").then_some(()));
+        let sleepers = "pg_stat_activity WHERE wait_event = 'PgSleep'";
+        until("a busy session", || shared.server.count("orders", sleepers) == 1);
         let output = run(&["log", "status", "--log", &shared.url]);
         assert_eq!(shared.psql(LEFT), "");
-        assert!(stderr(&output).contains("pooler"), "{}", stderr(&output));
+        output.says("pooler");
     });
 }
 
@@ -139,7 +119,7 @@ async fn a_pooler_that_gives_the_same_session_ten_times_by_chance_is_found() {
 #[tokio::test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs PgBouncer: tests/run all")]
 async fn a_pooler_is_found_if_another_client_frees_a_session_during_the_check() {
-    let server = PostgresServer::start().unwrap();
+    let server = postgres::own(&[]);
     let settings = [("ignore_startup_parameters", "extra_float_digits")];
     let pooler = PgBouncer::start(&server, PoolMode::Transaction, &settings).unwrap();
     let url = pooler.url("postgres");

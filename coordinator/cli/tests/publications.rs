@@ -2,15 +2,18 @@
 
 mod shop;
 
-use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
 use pactum::{Lease, PostgresResource, journal};
+use pactum_test_kit::Psql as _;
+use rustix::process::Signal;
 use sqlx::PgPool;
 
 use self::shop::Shop;
 use crate::support::page::blocks;
-use crate::support::{assert_exit, pactum, run, stderr, stdout, step};
+use crate::support::{
+    Folder, Ran, Run as _, first_line, gateway_on, pactum, path_with, read, run, send, step,
+};
 
 const MESSAGE: &str = "SELECT pactum_participant.publish('hook', 'sold', 'lamp', 'key', '{\"a\": \"b\"}')";
 
@@ -19,20 +22,17 @@ const REQUEST: &str = "SELECT pactum_participant.claim_key('ada', 'one', 'buy');
 
 fn command(arguments: &[&str]) -> Result<(), String> {
     let output = run(arguments);
-    if output.status.success() { Ok(()) } else { Err(stderr(&output)) }
+    if output.status.success() { Ok(()) } else { Err(output.stderr) }
 }
 
 /// Starts a gateway that has its log in the database, and ends it when it is ready.
 fn gateway(url: &str) -> Result<(), String> {
-    let mut gateway = pactum(&["gateway", "--log", url, "--database", &format!("shop={url}")]);
-    for option in ["--listen", "--monitor-listen", "--admin-listen"] {
-        gateway.args([option, "127.0.0.1:0"]);
-    }
-    let mut child = gateway.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let is_ready = BufReader::new(child.stdout.as_mut().unwrap()).lines().next().is_some();
-    crate::support::send(&child, rustix::process::Signal::TERM);
-    let output = child.wait_with_output().unwrap();
-    if is_ready { Ok(()) } else { Err(stderr(&output)) }
+    let mut command = gateway_on(url, &[&format!("shop={url}")]);
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let is_ready = first_line(&mut child).is_some();
+    send(&child, Signal::TERM);
+    let output = Ran::wait_for(child);
+    if is_ready { Ok(()) } else { Err(output.stderr) }
 }
 
 fn in_rust<E: ToString>(url: &str, install: impl AsyncFn(&PgPool) -> Result<(), E>) -> Result<(), String> {
@@ -61,7 +61,7 @@ fn no_table_or_column_is_created_before_the_subscriber_has_it() {
     shop.refresh();
 
     // This is what a migration of Django or any other tool runs. It only adds columns.
-    let migration = stdout(&run(&["outbox", "install", "--keys", "--print"]));
+    let migration = run(&["outbox", "install", "--keys", "--print"]).stdout;
     assert!(!migration.contains(['%', '?']));
     shop.stops_and_goes_on(|| {
         shop.server.psql("shop", &migration).map(drop).map_err(|error| error.to_string())
@@ -133,7 +133,7 @@ fn an_existing_installation_starts_is_mended_and_grows_to_three_servers() {
 #[test]
 fn a_log_that_is_moved_restored_or_on_several_servers_waits_for_the_subscriber() {
     let shop = Shop::new();
-    let folder = tempfile::tempdir().unwrap();
+    let folder = Folder::new();
     let remove_the_log = || {
         shop.sql("DROP SCHEMA pactum CASCADE");
         shop.at_subscriber("DROP SCHEMA pactum CASCADE");
@@ -148,27 +148,26 @@ fn a_log_that_is_moved_restored_or_on_several_servers_waits_for_the_subscriber()
     shop.assert_replicated();
     remove_the_log();
 
-    let file = format!("sqlite:{}/log.db", folder.path().display());
+    let file = folder.log();
     command(&["log", "migrate", "--log", &file]).unwrap();
     shop.stops_and_goes_on(|| command(&["log", "move", "--log", &file, "--to", &shop.url]));
 
-    let dump = format!("{}/Ada's dump", folder.path().display());
+    let dump = folder.file("Ada's dump");
     let backup = |arguments: &[&str], stock: &str| {
         let mut backup = pactum(&["backup"]);
         backup.args(arguments).args(["--log", &shop.url, "--database", &format!("stock={stock}")]);
-        backup.env("PATH", shop.path()).output().unwrap()
+        backup.env("PATH", path_with(&[shop.server.bin()])).run()
     };
     let [stock, copy] = ["stock", "stock_copy"].map(|name| shop.server.create_database(name).unwrap());
-    shop.server.psql("stock", "CREATE TABLE items (name text PRIMARY KEY)").unwrap();
-    shop.server.psql("stock_copy", "CREATE PUBLICATION shelves FOR ALL TABLES").unwrap();
-    assert_exit(&backup(&["dump", "--to", &dump], &stock), 0);
+    shop.server.sql("stock", "CREATE TABLE items (name text PRIMARY KEY)");
+    shop.server.sql("stock_copy", "CREATE PUBLICATION shelves FOR ALL TABLES");
+    backup(&["dump", "--to", &dump], &stock).exits(0);
     shop.orders_arrive();
     remove_the_log();
-    let refused = backup(&["restore", "--from", &dump, "--as", "copy"], &copy);
-    assert_exit(&refused, 6);
-    shop.shell(&step(&stderr(&refused), "(by shelves)"));
-    shop.shell(&step(&stderr(&refused), "(by sales)"));
-    assert_exit(&backup(&["restore", "--from", &dump, "--as", "copy", "--subscribers-ready"], &copy), 0);
+    let refused = backup(&["restore", "--from", &dump, "--as", "copy"], &copy).exits(6);
+    shop.shell(&step(&refused.stderr, "(by shelves)"));
+    shop.shell(&step(&refused.stderr, "(by sales)"));
+    backup(&["restore", "--from", &dump, "--as", "copy", "--subscribers-ready"], &copy).exits(0);
     shop.refresh();
     shop.assert_replicated();
 }
@@ -184,8 +183,7 @@ fn a_subscriber_with_a_log_of_its_own_keeps_it_as_the_manual_says() {
     let collision = shop.server.psql("reports", &step(&message, "1. Run")).unwrap_err();
     assert!(collision.to_string().contains("already exists"), "{collision}");
 
-    let page = std::fs::read_to_string("../../docs/replication.md").unwrap();
-    shop.at_subscriber(&blocks(&page, "sql"));
+    shop.at_subscriber(&blocks(&read("docs/replication.md"), "sql"));
     shop.sql(&step(&message, "2. State"));
     command(&["log", "migrate", "--log", &shop.url]).unwrap();
     shop.refresh();

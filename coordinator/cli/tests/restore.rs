@@ -1,12 +1,8 @@
 //! Restores on a server as a provider gives it, and restores that stop half-way.
 
-use std::os::unix::fs::PermissionsExt as _;
-use std::process::{Command, Output};
+use std::process::Command;
 
-use pactum_postgres_server::PostgresServer;
-use tempfile::TempDir;
-
-use crate::support::{assert_exit, first, pactum, stderr, stdout};
+use crate::support::{Ran, Run as _, Site, first, pactum};
 
 const SHOP: &str = "SET ROLE dba;
 CREATE TABLE items (id serial PRIMARY KEY, note text); INSERT INTO items (note) VALUES ('lamp'), ('\\.');
@@ -20,65 +16,47 @@ const DUMP: &str = "backup dump --to=backup --log=@shop --database=shop=@shop";
 const INTO_NEW: &str = "--from=backup --as=copy --log=@fresh --database=shop=@fresh";
 
 /// The database `shop` has data, an outbox and the log. `fresh` and `other` are empty. Their owner is no superuser.
-struct Site {
-    server: PostgresServer,
-    home: TempDir,
+fn start(settings: &[(&str, &str)]) -> Site {
+    let site = Site::start(settings);
+    site.sql("postgres", ROLES);
+    for name in ["shop", "fresh", "other"] {
+        create(&site, name);
+    }
+    site.sql("shop", SHOP);
+    expect(&site, "log migrate --log=@shop", 0, "");
+    expect(&site, "outbox install --database=@shop", 0, "");
+    site
 }
 
-impl Site {
-    fn start(settings: &[(&str, &str)]) -> Self {
-        let server = PostgresServer::start_with(settings).unwrap();
-        let site = Self { server, home: tempfile::tempdir().unwrap() };
-        site.sql("postgres", ROLES);
-        for name in ["shop", "fresh", "other"] {
-            site.create(name);
-        }
-        site.sql("shop", SHOP);
-        site.expect("log migrate --log=@shop", 0, "");
-        site.expect("outbox install --database=@shop", 0, "");
-        site
-    }
+fn create(site: &Site, name: &str) {
+    site.server.create_database(name).unwrap();
+    site.sql("postgres", &format!("ALTER DATABASE {name} OWNER TO dba"));
+}
 
-    fn create(&self, name: &str) {
-        self.server.create_database(name).unwrap();
-        self.sql("postgres", &format!("ALTER DATABASE {name} OWNER TO dba"));
-    }
+/// Runs a program with the words of this line, in which `@NAME` stands for the URL of a database.
+fn run(site: &Site, program: Command, line: &str) -> Ran {
+    let line = line.replace('@', &site.server.url("").replace("//postgres:", "//dba:"));
+    site.at_home(program).args(line.split(' ')).run()
+}
 
-    fn sql(&self, database: &str, sql: &str) -> String {
-        self.server.psql(database, sql).unwrap()
-    }
+#[track_caller]
+fn expect(site: &Site, line: &str, code: i32, words: &str) {
+    let output = run(site, pactum(&[]), line).exits(code);
+    assert!(output.text().contains(words), "{output:?}");
+}
 
-    /// `@NAME` stands for the URL of a database.
-    fn run(&self, mut command: Command, line: &str) -> Output {
-        let line = line.replace('@', &self.server.url("").replace("//postgres:", "//dba:"));
-        let folders = format!("{}:{}", self.home.path().display(), self.server.bin().display());
-        command.env("PATH", format!("{folders}:{}", std::env::var("PATH").unwrap()));
-        command.args(line.split(' ')).current_dir(&self.home).output().unwrap()
-    }
-
-    #[track_caller]
-    fn expect(&self, line: &str, code: i32, words: &str) {
-        let output = self.run(pactum(&[]), line);
-        assert_exit(&output, code);
-        let text = stdout(&output) + &stderr(&output);
-        assert!(text.contains(words), "{line}: {text}");
-    }
-
-    /// The script stands in for the program when that dumps or restores. It can call `real`.
-    fn wrap(&self, program: &str, script: &str) {
-        let real = self.server.bin().join(program).display().to_string();
-        let text = format!(
-            "#!/bin/sh\nreal() {{ '{real}' \"$@\"; }}\ncase \"$*\" in *--verbose*) {script};; *) real \"$@\";; esac\n"
-        );
-        let path = self.home.path().join(program);
-        std::fs::write(&path, text).unwrap();
-        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
-    }
+/// The script stands in for the program when that dumps or restores. It can call `real`.
+fn wrap(site: &Site, program: &str, script: &str) {
+    let real = site.server.bin().join(program).display().to_string();
+    let text = format!(
+        "#!/bin/sh\nreal() {{ '{real}' \"$@\"; }}\ncase \"$*\" in *--verbose*) {script};; *) real \"$@\";; esac\n"
+    );
+    site.home.write_with(0o755, program, text);
 }
 
 #[test]
 fn what_belongs_to_the_provider_stops_no_restore() {
-    let site = Site::start(&[]);
+    let site = start(&[]);
     for database in ["shop", "fresh"] {
         site.sql(database, "CREATE EXTENSION pg_stat_statements; CREATE PUBLICATION sales");
         site.sql(database, "ALTER DEFAULT PRIVILEGES FOR ROLE dba GRANT ALL ON TABLES TO web");
@@ -89,32 +67,32 @@ fn what_belongs_to_the_provider_stops_no_restore() {
          SET ROLE dba; GRANT SELECT ON pactum.decisions TO web;
          CREATE VIEW outcomes AS SELECT gid, decision FROM pactum.decisions GROUP BY gid",
     );
-    site.expect(DUMP, 0, "is complete");
-    site.expect("backup verify --from=backup", 0, "with the log");
-    site.expect(&format!("backup restore {INTO_NEW} -- -cC"), 2, "--create");
-    site.expect(&format!("backup restore {INTO_NEW} -- --mistyped"), 1, "--mistyped");
+    expect(&site, DUMP, 0, "is complete");
+    expect(&site, "backup verify --from=backup", 0, "with the log");
+    expect(&site, &format!("backup restore {INTO_NEW} -- -cC"), 2, "--create");
+    expect(&site, &format!("backup restore {INTO_NEW} -- --mistyped"), 1, "--mistyped");
 
     // As a proxy does with idle sessions.
     let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = user AND pid <> pg_backend_pid()";
-    site.wrap("pg_restore", &format!("psql -Xc '{end}'; real \"$@\""));
-    site.expect(&format!("backup restore {INTO_NEW} --jobs=2"), 0, "must be owner of extension");
+    wrap(&site, "pg_restore", &format!("psql -Xc '{end}'; real \"$@\""));
+    expect(&site, &format!("backup restore {INTO_NEW} --jobs=2"), 0, "must be owner of extension");
     let state = "TABLE outcomes; TABLE items; SELECT privilege_type, table_name FROM information_schema.table_privileges \
                  WHERE grantee = 'web' AND table_schema ~ '^pactum'";
     assert_eq!(site.sql("fresh", state), site.sql("shop", state));
-    site.expect("log status --log=@fresh", 0, "");
+    expect(&site, "log status --log=@fresh", 0, "");
 
     let url = site.server.url("other");
     let mut as_superuser = pactum(&["backup", "restore", "--log", &url]);
     as_superuser.arg(format!("--database=shop={url}"));
-    assert_exit(&site.run(as_superuser, "--from=backup --as=copy"), 0);
+    run(&site, as_superuser, "--from=backup --as=copy").exits(0);
     let kept = "SELECT current_setting('pactum.commit_order'), has_function_privilege('web', 'pg_switch_wal()', 'EXECUTE')";
     assert_eq!(site.sql("other", kept), "none|t");
 }
 
 #[test]
 fn nobody_takes_half_a_restore_for_a_whole_one() {
-    let site = Site::start(&[]);
-    site.expect(DUMP, 0, "");
+    let site = start(&[]);
+    expect(&site, DUMP, 0, "");
     let restore = format!("backup restore {INTO_NEW}");
     let listen = "--listen=127.0.0.1:0 --admin-listen=127.0.0.1:0 --monitor-listen=127.0.0.1:0";
     let hook = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -131,45 +109,43 @@ fn nobody_takes_half_a_restore_for_a_whole_one() {
     ];
     for end in first(1, ["kill -9 $PPID", "exit 1", "kill -9 $$"]) {
         site.sql("postgres", "DROP DATABASE fresh (FORCE)");
-        site.create("fresh");
-        site.wrap("pg_restore", &format!("real --section=pre-data --section=data \"$@\"; {end}"));
-        assert!(!site.run(pactum(&[]), &restore).status.success(), "{end}");
-        site.expect(&format!("backup settle {INTO_NEW} --accept-missing"), 1, "decisions_pkey");
+        create(&site, "fresh");
+        wrap(&site, "pg_restore", &format!("real --section=pre-data --section=data \"$@\"; {end}"));
+        run(&site, pactum(&[]), &restore).fails();
+        expect(&site, &format!("backup settle {INTO_NEW} --accept-missing"), 1, "decisions_pkey");
         for line in &users {
-            let output = site.run(pactum(&[]), line);
-            assert!(!output.status.success(), "{line}");
-            assert!(stderr(&output).contains("is unfinished"), "{line}: {}", stderr(&output));
+            run(&site, pactum(&[]), line).fails().says("is unfinished");
         }
     }
 }
 
 #[test]
 fn a_restore_by_another_tool_is_compared_and_settled_once() {
-    let site = Site::start(&[]);
+    let site = start(&[]);
     site.sql("shop", "SET pactum.branch = 'old'; SELECT pactum_participant.publish('hook', 'sold', 'lamp')");
-    site.expect(DUMP, 0, "");
-    assert_exit(&site.run(Command::new("pg_restore"), "--dbname=@fresh backup/shop.dump"), 0);
+    expect(&site, DUMP, 0, "");
+    run(&site, Command::new("pg_restore"), "--dbname=@fresh backup/shop.dump").exits(0);
     let settle = format!("backup settle {INTO_NEW}");
 
     site.sql("fresh", "DELETE FROM items WHERE id = 1; SELECT setval('items_id_seq', 1), lo_put(7, 7, 's')");
     site.sql("fresh", "REVOKE ALL ON items FROM web");
-    site.expect(&settle, 1, "differences: 4");
+    expect(&site, &settle, 1, "differences: 4");
     site.sql(
         "fresh",
         "INSERT INTO items VALUES (1, 'lamp'); SELECT setval('items_id_seq', 2), lo_truncate(lo_open(7, 131072), 7)",
     );
-    site.expect(&settle, 1, "only owners and grants differ");
-    site.expect(&format!("{settle} --no-owner"), 0, "restored shop");
+    expect(&site, &settle, 1, "only owners and grants differ");
+    expect(&site, &format!("{settle} --no-owner"), 0, "restored shop");
     assert_eq!(site.sql("fresh", "SELECT count(*), count(branch) FROM pactum_participant.outbox"), "1|0");
-    site.expect(&settle, 6, "settled already");
+    expect(&site, &settle, 6, "settled already");
 
-    site.expect(&format!("backup prepare {}", INTO_NEW.replace("fresh", "other")), 0, "");
-    site.expect("log migrate --log=@other", 1, "is unfinished");
+    expect(&site, &format!("backup prepare {}", INTO_NEW.replace("fresh", "other")), 0, "");
+    expect(&site, "log migrate --log=@other", 1, "is unfinished");
 }
 
 #[test]
 fn values_states_and_grants_are_compared_however_they_are_printed() {
-    let site = Site::start(&[]);
+    let site = start(&[]);
     site.sql("postgres", "DROP DATABASE fresh");
     site.sql("postgres", "CREATE DATABASE fresh OWNER dba TEMPLATE template0 ENCODING LATIN1 LOCALE 'C'");
     site.sql("shop", r#"ALTER DATABASE shop SET timezone = 'Asia/Tokyo'; ALTER DATABASE shop SET bytea_output = escape;
@@ -178,94 +154,89 @@ fn values_states_and_grants_are_compared_however_they_are_printed() {
         INSERT INTO late VALUES (1, now(), 'a', '{"\u00e4\u00e4": 1, "abc": 2}'), (2, now(), 'b', NULL);
         CREATE MATERIALIZED VIEW luck AS SELECT random(); SELECT lo_from_bytea(8, repeat('ab', 30000)::bytea);
         CREATE TRIGGER same BEFORE UPDATE ON sales FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()"#);
-    site.expect(DUMP, 0, "");
-    assert_exit(&site.run(Command::new("pg_restore"), "--dbname=@fresh backup/shop.dump"), 0);
+    expect(&site, DUMP, 0, "");
+    run(&site, Command::new("pg_restore"), "--dbname=@fresh backup/shop.dump").exits(0);
     let settle = format!("backup settle {INTO_NEW}");
     site.sql("fresh", "UPDATE late SET item = 3 - item; SELECT lo_put(7, 0, 'm')");
     site.sql("fresh", "ALTER TABLE sales DISABLE TRIGGER ALL; REVOKE INSERT ON sales FROM web");
-    site.expect(&settle, 1, "differences: 5");
+    expect(&site, &settle, 1, "differences: 5");
     site.sql("fresh", "UPDATE late SET item = 3 - item; SELECT lo_put(7, 0, 'p')");
     site.sql("fresh", "ALTER TABLE sales ENABLE TRIGGER ALL; GRANT ALL ON sales TO web");
     site.sql("fresh", "UPDATE items SET id = 1 WHERE id = 1");
-    site.expect(&settle, 0, "restored shop");
+    expect(&site, &settle, 0, "restored shop");
 }
 
 #[test]
 fn only_restored_databases_are_settled_and_an_interrupted_run_is_repeated() {
-    let site = Site::start(&[]);
+    let site = start(&[]);
     site.sql("shop", "SET pactum.branch = 'old'; SELECT pactum_participant.publish('hook', 'sold', 'lamp')");
-    site.expect(DUMP, 0, "");
-    site.expect(&format!("backup restore {INTO_NEW} -- -x"), 1, "only owners and grants differ");
+    expect(&site, DUMP, 0, "");
+    expect(&site, &format!("backup restore {INTO_NEW} -- -x"), 1, "only owners and grants differ");
     let settle = format!("backup settle {INTO_NEW} --no-owner --accept-missing");
     site.sql("fresh", "UPDATE pactum_participant.outbox SET branch = 'new'");
-    site.expect(&settle, 1, "outbox in pactum_participant has other contents");
+    expect(&site, &settle, 1, "outbox in pactum_participant has other contents");
     site.sql("fresh", "UPDATE pactum_participant.outbox SET branch = 'old'");
 
     // The last step fails.
     site.sql("fresh", "CREATE DOMAIN pactum_unfinished_restore.obstacle int");
-    site.expect(&settle, 1, "cannot drop schema");
+    expect(&site, &settle, 1, "cannot drop schema");
     site.sql("fresh", "DROP DOMAIN pactum_unfinished_restore.obstacle");
-    site.expect(&settle.replace("shop=@fresh", "shop=@shop"), 6, "is an original");
-    site.expect(&settle.replace("shop=@fresh", "shop=@other"), 6, "may be in use");
+    expect(&site, &settle.replace("shop=@fresh", "shop=@shop"), 6, "is an original");
+    expect(&site, &settle.replace("shop=@fresh", "shop=@other"), 6, "may be in use");
     assert_eq!(site.sql("shop", "SELECT branch FROM pactum_participant.outbox"), "old");
-    site.expect(&settle, 0, "restored shop");
+    expect(&site, &settle, 0, "restored shop");
 }
 
 #[test]
 fn a_line_break_in_a_name_is_no_message() {
-    let site = Site::start(&[]);
+    let site = start(&[]);
     site.sql("shop", "ALTER SEQUENCE items_id_seq RENAME TO \"first\nsecond\"");
-    site.expect(DUMP, 0, "");
-    let output = site.run(pactum(&[]), &format!("backup restore {INTO_NEW}"));
-    assert_exit(&output, 0);
-    assert!(!stderr(&output).contains("shop: second"), "{}", stderr(&output));
+    expect(&site, DUMP, 0, "");
+    run(&site, pactum(&[]), &format!("backup restore {INTO_NEW}")).exits(0).omits("shop: second");
 }
 
 #[test]
 fn no_worker_outlives_a_restore() {
-    let site = Site::start(&[]);
-    site.expect(DUMP, 0, "");
-    assert_exit(&site.run(Command::new("mkfifo"), "worker"), 0);
+    let site = start(&[]);
+    expect(&site, DUMP, 0, "");
+    run(&site, Command::new("mkfifo"), "worker").exits(0);
     for (signal, database) in [("TERM", "fresh"), ("KILL", "other")] {
-        site.wrap("pg_restore", &format!("(kill -s {signal} $PPID; sleep 30; echo alive) >worker & wait"));
+        wrap(&site, "pg_restore", &format!("(kill -s {signal} $PPID; sleep 30; echo alive) >worker & wait"));
         let pipe = site.home.path().join("worker");
         let said = std::thread::spawn(|| std::fs::read_to_string(pipe).unwrap());
         let restore = format!("backup restore {}", INTO_NEW.replace("fresh", database));
-        assert!(!site.run(pactum(&[]), &restore).status.success());
+        run(&site, pactum(&[]), &restore).fails();
         assert_eq!(said.join().unwrap(), "");
     }
 }
 
 #[test]
 fn an_option_that_leaves_rows_out_needs_consent() {
-    let site = Site::start(&[]);
+    let site = start(&[]);
     site.sql("shop", "SET ROLE dba; CREATE SCHEMA old; CREATE TABLE old.sales ()");
-    site.expect(DUMP, 0, "");
+    expect(&site, DUMP, 0, "");
     let apart = INTO_NEW.replace("--log=@fresh", "--log=@other");
-    site.expect(
-        &format!("backup restore {apart} -- --exclude-schema=old"),
-        1,
-        "TABLE sales in old is missing",
-    );
-    site.expect(&format!("backup settle {apart} --accept-missing"), 0, "restored shop");
+    let restore = format!("backup restore {apart} -- --exclude-schema=old");
+    expect(&site, &restore, 1, "TABLE sales in old is missing");
+    expect(&site, &format!("backup settle {apart} --accept-missing"), 0, "restored shop");
     assert_eq!(site.sql("fresh", "SELECT to_regnamespace('pactum')"), "");
-    site.expect("log status --log=@other", 0, "");
+    expect(&site, "log status --log=@other", 0, "");
 }
 
 #[test]
 fn a_replacement_is_refused_beside_a_separate_old_log() {
-    let site = Site::start(&[]);
-    site.expect("backup dump --to=backup --log=@shop --database=shop=@other", 0, "");
+    let site = start(&[]);
+    expect(&site, "backup dump --to=backup --log=@shop --database=shop=@other", 0, "");
     site.sql("postgres", "DROP DATABASE other (FORCE)");
     let restore = format!("backup restore {}", INTO_NEW.replace("copy", "replacement"));
-    site.expect(&restore, 6, "the original log in shop");
+    expect(&site, &restore, 6, "the original log in shop");
     site.sql("shop", "DROP SCHEMA pactum CASCADE");
-    site.expect(&restore, 0, "");
+    expect(&site, &restore, 0, "");
 }
 
 #[test]
 fn a_dump_notices_a_wrong_database_and_a_missing_one() {
-    let site = Site::start(&[]);
+    let site = start(&[]);
     site.sql("fresh", SHOP);
     let xid =
         site.sql("other", "SET ROLE dba; CREATE TABLE items AS SELECT 1 AS id; SELECT pg_current_xact_id()");
@@ -277,30 +248,28 @@ fn a_dump_notices_a_wrong_database_and_a_missing_one() {
          FROM pg_control_system(), CAST('01a2c91c-0503-7768-84de-98580628cb13' AS uuid) id"
     );
     site.sql("shop", &commit);
-    site.expect(&format!("{DUMP} --database=stock=@fresh"), 6, "ran in the database other");
-    site.expect(&format!("{DUMP} --require-all"), 6, "without stock");
-    site.expect(&format!("{DUMP} --require-all --except=stock"), 0, "is partial");
-    site.expect("backup verify --from=backup", 0, "is partial");
+    expect(&site, &format!("{DUMP} --database=stock=@fresh"), 6, "ran in the database other");
+    expect(&site, &format!("{DUMP} --require-all"), 6, "without stock");
+    expect(&site, &format!("{DUMP} --require-all --except=stock"), 0, "is partial");
+    expect(&site, "backup verify --from=backup", 0, "is partial");
     let elsewhere = DUMP.replace("--to=backup", "--to=second");
-    site.expect(&format!("{elsewhere} --require-all --database=stock=@other"), 0, "is complete");
+    expect(&site, &format!("{elsewhere} --require-all --database=stock=@other"), 0, "is complete");
 }
 
 #[test]
 fn a_table_that_is_always_truncated_can_be_dumped_without_rows() {
-    let site = Site::start(&[]);
-    site.wrap(
-        "pg_dump",
-        "psql -Xc 'TRUNCATE items RESTART IDENTITY'; echo pg_dump: warning: odd >&2; real \"$@\"",
-    );
-    site.expect(&format!("{DUMP} --without-rows=pactum.decisions"), 2, "pactum.decisions");
-    site.expect(&format!("{DUMP} --without-rows=public.items"), 0, "shop: pg_dump: warning: odd");
+    let site = start(&[]);
+    let script = "psql -Xc 'TRUNCATE items RESTART IDENTITY'; echo pg_dump: warning: odd >&2; real \"$@\"";
+    wrap(&site, "pg_dump", script);
+    expect(&site, &format!("{DUMP} --without-rows=pactum.decisions"), 2, "pactum.decisions");
+    expect(&site, &format!("{DUMP} --without-rows=public.items"), 0, "shop: pg_dump: warning: odd");
 }
 
 #[test]
 fn a_dump_that_waits_for_a_lock_names_the_holder() {
     use std::io::{BufRead as _, BufReader};
 
-    let site = Site::start(&[]);
+    let site = start(&[]);
     site.sql("shop", "BEGIN; LOCK items; PREPARE TRANSACTION 'migration'");
     let mut dump = pactum(&[]);
     dump.args(DUMP.replace("@shop", &site.server.url("shop")).split(' '));
@@ -311,17 +280,14 @@ fn a_dump_that_waits_for_a_lock_names_the_holder() {
         .take(60)
         .any(|line| line.unwrap().contains("public.items, behind a prepared transaction"));
     site.sql("shop", "ROLLBACK PREPARED 'migration'");
-    assert_exit(&dump.wait_with_output().unwrap(), 0);
+    Ran::wait_for(dump).exits(0);
     assert!(is_named);
 }
 
 #[test]
 fn a_restore_point_fails_unless_it_is_archived() {
-    let site = Site::start(&[("wal_level", "replica"), ("archive_mode", "on"), ("archive_command", "false")]);
+    let site = start(&[("wal_level", "replica"), ("archive_mode", "on"), ("archive_command", "false")]);
     site.sql("shop", "GRANT EXECUTE ON FUNCTION pg_create_restore_point, pg_switch_wal TO dba");
-    site.expect(
-        "backup point monday --archive-timeout=3s --log=@shop --database=shop=@shop",
-        1,
-        "has not archived",
-    );
+    let point = "backup point monday --archive-timeout=3s --log=@shop --database=shop=@shop";
+    expect(&site, point, 1, "has not archived");
 }

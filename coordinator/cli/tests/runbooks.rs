@@ -1,21 +1,14 @@
 //! Starts the tests in `tests/runbooks`, which follow the manual with two gateways and a relay.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-use crate::gateway::PYTHON;
-use crate::support::stderr;
+use crate::support::{Run as _, python};
 
 fn follow(runbook: &str) {
-    let output = Command::new(&*PYTHON)
-        .args(["-B", "-m", "unittest", &format!("runbooks.test_{runbook}")])
-        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests"))
-        .env("PACTUM", env!("CARGO_BIN_EXE_pactum"))
-        // A test says there that this machine cannot run it.
-        .stdout(Stdio::inherit())
-        .output()
-        .unwrap();
-    let text = stderr(&output);
-    assert!(output.status.success() && !text.contains("Ran 0 tests"), "{text}");
+    let mut tests = python("tests");
+    tests.args(["-m", "unittest", &format!("runbooks.test_{runbook}")]);
+    // A test says on stdout that this machine cannot run it.
+    tests.stdout(Stdio::inherit()).run().exits(0).omits("Ran 0 tests");
 }
 
 macro_rules! runbooks {

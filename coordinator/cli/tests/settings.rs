@@ -1,30 +1,18 @@
 //! Settings from the command line, files and the environment: what `serve` accepts and refuses, its messages, and that
 //! `config check` agrees.
 
-use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 
-use crate::support::{Coordinator, assert_exit, pactum, run, stderr, stdout};
+use crate::support::{Folder, Run as _, Running, find, pactum, run};
 
 /// Options for any free ports.
 const FREE: [&str; 4] = ["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"];
 
-fn written(directory: &Path, name: &str, text: impl AsRef<[u8]>) -> String {
-    let path = directory.join(name);
-    std::fs::write(&path, text).unwrap();
-    path.display().to_string()
-}
-
-fn said(output: &Output) -> String {
-    stdout(output) + &stderr(output)
-}
-
 /// Tries a password in each kind of invalid address, in each place where an address can be set.
 #[test]
 fn nothing_of_an_address_that_cannot_be_read_is_shown_by_any_command() {
-    let directory = tempfile::tempdir().unwrap();
-    let file = |name: &str, text: &str| written(directory.path(), name, text);
-    let unquoted = file("unquoted.toml", "lease = \"3s\"\nlog = postgres://u:canary@h/db\n");
+    let directory = Folder::new();
+    let unquoted = directory.write("unquoted.toml", "lease = \"3s\"\nlog = postgres://u:canary@h/db\n");
     for command in [
         &["serve"][..],
         &["config", "show"],
@@ -32,23 +20,18 @@ fn nothing_of_an_address_that_cannot_be_read_is_shown_by_any_command() {
         &["branch", "list", "--database", "postgres://h/db"],
     ] {
         let output = run(&[command, &["--config", &unquoted]].concat());
-        assert_exit(&output, 2);
-        let said = said(&output);
-        assert!(!said.contains("canary"), "{said}");
-        assert!(said.contains("unquoted.toml, line 2, log") && said.contains("log = \"…\""), "{said}");
+        output.exits(2).omits("canary").says("unquoted.toml, line 2, log").says("log = \"…\"");
     }
-    for (number, (text, hint)) in [
+    let addresses = [
         ("host=h user=u password=canary", "postgres://user:password@host"),
         ("postgres://u:canary/x@h/db", "%2F"),
         ("postgres://u:canary@h:port/db", "%3A"),
         ("oracle://u:canary@h/db", "postgres://user:password@host"),
         ("canary", "postgres://user:password@host"),
-    ]
-    .into_iter()
-    .enumerate()
-    {
-        let quoted = file(&format!("{number}.toml"), &format!("\nlog = \"{text}\"\n"));
-        let url = file(&format!("{number}.url"), text);
+    ];
+    for (number, (text, hint)) in addresses.into_iter().enumerate() {
+        let quoted = directory.write(&format!("{number}.toml"), format!("\nlog = \"{text}\"\n"));
+        let url = directory.write(&format!("{number}.url"), text);
         let setting = format!("log={text}");
         let bundle = directory.path().join("bundle.tar.gz").display().to_string();
         let cases: [(&[&str], &str); 14] = [
@@ -68,17 +51,11 @@ fn nothing_of_an_address_that_cannot_be_read_is_shown_by_any_command() {
             (&["debug", "bundle", "--file", &bundle, "--log", text], "--log"),
         ];
         for (args, place) in cases {
-            let output = run(args);
-            assert_exit(&output, 2);
-            let said = said(&output);
-            assert!(!said.contains("canary"), "{args:?}: {said}");
-            assert!(said.contains(hint) && said.contains(place), "{args:?}: {said}");
+            let output = run(args).exits(2).omits("canary");
+            assert!(output.text().contains(hint) && output.text().contains(place), "{output:?}");
         }
-        let shown = run(&["config", "show", "--config", &quoted]);
-        assert!(!said(&shown).contains("canary"), "{}", said(&shown));
-        let variable = pactum(&["serve"]).env("PACTUM_LOG", text).output().unwrap();
-        let said = said(&variable);
-        assert!(!said.contains("canary") && said.contains("PACTUM_LOG") && said.contains(hint), "{said}");
+        run(&["config", "show", "--config", &quoted]).omits("canary");
+        pactum(&["serve"]).env("PACTUM_LOG", text).run().omits("canary").says("PACTUM_LOG").says(hint);
     }
 }
 
@@ -97,9 +74,7 @@ fn an_address_at_the_wrong_place_is_not_repeated() {
         &["status", "--timeout", url],
         &["tx", "show", url],
     ] {
-        let output = run(args);
-        assert!(output.status.code().unwrap() > 0);
-        assert!(!said(&output).contains("canary"), "{args:?}: {}", said(&output));
+        assert!(run(args).omits("canary").status.code().unwrap() > 0);
     }
 }
 
@@ -115,7 +90,7 @@ fn a_password_that_is_not_utf_8_is_not_shown_by_what_refuses_the_command() {
         (&["check", "--sevrer"], 3),
         (&["branch", "list", "--database"], 2),
     ] {
-        let output = pactum(args).arg(url).output().unwrap();
+        let output = pactum(args).arg(url).output().expect("the command runs");
         let said = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(exit), "{args:?}: {said}");
         assert!(!said.contains("canary") && !said.contains("panicked"), "{args:?}: {said}");
@@ -134,18 +109,26 @@ const fn wrong(file: &'static str, said: &'static [&'static str]) -> Wrong {
     Wrong { file, variables: &[], args: &[], said }
 }
 
+const fn wrong_variable(variables: &'static [(&str, &str)], said: &'static [&str]) -> Wrong {
+    Wrong { variables, ..wrong("", said) }
+}
+
+const fn wrong_option(args: &'static [&str], said: &'static [&str]) -> Wrong {
+    Wrong { args, ..wrong("", said) }
+}
+
 /// Runs both commands, which must give the same result.
 #[test]
 fn config_check_refuses_what_serve_refuses_and_both_name_the_key_the_line_and_the_form() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Folder::new();
     let at = directory.path();
     let certified = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let other = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-    written(at, "cert.pem", certified.cert.pem());
-    written(at, "key.pem", certified.signing_key.serialize_pem());
-    written(at, "other.pem", other.signing_key.serialize_pem());
-    written(at, "secret.token", "pactum_canary-canary-canary-canary-canary\n");
-    written(at, "empty", "");
+    directory.write("cert.pem", certified.cert.pem());
+    directory.write("key.pem", certified.signing_key.serialize_pem());
+    directory.write("other.pem", other.signing_key.serialize_pem());
+    directory.write("secret.token", "pactum_canary-canary-canary-canary-canary\n");
+    directory.write("empty", "");
     std::fs::create_dir(at.join("folder")).unwrap();
     let cases = [
         wrong("lease = 3", &["line 2", "lease is 3, which has no unit", "\"3s\""]),
@@ -179,63 +162,31 @@ fn config_check_refuses_what_serve_refuses_and_both_name_the_key_the_line_and_th
         wrong("listen = \"0.0.0.0:0\"", &["UNSAFE_ADDRESS", "--tls-cert"]),
         wrong("admin_listen = \"0.0.0.0:0\"", &["UNSAFE_ADDRESS", "admin_tokens"]),
         wrong("listen = \"127.0.0.1:7601\"", &["admin_listen", "as listen is"]),
-        Wrong {
-            file: "",
-            variables: &[],
-            args: &["--log", "sqlite:folder"],
-            said: &["sqlite:folder is a directory"],
-        },
-        Wrong { file: "", variables: &[("PACTUM_LEASE", "3")], args: &[], said: &["PACTUM_LEASE", "\"3s\""] },
-        Wrong {
-            file: "",
-            variables: &[("PACTUM_LEESE", "3s")],
-            args: &[],
-            said: &["PACTUM_LEESE", "did you mean lease"],
-        },
-        Wrong {
-            file: "",
-            variables: &[("PACTUM_ADVERTISE", "")],
-            args: &[],
-            said: &["PACTUM_ADVERTISE", "empty"],
-        },
-        Wrong {
-            file: "",
-            variables: &[],
-            args: &["--listen", ":7600"],
-            said: &["--listen", "\"0.0.0.0:7600\""],
-        },
-        Wrong { file: "", variables: &[], args: &["--set", "lease=3"], said: &["--set", "lease", "\"3s\""] },
+        wrong_option(&["--log", "sqlite:folder"], &["sqlite:folder is a directory"]),
+        wrong_variable(&[("PACTUM_LEASE", "3")], &["PACTUM_LEASE", "\"3s\""]),
+        wrong_variable(&[("PACTUM_LEESE", "3s")], &["PACTUM_LEESE", "did you mean lease"]),
+        wrong_variable(&[("PACTUM_ADVERTISE", "")], &["PACTUM_ADVERTISE", "empty"]),
+        wrong_option(&["--listen", ":7600"], &["--listen", "\"0.0.0.0:7600\""]),
+        wrong_option(&["--set", "lease=3"], &["--set", "lease", "\"3s\""]),
     ];
     for Wrong { file, variables, args, said: expected } in cases {
-        let config = written(at, "pactum.toml", format!("log = \"memory:\"\n{file}\n"));
+        let config = directory.write("pactum.toml", format!("log = \"memory:\"\n{file}\n"));
         let ends = |command: &[&str]| {
             let mut command = pactum(&[command, &["--config", &config], args].concat());
-            let output = command.current_dir(at).envs(variables.iter().copied()).output().unwrap();
-            (output.status.code(), stdout(&output), stderr(&output))
+            command.current_dir(at).envs(variables.iter().copied()).run().exits(2).omits("canary")
         };
-        let served = ends(&["serve"]);
-        assert_eq!(served, ends(&["config", "check"]), "{file} {variables:?} {args:?}");
-        assert_eq!((served.0, served.1.as_str()), (Some(2), ""), "{}", served.2);
+        let (served, checked) = (ends(&["serve"]), ends(&["config", "check"]));
+        assert_eq!([&served.stdout, &checked.stdout, &checked.stderr], ["", "", &served.stderr], "{file}");
         for part in expected {
-            assert!(
-                served.2.contains(part),
-                "{file} {variables:?} {args:?}: {part:?} is missing in {}",
-                served.2
-            );
+            assert!(served.stderr.contains(part), "{file}: {part:?} is missing in {served:?}");
         }
-        assert!(!served.2.contains("canary"), "{}", served.2);
     }
 }
 
 /// Starts a coordinator and returns its value of a setting.
 fn served_with(mut command: Command, key: &str) -> String {
-    command.args(["-o", "json"]);
-    let coordinator = Coordinator::start(command);
-    let shown = coordinator.ask(&["config", "show", "--running", "-o", "json"]);
-    assert_exit(&shown, 0);
-    let shown: serde_json::Value = serde_json::from_str(&stdout(&shown)).unwrap();
-    let settings = shown["settings"].as_array().unwrap();
-    settings.iter().find(|setting| setting["key"] == key).unwrap()["value"].as_str().unwrap().to_owned()
+    let shown = Running::start(command.args(["-o", "json"])).document(&["config", "show", "--running"]);
+    find(&shown["settings"], "key", key)["value"].as_str().unwrap().to_owned()
 }
 
 #[test]
@@ -291,29 +242,24 @@ fn forms(text: &str) -> [(&'static str, Vec<u8>); 5] {
 
 #[test]
 fn configuration_tokens_and_token_are_read_as_editors_save_them() {
-    let directory = tempfile::tempdir().unwrap();
-    let at = directory.path();
-    let tokens = at.join("tokens.toml").display().to_string();
+    let directory = Folder::new();
+    let tokens = directory.file("tokens.toml");
     let created = run(&["token", "create", "--name", "alice", "--role", "operator", "--file", &tokens]);
-    assert_exit(&created, 0);
-    let token = stdout(&created);
+    let token = created.exits(0).stdout;
     let config = format!("log = \"memory:\"\nadmin_tokens = \"{tokens}\"\nlease = \"4s\"\n");
     let list = std::fs::read_to_string(&tokens).unwrap();
     for ((form, config), ((_, list), (_, token))) in
         forms(&config).into_iter().zip(forms(&list).into_iter().zip(forms(&token)))
     {
         std::fs::write(&tokens, list).unwrap();
-        assert_exit(&run(&["token", "list", "--file", &tokens]), 0);
-        let config = written(at, "pactum.toml", config);
-        let token = written(at, "alice.token", token);
+        run(&["token", "list", "--file", &tokens]).exits(0);
+        let config = directory.write("pactum.toml", config);
+        let token = directory.write("alice.token", token);
         let command = pactum(&[&["serve", "--config", &config, "-o", "json"][..], &FREE].concat());
-        let coordinator = Coordinator::start(command);
+        let coordinator = Running::start(command);
         let shown = coordinator.ask(&["config", "show", "--running", "-o", "json", "--token-file", &token]);
-        assert_exit(&shown, 0);
-        assert!(stdout(&shown).contains("\"4s\""), "{form}: {}", stdout(&shown));
+        assert!(shown.exits(0).stdout.contains("\"4s\""), "{form}");
     }
-    let latin = written(at, "latin.toml", b"log = \"memory:\"\nadvertise = \"b\xfccher:1\"\n");
-    let refused = run(&["config", "check", "--config", &latin]);
-    assert_exit(&refused, 2);
-    assert!(stderr(&refused).contains("line 2 is not UTF-8 text: save it as UTF-8"), "{}", stderr(&refused));
+    let latin = directory.write("latin.toml", b"log = \"memory:\"\nadvertise = \"b\xfccher:1\"\n");
+    run(&["config", "check", "--config", &latin]).exits(2).says("line 2 is not UTF-8 text: save it as UTF-8");
 }

@@ -1,17 +1,15 @@
 //! The JSON output for scripts: the name and a value of every field. New fields can be added here. Removing or renaming
 //! one breaks users' scripts.
 
+use serde_json::{Value, json};
+
 use crate::support::samples::{GID, INCARNATION, INSTANCE};
 use crate::support::scripted::Server;
-use crate::support::{assert_exit, stderr, stdout};
-use serde_json::{Value, json};
 
 /// Runs the command with `-o json` and returns its output.
 #[track_caller]
 fn document(server: &Server, args: &[&str], code: i32) -> Value {
-    let output = server.ask(&[args, &["-o", "json"]].concat());
-    assert_exit(&output, code);
-    serde_json::from_str(&stdout(&output)).unwrap()
+    server.ask(&[args, &["-o", "json"]].concat()).exits(code).json()
 }
 
 fn transaction() -> Value {
@@ -112,8 +110,7 @@ fn a_transaction_has_these_fields_and_what_would_help_it() {
         assert_eq!(offered.as_object().unwrap().keys().collect::<Vec<_>>(), ["command", "why"]);
     }
     assert_eq!(next[0]["command"], "pactum tx watch 0000004a7f2a");
-    let unasked = server.ask(&["tx", "show", "ffff", "--no-examine"]);
-    assert_exit(&unasked, 0);
+    server.ask(&["tx", "show", "ffff", "--no-examine"]).exits(0);
     assert!(!server.seen().inspected[1].examine);
 }
 
@@ -163,9 +160,8 @@ fn every_field_is_in_the_reference() {
 #[test]
 fn a_page_shows_people_all_of_it() {
     let server = Server::start();
-    let output = server.ask(&["tx", "show", "ffff"]);
-    assert_exit(&output, 0);
-    let page = stdout(&output);
+    let output = server.ask(&["tx", "show", "ffff"]).exits(0);
+    let page = &output.stdout;
     for part in [
         GID,
         "COMMITTING  age 6m12s  decided 2026-01-31T02:41:18Z",
@@ -182,12 +178,8 @@ fn a_page_shows_people_all_of_it() {
     }
     assert!(page.lines().any(|line| line.contains("bank-c") && line.contains("no answer")), "{page}");
     assert!(page.contains("is waited for by  eeeeeeee-eeee-eeee-eeee-eeeeeeeeeeee  for 3.0s"), "{page}");
-    let help = stderr(&output);
-    assert!(
-        help.contains("pactum tx retry 0000004a7f2a") && help.contains("pactum participant show bank-c"),
-        "{help}"
-    );
-    let iso = stdout(&server.ask(&["tx", "show", "ffff", "--time", "unix"]));
+    output.says("pactum tx retry 0000004a7f2a").says("pactum participant show bank-c");
+    let iso = server.ask(&["tx", "show", "ffff", "--time", "unix"]).stdout;
     assert!(iso.contains("decided 1769827278"), "{iso}");
 }
 
@@ -304,9 +296,8 @@ fn prepared_branches_have_these_fields() {
     assert!(!seen.branches[1].stuck);
     drop(seen);
     let table = server.ask(&["quarantine", "list", "--resource", "bank-a"]);
-    assert_exit(&table, 0);
-    assert!(stdout(&table).contains("bank-b  the log went back in time; a person must end it"), "{table:?}");
-    assert!(stderr(&table).contains(&format!("quarantine release --incarnation {INCARNATION}")), "{table:?}");
+    let table = table.exits(0).prints("bank-b  the log went back in time; a person must end it");
+    table.says(&format!("quarantine release --incarnation {INCARNATION}"));
 }
 
 #[test]
@@ -386,12 +377,7 @@ fn jsonl_is_one_object_a_line_everywhere() {
         (&["quarantine", "list", "--resource", "bank-a"], 2),
         (&["explain", "7"], 1),
     ] {
-        let output = server.ask(&[args, &["-o", "jsonl"]].concat());
-        assert_exit(&output, 0);
-        let text = stdout(&output);
-        assert_eq!(text.lines().count(), lines, "{args:?}: {text}");
-        for line in text.lines() {
-            assert!(serde_json::from_str::<Value>(line).unwrap().is_object(), "{args:?}: {line}");
-        }
+        let objects = server.ask(&[args, &["-o", "jsonl"]].concat()).exits(0).json_lines();
+        assert!(objects.len() == lines && objects.iter().all(Value::is_object), "{args:?}: {objects:?}");
     }
 }

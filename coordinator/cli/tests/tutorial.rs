@@ -2,11 +2,11 @@
 //! replaced, and `PACTUM_GIT` is this repository.
 
 use std::fs::read_to_string;
-use std::path::Path;
 
-use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::postgres;
 
-use crate::support::page::{Ran, all_blocks, blocks, run_script, with_addresses};
+use crate::support::page::{all_blocks, blocks, run_script, with_addresses};
+use crate::support::{build_example, in_repository, path_with, programs, read};
 
 /// Stands in for `git clone`, `cargo install` and `cargo build`. The workspace has built the command, and the page's
 /// files as the program `tutorial`.
@@ -28,7 +28,7 @@ const SLEEP: &str = r#"slept=0; sleep() { slept=$((slept + $1)); [ $slept -le 12
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs the examples: tests/run all")]
 fn its_commands_print_what_it_shows() {
-    crate::support::build_example("tutorial");
+    build_example("tutorial");
     follow(BUILT_ALREADY);
 }
 
@@ -41,11 +41,9 @@ fn its_project_builds_outside_the_workspace() {
 
 /// `setup` runs in the shell before the page.
 fn follow(setup: &str) {
-    let server = PostgresServer::start().unwrap();
+    let server = postgres::own(&[]);
     let directory = tempfile::tempdir().unwrap();
-    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap();
-    let page = read_to_string(repository.join("docs/tutorial.md")).unwrap();
-    let programs = Path::new(env!("CARGO_BIN_EXE_pactum")).parent().unwrap();
+    let page = read("docs/tutorial.md");
 
     let url = server.superuser_url();
     let [public, admin, stock] = [(); 3].map(|()| pactum_process::free_address().to_string());
@@ -57,18 +55,18 @@ fn follow(setup: &str) {
     let commands = with_addresses(&script(&page), &replaced);
     let commands = format!("PACTUM_GIT=file://$REPOSITORY\n{setup}\n{SLEEP}\n{commands}");
     let variables = [
-        ("REPOSITORY", repository.display().to_string()),
-        ("PROGRAMS", programs.display().to_string()),
-        ("PATH", format!("{}:{}", server.bin().display(), std::env::var("PATH").unwrap())),
+        ("REPOSITORY", in_repository("").canonicalize().unwrap().display().to_string()),
+        ("PROGRAMS", programs().display().to_string()),
+        ("PATH", path_with(&[server.bin()])),
         ("PACTUM_LISTEN", public),
         ("PACTUM_SERVER", format!("http://{admin}")),
         ("PACTUM_ADMIN_LISTEN", admin),
     ];
-    let Ran { printed, errors, ended } = run_script(&commands, directory.path(), &variables);
+    let ran = run_script(&commands, directory.path(), &variables);
 
     let log = read_to_string(directory.path().join("shop/coordinator.log")).unwrap_or_default();
-    assert_eq!(printed, blocks(&page, "text"), "{errors}\n{log}");
-    assert!(ended.success(), "{errors}\n{log}");
+    assert_eq!(ran.stdout, blocks(&page, "text"), "{}\n{log}", ran.stderr);
+    assert!(ran.status.success(), "{}\n{log}", ran.stderr);
 }
 
 /// The page's commands, and between them others that write its files.

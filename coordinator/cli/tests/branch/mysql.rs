@@ -9,7 +9,7 @@ use pactum_postgres_server::{MysqlKind, MysqlServer};
 use sqlx::MySqlPool;
 
 use super::scene::Scene;
-use crate::support::{assert_exit, run, stderr, stdout, until};
+use crate::support::{find, run, until};
 
 /// Prepares a branch that writes `entry`, in a process that then ends.
 fn prepare(scene: &Scene, url: &str, name: &PreparedName, entry: i64) -> Evidence {
@@ -54,9 +54,7 @@ fn branches_are_listed_and_ended_as_the_log_says() {
             let (verb, rest) = args.split_first().unwrap();
             run(&[&["branch", verb, "--database", &url, "--log", &scene.log_url], rest].concat())
         };
-        let missing = pactum(&["list"]);
-        assert_exit(&missing, 6);
-        assert!(stderr(&missing).contains("no marker tables"), "{}", stderr(&missing));
+        pactum(&["list"]).exits(6).says("no marker tables");
         execute(&scene, &url, "CREATE TABLE entries (id BIGINT PRIMARY KEY)");
         execute(&scene, &url, MysqlResource::install_sql());
 
@@ -68,41 +66,29 @@ fn branches_are_listed_and_ended_as_the_log_says() {
         prepare(&scene, &url, &undecided, 3);
         scene.owner_ends();
 
-        let listed = pactum(&["list", "-o", "json"]);
-        assert_exit(&listed, 0);
-        let listed: serde_json::Value = serde_json::from_str(&stdout(&listed)).unwrap();
-        let says = |name: &PreparedName| {
-            let row =
-                listed["branches"].as_array().unwrap().iter().find(|row| row["name"] == name.to_string());
-            row.unwrap()["finish"]["does"].as_str().unwrap().to_owned()
-        };
+        let listed = pactum(&["list", "-o", "json"]).exits(0);
+        let listed = listed.json();
+        let says =
+            |name: &PreparedName| &find(&listed["branches"], "name", &name.to_string())["finish"]["does"];
         assert_eq!(
             [says(&committed), says(&aborted), says(&undecided)],
             ["commit", "roll-back", "close-then-roll-back"],
             "{kind}"
         );
-        let table = pactum(&["list"]);
-        assert!(stdout(&table).contains("TRANSACTION"), "{}", stdout(&table));
+        pactum(&["list"]).prints("TRANSACTION");
 
         let finish = ["finish", "--all", "--yes", "--reason", "no coordinator left"];
         // MariaDB may need a moment to let go of the branches of a process that has ended.
-        until("all branches are ended", || {
-            let finished = pactum(&finish);
-            finished.status.success().then_some(())
-        });
+        until("all branches are ended", || pactum(&finish).status.success());
         assert_eq!(entries(&scene, &url), [1], "{kind}");
 
         prepare(&scene, &url, &overruled, 4);
         let id = overruled.to_string();
         let cluster = overruled.cluster.to_string();
-        until("the branch is overruled", || {
-            let database = ["branch", "finish", &id, "--database", &url, "--cluster", &cluster];
-            let lost = ["--overrule", "commit", "--log-lost", "--yes", "--reason", "the log burnt down"];
-            let done = run(&[&database[..], &lost[..]].concat());
-            done.status.success().then(|| {
-                assert!(stderr(&done).contains("pactum_overruled, row"), "{}", stderr(&done));
-            })
-        });
+        let database = ["branch", "finish", &id, "--database", &url, "--cluster", &cluster];
+        let lost = ["--overrule", "commit", "--log-lost", "--yes", "--reason", "the log burnt down"];
+        let overrule = || Some(run(&[&database[..], &lost].concat())).filter(|done| done.status.success());
+        until("the branch is overruled", overrule).says("pactum_overruled, row");
         assert_eq!(entries(&scene, &url), [1, 4], "{kind}");
     }
 }
@@ -111,18 +97,14 @@ fn branches_are_listed_and_ended_as_the_log_says() {
 fn a_password_is_never_shown() {
     let refused =
         run(&["branch", "list", "--database", "mysql://me:secret@127.0.0.1:1/shop", "--timeout", "2s"]);
-    assert!(!stderr(&refused).contains("secret"), "{}", stderr(&refused));
-    assert_exit(&refused, 4);
-    assert!(stderr(&refused).contains("mysql://me@127.0.0.1:1/shop"), "{}", stderr(&refused));
+    refused.omits("secret").exits(4).says("mysql://me@127.0.0.1:1/shop");
     // An unescaped character ends the password before the parser sees its end.
     for url in [
         "mysql://me:secret@[:1/shop",
         "mysql://me:1/secret@127.0.0.1/shop",
         "mysql://me:1?secret@127.0.0.1/shop",
     ] {
-        let refused = run(&["branch", "list", "--database", url]);
-        assert_exit(&refused, 2);
-        assert!(!stderr(&refused).contains("secret"), "{}", stderr(&refused));
+        run(&["branch", "list", "--database", url]).exits(2).omits("secret");
     }
 }
 
@@ -134,5 +116,5 @@ fn branches_are_listed_without_tls() {
     execute(&scene, &server.url("shop"), MysqlResource::install_sql());
     execute(&scene, &server.url("shop"), "CREATE USER me IDENTIFIED BY 'secret'; GRANT ALL ON *.* TO me");
     let url = format!("mysql://me:secret@127.0.0.1:{}/shop?ssl-mode=disabled", server.port());
-    assert_exit(&run(&["branch", "list", "--database", &url, "--log", &scene.log_url]), 0);
+    run(&["branch", "list", "--database", &url, "--log", &scene.log_url]).exits(0);
 }

@@ -5,8 +5,6 @@ use std::sync::Arc;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_core::id::PreparedName;
 use pactum_proto::v1;
-use serde_json::Value;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use uuid::Uuid;
 use v1::coordinator_message::Message as Down;
 use v1::inquiry_answer::Answer;
@@ -15,7 +13,7 @@ use v1::participant_message::Message as Up;
 use super::scene::Scene;
 use crate::common::database::Database;
 use crate::common::{Node, Participant, config};
-use crate::support::{ask_at, assert_exit, stdout};
+use crate::support::{ask_at, document_at, find, get};
 
 /// The expected answers in one situation.
 struct Expected {
@@ -89,22 +87,11 @@ fn prepare() -> (Scene, Vec<PreparedName>) {
     scene.wait(scene.log.raise_floor(names[0].id.gid)).unwrap();
     scene.decide_commit(&names[2]);
     scene.decide_commit(&names[3]);
-    scene.server.psql("bank", &format!("COMMIT PREPARED '{}'", names[3])).unwrap();
+    scene.sql(&format!("COMMIT PREPARED '{}'", names[3]));
     scene.prepare(&names[3], 4);
     scene.decide_abort(&names[4]);
     scene.owner_ends();
     (scene, names)
-}
-
-/// The console's list of prepared branches.
-async fn console(node: &Node) -> String {
-    let address = node.coordinator.admin_addr();
-    let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
-    let request = format!("GET /branches HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut page = String::new();
-    stream.read_to_string(&mut page).await.unwrap();
-    page
 }
 
 /// Sends the inquiry of a participant that has found this branch prepared.
@@ -130,13 +117,6 @@ pub(super) async fn inquire(
     }
 }
 
-pub(super) async fn ask(node: &Node, args: &[&str]) -> std::process::Output {
-    let server = node.coordinator.admin_url();
-    let args: Vec<String> = args.iter().copied().map(str::to_owned).collect();
-    let asked = move || ask_at(&server, &args.iter().map(String::as_str).collect::<Vec<_>>());
-    tokio::task::spawn_blocking(asked).await.unwrap()
-}
-
 #[test]
 fn all_that_tell_of_a_prepared_branch_say_the_same() {
     let (scene, names) = prepare();
@@ -153,25 +133,21 @@ fn all_that_tell_of_a_prepared_branch_say_the_same() {
         for (id, evidence) in ids.iter().zip(&evidence) {
             bank.put_execution(id, 1, &evidence.execution);
         }
-        let listed = ask(&node, &["quarantine", "list", "--all", "-o", "json"]).await;
-        assert_exit(&listed, 0);
-        let listed: Value = serde_json::from_str(&stdout(&listed)).unwrap();
-        let page = console(&node).await;
+        let admin = node.coordinator.admin_url();
+        let listed = document_at(&admin, &["quarantine", "list", "--all"]);
+        let page = get(&admin, "/branches").body;
         for (name, expected) in names.iter().zip(&TABLE) {
             let gid = name.id.gid.to_string();
-            let branches = listed["branches"].as_array().unwrap();
-            let branch = branches.iter().find(|branch| branch["gid"] == gid.as_str()).unwrap();
+            let branch = find(&listed["branches"], "gid", &gid);
             assert_eq!(branch["verdict"], expected.verdict, "{}: {branch}", expected.situation);
             let row = page.split("<tr>").find(|row| row.contains(&gid)).unwrap();
             assert!(row.contains(&format!(">{}</span>", expected.verdict)), "{}: {row}", expected.situation);
 
-            let shown = ask(&node, &["tx", "show", "--no-examine", "-o", "json", &gid]).await;
+            let shown = ask_at(&admin, &["tx", "show", "--no-examine", "-o", "json", &gid]);
             if let Some(state) = expected.state {
-                assert_exit(&shown, 0);
-                let shown: Value = serde_json::from_str(&stdout(&shown)).unwrap();
-                assert_eq!(shown["state"], state, "{}", expected.situation);
+                assert_eq!(shown.exits(0).json()["state"], state, "{}", expected.situation);
             } else {
-                assert_exit(&shown, 3);
+                shown.exits(3);
             }
         }
         drop(bank);

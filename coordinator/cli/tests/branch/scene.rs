@@ -1,7 +1,6 @@
 //! A log and a bank's database in PostgreSQL, without a coordinator. The tests write decisions as a coordinator does,
 //! and prepare branches as the SDK does.
 
-use std::process::Output;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -14,11 +13,13 @@ use pactum_core::id::{
 use pactum_core::outcome::{DecidedBranch, Decision, DecisionRecord, LookUpResult, ProposalResult};
 use pactum_core::vote::{AbortKind, AbortReason, Evidence};
 use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::Psql as _;
+use pactum_test_kit::postgres;
 use pactum_timers::command::HEARTBEAT_STILL;
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection, Row as _};
 use uuid::Uuid;
 
-use crate::support::{NO_SERVER_IS_LATE, assert_exit, run_with, stdout};
+use crate::support::{NO_SERVER_IS_LATE, Ran, run_with, server_with};
 
 const ACCOUNTS: &str = "CREATE TABLE account (id int PRIMARY KEY, balance int NOT NULL); \
                         INSERT INTO account SELECT n, 100 FROM generate_series(1, 20) n";
@@ -42,21 +43,19 @@ pub(crate) struct Scene {
 impl Scene {
     /// Starts one server for the log and the bank.
     pub(crate) fn new() -> Self {
-        let server = PostgresServer::start().unwrap();
-        let log_url = server.create_database("log").unwrap();
+        let (server, log_url) = server_with("log");
         Self::on(server, None, log_url)
     }
 
     /// Starts separate servers for the log and the bank.
     pub(crate) fn apart() -> Self {
-        let log_server = PostgresServer::start().unwrap();
-        let log_url = log_server.create_database("log").unwrap();
-        Self::on(PostgresServer::start().unwrap(), Some(log_server), log_url)
+        let (log_server, log_url) = server_with("log");
+        Self::on(postgres::own(&[]), Some(log_server), log_url)
     }
 
     /// Starts one server for the bank, and for a log in the databases `log_a`, `log_b` and `log_c`.
     pub(crate) fn of_three() -> Self {
-        let server = PostgresServer::start().unwrap();
+        let server = postgres::own(&[]);
         let urls = ["log_a", "log_b", "log_c"].map(|name| server.create_database(name).unwrap());
         Self::on(server, None, urls.join(" "))
     }
@@ -90,6 +89,11 @@ impl Scene {
         rows.first().map(|row| row.get(0)).unwrap_or_default()
     }
 
+    /// Runs statements in the bank's database, in a new session. Returns their rows as `psql` prints them.
+    pub(crate) fn sql(&self, sql: &str) -> String {
+        self.server.sql("bank", sql)
+    }
+
     /// Marks the owner as ended, as an orderly stop or a takeover does.
     pub(crate) fn owner_ends(&self) {
         self.wait(self.log.end_incarnation(self.owner)).unwrap();
@@ -114,6 +118,13 @@ impl Scene {
             "BEGIN; UPDATE account SET balance = balance - 10 WHERE id = {account}; PREPARE TRANSACTION '{name}'"
         );
         self.in_bank(sql);
+    }
+
+    /// Prepares such a branch for a new transaction, and returns its name.
+    pub(crate) fn prepared(&self, account: u32) -> PreparedName {
+        let name = self.name();
+        self.prepare(&name, account);
+        name
     }
 
     /// The evidence that the vote of this prepared branch would contain.
@@ -225,7 +236,7 @@ impl Scene {
     }
 
     /// Runs `pactum branch` with this bank and this log.
-    pub(crate) fn pactum(&self, args: &[&str]) -> Output {
+    pub(crate) fn pactum(&self, args: &[&str]) -> Ran {
         run_with(&[(HEARTBEAT_STILL, self.heartbeat_wait)], &self.args(args))
     }
 
@@ -236,16 +247,13 @@ impl Scene {
     }
 
     /// Runs `branch finish` without asking for confirmation.
-    pub(crate) fn finish(&self, args: &[&str]) -> Output {
+    pub(crate) fn finish(&self, args: &[&str]) -> Ran {
         self.pactum(&[&["finish", "--yes", "--reason", "no coordinator left"], args].concat())
     }
 
     /// The branches in the JSON of `branch list`.
     pub(crate) fn list(&self) -> Vec<serde_json::Value> {
-        let output = self.pactum(&["list", "-o", "json"]);
-        assert_exit(&output, 0);
-        let json: serde_json::Value = serde_json::from_str(&stdout(&output)).unwrap();
-        json["branches"].as_array().unwrap().clone()
+        self.pactum(&["list", "-o", "json"]).exits(0).json()["branches"].as_array().unwrap().clone()
     }
 
     /// What `branch list` says about one branch: the log's answer, and what `finish` would do.

@@ -5,26 +5,21 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::postgres;
 use serde_json::Value;
 
-use crate::deployment::{in_repository, open_directory, read, succeed, unprivileged};
-use crate::support::Coordinator;
+use crate::deployment::{open_directory, unprivileged};
+use crate::support::{Run as _, Running, in_repository, read};
 
 const RECIPE: &str = "coordinator/deploy/container/Dockerfile";
 const COMPOSE: &str = "coordinator/deploy/container/compose.yaml";
 
-/// A command that cannot write to files: a write ends the process with SIGXFSZ.
+/// A command that cannot write to files: a write ends the process with SIGXFSZ. A server needs a null stderr, because its
+/// log would be a write if the output of the tests goes to a file.
 pub(crate) fn read_only(program: &Path) -> Command {
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -f 0; exec \"$0\" \"$@\""]).arg(program).env_clear().current_dir("/");
     unprivileged(&mut command);
-    command
-}
-
-/// Without its log, which would be a write if the output of the tests goes to a file.
-pub(crate) fn quiet(mut command: Command) -> Command {
-    command.stderr(Stdio::null());
     command
 }
 
@@ -74,7 +69,7 @@ fn a_system_from_the_image_commits_without_writing_files() {
     let program = image.path().join(entry[0].trim_start_matches('/'));
 
     // The coordinator of the compose file, with free ports and a log of the test.
-    let server = PostgresServer::start_with(&[("max_prepared_transactions", "20")]).unwrap();
+    let server = postgres::own(&[("max_prepared_transactions", "20")]);
     let compose: Value = serde_saphyr::from_str(&read(COMPOSE)).unwrap();
     let service = &compose["services"]["coordinator"];
     let settings: BTreeMap<String, String> = serde_json::from_value(service["environment"].clone()).unwrap();
@@ -87,7 +82,7 @@ fn a_system_from_the_image_commits_without_writing_files() {
         };
         command.env(name, value);
     }
-    let coordinator = Coordinator::start(quiet(command));
+    let coordinator = Running::start(command.stderr(Stdio::null()));
     let here = |url: &str| url.replace("0.0.0.0", "127.0.0.1");
 
     // `HEALTHCHECK OPTIONS CMD ["program", "arguments"]`
@@ -95,12 +90,12 @@ fn a_system_from_the_image_commits_without_writing_files() {
     let health: Vec<String> = serde_json::from_str(health.split_once("CMD ").unwrap().1).unwrap();
     assert_eq!(health[0], entry[0]);
     let healthy =
-        succeed(read_only(&program).args(&health[1..]).env("PACTUM_SERVER", here(&coordinator.admin)));
-    assert!(healthy.contains("new transactions are accepted"), "{healthy}");
+        read_only(&program).args(&health[1..]).env("PACTUM_SERVER", here(coordinator.admin())).run();
+    healthy.exits(0).prints("new transactions are accepted");
 
-    let transfer = ["demo", "transfer", "--transfers", "10", "--coordinator", &here(&coordinator.public)];
-    let told = succeed(read_only(&program).args(transfer).args(["--postgres", &server.superuser_url()]));
-    assert!(told.contains("committed"), "{told}");
+    let transfer = ["demo", "transfer", "--transfers", "10", "--coordinator", &here(coordinator.public())];
+    let demo = read_only(&program).args(transfer).args(["--postgres", &server.superuser_url()]).run();
+    demo.exits(0).prints("committed");
 }
 
 #[test]

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use crate::deployment::{in_repository, open_directory, succeed};
+use crate::deployment::open_directory;
+use crate::support::{Folder, Run as _, in_repository, path_with};
 
 /// Builds the package once, with the documented script.
 pub(crate) fn package() -> &'static Path {
@@ -16,15 +17,14 @@ pub(crate) fn package() -> &'static Path {
             "cargo-deb is missing: `tests/full package` installs it, or run `cargo install --locked cargo-deb`"
         );
         let script = in_repository("coordinator/deploy/debian/build");
-        let printed =
-            succeed(Command::new(script).arg(env!("CARGO_BIN_EXE_pactum")).args(["--strip", "--fast"]));
-        PathBuf::from(printed.lines().last().unwrap())
+        let built = Command::new(script).arg(env!("CARGO_BIN_EXE_pactum")).args(["--strip", "--fast"]).run();
+        PathBuf::from(built.exits(0).stdout.lines().last().unwrap())
     })
 }
 
 /// A root directory for packages.
 pub(crate) struct Root {
-    directory: tempfile::TempDir,
+    directory: Folder,
 }
 
 impl Root {
@@ -40,28 +40,19 @@ impl Root {
         std::fs::create_dir_all(database.join("info")).unwrap();
         std::fs::write(database.join("status"), "").unwrap();
         // Stands in for the real one, so that the package's scripts cannot reach the services of this system.
-        let programs = directory.path().join("programs");
-        std::fs::create_dir(&programs).unwrap();
-        let calls = directory.path().join("systemctl.calls");
-        let script = format!("#!/bin/sh\necho \"$*\" >> '{}'\n", calls.display());
-        write_program(&programs.join("systemctl"), &script);
+        std::fs::create_dir(directory.file("programs")).unwrap();
+        let script = format!("#!/bin/sh\necho \"$*\" >> '{}'\n", directory.file("systemctl.calls"));
+        directory.write_with(0o755, "programs/systemctl", script);
         Self { directory }
     }
 
     /// Runs dpkg on this directory, and returns its output.
     pub(crate) fn dpkg(&self, action: &[&str]) -> String {
-        let path = std::env::var("PATH").unwrap_or_default();
-        let mut root = std::ffi::OsString::from("--root=");
-        root.push(self.directory.path());
+        let root = format!("--root={}", self.directory.path().display());
+        let path = path_with(&[&self.path("programs")]) + ":/usr/sbin:/sbin";
         // Dependencies are not in this directory, and the package's scripts run outside of it.
         let force = "--force-not-root,script-chrootless,depends,bad-path";
-        succeed(
-            Command::new("dpkg")
-                .arg(root)
-                .arg(force)
-                .args(action)
-                .env("PATH", format!("{}:{path}:/usr/sbin:/sbin", self.path("programs").display())),
-        )
+        Command::new("dpkg").args([&root, force]).args(action).env("PATH", path).run().exits(0).stdout
     }
 
     /// A root directory with the package.
@@ -83,11 +74,4 @@ impl Root {
     pub(crate) fn systemctl_calls(&self) -> String {
         std::fs::read_to_string(self.path("systemctl.calls")).unwrap_or_default()
     }
-}
-
-/// Writes a shell script.
-pub(crate) fn write_program(path: &Path, text: &str) {
-    use std::os::unix::fs::PermissionsExt as _;
-    std::fs::write(path, text).unwrap();
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
 }

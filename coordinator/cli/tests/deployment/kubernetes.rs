@@ -2,19 +2,21 @@
 //! wrong values. Then the program runs with their settings, and answers the probes. No cluster is needed.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction, Probe, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use rustix::process::Signal;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::deployment::container::{quiet, read_only};
-use crate::deployment::{hand_over, open_directory, read, succeed};
-use crate::support::{Coordinator, run};
+use crate::deployment::container::read_only;
+use crate::deployment::{hand_over, open_directory};
+use crate::support::page::block_after;
+use crate::support::{Folder, Run as _, Running, pactum, path_with, programs, read, run};
 
 const FOLDER: &str = "coordinator/deploy/kubernetes";
 const MAJORITY: &str = "coordinator/deploy/kubernetes/majority";
@@ -102,16 +104,14 @@ fn the_servers_of_a_majority_are_valid_and_have_the_addresses_of_the_manual() {
     assert_eq!(postgres["volumeMounts"][0]["name"].as_str(), claim);
 
     let page = read("docs/majority.md");
-    let (_, section) = page.split_once("## Kubernetes").unwrap();
-    let block = section.split("```sh\n").nth(1).unwrap().split("```").next().unwrap();
+    let block = block_after(&page, "## Kubernetes", "sh");
     let (user, secret) = (&postgres["env"][0]["value"], &postgres["env"][1]["valueFrom"]["secretKeyRef"]);
     let [user, secret, key] = [user, &secret["name"], &secret["key"]].map(|text| text.as_str().unwrap());
     assert!(block.contains(&format!("generic {secret} --from-file {key}\n")), "{block}");
-    let made = tempfile::tempdir().unwrap();
+    let made = Folder::new();
     let script: Vec<&str> = block.lines().filter(|line| !line.starts_with("kubectl ")).collect();
-    succeed(Command::new("sh").args(["-ec", &script.join("\n")]).current_dir(&made));
-    let [password, urls] =
-        [key, "log-url"].map(|file| std::fs::read_to_string(made.path().join(file)).unwrap());
+    Command::new("sh").args(["-ec", &script.join("\n")]).current_dir(&made).run().exits(0);
+    let [password, urls] = [key, "log-url"].map(|file| made.read(file));
     let service = spec.service_name.as_ref().unwrap();
     let expected = [0, 1, 2].map(|pod| format!("postgres://{user}:{password}@{name}-{pod}.{service}/{user}"));
     assert_eq!(urls.lines().collect::<Vec<_>>(), expected);
@@ -123,12 +123,9 @@ fn mount_secrets(root: &Path, set: &StatefulSet) {
     std::fs::create_dir(&made).unwrap();
     std::fs::write(made.join("log-url"), "memory:").unwrap();
     let page = read("docs/install.md");
-    let (_, section) = page.split_once("## Kubernetes").unwrap();
-    let program = Path::new(env!("CARGO_BIN_EXE_pactum")).parent().unwrap().display();
-    let path = format!("{program}:{}", std::env::var("PATH").unwrap_or_default());
-    let block = section.split("```sh\n").nth(1).unwrap().split("```").next().unwrap();
+    let (block, path) = (block_after(&page, "## Kubernetes", "sh"), path_with(&[programs()]));
     for line in block.lines().filter(|line| line.starts_with("pactum ")) {
-        succeed(Command::new("sh").args(["-c", line]).current_dir(&made).env("PATH", &path));
+        Command::new("sh").args(["-c", line]).current_dir(&made).env("PATH", &path).run().exits(0);
     }
     let pod = set.spec.as_ref().unwrap().template.spec.as_ref().unwrap();
     for mount in container(set).volume_mounts.as_ref().unwrap() {
@@ -166,13 +163,11 @@ fn a_coordinator_with_the_settings_of_the_manifest_answers_the_probes() {
         let value = value.replace("$(POD_NAME)", "pactum-0").replace("$(POD_NAMESPACE)", "default");
         let value = if value.starts_with('/') { below(&value) } else { value };
         let is_port = variable.name.ends_with("LISTEN");
-        command.env(
-            &variable.name,
-            if is_port { value.replace(":7600", ":0").replace(":7601", ":0") } else { value },
-        );
+        let value = if is_port { value.replace(":7600", ":0").replace(":7601", ":0") } else { value };
+        command.env(&variable.name, value);
     }
-    let mut coordinator = Coordinator::start(quiet(command));
-    let admin = coordinator.admin.replace("0.0.0.0", "localhost");
+    let mut coordinator = Running::start(command.stderr(Stdio::null()));
+    let admin = coordinator.admin().replace("0.0.0.0", "localhost");
 
     let probes = [&container.startup_probe, &container.liveness_probe, &container.readiness_probe];
     for probe in probes {
@@ -184,17 +179,14 @@ fn a_coordinator_with_the_settings_of_the_manifest_answers_the_probes() {
         };
         assert_eq!((port.as_str(), scheme.as_str()), ("admin", "HTTPS"));
         // Like the kubelet, it does not check the certificate, and has no token.
-        let answer = succeed(Command::new("curl").args(["-fsSk", &format!("{admin}{path}")]));
-        assert!(answer.contains("\"status\""), "{answer}");
+        Command::new("curl").args(["-fsSk", &format!("{admin}{path}")]).run().exits(0).prints("\"status\"");
     }
     // An operator with the token of the manual, over a forwarded port.
     let made = |file: &str| below(&format!("made/{file}"));
     let access = ["--tls-ca", &made("certs/ca.pem"), "--token-file", &made("alice.token")];
-    let status = run(&[&["status", "--server", &admin][..], &access].concat());
-    assert!(status.status.success(), "{}", crate::support::stderr(&status));
+    run(&[&["status", "--server", &admin][..], &access].concat()).exits(0);
 
-    coordinator.signal(rustix::process::Signal::TERM);
-    assert!(coordinator.ended().success());
+    coordinator.stop(Signal::TERM);
 }
 
 #[test]
@@ -202,8 +194,7 @@ fn the_sidecar_is_valid_and_the_gateway_accepts_its_arguments() {
     let manifests = documents_in(&format!("{FOLDER}/gateway/sidecar.yaml"));
     let pod = typed::<Deployment>(&manifests[0]).spec.unwrap().template.spec.unwrap();
     let arguments = pod.init_containers.unwrap().remove(0).args.unwrap();
-    let told = crate::support::stderr(&run(&arguments.iter().map(String::as_str).collect::<Vec<_>>()));
-    assert!(told.contains("/etc/pactum/gateway/databases with the databases cannot be read"), "{told}");
+    pactum(&[]).args(arguments).run().says("/etc/pactum/gateway/databases with the databases cannot be read");
 }
 
 #[test]

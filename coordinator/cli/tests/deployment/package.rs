@@ -3,8 +3,7 @@
 use std::process::Command;
 
 use crate::deployment::installed::{Root, package};
-use crate::deployment::{read, succeed};
-use crate::support::{run, stdout};
+use crate::support::{Run as _, read, run};
 
 #[test]
 #[ignore = "tests/full package"]
@@ -30,9 +29,9 @@ fn the_package_installs_everything_and_starts_nothing() {
     ] {
         assert!(root.path(file).is_file(), "{file}");
     }
-    let version = succeed(Command::new(root.path("/usr/bin/pactum")).arg("--version"));
+    let version = Command::new(root.path("/usr/bin/pactum")).arg("--version").run().exits(0).stdout;
     assert_eq!(version.trim(), format!("pactum {}", env!("CARGO_PKG_VERSION")));
-    let help = succeed(Command::new(root.path("/usr/bin/pactum")).args(["serve", "--help"]));
+    let help = Command::new(root.path("/usr/bin/pactum")).args(["serve", "--help"]).run().exits(0).stdout;
     assert!(help.contains("--otlp-endpoint"), "the package needs a program with the feature otlp:\n{help}");
     assert!(root.read("/etc/passwd").contains("pactum:"), "the user of the unit exists");
 }
@@ -58,7 +57,7 @@ fn every_subcommand_has_a_manual_page() {
     }
     assert!(count > 30, "{count}");
     let bash = std::fs::read_to_string(directory.path().join("completions/pactum.bash")).unwrap();
-    assert_eq!(bash.trim(), stdout(&run(&["completion", "bash"])).trim());
+    assert_eq!(bash.trim(), run(&["completion", "bash"]).stdout.trim());
 }
 
 #[test]

@@ -1,23 +1,22 @@
 //! The systemd unit. The test does what systemd does with it: it hands over the credential, runs the command as an
 //! unprivileged user, and reads what the process reports.
 
-use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
 use rustix::process::Signal;
 
 use crate::deployment::installed::Root;
-use crate::deployment::{hand_over, open_directory, read, succeed, unprivileged};
-use crate::support::{Coordinator, LONG};
+use crate::deployment::{hand_over, open_directory, unprivileged};
+use crate::support::{Folder, Run as _, Running, SOON, chmod, read, send, wait};
 
 const UNIT: &str = "/usr/lib/systemd/system/pactum.service";
 
 /// The running command of an installed unit.
 pub(crate) struct Service {
-    pub(crate) coordinator: Coordinator,
+    pub(crate) coordinator: Running,
     socket: UnixDatagram,
-    _directory: tempfile::TempDir,
+    _directory: Folder,
 }
 
 impl Service {
@@ -36,8 +35,8 @@ impl Service {
         hand_over(&credential);
         let address = directory.path().join("notify");
         let socket = UnixDatagram::bind(&address).unwrap();
-        socket.set_read_timeout(Some(LONG)).unwrap();
-        std::fs::set_permissions(&address, std::fs::Permissions::from_mode(0o777)).unwrap();
+        socket.set_read_timeout(Some(SOON)).unwrap();
+        chmod(&address, 0o777);
 
         let credentials = directory.path().to_str().unwrap();
         let mut words = value("ExecStart").split(' ').map(|word| {
@@ -57,7 +56,7 @@ impl Service {
             ("PACTUM_OUTPUT", "json"),
         ]);
         command.envs(environment.iter().map(|(name, value)| (name, value)));
-        let coordinator = Coordinator::start(unprivileged_once(command));
+        let coordinator = Running::start(unprivileged(&mut command));
         let service = Self { coordinator, socket, _directory: directory };
         service.wait_for("READY=1");
         service
@@ -76,11 +75,6 @@ impl Service {
     }
 }
 
-fn unprivileged_once(mut command: Command) -> Command {
-    unprivileged(&mut command);
-    command
-}
-
 #[test]
 #[ignore = "tests/full package"]
 fn the_unit_is_valid() {
@@ -96,9 +90,7 @@ fn the_unit_is_valid() {
         let mut verify = Command::new("systemd-analyze");
         verify.args(["verify", "--man=no"]).arg(&file);
         // Unknown keys are only warnings.
-        let output = verify.output().unwrap();
-        let told = crate::support::stderr(&output);
-        assert!(output.status.success() && !told.contains(name), "{told}");
+        verify.run().exits(0).omits(name);
     }
 }
 
@@ -108,7 +100,7 @@ fn the_service_reports_ready_alive_and_stopping() {
     let root = Root::installed();
     let state = root.path("/var/lib/pactum");
     std::fs::create_dir_all(&state).unwrap();
-    std::fs::set_permissions(&state, std::fs::Permissions::from_mode(0o777)).unwrap();
+    chmod(&state, 0o777);
     let log = format!("sqlite:{}\n", state.join("log.db").display());
     std::fs::write(root.path("/etc/pactum/log-url"), log).unwrap();
     let mut service = Service::start(&root, &[]);
@@ -117,19 +109,19 @@ fn the_service_reports_ready_alive_and_stopping() {
         assert!(alive.contains("STATUS=ready, 0 transactions open\n"), "{alive}");
     }
     // A process that does nothing gives no sign of life.
-    service.coordinator.signal(Signal::STOP);
+    send(&service.coordinator.child, Signal::STOP);
     service.socket.set_nonblocking(true).unwrap();
     while service.socket.recv(&mut [0; 4096]).is_ok() {}
     service.socket.set_nonblocking(false).unwrap();
     service.socket.set_read_timeout(Some(std::time::Duration::from_secs(1))).unwrap();
     assert!(service.socket.recv(&mut [0; 4096]).is_err(), "a stopped process was reported as alive");
-    service.socket.set_read_timeout(Some(LONG)).unwrap();
-    service.coordinator.signal(Signal::CONT);
+    service.socket.set_read_timeout(Some(SOON)).unwrap();
+    send(&service.coordinator.child, Signal::CONT);
     service.wait_for("WATCHDOG=1");
 
-    service.coordinator.signal(Signal::TERM);
+    send(&service.coordinator.child, Signal::TERM);
     service.wait_for("STOPPING=1");
-    assert!(service.coordinator.ended().success());
+    assert!(wait(&mut service.coordinator.child).success());
 }
 
 /// The unit cannot start without a log, and its command would say so too.
@@ -140,16 +132,14 @@ fn the_installed_settings_are_valid() {
     let settings = root.path("/etc/pactum/pactum.toml");
     let program = root.path("/usr/bin/pactum");
     let check = ["config", "check", "--log", "sqlite:log.db", "--config", settings.to_str().unwrap()];
-    succeed(Command::new(&program).args(check).env_clear());
+    Command::new(&program).args(check).env_clear().run().exits(0);
     // The settings in its comments are valid too, except that their files do not exist here.
     let text = std::fs::read_to_string(&settings).unwrap();
     let all: Vec<&str> = text.lines().map(|line| line.strip_prefix('#').unwrap_or(line)).collect();
     let set = all.iter().filter(|line| line.starts_with('[') || line.contains(" = "));
     let set = set.copied().collect::<Vec<_>>().join("\n");
     std::fs::write(&settings, set).unwrap();
-    let output = Command::new(&program).args(check).env_clear().output().unwrap();
-    let told = crate::support::stderr(&output);
-    assert!(told.contains("/etc/pactum/") && !told.contains("no setting"), "{told}");
+    Command::new(&program).args(check).env_clear().run().says("/etc/pactum/").omits("no setting");
 }
 
 #[test]

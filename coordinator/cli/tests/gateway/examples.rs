@@ -1,33 +1,20 @@
 //! The example for Django. `tests/frameworks` tests the other clients.
 
-use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, AtomicIsize, Ordering};
-use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use pactum_process::Forwarder;
+use pactum_test_kit::proxy::{Direction, Proxy};
 use pactum_timers::sdk::OWNER_GRACE;
 use rustix::process::{Pid, Signal};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
-use super::{Gateway, Shop, example};
-use crate::support::{assert_exit, stderr, stdout};
+use super::Shop;
+use crate::support::{Ran, Run as _, Running, python};
 
-pub(crate) static PYTHON: LazyLock<PathBuf> = LazyLock::new(|| {
-    let made = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/python/environment"))
-        .output()
-        .unwrap();
-    assert_exit(&made, 0);
-    Path::new(stdout(&made).trim()).join("python")
-});
-
-fn buy(gateway: &Gateway, item: &str) -> Command {
-    let mut command = Command::new(&*PYTHON);
-    command
-        .args(["-B", "-m", "django", "buy", "--settings", "settings", item])
-        .current_dir(example("django"));
+fn buy(gateway: &Running, item: &str) -> Command {
+    let mut command = python("examples/gateway/django");
+    command.args(["-m", "django", "buy", "--settings", "settings", item]);
     command.env("GATEWAY_PORT", gateway.port().to_string());
     command
 }
@@ -36,15 +23,14 @@ fn buy(gateway: &Gateway, item: &str) -> Command {
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs Django: tests/run all")]
 fn django_commits_in_both_databases_or_in_none() {
     let shop = Shop::open();
-    let gateway = Gateway::start(&mut shop.command(shop.0.port()));
+    let gateway = Running::start(shop.command());
     // The stock has no chair, and the orders refuse a second vase at their COMMIT.
     for (item, commits, sold) in
         [("lamp", true, 1), ("chair", false, 1), ("vase", true, 2), ("vase", false, 2)]
     {
-        let output = buy(&gateway, item).output().unwrap();
-        assert_exit(&output, i32::from(!commits));
-        assert_eq!(stdout(&output).contains("bought"), commits);
-        assert!(commits || stderr(&output).contains("IntegrityError"), "{}", stderr(&output));
+        let output = buy(&gateway, item).run().exits(i32::from(!commits));
+        assert_eq!(output.stdout.contains("bought"), commits);
+        assert!(commits || output.stderr.contains("IntegrityError"), "{output:?}");
         assert_eq!(shop.sold(), sold, "{item}");
     }
 }
@@ -54,12 +40,11 @@ fn django_commits_in_both_databases_or_in_none() {
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs Django: tests/run all")]
 fn the_copied_helper_for_django_works_with_both_backends() {
     let shop = Shop::open();
-    let gateway = Gateway::start(&mut shop.command(shop.0.port()));
+    let gateway = Running::start(shop.command());
     for (sold, engine) in [(1, "django.db.backends.postgresql"), (2, "pactum_django")] {
         for (item, code) in [("lamp", 0), ("chair", 1)] {
-            let mut command = Command::new(&*PYTHON);
-            command.args(["-B", "buy.py", engine, &gateway.port().to_string(), item]);
-            assert_exit(&command.current_dir(example("../../tests/compat/django")).output().unwrap(), code);
+            let arguments = ["buy.py", engine, &gateway.port().to_string(), item];
+            python("tests/compat/django").args(arguments).run().exits(code);
             assert_eq!(shop.sold(), sold);
         }
     }
@@ -75,28 +60,11 @@ struct Trap {
 }
 
 impl Trap {
-    async fn forward(self: Arc<Self>, mut client: TcpStream, port: u16) -> std::io::Result<()> {
-        let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
-        client.set_nodelay(true)?;
-        server.set_nodelay(true)?;
-        let (mut up, mut down) = ([0; 8192], [0; 8192]);
-        loop {
-            let (message, to) = tokio::select! {
-                length = client.read(&mut up) => (&up[..length?], &mut server),
-                length = server.read(&mut down) => (&down[..length?], &mut client),
-            };
-            if message.is_empty() {
-                return Ok(());
-            }
-            self.is_counting.fetch_or(message.ends_with(b"BEGIN\0"), Ordering::Relaxed);
-            if self.is_counting.load(Ordering::Relaxed) && self.left.fetch_sub(1, Ordering::Relaxed) == 0 {
-                pactum_process::send(
-                    Pid::from_raw(self.victim.load(Ordering::Relaxed)).unwrap(),
-                    Signal::KILL,
-                )
-                .ok();
-            }
-            to.write_all(message).await?;
+    fn see(&self, message: &[u8]) {
+        self.is_counting.fetch_or(message.ends_with(b"BEGIN\0"), Ordering::Relaxed);
+        if self.is_counting.load(Ordering::Relaxed) && self.left.fetch_sub(1, Ordering::Relaxed) == 0 {
+            let victim = Pid::from_raw(self.victim.load(Ordering::Relaxed)).unwrap();
+            pactum_process::send(victim, Signal::KILL).ok();
         }
     }
 }
@@ -106,15 +74,17 @@ impl Trap {
 fn django_stays_atomic_when_the_gateway_or_the_service_is_killed() {
     let (shop, trap, runtime) =
         (Shop::open(), Arc::<Trap>::default(), tokio::runtime::Runtime::new().unwrap());
-    let (forwarding, port) = (Arc::clone(&trap), shop.0.port());
-    let forward = move |client| futures::FutureExt::map(Arc::clone(&forwarding).forward(client, port), drop);
-    let forwarder = runtime.block_on(Forwarder::start(forward)).unwrap();
+    let shared = Arc::clone(&trap);
+    let proxy = runtime.block_on(Proxy::inspecting(shop.0.port(), move || {
+        let trap = Arc::clone(&shared);
+        move |_: Direction, message: &mut Vec<u8>| trap.see(message)
+    }));
     let start = || {
-        let mut command = shop.command(forwarder.address().port());
+        let mut command = shop.command_at(proxy.address().port());
         // Only one gateway lives at a time, so none can be taken for dead by mistake.
         command.args(["--set=lease=400ms", "--set=heartbeat=100ms"]);
         command.envs([pactum_timers::variable(&[(OWNER_GRACE, Duration::from_millis(400))])]);
-        Gateway::start(&mut command)
+        Running::start(&mut command)
     };
     let (mut gateway, mut sold) = (start(), 0);
     for kills_gateway in [false, true] {
@@ -125,7 +95,7 @@ fn django_stays_atomic_when_the_gateway_or_the_service_is_killed() {
             let victim = if kills_gateway { &gateway.child } else { &service };
             trap.victim.store(victim.id().try_into().unwrap(), Ordering::Relaxed);
             trap.left.store(step, Ordering::Relaxed);
-            let told = stdout(&service.wait_with_output().unwrap());
+            let told = Ran::wait_for(service).stdout;
             let has_sprung = trap.left.swap(-1, Ordering::Relaxed) < 0;
             if kills_gateway && has_sprung {
                 gateway = start();

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use pactum::{Lease, PostgresResource, journal};
 use pactum_coordinator::decision_log::postgres::migrate_as_member;
+use pactum_test_kit::Psql as _;
 use rustix::process::Signal;
 
+use super::Shop;
 use super::guest::buy;
-use super::{Gateway, Shop};
 use crate::support::page::all_blocks;
-use crate::support::{assert_exit, pactum, run, send, wait};
+use crate::support::{Run as _, Running, end, gateway_on, pactum, run};
 
 const PAGE: &str = include_str!("../../../../docs/footprint.md");
 
@@ -34,7 +35,7 @@ UNION SELECT proname FROM pg_proc WHERE pronamespace::regnamespace::text LIKE 'p
 const DATABASES: [&str; 2] = ["orders", "stock"];
 
 fn rows(shop: &Shop, sql: &str) -> BTreeSet<String> {
-    let answers = DATABASES.map(|database| shop.0.psql(database, sql).unwrap());
+    let answers = DATABASES.map(|database| shop.0.sql(database, sql));
     answers.iter().flat_map(|answer| answer.lines()).map(str::to_owned).collect()
 }
 
@@ -46,23 +47,21 @@ async fn use_all_features(shop: &Shop) {
     PostgresResource::install(&pool).await.unwrap();
     Lease::install(&pool).await.unwrap();
     journal::install(&pool).await.unwrap();
-    assert_exit(&run(&["outbox", "install", "--keys", "--database", &stock]), 0);
+    run(&["outbox", "install", "--keys", "--database", &stock]).exits(0);
 
-    let mut command = super::gateway(&["--log", &orders, "--admin-listen", "127.0.0.1:0"]);
-    command.args([format!("--database=orders={orders}"), format!("--database=stock={stock}")]);
-    let mut gateway = Gateway::start(&mut command);
+    let mut gateway =
+        Running::start(gateway_on(&orders, &[&format!("orders={orders}"), &format!("stock={stock}")]));
     buy(&gateway).await;
-    run(&["doctor", "--log", &orders, "--server", gateway.addresses["admin"].as_str().unwrap()]);
-    send(&gateway.child, Signal::TERM);
-    wait(&mut gateway.child);
+    run(&["doctor", "--log", &orders, "--server", gateway.admin()]);
+    end(&mut gateway.child, Signal::TERM);
 
     let gid = uuid::Uuid::now_v7();
     let name = format!("pactum:former:{0}:{0}:0000000000000001", gid.simple());
-    shop.0.psql("stock", &format!("BEGIN; LOCK items; PREPARE TRANSACTION '{name}'")).unwrap();
+    shop.0.sql("stock", &format!("BEGIN; LOCK items; PREPARE TRANSACTION '{name}'"));
     let mut overrule =
         pactum(&["branch", "finish", &gid.to_string(), "--database", &stock, "--log", &orders]);
     overrule.args(["--cluster=former", "--overrule=rollback", "--log-lost", "--yes", "--reason=a test"]);
-    assert_exit(&overrule.output().unwrap(), 0);
+    overrule.run().exits(0);
 }
 
 #[tokio::test]

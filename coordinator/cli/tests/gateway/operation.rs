@@ -5,58 +5,55 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
+use pactum_test_kit::Psql as _;
 use rustix::process::Signal;
 use sqlx::{Connection as _, PgConnection};
 
-use super::{Gateway, Shop, gateway, url};
-use crate::support::{Coordinator, assert_exit, pactum, run, send, stderr, stdout, until, wait};
-
-const ORDER: [&str; 4] =
-    ["BEGIN", "SELECT pactum.begin()", "INSERT INTO orders (item) VALUES ('lamp')", "COMMIT"];
+use super::{ORDER, Shop, TAKE_LAMP, url};
+use crate::support::{Run as _, Running, column, gateway, pactum, until};
 
 #[test]
 fn operators_see_its_health_its_metrics_and_its_coordinator_and_stop_it() {
     let shop = Shop::open();
-    let mut gateway = Gateway::start(&mut shop.command(shop.0.port()));
-    assert_exit(&shop.psql(&url(gateway.port(), "orders"), &ORDER), 0);
-    assert_eq!([gateway.get("/health/live"), gateway.get("/health/ready")], ["live\n200", "ready\n200"]);
-    let (metrics, manual) = (gateway.get("/metrics"), include_str!("../../../../docs/gateway.md"));
-    assert!(
-        metrics.contains("pactum_gateway_branches_total{database=\"orders\",result=\"committed\"} 1\n"),
-        "{metrics}"
-    );
+    let mut gateway = Running::start(shop.command());
+    shop.through(&gateway, "orders", &ORDER).exits(0);
+    for state in ["live", "ready"] {
+        let page = gateway.monitor(&format!("/health/{state}"));
+        assert_eq!((page.status, page.body), (200, format!("{state}\n")));
+    }
+    let (metrics, manual) = (gateway.monitor("/metrics").body, include_str!("../../../../docs/gateway.md"));
+    let committed = "pactum_gateway_branches_total{database=\"orders\",result=\"committed\"} 1\n";
+    assert!(metrics.contains(committed), "{metrics}");
     for line in metrics.lines().filter(|line| line.starts_with("pactum_")) {
         assert!(manual.contains(&format!("| `{}` |", line.split(['{', ' ']).next().unwrap())), "{line}");
     }
-    let listed = run(&["participant", "list", "--server", gateway.addresses["admin"].as_str().unwrap()]);
-    assert!(stdout(&listed).contains("stock"), "{}", stderr(&listed));
-    send(&gateway.child, Signal::TERM);
-    assert_eq!(wait(&mut gateway.child).code(), Some(0));
+    gateway.ask(&["participant", "list"]).prints("stock");
+    gateway.stop(Signal::TERM);
 }
 
 #[test]
 fn without_its_coordinator_it_relays_and_is_not_ready() {
     let (shop, directory) = (Shop::open(), tempfile::tempdir().unwrap());
-    let coordinator = Coordinator::dev(directory.path());
+    let coordinator = Running::dev(directory.path());
     let database = format!("orders={}", shop.url("orders"));
-    let gateway =
-        Gateway::start(&mut gateway(&["--coordinator", &coordinator.public, "--database", &database]));
-    let through = url(gateway.port(), "orders");
-    assert_exit(&shop.psql(&through, &ORDER), 0);
+    let gateway = Running::start(gateway(&["--coordinator", coordinator.public(), "--database", &database]));
+    shop.through(&gateway, "orders", &ORDER).exits(0);
     drop(coordinator);
-    until("it is not ready", || gateway.get("/health/ready").ends_with("orders\n503").then_some(()));
-    assert!(stderr(&shop.psql(&through, &ORDER)).contains("no transaction was begun"));
-    assert_eq!(stdout(&shop.psql(&through, &["SELECT count(*) FROM orders"])), "1\n");
+    until("it is not ready", || {
+        let page = gateway.monitor("/health/ready");
+        page.status == 503 && page.body.ends_with("orders\n")
+    });
+    shop.through(&gateway, "orders", &ORDER).says("no transaction was begun");
+    assert_eq!(shop.through(&gateway, "orders", &["SELECT count(*) FROM orders"]).stdout, "1\n");
 }
 
 #[tokio::test]
 async fn gateways_with_an_address_for_peers_share_transactions() {
     let shop = Shop::open();
-    let gateways =
-        [(); 2].map(|()| Gateway::start(shop.command(shop.0.port()).arg("--peer-listen=127.0.0.1:0")));
+    let gateways = [(); 2].map(|()| Running::start(shop.command().arg("--peer-listen=127.0.0.1:0")));
     for gateway in &gateways {
         until("both coordinators", || {
-            gateway.get("/metrics").contains("attached{database=\"stock\"} 2").then_some(())
+            gateway.monitor("/metrics").body.contains("attached{database=\"stock\"} 2")
         });
     }
     let mut root = PgConnection::connect(&url(gateways[0].port(), "orders")).await.unwrap();
@@ -64,9 +61,8 @@ async fn gateways_with_an_address_for_peers_share_transactions() {
         let mut local = root.begin().await.unwrap();
         let context: String = sqlx::query_scalar(ORDER[1]).fetch_one(&mut *local).await.unwrap();
         sqlx::raw_sql(ORDER[2]).execute(&mut *local).await.unwrap();
-        let take = "UPDATE items SET pieces = pieces - 1 WHERE name = 'lamp'";
-        let work = ["BEGIN", &format!("SELECT pactum.join('{context}')"), take, "COMMIT"];
-        let branch = stdout(&shop.psql(&url(gateways[1].port(), "stock"), &work));
+        let work = ["BEGIN", &format!("SELECT pactum.join('{context}')"), TAKE_LAMP, "COMMIT"];
+        let branch = shop.through(&gateways[1], "stock", &work).stdout;
         sqlx::query("SELECT pactum.include($1)").bind(branch).execute(&mut *local).await.unwrap();
         local.commit().await.unwrap();
     }
@@ -96,19 +92,16 @@ fn it_passes_the_conformance_check() {
     let commit = "-c COMMIT -c '\\o /dev/null' -c \"SELECT pg_logical_emit_message(true, '', '')\"";
     command.args(["--work", &work(commit), "--failing-work", &work("-c 'SELECT 1/0' -c COMMIT")]);
     command.args(["--ending-work", &work("-c 'COMMIT; BEGIN' -c COMMIT"), "--abandoned-work", &work("")]);
-    let output = command.args(["--", "sh", "-c", &program]).output().unwrap();
-    let report: serde_json::Value = serde_json::from_str(&stdout(&output)).unwrap_or_default();
-    let rules = report["rules"].as_array().into_iter().flatten();
-    let broken: Vec<_> = rules.filter(|rule| rule["result"] == "broken").collect();
-    assert!(broken.is_empty(), "{broken:#?}");
-    assert_exit(&output, 0);
+    let output = command.args(["--", "sh", "-c", &program]).run();
+    let report = output.exits(0).json();
+    assert!(!column(&report["rules"], "result").iter().any(|result| *result == "broken"), "{report:#}");
     // Three rules need a branch that is still open. The tests of the gateway's crate have these cases.
     assert_eq!([&report["broken"], &report["not_checked"]], [0, 3], "{report:#}");
 }
 
 /// The most memory that the process has had, in MiB.
 #[cfg(target_os = "linux")]
-fn peak(gateway: &Gateway) -> u64 {
+fn peak(gateway: &Running) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", gateway.child.id())).unwrap();
     let line = status.lines().find(|line| line.starts_with("VmHWM")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() / 1024
@@ -119,9 +112,9 @@ fn peak(gateway: &Gateway) -> u64 {
 #[ignore = "tests/full gateway"]
 fn a_copy_of_a_gigabyte_and_a_slow_reader_cost_no_memory() {
     let shop = Shop::open();
-    let gateway = Gateway::start(&mut shop.command(shop.0.port()));
+    let gateway = Running::start(shop.command());
     let through = url(gateway.port(), "orders");
-    assert_exit(&shop.psql(&through, &ORDER), 0);
+    shop.through(&gateway, "orders", &ORDER).exits(0);
     let (before, psql) = (peak(&gateway), || Command::new(shop.0.bin().join("psql")));
     let copy = ["-X", &through, "-c", "COPY orders (item) FROM STDIN WHERE item = ''"];
     let mut writer = psql().args(copy).stdin(Stdio::piped()).spawn().unwrap();
@@ -132,10 +125,8 @@ fn a_copy_of_a_gigabyte_and_a_slow_reader_cost_no_memory() {
     let copy =
         ["-X", &through, "-c", "COPY (SELECT repeat('x', 1048575) FROM generate_series(1, 1024)) TO STDOUT"];
     let mut reader = psql().args(copy).stdout(Stdio::piped()).spawn().unwrap();
-    let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ClientWrite'";
-    until("the server waits for the reader", || {
-        (shop.0.psql("orders", waits).unwrap().trim() == "1").then_some(())
-    });
+    let waiting = "pg_stat_activity WHERE wait_event = 'ClientWrite'";
+    until("the server waits for the reader", || shop.0.count("orders", waiting) == 1);
     assert_eq!(std::io::copy(reader.stdout.as_mut().unwrap(), &mut std::io::sink()).unwrap(), 1 << 30);
     assert!(reader.wait().unwrap().success());
     println!("peak: {before} MiB before, {} MiB after", peak(&gateway));
@@ -146,24 +137,21 @@ fn a_copy_of_a_gigabyte_and_a_slow_reader_cost_no_memory() {
 #[cfg(target_os = "linux")]
 #[ignore = "tests/full gateway"]
 async fn a_thousand_clients_commit_at_once() {
-    let maximum = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
-    rustix::process::setrlimit(
-        rustix::process::Resource::Nofile,
-        rustix::process::Rlimit { current: maximum, maximum },
-    )
-    .unwrap();
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     let shop = Shop::with(&[("max_connections", "1100"), ("max_prepared_transactions", "1100")]);
-    let gateway = Gateway::start(shop.command(shop.0.port()).arg("--set=timeout_default=5min"));
+    let gateway = Running::start(shop.command().arg("--set=timeout_default=5min"));
     let (before, mut clients) = (peak(&gateway), Vec::new());
     for _ in 0..1000 {
         clients.push(PgConnection::connect(&url(gateway.port(), "orders")).await.unwrap());
     }
     for sql in ORDER {
-        futures::future::try_join_all(clients.iter_mut().map(|client| sqlx::raw_sql(sql).execute(client)))
-            .await
-            .unwrap();
+        let statements = clients.iter_mut().map(|client| sqlx::raw_sql(sql).execute(client));
+        futures::future::try_join_all(statements).await.unwrap();
     }
-    assert_eq!(shop.0.psql("orders", "SELECT count(*) FROM orders").unwrap().trim(), "1000");
+    assert_eq!(shop.0.sql("orders", "SELECT count(*) FROM orders"), "1000");
     println!("peak: {before} MiB before, {} MiB after", peak(&gateway));
     assert!(peak(&gateway) < before + 256);
 }

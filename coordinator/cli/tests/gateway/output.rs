@@ -6,13 +6,11 @@ use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 
 use pactum_terminal::panics::until_panic;
+use pactum_test_kit::Psql as _;
 use rustix::process::Signal;
 
-use super::{Gateway, Shop, url};
-use crate::support::{Coordinator, LONG, assert_exit, pactum, send, stdout, until, wait};
-
-const ORDER: [&str; 4] =
-    ["BEGIN", "SELECT pactum.begin()", "INSERT INTO orders (item) VALUES ('lamp')", "COMMIT"];
+use super::{ORDER, Shop, url};
+use crate::support::{Run as _, Running, SOON, end, pactum, until};
 
 /// A stream that takes no more bytes, and its reader.
 fn full_stream() -> (UnixStream, UnixStream) {
@@ -26,19 +24,15 @@ fn starts_commits_and_stops(output: OwnedFd) {
     let shop = Shop::open();
     let directory = tempfile::tempdir().unwrap();
     let ready_file = directory.path().join("ready");
-    let mut command = shop.command(shop.0.port());
+    let mut command = shop.command();
     command.arg("-vv").arg("--ready-file").arg(&ready_file);
     command.stdout(output.try_clone().unwrap()).stderr(output);
-    let mut gateway = Gateway { child: command.spawn().unwrap(), addresses: serde_json::Value::Null };
-    gateway.addresses = until("the ready file", || {
-        assert_eq!(gateway.child.try_wait().unwrap(), None, "the gateway has ended");
-        serde_json::from_slice(&std::fs::read(&ready_file).ok()?).ok()
-    });
-    assert_exit(&shop.psql(&url(gateway.port(), "orders"), &ORDER), 0);
-    assert_eq!(gateway.get("/health/live"), "live\n200");
-    send(&gateway.child, Signal::TERM);
-    assert_eq!(wait(&mut gateway.child).code(), Some(0));
-    assert_eq!(shop.0.psql("orders", "SELECT count(*) FROM orders").unwrap().trim(), "1");
+    let mut gateway = Running::with_ready_file(&mut command, &ready_file);
+    shop.through(&gateway, "orders", &ORDER).exits(0);
+    let live = gateway.monitor("/health/live");
+    assert_eq!((live.status, &*live.body), (200, "live\n"));
+    gateway.stop(Signal::TERM);
+    assert_eq!(shop.0.sql("orders", "SELECT count(*) FROM orders"), "1");
 }
 
 #[test]
@@ -67,16 +61,16 @@ fn dropped_lines_are_reported_when_the_log_works_again() {
     let (full, reader) = full_stream();
     let mut command = pactum(&["dev", "--random-ports", "--ephemeral", "-o", "json", "-vvv"]);
     command.stderr(Stdio::from(OwnedFd::from(full)));
-    let coordinator = Coordinator::start(command);
-    assert_exit(&coordinator.ask(&["tx", "list"]), 0);
-    reader.set_read_timeout(Some(LONG)).unwrap();
+    let coordinator = Running::start(command);
+    coordinator.ask(&["tx", "list"]).exits(0);
+    reader.set_read_timeout(Some(SOON)).unwrap();
     let reading = std::thread::spawn(|| {
         BufReader::new(reader).lines().any(|line| line.unwrap().contains("were dropped"))
     });
     until("the warning", || {
         // At this level each call is logged.
-        assert_exit(&coordinator.ask(&["tx", "list"]), 0);
-        reading.is_finished().then_some(())
+        coordinator.ask(&["tx", "list"]).exits(0);
+        reading.is_finished()
     });
     assert!(reading.join().unwrap());
 }
@@ -87,9 +81,8 @@ async fn a_task_that_nobody_awaits_ends_the_command_if_it_panics() {
     const IS_CHILD: &str = "PACTUM_TEST_PANICS";
     if std::env::var_os(IS_CHILD).is_none() {
         let name = "a_task_that_nobody_awaits_ends_the_command_if_it_panics";
-        let child =
-            Command::new(std::env::current_exe().unwrap()).arg(name).env(IS_CHILD, "1").output().unwrap();
-        assert!(stdout(&child).contains("ok. 1 passed"), "{}", stdout(&child));
+        let child = Command::new(std::env::current_exe().unwrap()).arg(name).env(IS_CHILD, "1").run();
+        child.prints("ok. 1 passed");
         return;
     }
     let command = async {
@@ -98,7 +91,7 @@ async fn a_task_that_nobody_awaits_ends_the_command_if_it_panics() {
     };
     tokio::select! {
         biased;
-        () = tokio::time::sleep(LONG) => panic!("the command goes on"),
+        () = tokio::time::sleep(SOON) => panic!("the command goes on"),
         ended = until_panic(command) => assert!(ended.unwrap_err().contains("a defect")),
     }
 }
@@ -107,16 +100,15 @@ async fn a_task_that_nobody_awaits_ends_the_command_if_it_panics() {
 fn health_checks_leave_no_line() {
     let shop = Shop::open();
     let log = tempfile::NamedTempFile::new().unwrap();
-    let mut gateway = Gateway::start(shop.command(shop.0.port()).stderr(log.reopen().unwrap()));
+    let mut gateway = Running::start(shop.command().stderr(log.reopen().unwrap()));
 
     drop(std::net::TcpStream::connect(("127.0.0.1", gateway.port())).unwrap());
     for database in ["postgres", "orders"] {
         let mut ask = Command::new(shop.0.bin().join("pg_isready"));
-        assert_exit(&ask.args(["-t", "0", "-d", &url(gateway.port(), database)]).output().unwrap(), 0);
+        ask.args(["-t", "0", "-d", &url(gateway.port(), database)]).run().exits(0);
     }
 
-    send(&gateway.child, Signal::TERM);
-    wait(&mut gateway.child);
+    end(&mut gateway.child, Signal::TERM);
     let log = std::fs::read_to_string(log).unwrap();
     assert!(!log.contains("a connection"), "{log}");
 }

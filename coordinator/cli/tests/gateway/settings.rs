@@ -1,8 +1,10 @@
 //! Settings from options, files and variables.
 
-use super::{Gateway, Shop, gateway};
+use pactum_test_kit::Psql as _;
+
+use super::{ORDER, Shop};
 use crate::managed::DURABLE;
-use crate::support::{assert_exit, pactum, stderr, stdout, until};
+use crate::support::{Run as _, Running, gateway, gateway_on, pactum, psql, until};
 
 #[test]
 fn wrong_settings_are_refused_with_the_cure_and_without_the_password() {
@@ -25,16 +27,9 @@ fn wrong_settings_are_refused_with_the_cure_and_without_the_password() {
         (&[log, &database], 1, "resource shop cannot take part"),
     ];
     for (options, code, cure) in cases {
-        let output = gateway(options).output().unwrap();
-        assert_exit(&output, code);
-        assert!(
-            stderr(&output).contains(cure) && !stderr(&output).contains("hunter2"),
-            "{}",
-            stderr(&output)
-        );
+        gateway(options).run().exits(code).says(cure).omits("hunter2");
     }
-    let output = pactum(&["gateway", log, &database, "--listen", "0.0.0.0:0"]).output().unwrap();
-    assert!(stderr(&output).contains("--unsafe-plaintext"), "{}", stderr(&output));
+    pactum(&["gateway", log, &database, "--listen", "0.0.0.0:0"]).run().says("--unsafe-plaintext");
 }
 
 #[test]
@@ -47,48 +42,38 @@ fn files_and_variables_give_a_socket_and_databases_whose_password_may_change() {
         directory.path().to_str().unwrap()
     );
     std::fs::write(&config, text).unwrap();
-    std::fs::write(&databases, format!("\u{feff}# the shop\r\n\r\norders = \"{}\"\r\n", shop.url("orders")))
-        .unwrap();
+    let lines = format!("\u{feff}# the shop\r\n\r\norders = \"{}\"\r\n", shop.url("orders"));
+    std::fs::write(&databases, lines).unwrap();
     let mut command = pactum(&["gateway", "-o", "json", "--config", config.to_str().unwrap()]);
-    command
-        .env("PACTUM_GATEWAY__DATABASE_FILE", &databases)
-        .env("PACTUM_GATEWAY__MONITOR_LISTEN", "127.0.0.1:0");
+    command.env("PACTUM_GATEWAY__DATABASE_FILE", &databases);
+    command.env("PACTUM_GATEWAY__MONITOR_LISTEN", "127.0.0.1:0");
     // The first one leaves its socket behind.
-    drop(Gateway::start(&mut command));
-    let gateway = Gateway::start(&mut command);
+    drop(Running::start(&mut command));
+    let gateway = Running::start(&mut command);
     assert!(gateway.addresses["clients"].is_null());
-    assert!(stderr(&command.output().unwrap()).contains("cannot listen on"));
+    command.run().says("cannot listen on");
 
     let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'me'";
-    shop.0.psql("orders", "ALTER ROLE me PASSWORD 'new'").unwrap();
-    shop.0.psql("orders", end).unwrap();
+    shop.0.sql("orders", "ALTER ROLE me PASSWORD 'new'");
+    shop.0.sql("orders", end);
     std::fs::write(&databases, format!("orders={}", shop.url("orders").replace("secret", "new"))).unwrap();
     let through = format!("host={} port=7602 user=me password=new dbname=orders", directory.path().display());
-    let order = ["BEGIN", "SELECT pactum.begin()", "INSERT INTO orders (item) VALUES ('lamp')", "COMMIT"];
-    assert_exit(&shop.psql(&through, &order), 0);
-    until("the order", || {
-        (stdout(&shop.psql(&through, &["SELECT count(*) FROM orders"])) == "1\n").then_some(())
-    });
+    psql(&shop.0, &through, &ORDER).exits(0);
+    until("the order", || psql(&shop.0, &through, &["SELECT count(*) FROM orders"]).stdout == "1\n");
 }
 
 #[test]
 fn a_server_without_fsync_is_used_only_if_its_storage_is_declared_durable() {
     let shop = Shop::with(&[("fsync", "off")]);
     let command = |of_log: &str, of_database: &str| {
-        let log = format!("--log={}{of_log}", shop.url("stock"));
-        let database = format!("--database=orders={}{of_database}", shop.url("orders"));
-        gateway(&[&log, &database, "--admin-listen=127.0.0.1:0"])
+        let database = format!("orders={}{of_database}", shop.url("orders"));
+        gateway_on(&(shop.url("stock") + of_log), &[&database])
     };
     let durable = format!("?{DURABLE}");
     for mut one_is_missing in [command("", &durable), command(&durable, "")] {
-        let refused = stderr(&one_is_missing.output().unwrap());
-        assert!(refused.contains(DURABLE), "{refused}");
+        one_is_missing.run().says(DURABLE);
     }
-    let gateway = Gateway::start(&mut command(&durable, &durable));
-    let through = super::url(gateway.port(), "orders");
-    let order = ["BEGIN", "SELECT pactum.begin()", "INSERT INTO orders (item) VALUES ('lamp')", "COMMIT"];
-    assert_exit(&shop.psql(&through, &order), 0);
-    until("the order", || {
-        (shop.0.psql("orders", "SELECT count(*) FROM orders").unwrap() == "1").then_some(())
-    });
+    let gateway = Running::start(command(&durable, &durable));
+    shop.through(&gateway, "orders", &ORDER).exits(0);
+    until("the order", || shop.0.sql("orders", "SELECT count(*) FROM orders") == "1");
 }

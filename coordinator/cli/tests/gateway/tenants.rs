@@ -1,23 +1,19 @@
 //! A database for each tenant. `tests/full tenants` has 500 of them, with restarts and a failover.
 
-use std::path::{Path, PathBuf};
-
+use pactum_test_kit::Psql as _;
+use pactum_test_kit::Sql as _;
 use sqlx::{Connection as _, PgConnection};
-use tempfile::TempDir;
 
-use super::{Gateway, Shop, gateway, url};
-use crate::support::{assert_exit, run, stderr, stdout, until};
-
-const ORDER: [&str; 4] =
-    ["BEGIN", "SELECT pactum.begin()", "INSERT INTO orders (item) VALUES ('lamp')", "COMMIT"];
+use super::{ORDER, Shop, url};
+use crate::support::{Folder, Ran, Running, gateway_on, psql, until};
 
 const OWN_SESSIONS: &str = "pg_stat_activity WHERE application_name = 'pactum-gateway'";
 
 struct Tenants {
-    gateway: Gateway,
+    gateway: Running,
     shop: Shop,
-    file: PathBuf,
-    _directory: TempDir,
+    /// Has the file `databases`.
+    directory: Folder,
 }
 
 impl Tenants {
@@ -29,47 +25,44 @@ impl Tenants {
             shop.0.copy_database("orders", &name).unwrap();
             lines.push(line(&shop, &name));
         }
-        let directory = tempfile::tempdir().unwrap();
-        let file = directory.path().join("databases");
-        std::fs::write(&file, lines.concat()).unwrap();
-        Self { gateway: serve(&shop, &file), shop, file, _directory: directory }
+        let directory = Folder::new();
+        directory.write("databases", lines.concat());
+        Self { gateway: serve(&shop, &directory), shop, directory }
     }
 
     fn restart(&mut self) {
         self.gateway.child.kill().unwrap();
-        self.gateway = serve(&self.shop, &self.file);
+        self.gateway = serve(&self.shop, &self.directory);
     }
 
-    /// Prepares a branch of which the gateway has never heard, of a transaction that has aborted.
-    fn leave_branch_in(&self, database: &str) {
+    /// A statement that prepares a branch of which the gateway has never heard, of a transaction that has aborted.
+    fn prepare_unknown_branch(&self) -> String {
         let begun = ["BEGIN", "SELECT pactum.begin()", "SHOW pactum.branch", "ROLLBACK"];
-        let shown = stdout(&self.shop.psql(&url(self.gateway.port(), "t0"), &begun));
+        let shown = self.shop.through(&self.gateway, "t0", &begun).stdout;
         let (transaction, _) = shown.lines().last().unwrap().rsplit_once(':').unwrap();
-        let prepare = format!("PREPARE TRANSACTION '{transaction}:0000000000000007'");
-        assert_exit(&self.shop.psql(&self.shop.url(database), &["BEGIN", ORDER[2], &prepare]), 0);
+        format!("BEGIN; {}; PREPARE TRANSACTION '{transaction}:0000000000000007'", ORDER[2])
+    }
+
+    fn leave_branch_in(&self, database: &str) {
+        psql(&self.shop.0, &self.shop.url(database), &[&self.prepare_unknown_branch()]).exits(0);
     }
 
     fn edit(&self, old: &str, new: &str) {
-        let text = std::fs::read_to_string(&self.file).unwrap();
-        std::fs::write(&self.file, text.replacen(old, new, 1)).unwrap();
+        self.directory.write("databases", self.directory.read("databases").replacen(old, new, 1));
     }
 
-    fn order(&self, name: &str) -> std::process::Output {
-        self.shop.psql(&url(self.gateway.port(), name), &ORDER)
-    }
-
-    fn count(&self, database: &str, rows: &str) -> usize {
-        self.shop.0.psql(database, &format!("SELECT count(*) FROM {rows}")).unwrap().trim().parse().unwrap()
+    fn order(&self, name: &str) -> Ran {
+        self.shop.through(&self.gateway, name, &ORDER)
     }
 
     fn until_health_says(&self, text: &str) {
-        until(text, || self.gateway.get("/health/ready").contains(text).then_some(()));
+        until(text, || self.gateway.monitor("/health/ready").body.contains(text));
     }
 }
 
-fn serve(shop: &Shop, file: &Path) -> Gateway {
-    let mut command = gateway(&["--log", &shop.url("stock"), "--admin-listen", "127.0.0.1:0"]);
-    Gateway::start(command.args(["--set=timeout_default=5min", "--database-file"]).arg(file))
+fn serve(shop: &Shop, directory: &Folder) -> Running {
+    let options = ["--set=timeout_default=5min", "--database-file", &directory.file("databases")];
+    Running::start(gateway_on(&shop.url("stock"), &[]).args(options))
 }
 
 fn line(shop: &Shop, name: &str) -> String {
@@ -80,18 +73,16 @@ fn line(shop: &Shop, name: &str) -> String {
 fn idle_databases_need_no_sessions_and_are_still_recovered() {
     let tenants = Tenants::start(24, |_| String::new());
     // The server allows 44 connections.
-    assert!((1..=13).contains(&tenants.count("postgres", OWN_SESSIONS)));
+    assert!((1..=13).contains(&tenants.shop.0.count("postgres", OWN_SESSIONS)));
     for number in 0..24 {
-        assert_exit(&tenants.order(&format!("t{number}")), 0);
+        tenants.order(&format!("t{number}")).exits(0);
     }
-    until("few sessions", || {
-        (tenants.count("postgres", "pg_stat_activity WHERE usename = 'me'") <= 10).then_some(())
-    });
+    until("few sessions", || tenants.shop.0.count("postgres", "pg_stat_activity WHERE usename = 'me'") <= 10);
 
     let server = &tenants.shop.0;
     tenants.leave_branch_in("t7");
-    until("its end", || (tenants.count("postgres", "pg_prepared_xacts") == 0).then_some(()));
-    assert_eq!(tenants.count("t7", "orders"), 1);
+    until("its end", || tenants.shop.0.count("postgres", "pg_prepared_xacts") == 0);
+    assert_eq!(tenants.shop.0.count("t7", "orders"), 1);
 
     let watched = "SELECT min(datname) FROM pg_stat_activity WHERE datname ~ '^t' AND query ~ 'pg_locks'";
     let watched = until("the session that watches", || {
@@ -99,23 +90,22 @@ fn idle_databases_need_no_sessions_and_are_still_recovered() {
     });
     until("its database is dropped", || server.psql("postgres", &format!("DROP DATABASE {watched}")).ok());
     tenants.until_health_says(&format!("cannot use {}:", watched.trim()));
-    assert!(tenants.gateway.get("/health/ready").ends_with("200"));
+    assert_eq!(tenants.gateway.monitor("/health/ready").status, 200);
 }
 
 #[test]
 fn a_broken_tenant_and_a_malformed_line_are_shown_and_stop_no_other() {
     let tenants = Tenants::start(4, |shop| line(shop, "late") + "nonsense\n");
-    assert_exit(&tenants.order("t0"), 0);
+    tenants.order("t0").exits(0);
     tenants.until_health_says("line 2");
-    assert!(tenants.gateway.get("/metrics").contains("database_usable{database=\"late\"} 0"));
-    let status = ["status", "--server", tenants.gateway.addresses["admin"].as_str().unwrap()];
-    until("operators see it", || stdout(&run(&status)).contains("late cannot take part").then_some(()));
+    assert!(tenants.gateway.monitor("/metrics").body.contains("database_usable{database=\"late\"} 0"));
+    until("operators see it", || tenants.gateway.ask(&["status"]).stdout.contains("late cannot take part"));
 
     tenants.shop.0.copy_database("orders", "late").unwrap();
     tenants.edit("t1=", "t1 ");
     tenants.edit("nonsense\n", &line(&tenants.shop, "orders"));
     for name in ["late", "orders", "t1"] {
-        until(name, || tenants.order(name).status.success().then_some(()));
+        until(name, || tenants.order(name).status.success());
     }
 }
 
@@ -128,20 +118,20 @@ async fn a_database_that_is_removed_or_moved_first_ends_its_branches() {
     let context: String = sqlx::query_scalar(ORDER[1]).fetch_one(&mut *local).await.unwrap();
     for name in ["t1", "t2"] {
         let work = ["BEGIN", &format!("SELECT pactum.join('{context}')"), ORDER[2], "COMMIT"];
-        let branch = stdout(&shop.psql(&url(tenants.gateway.port(), name), &work));
+        let branch = shop.through(&tenants.gateway, name, &work).stdout;
         sqlx::query("SELECT pactum.include($1)").bind(branch).execute(&mut *local).await.unwrap();
     }
     tenants.edit(&line(shop, "t1"), "");
     tenants.edit(&shop.url("t2"), &shop.url("orders"));
     for name in ["t1", "t2"] {
         tenants.until_health_says(&format!("{name} was removed or moved"));
-        assert!(!tenants.order(name).status.success());
+        tenants.order(name).fails();
     }
     local.commit().await.unwrap();
-    until("t1 is gone", || stderr(&tenants.order("t1")).contains("has no database").then_some(()));
-    until("t2 has moved", || tenants.order("t2").status.success().then_some(()));
-    assert_eq!(["t1", "t2", "orders"].map(|name| tenants.count(name, "orders")), [1, 1, 1]);
-    assert!(!tenants.gateway.get("/metrics").contains("\"t1\""));
+    until("t1 is gone", || tenants.order("t1").stderr.contains("has no database"));
+    until("t2 has moved", || tenants.order("t2").status.success());
+    assert_eq!(["t1", "t2", "orders"].map(|name| tenants.shop.0.count(name, "orders")), [1, 1, 1]);
+    assert!(!tenants.gateway.monitor("/metrics").body.contains("\"t1\""));
 }
 
 #[test]
@@ -149,10 +139,10 @@ fn a_last_line_needs_no_newline() {
     let mut tenants = Tenants::start(1, |_| String::new());
     let first = line(&tenants.shop, "t0");
     tenants.edit(&first, &format!("{first}orders_eu={}", tenants.shop.url("orders")));
-    until("it is served", || tenants.order("orders_eu").status.success().then_some(()));
+    until("it is served", || tenants.order("orders_eu").status.success());
 
     tenants.restart();
-    until("it is served again", || tenants.order("orders_eu").status.success().then_some(()));
+    until("it is served again", || tenants.order("orders_eu").status.success());
 }
 
 #[test]
@@ -165,15 +155,13 @@ fn branches_of_a_line_that_has_never_worked_are_not_forgotten() {
     tenants.leave_branch_in("orders");
     tenants.edit(&broken(&tenants.shop), "");
     for name in ["typo", "nowhere"] {
-        until(name, || stderr(&tenants.order(name)).contains("has no database").then_some(()));
+        until(name, || tenants.order(name).stderr.contains("has no database"));
     }
     tenants.until_health_says("orders was removed or moved");
 
     tenants.restart();
     tenants.until_health_says("stay prepared in database orders");
-    let checked = run(&["check", "--server", tenants.gateway.addresses["admin"].as_str().unwrap()]);
-    assert!(stdout(&checked).contains("stay prepared in database orders"), "{}", stdout(&checked));
-    assert!(!checked.status.success());
+    tenants.gateway.ask(&["check"]).fails().prints("stay prepared in database orders");
 }
 
 #[tokio::test]
@@ -184,13 +172,13 @@ async fn a_database_with_a_branch_keeps_the_session_that_ends_it() {
     for statement in [ORDER[1], ORDER[2]] {
         sqlx::query(statement).execute(&mut *local).await.unwrap();
     }
-    tenants.shop.0.psql("postgres", "ALTER DATABASE t0 CONNECTION LIMIT 0").unwrap();
+    tenants.shop.0.sql("postgres", "ALTER DATABASE t0 CONNECTION LIMIT 0");
     for number in 1..12 {
-        assert_exit(&tenants.order(&format!("t{number}")), 0);
+        tenants.order(&format!("t{number}")).exits(0);
     }
-    until("few sessions", || (tenants.count("postgres", OWN_SESSIONS) <= 6).then_some(()));
+    until("few sessions", || tenants.shop.0.count("postgres", OWN_SESSIONS) <= 6);
     local.commit().await.unwrap();
-    until("the order", || (tenants.count("t0", "orders") == 1).then_some(()));
+    until("the order", || tenants.shop.0.count("t0", "orders") == 1);
 }
 
 #[tokio::test]
@@ -203,7 +191,7 @@ async fn clients_share_one_try_of_a_login_that_hangs() {
     let end = format!("SELECT pg_terminate_backend(pid) FROM {OWN_SESSIONS} AND datname = 't3'");
     // The gateway tries such a login again and again.
     for statement in ["ALTER DATABASE t3 CONNECTION LIMIT 0", &end] {
-        tenants.shop.0.psql("postgres", statement).unwrap();
+        tenants.shop.0.sql("postgres", statement);
     }
     tenants.until_health_says("cannot use t3");
     let tries = clients.iter_mut().map(|client| async move {
@@ -212,16 +200,13 @@ async fn clients_share_one_try_of_a_login_that_hangs() {
         assert!(!refused.contains("are in use"), "{refused}");
     });
     futures::future::join_all(tries).await;
-    assert_exit(&tenants.order("t0"), 0);
+    tenants.order("t0").exits(0);
 }
 
 #[tokio::test]
 async fn clients_that_fill_the_server_do_not_keep_a_branch_prepared() {
     let tenants = Tenants::start(12, |_| String::new());
-    let begun = ["BEGIN", "SELECT pactum.begin()", "SHOW pactum.branch", "ROLLBACK"];
-    let address = url(tenants.gateway.port(), "t0");
-    let shown = stdout(&tenants.shop.psql(&address, &begun));
-    let (transaction, _) = shown.lines().last().unwrap().rsplit_once(':').unwrap();
+    let (address, prepare) = (url(tenants.gateway.port(), "t0"), tenants.prepare_unknown_branch());
     let mut direct = PgConnection::connect(&tenants.shop.url("t7")).await.unwrap();
     let is_full = tokio::sync::Notify::new();
     let take_every_place = async {
@@ -237,12 +222,8 @@ async fn clients_that_fill_the_server_do_not_keep_a_branch_prepared() {
     };
     let recovery = async {
         is_full.notified().await;
-        let prepare = format!("BEGIN; {}; PREPARE TRANSACTION '{transaction}:0000000000000007'", ORDER[2]);
-        sqlx::raw_sql(sqlx::AssertSqlSafe(prepare)).execute(&mut direct).await.unwrap();
-        sqlx::raw_sql("BEGIN; SET LOCAL lock_timeout = '2min'; LOCK orders")
-            .execute(&mut direct)
-            .await
-            .unwrap();
+        direct.run(&prepare).await;
+        direct.run("BEGIN; SET LOCAL lock_timeout = '2min'; LOCK orders").await;
     };
     tokio::select! {
         () = take_every_place => {}

@@ -6,8 +6,9 @@ use opentelemetry::trace::{Status, TracerProvider as _};
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
 use pactum::{BoxError, Pactum, PostgresResource};
-use pactum_postgres_server::PostgresServer;
-use pactum_process::wait::eventually;
+use pactum_test_kit::Psql as _;
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait;
 use sqlx::PgPool;
 use tracing::Instrument as _;
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -37,7 +38,8 @@ impl Kept {
     /// "parent > child: outcome", and forgets all spans.
     async fn take_trace(&self) -> Vec<String> {
         let find = |name| self.0.lock().unwrap().iter().find(|span| span.name == name).cloned();
-        let request = eventually("the spans", async || find("pactum transaction").and(find("request"))).await;
+        let request =
+            wait::until("the spans", async || find("pactum transaction").and(find("request"))).await;
 
         let mut spans = std::mem::take(&mut *self.0.lock().unwrap());
         spans.retain(|span| span.span_context.trace_id() == request.span_context.trace_id());
@@ -69,12 +71,12 @@ async fn insert(pactum: &Pactum, databases: &[PostgresResource], number: i32, is
 
 #[tokio::test]
 async fn commits_and_aborts_are_in_the_trace_of_the_current_span() {
-    let server = PostgresServer::start().unwrap();
+    let server = postgres::own(&[]);
     let pactum = Pactum::embedded_strict(server.create_database("log").unwrap()).await.unwrap();
     let mut databases = Vec::new();
     for name in ["orders", "stock"] {
         let pool = PgPool::connect(&server.create_database(name).unwrap()).await.unwrap();
-        server.psql(name, "CREATE TABLE numbers (number int UNIQUE DEFERRABLE INITIALLY DEFERRED)").unwrap();
+        server.sql(name, "CREATE TABLE numbers (number int UNIQUE DEFERRABLE INITIALLY DEFERRED)");
         databases.push(pactum.postgres(name, pool).await.unwrap());
     }
     let request = || tracing::info_span!("request");

@@ -7,10 +7,10 @@ use pactum_core::outcome::HeuristicOutcome;
 use pactum_proto::v1;
 use tokio::task::block_in_place;
 
-use super::{TIMERS, document, only_problem, problems_when, until_no_problem};
+use super::{TIMERS, only_problem, problems_when, until_no_problem};
 use crate::common::database::Database;
 use crate::common::{DEADLINE, Node, config};
-use crate::support::{ask_at, assert_exit, until};
+use crate::support::{ask_at, document_at, find, until};
 
 async fn node(log: &MemoryLog) -> Node {
     for (timer, length) in TIMERS {
@@ -35,17 +35,16 @@ async fn a_failing_commit_hook_has_its_error_and_attempts_at_both_coordinators()
         for admin in &admins {
             let problem = only_problem(admin, |problem| problem["id"] == "branches_failing:bank-b");
             assert!(problem["cause"].as_str().unwrap().contains("the disk is full"), "{problem}");
-            assert_eq!(document(admin, &["problem", "show", "bank-b"])["transactions"][0]["gid"], *gid);
+            assert_eq!(document_at(admin, &["problem", "show", "bank-b"])["transactions"][0]["gid"], *gid);
 
             let branch = until("a second attempt", || {
-                let shown = document(admin, &["tx", "show", &gid]);
-                let mut branches = shown["branches"].as_array().unwrap().iter();
-                let failing = branches.find(|branch| branch["resource"] == "bank-b").unwrap();
+                let shown = document_at(admin, &["tx", "show", &gid]);
+                let failing = find(&shown["branches"], "resource", "bank-b");
                 (failing["attempts"].as_u64().unwrap() > 1).then(|| failing.clone())
             });
             assert!(branch["last_error"].as_str().unwrap().contains("the disk is full"), "{branch}");
         }
-        assert_exit(&ask_at(&admins[1], &["problem", "retry", "bank-b"]), 0);
+        ask_at(&admins[1], &["problem", "retry", "bank-b"]).exits(0);
 
         b.habits(|habits| habits.finishes = true);
         for admin in &admins {
@@ -80,14 +79,14 @@ async fn a_heuristic_outcome_outlasts_its_coordinator_and_stays_until_it_is_forg
     let _attached = bank.also_at(&second).await;
     let admin = second.coordinator.admin_url();
     block_in_place(|| {
-        assert_exit(&ask_at(&admin, &["check"]), 1);
-        assert_exit(&ask_at(&admin, &["check", "--heuristics-critical"]), 2);
-        assert_exit(&ask_at(&admin, &["problem", "dismiss", "bank-a", "--dry-run"]), 6);
+        ask_at(&admin, &["check"]).exits(1);
+        ask_at(&admin, &["check", "--heuristics-critical"]).exits(2);
+        ask_at(&admin, &["problem", "dismiss", "bank-a", "--dry-run"]).exits(6);
 
-        document(&admin, &["problem", "forget", "bank-a", "--reason", "booked again", "--yes"]);
+        document_at(&admin, &["problem", "forget", "bank-a", "--reason", "booked again", "--yes"]);
         until_no_problem(&admin);
-        assert_eq!(document(&admin, &["heuristic", "list"])["heuristics"], serde_json::json!([]));
-        assert_exit(&ask_at(&admin, &["check"]), 0);
+        assert_eq!(document_at(&admin, &["heuristic", "list"])["heuristics"], serde_json::json!([]));
+        ask_at(&admin, &["check"]).exits(0);
     });
 }
 
@@ -115,8 +114,7 @@ async fn a_retry_does_not_count_an_abort_that_only_another_coordinator_knows() {
         ask_at(&admin, &["problem", "retry", id])
     };
     block_in_place(|| {
-        let refused = retry(&other);
-        assert!(String::from_utf8_lossy(&refused.stderr).contains("done for 0 of 1"), "{refused:?}");
-        assert_exit(&retry(&owner), 0);
+        retry(&other).says("done for 0 of 1");
+        retry(&owner).exits(0);
     });
 }

@@ -1,13 +1,13 @@
 //! A database fails behind two gateways. Each has a coordinator inside, and no setting for its peer.
 
 use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::Psql as _;
 use serde_json::Value;
-use sqlx::{Connection as _, PgConnection};
+use sqlx::PgConnection;
 use tokio::runtime::Runtime;
 
-use super::{admin, document, gateway, json, only_problem, problems_when, until_no_problem};
-use crate::support::running::Running;
-use crate::support::{ask_at, assert_exit, stdout, until};
+use super::{gateway, only_problem, problems_when, until_no_problem};
+use crate::support::{Running, ask_at, column, document_at, find, server_with, until};
 
 /// Two servers, of which `orders` has the log.
 struct Shop {
@@ -20,9 +20,8 @@ struct Shop {
 impl Shop {
     fn open() -> Self {
         let [orders, stock] = ["orders", "stock"].map(|name| {
-            let server = PostgresServer::start().unwrap();
-            server.create_database(name).unwrap();
-            server.psql(name, "CREATE TABLE sales (number int)").unwrap();
+            let (server, _) = server_with(name);
+            server.sql(name, "CREATE TABLE sales (number int)");
             server
         });
         let gateways = [(); 2].map(|()| {
@@ -38,7 +37,7 @@ impl Shop {
     }
 
     fn admins(&self) -> [&str; 2] {
-        self.gateways.each_ref().map(admin)
+        self.gateways.each_ref().map(Running::admin)
     }
 
     fn stock_host(&self) -> String {
@@ -47,29 +46,9 @@ impl Shop {
 
     /// Does all of a sale through one gateway, except for the COMMIT in `orders`. Returns the session that can send it.
     fn begin(&self, gateway: usize) -> Result<PgConnection, sqlx::Error> {
-        const INSERT: &str = "INSERT INTO sales VALUES (1)";
-        let clients = self.gateways[gateway].1["clients"].as_str().unwrap();
-        let port = clients.rsplit_once(':').unwrap().1;
-        let connect = async |server: &PostgresServer, name| {
-            let url = server.url(name).replace(&format!(":{}/", server.port()), &format!(":{port}/"));
-            let mut session = PgConnection::connect(&url).await?;
-            sqlx::raw_sql("BEGIN").execute(&mut session).await.map(|_| session)
-        };
-
-        self.runtime.block_on(async {
-            let mut root = connect(&self.orders, "orders").await?;
-            let context: String = sqlx::query_scalar("SELECT pactum.begin(300)").fetch_one(&mut root).await?;
-            sqlx::raw_sql(INSERT).execute(&mut root).await?;
-
-            let mut inner = connect(&self.stock, "stock").await?;
-            let join = sqlx::query_scalar("SELECT pactum.join($1)").bind(context);
-            let branch: String = join.fetch_one(&mut inner).await?;
-            sqlx::raw_sql(INSERT).execute(&mut inner).await?;
-            sqlx::raw_sql("COMMIT").execute(&mut inner).await?;
-
-            sqlx::query("SELECT pactum.include($1)").bind(branch).execute(&mut root).await?;
-            Ok(root)
-        })
+        let urls = [self.orders.url("orders"), self.stock.url("stock")]
+            .map(|url| self.gateways[gateway].through(&url));
+        self.runtime.block_on(crate::gateway::begin_in_both(urls, ["INSERT INTO sales VALUES (1)"; 2]))
     }
 
     fn commit(&self, mut root: PgConnection) -> Result<(), sqlx::Error> {
@@ -79,10 +58,6 @@ impl Shop {
     fn sell(&self, gateway: usize) -> Result<(), sqlx::Error> {
         self.commit(self.begin(gateway)?)
     }
-}
-
-fn sales(server: &PostgresServer, database: &str) -> String {
-    server.psql(database, "SELECT count(*) FROM sales").unwrap().trim().to_owned()
 }
 
 #[test]
@@ -106,37 +81,33 @@ fn a_database_that_is_down_is_one_problem_at_both_gateways_and_one_action_frees_
     });
     assert_eq!(problem["host"], shop.stock_host());
 
-    let page = stdout(&ask_at(two, &["status"]));
+    let page = ask_at(two, &["status"]).stdout;
     assert!(page.starts_with("CRITICAL  database_down:stock\n") && !page.contains("WAITS SINCE"), "{page}");
     assert!(page.contains("2 gateways"), "{page}");
-    assert_exit(&ask_at(two, &["check"]), 2);
-    let participants = document(two, &["participant", "list"]);
-    let stock = participants["participants"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .find(|one| one["resource"] == "stock")
-        .unwrap();
+    ask_at(two, &["check"]).exits(2);
+    let participants = document_at(two, &["participant", "list"]);
+    let stock = find(&participants["participants"], "resource", "stock");
     assert_eq!((&stock["host"], &stock["problems"][0]), (&problem["host"], &problem["id"]));
-    let found = json(&ask_at(two, &["doctor", "-o", "json"]));
+    let found = ask_at(two, &["doctor", "-o", "json"]).json();
     assert_eq!(found["findings"][0]["what"], problem["id"], "{found:#}");
-    assert_eq!(sales(&shop.orders, "orders"), "0");
+    assert_eq!(shop.orders.count("orders", "sales"), 0);
 
-    document(one, &["problem", "unblock", "stock", "--reason", "stock is down until noon", "--yes"]);
-    assert_eq!(sales(&shop.orders, "orders"), "8");
-    let audit = document(two, &["audit", "list"]);
-    let kinds: Vec<&Value> =
-        audit["entries"].as_array().unwrap().iter().map(|entry| &entry["kind"]).collect();
-    assert_eq!(kinds, ["done", "begun"]);
+    document_at(one, &["problem", "unblock", "stock", "--reason", "stock is down until noon", "--yes"]);
+    assert_eq!(shop.orders.count("orders", "sales"), 8);
+    let audit = document_at(two, &["audit", "list"]);
+    assert_eq!(column(&audit["entries"], "kind"), ["done", "begun"]);
 
     // The commits out of order may have lost updates, so that problem outlasts the outage.
     shop.stock.restart().unwrap();
     shop.stock.set("synchronous_standby_names", "").unwrap();
-    until("stock has committed", || (sales(&shop.stock, "stock") == "8").then_some(()));
+    until("stock has committed", || shop.stock.count("stock", "sales") == 8);
     let suspect = only_problem(two, |problem| {
         problem["kind"] == "rows_suspect" && problem["transactions_affected"] == 8
     });
-    document(two, &["problem", "dismiss", suspect["id"].as_str().unwrap(), "--reason", "compared", "--yes"]);
+    document_at(
+        two,
+        &["problem", "dismiss", suspect["id"].as_str().unwrap(), "--reason", "compared", "--yes"],
+    );
     for admin in [one, two] {
         until_no_problem(admin);
     }
@@ -161,14 +132,11 @@ fn check_and_status_name_a_database_that_cannot_prepare_until_it_can_again() {
             matches!(problems, [only] if names_it(only))
         });
 
-        let check = ask_at(admin, &["check"]);
-        assert_exit(&check, 2);
-        for page in [stdout(&check), stdout(&ask_at(admin, &["status"]))] {
+        let check = ask_at(admin, &["check"]).exits(2);
+        for page in [check.stdout, ask_at(admin, &["status"]).stdout] {
             let first = page.split("\n\n").next().unwrap();
-            assert!(
-                first.contains("max_prepared_transactions") && first.contains(&shop.stock_host()),
-                "{page}"
-            );
+            let words = ["max_prepared_transactions", &shop.stock_host()];
+            assert!(words.iter().all(|word| first.contains(word)), "{page}");
         }
     }
 
@@ -185,11 +153,11 @@ fn notes_that_cannot_be_read_are_a_problem_until_they_can() {
     let [admin, _] = shop.admins();
     until("a sale commits", || shop.sell(0).ok());
 
-    shop.orders.psql("orders", "ALTER TABLE pactum.notes RENAME content TO damaged").unwrap();
+    shop.orders.sql("orders", "ALTER TABLE pactum.notes RENAME content TO damaged");
     let problem = only_problem(admin, |problem| problem["id"] == "notes_missing:log");
     assert!(problem["cause"].as_str().unwrap().contains("content"), "{problem}");
-    assert_exit(&ask_at(admin, &["check"]), 1);
+    ask_at(admin, &["check"]).exits(1);
 
-    shop.orders.psql("orders", "ALTER TABLE pactum.notes RENAME damaged TO content").unwrap();
+    shop.orders.sql("orders", "ALTER TABLE pactum.notes RENAME damaged TO content");
     until_no_problem(admin);
 }

@@ -1,54 +1,44 @@
 //! Processes that end, with and without a stop.
 
-use pactum_postgres_server::PostgresServer;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{admin, document, gateway, only_problem, start, until_no_problem};
-use crate::support::running::Running;
-use crate::support::{ask_at, assert_exit, pactum, send, stdout, until, wait};
+use super::{gateway, only_problem, start, until_no_problem};
+use crate::support::{Running, ask_at, document_at, pactum, server_with, until};
 
 fn coordinator(log: &str, listen: &str) -> Running {
-    start(pactum(&["serve", "--log", log, "--listen", listen, "--admin-listen=127.0.0.1:0"]))
+    start(pactum(&["serve", "--log", log, "--listen", listen, "--admin-listen=127.0.0.1:0", "-o", "json"]))
 }
 
 fn is_named(name: &Value, process: &Running) -> bool {
-    name.as_str().unwrap().ends_with(&format!("/{}", process.0.id()))
+    name.as_str().unwrap().ends_with(&format!("/{}", process.child.id()))
 }
 
 /// Waits until a coordinator lists the process among its nodes.
 fn until_known(at: &Running, process: &Running) {
     until("the process is a node", || {
-        let status = document(admin(at), &["status"]);
-        status["nodes"].as_array().unwrap().iter().any(|node| is_named(&node["name"], process)).then_some(())
+        let status = document_at(at.admin(), &["status"]);
+        status["nodes"].as_array().unwrap().iter().any(|node| is_named(&node["name"], process))
     });
-}
-
-fn stop(process: &mut Running) {
-    send(&process.0, Signal::TERM);
-    assert_eq!(wait(&mut process.0).code(), Some(0));
 }
 
 /// Waits until the only problem is that this process has vanished.
 #[track_caller]
 fn vanished(at: &Running, process: &Running) -> Value {
-    only_problem(admin(at), |problem| {
+    only_problem(at.admin(), |problem| {
         problem["kind"] == "process_vanished" && is_named(&problem["part"], process)
     })
 }
 
 #[test]
 fn a_killed_participant_is_listed_until_it_is_replaced_and_a_stopped_one_is_not() {
-    let server = PostgresServer::start().unwrap();
-    let log = server.create_database("log").unwrap();
+    let (server, log) = server_with("log");
     let port = pactum_process::Port::reserve().unwrap();
     let listen = port.address().to_string();
     let mut first = coordinator(&log, &listen);
     let participant = |name: &str| {
-        gateway(&[
-            &format!("--coordinator=http://{listen}"),
-            &format!("--database={name}={}", server.url(name)),
-        ])
+        let database = format!("--database={name}={}", server.url(name));
+        gateway(&[&format!("--coordinator=http://{listen}"), &database])
     };
     for name in ["orders", "stock"] {
         server.create_database(name).unwrap();
@@ -58,41 +48,40 @@ fn a_killed_participant_is_listed_until_it_is_replaced_and_a_stopped_one_is_not(
     until_known(&first, &killed);
 
     // The stopped one ends first. If it counted as vanished, the killed one would never be the only problem.
-    stop(&mut stopped);
-    killed.0.kill().unwrap();
+    stopped.stop(Signal::TERM);
+    killed.child.kill().unwrap();
     let problem = vanished(&first, &killed);
     assert!(problem["host"].is_string() && problem["severity"] == "ticket", "{problem}");
-    assert_exit(&ask_at(admin(&first), &["check"]), 1);
+    ask_at(first.admin(), &["check"]).exits(1);
 
-    stop(&mut first);
+    first.stop(Signal::TERM);
     let second = coordinator(&log, &listen);
     assert_eq!(vanished(&second, &killed), problem);
 
     let _replacement = participant("stock");
-    until_no_problem(admin(&second));
+    until_no_problem(second.admin());
 }
 
 #[test]
 fn a_killed_coordinator_is_listed_until_it_is_dismissed_and_a_stopped_one_is_not() {
-    let server = PostgresServer::start().unwrap();
-    let log = server.create_database("log").unwrap();
+    let (_server, log) = server_with("log");
     let [mut first, mut stopped, mut killed] = [(); 3].map(|()| coordinator(&log, "127.0.0.1:0"));
     until_known(&first, &stopped);
     until_known(&first, &killed);
 
-    stop(&mut stopped);
-    killed.0.kill().unwrap();
+    stopped.stop(Signal::TERM);
+    killed.child.kill().unwrap();
     let problem = vanished(&first, &killed);
-    let page = stdout(&ask_at(admin(&first), &["status"]));
+    let page = ask_at(first.admin(), &["status"]).stdout;
     assert!(page.contains("1 coordinator, 1 vanished coordinator"), "{page}");
 
     // A restart is no replacement: one coordinator is still missing.
-    stop(&mut first);
+    first.stop(Signal::TERM);
     let second = coordinator(&log, "127.0.0.1:0");
     assert_eq!(vanished(&second, &killed), problem);
 
     let id = problem["id"].as_str().unwrap();
-    document(admin(&second), &["problem", "dismiss", id, "--reason", "its machine is retired", "--yes"]);
-    until_no_problem(admin(&second));
-    assert_exit(&ask_at(admin(&second), &["check"]), 0);
+    document_at(second.admin(), &["problem", "dismiss", id, "--reason", "its machine is retired", "--yes"]);
+    until_no_problem(second.admin());
+    ask_at(second.admin(), &["check"]).exits(0);
 }

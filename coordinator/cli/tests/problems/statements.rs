@@ -2,12 +2,13 @@
 
 use pactum::context::WithTransaction as _;
 use pactum::{BoxError, Context, Pactum};
-use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::postgres;
 use sqlx::PgPool;
 use sqlx::postgres::PgConnectOptions;
 use tokio::task::block_in_place;
 
-use super::{TIMERS, document, only_problem, until_no_problem};
+use super::{TIMERS, only_problem, until_no_problem};
+use crate::support::document_at;
 
 const FULL_DISK: &str = "DO 'BEGIN RAISE disk_full; END'";
 const MISTAKE: &str = "DO 'BEGIN RAISE object_not_in_prerequisite_state; END'";
@@ -19,7 +20,7 @@ async fn errors_that_describe_a_server_are_a_problem_of_its_database_alone() {
         timer.set(length);
     }
 
-    let server = PostgresServer::start().unwrap();
+    let server = postgres::own(&[]);
     let pools =
         ["orders", "stock"].map(|name| PgPool::connect_lazy(&server.create_database(name).unwrap()).unwrap());
     let address = pactum_process::free_address();
@@ -55,7 +56,10 @@ async fn errors_that_describe_a_server_are_a_problem_of_its_database_alone() {
         });
         Box::pin(outside).await.unwrap_err();
     }
-    assert_eq!(block_in_place(|| document(&admin, &["problem", "list"]))["problems"], serde_json::json!([]));
+    assert_eq!(
+        block_in_place(|| document_at(&admin, &["problem", "list"]))["problems"],
+        serde_json::json!([])
+    );
 
     for _ in 0..3 {
         sell(FULL_DISK).await.unwrap_err();

@@ -1,8 +1,10 @@
 //! A published database and its subscriber, on one server.
 
 use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::Psql as _;
+use pactum_test_kit::postgres;
 
-use crate::support::{step, until};
+use crate::support::{Run as _, path_with, step, until};
 
 /// PostgreSQL never publishes an unlogged table.
 const TABLES: &str = "SELECT nspname || '.' || relname FROM pg_namespace n JOIN pg_class ON relnamespace = n.oid \
@@ -24,31 +26,27 @@ impl Shop {
             ("max_logical_replication_workers", "4"),
             ("wal_retrieve_retry_interval", "50ms"),
         ];
-        let server = PostgresServer::start_with(&settings).unwrap();
+        let server = postgres::own(&settings);
         for database in ["shop", "reports"] {
             server.create_database(database).unwrap();
-            server.psql(database, "CREATE TABLE orders (id serial PRIMARY KEY)").unwrap();
+            server.sql(database, "CREATE TABLE orders (id serial PRIMARY KEY)");
         }
         Self { url: server.url("shop"), server }
     }
 
     pub(super) fn sql(&self, sql: &str) -> String {
-        self.server.psql("shop", sql).unwrap().trim().to_owned()
+        self.server.sql("shop", sql)
     }
 
     pub(super) fn at_subscriber(&self, sql: &str) -> String {
-        self.server.psql("reports", sql).unwrap().trim().to_owned()
+        self.server.sql("reports", sql)
     }
 
     /// Runs a line of the shell, with the programs of this server.
     pub(super) fn shell(&self, line: &str) {
         let mut shell = std::process::Command::new("sh");
-        shell.args(["-c", line]).env("PATH", self.path()).env("SUBSCRIBER", self.server.url("reports"));
-        crate::support::assert_exit(&shell.output().unwrap(), 0);
-    }
-
-    pub(super) fn path(&self) -> String {
-        format!("{}:{}", self.server.bin().display(), std::env::var("PATH").unwrap())
+        shell.env("PATH", path_with(&[self.server.bin()])).env("SUBSCRIBER", self.server.url("reports"));
+        shell.args(["-c", line]).run().exits(0);
     }
 
     pub(super) fn publish(&self, what: &str) {
@@ -82,12 +80,10 @@ impl Shop {
         until("all tables are copied", || {
             // The subscriber looks at its tables when something arrives.
             self.sql("INSERT INTO orders DEFAULT VALUES");
-            (self.at_subscriber(copying) == "0").then_some(())
+            self.at_subscriber(copying) == "0"
         });
         let id = self.sql("INSERT INTO orders DEFAULT VALUES RETURNING id");
-        until("the order has arrived", || {
-            (self.at_subscriber("SELECT max(id) FROM orders") == id).then_some(())
-        });
+        until("the order has arrived", || self.at_subscriber("SELECT max(id) FROM orders") == id);
     }
 
     /// The user does this after adding a table. From then on, the subscriber also stores the rows of Pactum's tables.

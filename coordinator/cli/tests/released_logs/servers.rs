@@ -6,9 +6,11 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::Psql as _;
+use pactum_test_kit::postgres;
 
 use super::second::sample;
-use crate::support::assert_exit;
+use crate::support::Run as _;
 
 const LOGS: [&str; 3] = ["log-a", "log-b", "log-c"];
 
@@ -39,7 +41,7 @@ impl Servers {
     pub(super) fn from_dumps() -> Self {
         let bank = restored(&[("a", "bank-a"), ("b", "bank-b")]);
         let logs = LOGS.map(|name| restored(&[("pactum", name)]));
-        let on_each = |sql: &str| logs.each_ref().map(|log| log.psql("pactum", sql).unwrap());
+        let on_each = |sql: &str| logs.each_ref().map(|log| log.sql("pactum", sql));
 
         let before = on_each(IDENTITY);
         on_each(SET_IDENTITY);
@@ -48,8 +50,8 @@ impl Servers {
                 "UPDATE pactum.incarnations SET voters = array_replace(voters, '{old}', '{new}')"
             ));
         }
-        bank.psql("b", PREPARE).unwrap();
-        let evidence = bank.psql("b", NEW_EVIDENCE).unwrap();
+        bank.sql("b", PREPARE);
+        let evidence = bank.sql("b", NEW_EVIDENCE);
         on_each(&format!(
             "UPDATE pactum.decisions SET branches = replace(branches, '{OLD_EVIDENCE}', '{evidence}')"
         ));
@@ -64,7 +66,7 @@ impl Servers {
     /// PostgreSQL opens only data folders of its own major version and platform.
     pub(super) fn can_open_data_folders(&self) -> bool {
         cfg!(all(target_os = "linux", target_arch = "x86_64"))
-            && self.bank.psql("postgres", "SHOW server_version_num").unwrap().starts_with("15")
+            && self.bank.sql("postgres", "SHOW server_version_num").starts_with("15")
     }
 
     pub(super) fn switch_to_data_folders(&self) {
@@ -76,7 +78,7 @@ impl Servers {
 
 /// A new server with these databases, each from its dump.
 fn restored(dumps: &[(&str, &str)]) -> PostgresServer {
-    let server = PostgresServer::start().unwrap();
+    let server = postgres::own(&[]);
     for (database, dump) in dumps {
         server.create_database(database).unwrap();
         server.run_script(database, &sample(&format!("majority-dumps/{dump}.sql"))).unwrap();
@@ -86,14 +88,14 @@ fn restored(dumps: &[(&str, &str)]) -> PostgresServer {
 
 /// Restarts the server with a folder of the archive. It keeps its settings and its password.
 fn replace_data(server: &PostgresServer, folder: &str) {
-    let sql = |sql: &str| server.psql("postgres", sql).unwrap();
+    let sql = |sql: &str| server.sql("postgres", sql);
     let data = PathBuf::from(sql("SHOW data_directory"));
     let password = sql("SELECT rolpassword FROM pg_authid WHERE rolname = 'postgres'");
     server.stop().unwrap();
     let old = data.with_extension("old");
     fs::rename(&data, &old).unwrap();
 
-    let succeed = |command: &mut Command| assert_exit(&command.output().unwrap(), 0);
+    let succeed = |command: &mut Command| command.run().exits(0);
     let parent = data.parent().unwrap();
     succeed(Command::new("tar").arg("-xJf").arg(sample("majority.tar.xz")).arg(folder).current_dir(parent));
     fs::rename(parent.join(folder), &data).unwrap();

@@ -1,21 +1,30 @@
-//! Runs the command, and coordinators as separate processes.
+//! What the tests of the command share: how to run it, how to start servers with it, and how to read its JSON.
 
-#![allow(dead_code, reason = "each test file uses a part of it")]
+#![allow(dead_code, reason = "some parts are used only by tests that need a feature")]
 
+mod files;
 pub(crate) mod page;
-pub(crate) mod running;
+mod ran;
+mod running;
 pub(crate) mod samples;
 pub(crate) mod scripted;
 pub(crate) mod scripted_problems;
+mod site;
 pub(crate) mod terminal;
 
-use std::io::{BufRead, BufReader};
-use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
-pub(crate) use pactum_process::wait::{SOON as LONG, blocking as until};
+pub(crate) use pactum_test_kit::wait::{SOON, blocking as until};
 use pactum_timers::{NEVER, Timer, majority};
+use serde_json::Value;
+
+pub(crate) use self::files::{
+    Folder, PYTHON_PROGRAMS, chmod, in_repository, path_with, programs, python, read,
+};
+pub(crate) use self::ran::{Ran, Run};
+pub(crate) use self::running::{Running, children, end, first_line, get, send, wait};
+pub(crate) use self::site::{Site, password, psql, server_with};
 
 /// With these, a log on several servers leaves none out for being slow. One that is down refuses at once.
 pub(crate) const NO_SERVER_IS_LATE: [(Timer, Duration); 6] = [
@@ -54,7 +63,7 @@ pub(crate) fn without_settings(command: &mut Command) {
 
 /// Builds a program of the examples that the manual uses, beside the command, if the workspace's tests have not done so.
 pub(crate) fn build_example(name: &str) {
-    let place = Path::new(env!("CARGO_BIN_EXE_pactum")).with_file_name(name);
+    let place = programs().join(name);
     if !place.exists() {
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let built = Command::new(cargo)
@@ -71,29 +80,65 @@ pub(crate) fn serve(log: &str, more: &[&str]) -> Command {
     pactum(&[&args[..], &["-o", "json"], more].concat())
 }
 
-/// Runs the command until it ends.
-pub(crate) fn run(args: &[&str]) -> Output {
-    pactum(args).output().unwrap()
+/// `pactum gateway` on free ports, with these other options. It prints its addresses as JSON.
+pub(crate) fn gateway(more: &[&str]) -> Command {
+    let args = ["gateway", "--listen", "127.0.0.1:0", "--monitor-listen", "127.0.0.1:0", "-o", "json"];
+    pactum(&[&args, more].concat())
 }
 
-/// The same with these lengths of timers.
-pub(crate) fn run_with(timers: &[(Timer, Duration)], args: &[&str]) -> Output {
+/// A [`gateway`] with a coordinator inside, on this log. Each database is given as `NAME=URL`.
+pub(crate) fn gateway_on(log: &str, databases: &[&str]) -> Command {
+    let mut command = gateway(&["--log", log, "--admin-listen", "127.0.0.1:0"]);
+    command.args(databases.iter().flat_map(|database| ["--database", database]));
+    command
+}
+
+/// `pactum relay` for the destination `events` of this database. It prints its addresses as JSON.
+pub(crate) fn relay(database: &str, to: &str, more: &[&str]) -> Command {
+    let args = ["relay", "--database", database, "--destination", "events", "--to", to, "-o", "json"];
+    pactum(&[&args, more].concat())
+}
+
+/// Runs the command until it ends.
+pub(crate) fn run(args: &[&str]) -> Ran {
+    pactum(args).run()
+}
+
+/// Like [`run`], with these lengths of timers.
+pub(crate) fn run_with(timers: &[(Timer, Duration)], args: &[&str]) -> Ran {
     let timers = [&NO_SERVER_IS_LATE, timers].concat();
-    pactum(args).envs([pactum_timers::variable(&timers)]).output().unwrap()
+    pactum(args).envs([pactum_timers::variable(&timers)]).run()
 }
 
 /// Runs the command with the coordinator at this admin address, which may be slow to answer.
-pub(crate) fn ask_at(server: &str, args: &[&str]) -> Output {
+pub(crate) fn ask_at(server: &str, args: &[&str]) -> Ran {
     let patience = [("PACTUM_TIMEOUT", "1m"), ("PACTUM_CONNECT_TIMEOUT", "1m")];
-    pactum(args).args(["--server", server]).envs(patience).output().unwrap()
+    pactum(args).args(["--server", server]).envs(patience).run()
 }
 
-pub(crate) fn stdout(output: &Output) -> String {
-    String::from_utf8(output.stdout.clone()).unwrap()
+/// Like [`run`], for a command that must succeed. Returns its JSON.
+#[track_caller]
+pub(crate) fn document(args: &[&str]) -> Value {
+    run(&[args, &["-o", "json"]].concat()).exits(0).json()
 }
 
-pub(crate) fn stderr(output: &Output) -> String {
-    String::from_utf8(output.stderr.clone()).unwrap()
+/// Like [`ask_at`], for a command that must succeed. Returns its JSON.
+#[track_caller]
+pub(crate) fn document_at(server: &str, args: &[&str]) -> Value {
+    ask_at(server, &[args, &["-o", "json"]].concat()).exits(0).json()
+}
+
+/// The first object of a JSON array whose field has this value.
+#[track_caller]
+pub(crate) fn find<'a>(array: &'a Value, field: &str, value: &str) -> &'a Value {
+    let found = array.as_array().unwrap().iter().find(|object| object[field] == value);
+    found.unwrap_or_else(|| panic!("no {field} is {value}: {array:#}"))
+}
+
+/// The values of one field in all objects of a JSON array.
+#[track_caller]
+pub(crate) fn column<'a>(array: &'a Value, field: &str) -> Vec<&'a Value> {
+    array.as_array().unwrap().iter().map(|object| &object[field]).collect()
 }
 
 /// What a message asks to run: the indented lines under the line that has these words.
@@ -102,69 +147,4 @@ pub(crate) fn step(message: &str, words: &str) -> String {
     let lines: Vec<&str> = after.take_while(|line| line.starts_with("    ")).collect();
     assert!(!lines.is_empty(), "{message}");
     lines.join("\n")
-}
-
-/// Checks the exit code. If it differs, the panic message has the command's output.
-#[track_caller]
-pub(crate) fn assert_exit(output: &Output, code: i32) {
-    assert_eq!(output.status.code(), Some(code), "stdout:\n{}\nstderr:\n{}", stdout(output), stderr(output));
-}
-
-/// A coordinator in a separate process. It is stopped when dropped.
-pub(crate) struct Coordinator {
-    pub(crate) child: Child,
-    pub(crate) public: String,
-    pub(crate) admin: String,
-}
-
-impl Coordinator {
-    /// Starts `pactum dev` on free ports, with its log in this directory.
-    pub(crate) fn dev(directory: &Path) -> Self {
-        let data = directory.join("data").display().to_string();
-        Self::start(pactum(&["dev", "--random-ports", "--data", &data, "-o", "json"]))
-    }
-
-    /// Starts a command that prints its addresses as JSON.
-    pub(crate) fn start(mut command: Command) -> Self {
-        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        let addresses: serde_json::Value = serde_json::from_str(&line).unwrap_or_else(|error| {
-            drop(child.kill());
-            panic!("{error}: {line:?}")
-        });
-        let address = |key: &str| addresses[key].as_str().unwrap().to_owned();
-        Self { public: address("public"), admin: address("admin"), child }
-    }
-
-    /// Runs the command with this coordinator.
-    pub(crate) fn ask(&self, args: &[&str]) -> Output {
-        ask_at(&self.admin, args)
-    }
-
-    pub(crate) fn signal(&self, signal: rustix::process::Signal) {
-        send(&self.child, signal);
-    }
-
-    /// Waits until the process has ended.
-    pub(crate) fn ended(&mut self) -> ExitStatus {
-        wait(&mut self.child)
-    }
-}
-
-impl Drop for Coordinator {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
-}
-
-pub(crate) fn send(child: &Child, signal: rustix::process::Signal) {
-    let pid = rustix::process::Pid::from_child(child);
-    pactum_process::send(pid, signal).unwrap();
-}
-
-/// Waits until a process has ended.
-pub(crate) fn wait(child: &mut Child) -> ExitStatus {
-    until("the process has ended", || child.try_wait().unwrap())
 }

@@ -1,11 +1,13 @@
 //! Runs the commands of a page of the manual in one shell.
 
-use std::fs::{File, read_to_string};
+use std::fs::{File, read};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process_group};
+
+use super::Ran;
 
 /// The kind and the content of each block, in order.
 pub(crate) fn all_blocks(page: &str) -> impl Iterator<Item = (&str, &str)> {
@@ -15,6 +17,13 @@ pub(crate) fn all_blocks(page: &str) -> impl Iterator<Item = (&str, &str)> {
 /// The content of all blocks of this kind, in order.
 pub(crate) fn blocks(page: &str, kind: &str) -> String {
     all_blocks(page).filter(|(found, _)| *found == kind).map(|(_, content)| content).collect()
+}
+
+/// The content of the first block of this kind that follows these words.
+pub(crate) fn block_after<'a>(page: &'a str, words: &str, kind: &str) -> &'a str {
+    let (_, rest) = page.split_once(words).unwrap();
+    let (_, block) = rest.split_once(&format!("```{kind}\n")).unwrap();
+    block.split_once("```").unwrap().0
 }
 
 /// Replaces the first address of each pair by the second.
@@ -29,13 +38,6 @@ pub(crate) fn with_addresses(commands: &str, replaced: &[(&str, &str)]) -> Strin
         commands = commands.replace(&format!("<{place}>"), actual);
     }
     commands
-}
-
-/// What came of a script.
-pub(crate) struct Ran {
-    pub(crate) printed: String,
-    pub(crate) errors: String,
-    pub(crate) ended: ExitStatus,
 }
 
 /// Runs a script until a command fails, and then ends what it has started.
@@ -54,8 +56,11 @@ pub(crate) fn run_script(script: &str, directory: &Path, variables: &[(&str, Str
         .process_group(0)
         .spawn()
         .unwrap();
-    let ended = shell.wait().unwrap();
+    let status = shell.wait().unwrap();
     // There is nobody left if the first command has failed.
     kill_process_group(Pid::from_child(&shell), Signal::KILL).ok();
-    Ran { printed: read_to_string(printed).unwrap(), errors: read_to_string(errors).unwrap(), ended }
+    Ran::new(
+        script.to_owned(),
+        Output { status, stdout: read(printed).unwrap(), stderr: read(errors).unwrap() },
+    )
 }

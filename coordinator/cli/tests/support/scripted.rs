@@ -76,7 +76,7 @@ impl Server {
     }
 
     /// Runs the command with this server.
-    pub(crate) fn ask(&self, args: &[&str]) -> std::process::Output {
+    pub(crate) fn ask(&self, args: &[&str]) -> super::Ran {
         super::run(&[args, &["--server", &self.url]].concat())
     }
 

@@ -1,0 +1,97 @@
+//! The result of a command that has ended, and the checks that tests make of it.
+
+use std::fmt;
+use std::process::{Child, Command, ExitStatus, Output};
+
+use serde_json::Value;
+
+/// Runs a command until it ends.
+pub(crate) trait Run {
+    fn run(&mut self) -> Ran;
+}
+
+impl Run for Command {
+    #[track_caller]
+    fn run(&mut self) -> Ran {
+        let output = self.output().unwrap_or_else(|error| panic!("{self:?}: {error}"));
+        Ran::new(format!("{self:?}"), output)
+    }
+}
+
+/// A command that has ended. A failed check panics with the command line and all of its output.
+///
+/// Each check returns the value, so that checks can be chained: `run(&["tx", "shwo"]).exits(2).says("show")`.
+pub(crate) struct Ran {
+    line: String,
+    pub(crate) status: ExitStatus,
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
+}
+
+impl Ran {
+    pub(super) fn new(line: String, output: Output) -> Self {
+        let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+        Self { line, status: output.status, stdout, stderr }
+    }
+
+    /// Waits for the end of a command that was spawned.
+    pub(crate) fn wait_for(child: Child) -> Self {
+        Self::new(format!("process {}", child.id()), child.wait_with_output().unwrap())
+    }
+
+    #[track_caller]
+    pub(crate) fn exits(self, code: i32) -> Self {
+        assert_eq!(self.status.code(), Some(code), "{self:?}");
+        self
+    }
+
+    /// Checks that the command has not succeeded, whatever its exit code is.
+    #[track_caller]
+    pub(crate) fn fails(self) -> Self {
+        assert!(!self.status.success(), "the command should have failed: {self:?}");
+        self
+    }
+
+    /// Checks that stdout, which has the command's data, contains these words.
+    #[track_caller]
+    pub(crate) fn prints(self, words: &str) -> Self {
+        assert!(self.stdout.contains(words), "stdout lacks {words:?}: {self:?}");
+        self
+    }
+
+    /// Checks that stderr, which has the command's errors and notes, contains these words.
+    #[track_caller]
+    pub(crate) fn says(self, words: &str) -> Self {
+        assert!(self.stderr.contains(words), "stderr lacks {words:?}: {self:?}");
+        self
+    }
+
+    /// Checks that neither stdout nor stderr contains these words.
+    #[track_caller]
+    pub(crate) fn omits(self, words: &str) -> Self {
+        assert!(!self.text().contains(words), "the output has {words:?}: {self:?}");
+        self
+    }
+
+    /// Both outputs: first stdout, then stderr.
+    pub(crate) fn text(&self) -> String {
+        self.stdout.clone() + &self.stderr
+    }
+
+    /// Parses stdout as one JSON document.
+    #[track_caller]
+    pub(crate) fn json(&self) -> Value {
+        serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("{error}: {self:?}"))
+    }
+
+    /// Parses each line of stdout as a JSON document.
+    pub(crate) fn json_lines(&self) -> Vec<Value> {
+        self.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+}
+
+impl fmt::Debug for Ran {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}\n{}\nstdout:\n{}\nstderr:\n{}", self.line, self.status, self.stdout, self.stderr)
+    }
+}
