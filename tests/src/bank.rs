@@ -5,12 +5,13 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
 
 use pactum::context::Context;
 use pactum::participant::Participant;
 use pactum::resource::{BeginOptions, NoVote, PostgresBranch, PostgresResource};
-use sqlx::postgres::PgPoolOptions;
+use pactum_test_kit::Sql as _;
+use pactum_test_kit::postgres::{self, PostgresServer};
+use pactum_test_kit::wait::until_eq;
 use sqlx::{PgConnection, PgPool, Row};
 
 /// The first balance of each account.
@@ -78,6 +79,13 @@ pub async fn apply(connection: &mut PgConnection, entry: &Entry) -> Result<(), s
     Ok(())
 }
 
+/// Creates a database with the schema of a bank, and returns its URL.
+pub async fn database(server: &PostgresServer, name: &str) -> String {
+    let url = postgres::database(server, name);
+    Books::create(&url).await.pool.close().await;
+    url
+}
+
 /// The bank's database, read directly.
 #[derive(Clone, Debug)]
 pub struct Books {
@@ -91,7 +99,7 @@ impl Books {
     /// The database returns an error.
     pub async fn create(url: &str) -> Self {
         let books = Self::open(url);
-        sqlx::raw_sql(SCHEMA).execute(&books.pool).await.expect("the schema can be made");
+        books.pool.run(SCHEMA).await;
         books
     }
 
@@ -100,7 +108,7 @@ impl Books {
     /// # Panics
     /// The URL is malformed.
     pub fn open(url: &str) -> Self {
-        Self { pool: pool(url, 2) }
+        Self { pool: postgres::pool(url, 2) }
     }
 
     /// Connections to the database that do not use Pactum.
@@ -143,6 +151,40 @@ impl Books {
     pub async fn prepared(&self) -> Result<Vec<String>, sqlx::Error> {
         let query = "select gid from pg_prepared_xacts where database = current_database() order by gid";
         sqlx::query(query).fetch_all(&self.pool).await?.iter().map(|row| row.try_get(0)).collect()
+    }
+
+    /// How many entries of the ledger have this key.
+    ///
+    /// # Panics
+    /// The database does not answer.
+    pub async fn entries_with(&self, key: &str) -> usize {
+        self.ledger().await.expect("the database answers").iter().filter(|entry| entry.key == key).count()
+    }
+
+    /// Waits until the ledger has exactly this many entries.
+    pub async fn until_entries(&self, count: usize) {
+        until_eq("entries", Some(count), async || Some(self.ledger().await.ok()?.len())).await;
+    }
+
+    /// Waits until exactly this many branches are prepared.
+    pub async fn until_prepared(&self, count: usize) {
+        until_eq("prepared branches", Some(count), async || Some(self.prepared().await.ok()?.len())).await;
+    }
+
+    /// Waits until nothing is prepared, and the work with this key is in the ledger once if it has committed, or else not at all.
+    pub async fn until_settled(&self, key: &str, is_committed: bool) {
+        let read = async || Some((self.entries_with(key).await, self.prepared().await.ok()?.len()));
+        until_eq("entries and prepared branches", Some((usize::from(is_committed), 0)), read).await;
+    }
+
+    /// Ends the prepared branch in the database itself, with `commit prepared` or `rollback prepared`.
+    ///
+    /// # Panics
+    /// Not exactly one branch is prepared.
+    pub async fn end_by_hand(&self, statement: &str) {
+        let names = postgres::prepared(&self.pool).await;
+        let [name] = &names[..] else { panic!("one branch is prepared: {names:?}") };
+        self.pool.run(&format!("{statement} '{name}'")).await;
     }
 }
 
@@ -227,7 +269,7 @@ impl Teller for Bank {
 /// # Panics
 /// The marker tables cannot be created.
 pub async fn resource(name: &str, url: &str, markers: bool) -> PostgresResource {
-    let pool = pool(url, 8);
+    let pool = postgres::pool(url, 8);
     if markers {
         PostgresResource::install(&pool).await.expect("the marker tables can be made");
     }
@@ -256,13 +298,4 @@ async fn one_shot(bank: &mut PgConnection, payload: Arc<[u8]>) -> Result<(), NoV
     let entry = std::str::from_utf8(&payload).ok().and_then(Entry::parse);
     let entry = entry.ok_or_else(|| NoVote::new("the payload is not an entry"))?;
     Ok(apply(bank, &entry).await?)
-}
-
-/// A pool that opens connections when they are needed.
-fn pool(url: &str, connections_max: u32) -> PgPool {
-    PgPoolOptions::new()
-        .max_connections(connections_max)
-        .acquire_timeout(Duration::from_mins(1))
-        .connect_lazy(url)
-        .expect("a URL of PostgreSQL")
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use pactum::Pactum;
 use pactum_coordinator::{Config, Coordinator, Listeners, open_log};
 use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::Proxy;
+use pactum_test_kit::postgres;
 
-use crate::bank::{Bank, Books};
-use crate::faults::Proxy;
-use crate::postgres;
+use crate::bank::{self, Bank, Books};
 
 /// A coordinator with its log.
 #[derive(Debug)]
@@ -33,10 +33,15 @@ pub fn config() -> Config {
     }
 }
 
+/// Creates an empty database for a log on the shared server, and returns its URL.
+pub fn new_log() -> String {
+    postgres::database(postgres::shared(), "log")
+}
+
 impl Cluster {
     /// A coordinator on a fresh log on the shared server.
     pub async fn start() -> Self {
-        Self::start_on(&postgres::database(postgres::shared(), "log"), config()).await
+        Self::start_on(&new_log(), config()).await
     }
 
     /// A coordinator on the log at this URL.
@@ -63,13 +68,19 @@ impl Cluster {
     /// A bank whose participant reaches its database through the returned proxy. Its books are read directly.
     pub async fn bank_behind_proxy(&self, name: &str, markers: bool) -> (Bank, Proxy) {
         let server = postgres::shared();
-        let url = postgres::database(server, name);
-        let books = Books::create(&url).await;
+        let url = bank::database(server, name).await;
         let proxy = Proxy::start(server.port()).await;
         let coordinator = self.coordinator.public_url();
         let mut bank = Bank::start(name, &proxy.url(&url), &coordinator, markers).await;
-        bank.books = books;
+        bank.books = Books::open(&url);
         (bank, proxy)
+    }
+
+    /// A bank whose participant reaches this coordinator through the returned proxy.
+    pub async fn bank_behind_stream(&self, name: &str) -> (Bank, Proxy) {
+        let stream = Proxy::start(self.coordinator.public_addr().port()).await;
+        let url = bank::database(postgres::shared(), name).await;
+        (Bank::start(name, &url, &format!("http://{}", stream.address()), false).await, stream)
     }
 
     /// A bank with marker tables.
@@ -79,8 +90,7 @@ impl Cluster {
 
     /// A bank with this name and a new database on this server.
     pub async fn bank_on(&self, server: &PostgresServer, name: &str, markers: bool) -> Bank {
-        let url = postgres::database(server, name);
-        Books::create(&url).await;
+        let url = bank::database(server, name).await;
         Bank::start(name, &url, &self.coordinator.public_url(), markers).await
     }
 

@@ -23,6 +23,8 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use pactum_postgres_server::{Broker, PostgresServer};
 use pactum_process::Child;
 use pactum_relay::async_nats::{self, jetstream};
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::{SOON, until};
 use sqlx::PgPool;
 use tempfile::NamedTempFile;
 use tokio::process::Command;
@@ -34,8 +36,7 @@ use self::checker::{Facts, Order};
 use self::provider::Provider;
 use self::roles::{CUSTOMERS, Setup};
 use crate::dice::Dice;
-use crate::wait::{SOON, until_ok};
-use crate::{postgres, process};
+use crate::process;
 
 const ORDERS: &str = "CREATE TABLE customers (id int PRIMARY KEY, orders int NOT NULL DEFAULT 0); \
      CREATE TABLE orders (id text PRIMARY KEY, customer int NOT NULL, number int NOT NULL)";
@@ -86,9 +87,9 @@ pub async fn run(transactions: usize, seed: u64) -> anyhow::Result<BTreeMap<&'st
         let before = told()?.matches("committed").count();
         let goes_on = async || {
             let commits = told().is_ok_and(|told| told.matches("committed").count() >= before + 20);
-            commits.then_some(()).ok_or_else(|| stage.tail())
+            commits.then_some(()).with_context(|| stage.tail())
         };
-        until_ok("commits", goes_on).await;
+        until("commits", goes_on).await;
         if turn >= VICTIMS.len() && told()?.lines().count() >= transactions {
             break;
         }
@@ -190,14 +191,14 @@ impl Stage {
         }
         let pool = |place: usize, name| PgPool::connect_lazy(&self.servers[place].url(name));
         let (orders, stock) = (pool(0, "orders")?, pool(1, "stock")?);
-        until_ok("the end of all branches, messages and reservations", async || {
+        until("the end of all branches, messages and reservations", async || {
             let left = sqlx::query_as::<_, (i64, i64, i64)>(UNFINISHED).fetch_one(&orders).await.ok();
             let prepared =
                 sqlx::query_scalar("SELECT count(*) FROM pg_prepared_xacts").fetch_one(&stock).await.ok();
             let is_over = (left, prepared) == (Some((0, 0, 0)), Some(0_i64));
             is_over
                 .then_some(())
-                .ok_or_else(|| format!("{left:?} and {prepared:?} are left:\n{}", self.tail()))
+                .with_context(|| format!("{left:?} and {prepared:?} are left:\n{}", self.tail()))
         })
         .await;
         let mut stream =
@@ -220,6 +221,6 @@ impl Stage {
     }
 
     fn tail(&self) -> String {
-        crate::ways::tail(&self.log)
+        process::tail(&self.log, 40)
     }
 }

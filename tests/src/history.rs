@@ -8,10 +8,10 @@ use std::time::Duration;
 use pactum::application::Standing;
 use pactum::error::Certainty;
 use pactum::{Branch, Outcome, Pactum, TransactionId};
+use pactum_test_kit::wait::until;
 
 use crate::bank::{ACCOUNTS, Books, Entry, OPENING, Teller};
 use crate::invariants;
-use crate::wait::{eventually, until_ok};
 
 /// So long that transactions do not reach their deadline, unless a test sets a shorter one.
 pub const TIMEOUT: Duration = Duration::from_mins(1);
@@ -46,6 +46,16 @@ pub struct Transfer {
     pub problem: String,
 }
 
+impl Transfer {
+    /// A transfer from the first bank to the second, with a new key. No transaction has begun, so it counts as aborted.
+    pub fn new(account: &str, amount: i64) -> Self {
+        let key = fresh_key();
+        let entries = vec![(0, Entry::new(&key, account, -amount)), (1, Entry::new(&key, account, amount))];
+        let (branches, problem) = (Vec::new(), String::new());
+        Self { key, id: None, branches, entries, told: Told::Aborted, outcome: None, problem }
+    }
+}
+
 /// A key that is unique in this process.
 pub fn fresh_key() -> String {
     static NEXT: AtomicU64 = AtomicU64::new(1);
@@ -72,17 +82,7 @@ pub async fn transfer_within(
     account: &str,
     amount: i64,
 ) -> Transfer {
-    let key = fresh_key();
-    let (debit, credit) = (Entry::new(&key, account, -amount), Entry::new(&key, account, amount));
-    let mut done = Transfer {
-        key,
-        id: None,
-        branches: Vec::new(),
-        entries: vec![(0, debit.clone()), (1, credit.clone())],
-        told: Told::Aborted,
-        outcome: None,
-        problem: String::new(),
-    };
+    let mut done = Transfer::new(account, amount);
     let tx = match pactum.begin().name("transfer").timeout(timeout).await {
         Ok(tx) => tx,
         Err(error) => {
@@ -92,8 +92,8 @@ pub async fn transfer_within(
     };
     done.id = Some(tx.id());
     let context = tx.context().clone();
-    let worked = match from.apply(&context, &debit).await {
-        Ok(()) => to.apply(&context, &credit).await,
+    let worked = match from.apply(&context, &done.entries[0].1).await {
+        Ok(()) => to.apply(&context, &done.entries[1].1).await,
         refused @ Err(_) => refused,
     };
     done.branches = context.enlisted();
@@ -131,7 +131,7 @@ pub fn told(outcome: &Outcome) -> Told {
 /// # Panics
 /// No definite answer comes in time, or the answer is "no record" although the branches were named.
 pub async fn definite_outcome(pactum: &Pactum, id: TransactionId, branches: &[Branch]) -> Told {
-    eventually(&format!("a definite outcome of {id}"), || async {
+    until(&format!("a definite outcome of {id}"), async || {
         match pactum.outcome(id, branches.to_vec()).await {
             Ok(Standing::Decided(outcome)) => Some(told(&outcome)),
             _ => None,
@@ -191,18 +191,15 @@ pub async fn check(pactum: &Pactum, books: &[&Books], transfers: Vec<Transfer>) 
     let mut observed = Observed { opening_total: banks * ACCOUNTS * OPENING, ..Observed::default() };
     observed.transfers = settled;
     // Prepared branches may be about to end, and the books can be compared only after that.
-    until_ok("quiescence", || async {
+    until("quiescence", async || {
         let statements = statements(books).await.map_err(|error| error.to_string())?;
         invariants::quiescence::check(&Observed { banks: statements, ..Observed::default() })
     })
     .await;
     // Applications may get their answer before all branches have ended.
-    until_ok("all invariants", || {
-        let mut observed = observed.clone();
-        async move {
-            observed.banks = statements(books).await.map_err(|error| error.to_string())?;
-            invariants::check(&observed)
-        }
+    until("all invariants", async || {
+        observed.banks = statements(books).await.map_err(|error| error.to_string())?;
+        invariants::check(&observed)
     })
     .await;
     let committed = observed.transfers.iter().filter(|settled| settled.committed).count();

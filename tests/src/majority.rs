@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use pactum_core::majority::majority;
 use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::until;
 use sqlx::PgPool;
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use uuid::Uuid;
-
-use crate::postgres;
-use crate::wait::eventually;
 
 /// The name of the database on each server.
 pub const DATABASE: &str = "pactum_log";
@@ -68,9 +67,9 @@ impl LogServers {
     /// another one.
     ///
     /// # Panics
-    /// It takes longer than [`SOON`](crate::wait::SOON).
+    /// It takes longer than [`SOON`](pactum_test_kit::wait::SOON).
     pub async fn whole(&self) {
-        eventually("votes of all servers", || self.votes.live()).await;
+        until("votes of all servers", async || self.votes.live().await).await;
     }
 }
 

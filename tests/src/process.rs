@@ -5,21 +5,21 @@
 
 use std::fs::File;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use http::{HeaderMap, HeaderValue};
 use pactum::context::{Context, ENLISTED_HEADER};
 use pactum_process::{Child, Port, Signal};
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::{SOON, until};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::sync::Mutex;
 
-use crate::bank::{Books, Entry, Teller};
-use crate::postgres;
+use crate::bank::{self, Books, Entry, Teller};
 use crate::role::GO_ON;
-use crate::wait::{SOON, eventually};
 
 /// What a process does when it reaches a step for the nth time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,11 +93,9 @@ impl Role {
     /// It does not stop in time.
     pub async fn paused(&self) {
         let pid = self.child.lock().await.pid();
-        eventually("a process stopping itself", || async {
-            let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-            stat.rsplit_once(") ").filter(|(_, rest)| rest.starts_with('T')).map(drop)
-        })
-        .await;
+        let stat = || std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+        let is_stopped = async || stat().rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('T'));
+        until("a process stopping itself", is_stopped).await;
     }
 
     /// Continues a process that has stopped itself.
@@ -126,20 +124,38 @@ impl Role {
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
     }
+
+    /// Waits until the process has written these words at least so many times.
+    pub async fn until_logged(&self, words: &str, times: usize) {
+        until(words, async || self.log().matches(words).count() >= times).await;
+    }
+
+    /// The URL of a coordinator's decision log.
+    ///
+    /// # Panics
+    /// The process has no log.
+    pub fn log_url(&self) -> &str {
+        self.arguments.iter().skip_while(|word| *word != "--log").nth(1).expect("the process has a log")
+    }
 }
 
 impl Drop for Role {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let log = self.log();
-            let lines: Vec<&str> = log.lines().collect();
-            let tail = lines[lines.len().saturating_sub(40)..].join("\n");
+            let tail = tail(self.directory.path().join("log"), 40);
             #[expect(clippy::print_stderr, reason = "shown with the test that failed")]
             {
                 eprintln!("--- the end of the log of {:?}:\n{tail}", self.arguments);
             }
         }
     }
+}
+
+/// The last lines of a file.
+pub(crate) fn tail(file: impl AsRef<Path>, lines_max: usize) -> String {
+    let text = std::fs::read_to_string(file).unwrap_or_default();
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(lines_max)..].join("\n")
 }
 
 /// Starts the program and waits for its line `ready ADDRESS`. The line may be missing if the process is to die early.
@@ -198,12 +214,8 @@ pub async fn service(log_url: &str, databases: [&str; 2], at: Option<At>) -> Rol
 /// # Errors
 /// The transfer did not commit, or there was no answer.
 pub async fn ask_service(service: &Role, entry: &Entry) -> Result<(), String> {
-    let failed = |error: std::io::Error| error.to_string();
-    let mut socket = TcpStream::connect(service.address()).await.map_err(failed)?;
-    let request = format!("{} {} {}\n", entry.key, entry.account, entry.amount);
-    socket.write_all(request.as_bytes()).await.map_err(failed)?;
-    let line = BufReader::new(socket).lines().next_line().await.map_err(failed)?;
-    match line.as_deref() {
+    let request = format!("{} {} {}", entry.key, entry.account, entry.amount);
+    match exchange(service.address(), &request).await.map_err(|error| error.to_string())?.as_deref() {
         Some("ok") => Ok(()),
         Some(error) => Err(error.to_owned()),
         None => Err("the service hung up".into()),
@@ -222,11 +234,11 @@ pub struct BankProcess {
 }
 
 impl BankProcess {
-    /// A bank with a new database on the shared server.
-    pub async fn start(name: &str, coordinator: &Role, at: Option<At>) -> Self {
-        let url = postgres::database(postgres::shared(), name);
-        Books::create(&url).await;
-        Self::start_on(name, &url, &url, &coordinator.url(), false, at).await
+    /// A bank with a new database on the shared server. Its participant is given these coordinators.
+    pub async fn start(name: &str, coordinators: &[&Role], at: Option<At>) -> Self {
+        let url = bank::database(postgres::shared(), name).await;
+        let coordinators: Vec<String> = coordinators.iter().map(|coordinator| coordinator.url()).collect();
+        Self::start_on(name, &url, &url, &coordinators.join(","), false, at).await
     }
 
     /// A bank whose database already has the schema. The process connects to it at `reached_by`.
@@ -264,12 +276,9 @@ impl Teller for BankProcess {
 /// Sends work in the transaction to a bank's process, in the protocol of [`role`](crate::role). The context gets the
 /// enlisted branches even if the answer is an error.
 pub(crate) async fn ask_bank(bank: SocketAddr, context: &Context, work: &str) -> Result<(), String> {
-    let failed = |error: std::io::Error| format!("the bank cannot be reached: {error}");
-    let mut socket = TcpStream::connect(bank).await.map_err(failed)?;
-    let request = format!("{} {work}\n", context.header_value());
-    socket.write_all(request.as_bytes()).await.map_err(failed)?;
-    let line = BufReader::new(socket).lines().next_line().await.map_err(failed)?;
-    let line = line.ok_or("the bank hung up")?;
+    let line = exchange(bank, &format!("{} {work}", context.header_value())).await;
+    let line =
+        line.map_err(|error| format!("the bank cannot be reached: {error}"))?.ok_or("the bank hung up")?;
     let (enlisted, answer) = line.split_once(' ').ok_or("the bank's answer is malformed")?;
     let mut headers = HeaderMap::new();
     if enlisted != "-" {
@@ -278,4 +287,11 @@ pub(crate) async fn ask_bank(bank: SocketAddr, context: &Context, work: &str) ->
     }
     context.record_response(&headers);
     if answer == "ok" { Ok(()) } else { Err(answer.to_owned()) }
+}
+
+/// Sends a line on a new connection, and returns the line that answers it.
+async fn exchange(address: SocketAddr, request: &str) -> std::io::Result<Option<String>> {
+    let mut socket = TcpStream::connect(address).await?;
+    socket.write_all(format!("{request}\n").as_bytes()).await?;
+    BufReader::new(socket).lines().next_line().await
 }

@@ -11,13 +11,10 @@
 //!
 //! Source: PostgreSQL manual, section *Message Formats*.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
-use pactum_process::Forwarder;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use pactum_test_kit::proxy::{Direction, Proxy};
 
 /// A change. Here a statement is the text of one message, which may contain several SQL statements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,27 +83,27 @@ impl State {
 /// A running proxy. Dropping it closes all connections.
 #[derive(Debug)]
 pub struct Rewriter {
-    forwarder: Forwarder,
+    proxy: Proxy,
     state: Arc<State>,
 }
 
 impl Rewriter {
     /// Starts a proxy on a free loopback port, in front of the server on this loopback port. Without rules it changes
     /// nothing.
-    ///
-    /// # Panics
-    /// No port is free.
     pub async fn start(port: u16, rules: &[Rule]) -> Self {
         let struck = rules.iter().map(|_| AtomicU32::new(0)).collect();
         let state = Arc::new(State { rules: rules.to_vec(), struck });
         let shared = Arc::clone(&state);
-        let forwarder = Forwarder::start(move |client| connect(client, port, Arc::clone(&shared))).await;
-        Self { forwarder: forwarder.expect("a loopback port can be had"), state }
+        let connect = move || {
+            let (state, mut session) = (Arc::clone(&shared), Session::default());
+            move |direction: Direction, chunk: &mut Vec<u8>| session.rewrite(&state, direction, chunk)
+        };
+        Self { proxy: Proxy::inspecting(port, connect).await, state }
     }
 
     /// Changes this URL so that it goes through the proxy.
     pub fn url(&self, url: &str) -> String {
-        self.forwarder.url(url)
+        self.proxy.url(url)
     }
 
     /// The rules that have changed nothing so far.
@@ -116,91 +113,47 @@ impl Rewriter {
     }
 }
 
-async fn connect(client: TcpStream, port: u16, state: Arc<State>) {
-    let Ok(server) = TcpStream::connect(("127.0.0.1", port)).await else { return };
-    // After an error both sides see that the connection has ended.
-    drop(serve(client, server, &state).await);
+/// What the proxy knows of one connection.
+#[derive(Default)]
+struct Session {
+    /// Whether the client has sent its startup message. Only the messages after it have a type.
+    has_started: bool,
+    /// The beginning of an incomplete message, from the client and from the server.
+    incomplete: [Vec<u8>; 2],
+    /// The last statement. sqlx waits for the answer to a message before it sends the next statement.
+    asked: String,
 }
 
-async fn serve(mut client: TcpStream, mut server: TcpStream, state: &State) -> std::io::Result<()> {
-    client.set_nodelay(true)?;
-    server.set_nodelay(true)?;
-    if !greet(&mut client, &mut server).await? {
-        return Ok(());
-    }
-    let ((client_reads, client_writes), (server_reads, server_writes)) =
-        (client.into_split(), server.into_split());
-    // sqlx waits for the answer to a message before it sends the next statement.
-    let asked = Mutex::new(String::new());
-    tokio::select! {
-        ended = upstream(client_reads, server_writes, state, &asked) => ended,
-        ended = downstream(server_reads, client_writes, state, &asked) => ended,
-    }
-}
-
-/// Forwards the first message, which has no type. Returns false if the connection was only a cancel request.
-async fn greet(client: &mut TcpStream, server: &mut TcpStream) -> std::io::Result<bool> {
-    const CANCEL: u32 = 80_877_102;
-    const TLS: u32 = 80_877_103;
-    const GSS: u32 = 80_877_104;
-    loop {
-        let length = client.read_u32().await?;
-        let mut body = vec![0; usize::try_from(length).map_or(0, |length| length.saturating_sub(4))];
-        client.read_exact(&mut body).await?;
-        let code = body.first_chunk().map_or(0, |code| u32::from_be_bytes(*code));
-        if code == TLS || code == GSS {
-            client.write_all(b"N").await?;
-            continue;
+impl Session {
+    /// Replaces the chunk by the messages that it completes, after the rules were applied to them.
+    fn rewrite(&mut self, state: &State, direction: Direction, chunk: &mut Vec<u8>) {
+        if !self.has_started {
+            // Requests for TLS and for a cancellation have another code in place of the protocol's version 3.
+            self.has_started = chunk.get(4..6) == Some(&[0, 3]);
+            return;
         }
-        server.write_u32(length).await?;
-        server.write_all(&body).await?;
-        return Ok(code != CANCEL);
-    }
-}
 
-async fn upstream(
-    client: OwnedReadHalf,
-    mut server: OwnedWriteHalf,
-    state: &State,
-    asked: &Mutex<String>,
-) -> std::io::Result<()> {
-    let mut client = BufReader::new(client);
-    loop {
-        let (kind, mut body) = read(&mut client).await?;
-        if let Some((before, statement, after)) = statement_of(kind, &body) {
-            let changed = state.rewrite(statement);
-            statement.clone_into(&mut asked.lock().unwrap_or_else(PoisonError::into_inner));
-            body = [before, changed.as_bytes(), after].concat();
+        let incomplete = &mut self.incomplete[usize::from(direction == Direction::Down)];
+        incomplete.append(chunk);
+        while let Some((kind, body)) = take_message(incomplete) {
+            let changed = match direction {
+                Direction::Up => statement_of(kind, &body).map(|(before, statement, after)| {
+                    statement.clone_into(&mut self.asked);
+                    message(kind, &[before, state.rewrite(statement).as_bytes(), after].concat())
+                }),
+                Direction::Down if kind == b'E' => state.pardon(&self.asked, &body),
+                Direction::Down => None,
+            };
+            chunk.extend(changed.unwrap_or_else(|| message(kind, &body)));
         }
-        server.write_all(&message(kind, &body)).await?;
     }
 }
 
-async fn downstream(
-    server: OwnedReadHalf,
-    mut client: OwnedWriteHalf,
-    state: &State,
-    asked: &Mutex<String>,
-) -> std::io::Result<()> {
-    let mut server = BufReader::new(server);
-    loop {
-        let (kind, body) = read(&mut server).await?;
-        let pardoned = (kind == b'E').then(|| {
-            let asked = asked.lock().unwrap_or_else(PoisonError::into_inner);
-            state.pardon(&asked, &body)
-        });
-        let bytes = pardoned.flatten().unwrap_or_else(|| message(kind, &body));
-        client.write_all(&bytes).await?;
-    }
-}
-
-/// Reads a message with a type.
-async fn read(from: &mut BufReader<OwnedReadHalf>) -> std::io::Result<(u8, Vec<u8>)> {
-    let kind = from.read_u8().await?;
-    let length = usize::try_from(from.read_u32().await?).map_err(std::io::Error::other)?;
-    let mut body = vec![0; length.saturating_sub(4)];
-    from.read_exact(&mut body).await?;
-    Ok((kind, body))
+/// Removes the first message from the bytes if it is complete, and returns its type and its body.
+fn take_message(bytes: &mut Vec<u8>) -> Option<(u8, Vec<u8>)> {
+    let [kind, length @ ..] = *bytes.first_chunk::<5>()?;
+    let end = 1 + usize::try_from(u32::from_be_bytes(length)).ok()?;
+    (end <= bytes.len()).then(|| (kind, bytes.drain(..end).skip(5).collect()))
 }
 
 fn message(kind: u8, body: &[u8]) -> Vec<u8> {
@@ -230,7 +183,7 @@ mod tests {
     use sqlx::{Connection as _, PgConnection};
 
     use super::*;
-    use crate::postgres;
+    use pactum_test_kit::postgres;
 
     #[test]
     fn each_rule_changes_what_it_says() {

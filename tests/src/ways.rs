@@ -35,8 +35,6 @@ mod value;
 mod way;
 mod world;
 
-use std::io::Write as _;
-
 pub use self::combined::combined_programs;
 pub use self::cuts::cuts;
 pub use self::outages::through_outages;
@@ -45,23 +43,9 @@ pub use self::side_by_side::side_by_side;
 pub use self::situations::{situations, table};
 use self::way::NAMES;
 pub use self::way::Way;
-pub(crate) use self::world::tail;
+use crate::evidence::count;
 
 /// The first seed of random programs.
 fn seed_base() -> u64 {
     std::env::var("PACTUM_SEED_BASE").map_or(0, |base| base.parse().expect("it is a number"))
-}
-
-/// Whether this is a run of `tests/full`.
-fn is_full_scale() -> bool {
-    std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full")
-}
-
-/// Adds to a counter of `tests/gate.txt`.
-fn count(layer: &str, counter: &str, value: usize) {
-    if let Some(path) = std::env::var_os("PACTUM_EVIDENCE") {
-        let mut file =
-            std::fs::File::options().create(true).append(true).open(path).expect("it can be written");
-        file.write_all(format!("{layer} {counter} {value}\n").as_bytes()).expect("it can be written");
-    }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 use futures::future::join_all;
 use pactum::{Context, Pactum, PostgresResource};
 use pactum_postgres_server::{MysqlKind, MysqlServer};
-use pactum_tests::postgres;
+use pactum_test_kit::postgres;
 use sqlx::{AssertSqlSafe, MySqlPool, PgPool};
 
 const TABLE: &str = "CREATE TABLE counter (value INT); INSERT INTO counter VALUES (0)";

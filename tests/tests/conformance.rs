@@ -9,8 +9,9 @@ use pactum_conformance::{Conformance, Report, check, names};
 use pactum_process::free_port;
 use pactum_terminal::Output;
 use pactum_terminal::output::{Color, Format};
+use pactum_test_kit::postgres;
 use pactum_tests::bank::Books;
-use pactum_tests::{postgres, python};
+use pactum_tests::python;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 

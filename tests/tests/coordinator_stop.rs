@@ -4,22 +4,21 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use pactum_coordinator::Config;
+use pactum_test_kit::wait::{SOON, until};
 use pactum_tests::bank::{Entry, Teller as _};
-use pactum_tests::cluster::{Cluster, config};
+use pactum_tests::cluster::{Cluster, config, new_log};
 use pactum_tests::history::fresh_key;
-use pactum_tests::postgres;
-use pactum_tests::wait::{SOON, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_coordinator_stays_for_a_transaction_that_has_not_enlisted_yet() {
     let config = Config { drain: Duration::from_mins(30), stop_within: Duration::from_hours(1), ..config() };
-    let cluster = Cluster::start_on(&postgres::database(postgres::shared(), "log"), config).await;
+    let cluster = Cluster::start_on(&new_log(), config).await;
     let banks = [cluster.bank("bank-a").await, cluster.bank("bank-b").await];
     let pactum = cluster.application().await;
     let tx = pactum.begin().timeout(SOON).await.unwrap();
 
     let stopping = tokio::spawn(cluster.coordinator.stop());
-    eventually("the end of the patience", async || pactum.begin().await.err()).await;
+    until("the end of the patience", async || pactum.begin().await.err()).await;
     assert!(
         matches!(pactum.begin().into_future().now_or_never(), Some(Err(_))),
         "the next begin has waited again"

@@ -1,26 +1,18 @@
 //! Two healthy copies of a service: each hook runs once, and the stop of a copy fails no caller.
 
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pactum::resource::{
-    BranchContext, BranchOutcome, Evidence, HookError, Operation, Prepared, PreparedBranch, PreparedName,
-    Registration, Resource,
-};
 use pactum::{BranchId, Pactum, Participant};
-use pactum_core::id::{self, ResourceName};
-use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_test_kit::wait::until;
 use pactum_tests::bank::{Entry, apply};
-use pactum_tests::cluster::{Cluster, config};
+use pactum_tests::cluster::{Cluster, config, new_log};
 use pactum_tests::history::fresh_key;
-use pactum_tests::postgres;
-use pactum_tests::wait::eventually;
 use pactum_timers::NEVER;
 use pactum_timers::coordinator::{LEFT_TO_HOLDER, LEFT_TO_STILL_OWNER, STALE_LIST};
 use tokio::time::sleep;
 
 use crate::embedded::{Databases, attach};
+use crate::support::Memory;
 
 /// Longer than the pause between two inquiries, and than several repetitions of a decision.
 const SLOW: Duration = Duration::from_millis(2500);
@@ -28,69 +20,12 @@ const SLOW: Duration = Duration::from_millis(2500);
 /// The branch that votes no, so that a prepared one aborts.
 const REFUSED: BranchId = BranchId::new(3);
 
-/// A store with slow hooks. Clones share it.
-#[derive(Clone)]
-struct Store {
-    name: ResourceName,
-    prepared: Arc<Mutex<BTreeSet<PreparedName>>>,
-    ends: Arc<Mutex<Vec<u64>>>,
-}
-
-impl Store {
-    async fn end(&self, branch: &BranchContext, outcome: BranchOutcome) -> Result<BranchOutcome, HookError> {
-        self.ends.lock().unwrap().push(branch.name.branch.number());
-        sleep(SLOW).await;
-        self.prepared.lock().unwrap().remove(&branch.name);
-        Ok(outcome)
-    }
-
-    async fn serve(&self, pactum: &Pactum) -> Participant {
-        let builder = pactum.participant().scan_interval(Duration::from_millis(50));
-        let participant = builder.resource(self.clone()).start().await.unwrap();
-        participant.attached().await;
-        participant
-    }
-}
-
-impl Resource for Store {
-    fn name(&self) -> &ResourceName {
-        &self.name
-    }
-
-    async fn check(&self) -> Result<Registration, HookError> {
-        Ok(Registration::default())
-    }
-
-    async fn prepare(&self, branch: &BranchContext, _: Option<&Operation>) -> Result<Prepared, AbortReason> {
-        if branch.name.branch == REFUSED {
-            return Err(AbortReason::new(AbortKind::VotedNo, "refused"));
-        }
-        self.prepared.lock().unwrap().insert(branch.name.clone());
-        Ok(Prepared::Yes(Evidence::new("1", "")))
-    }
-
-    async fn commit(
-        &self,
-        branch: &BranchContext,
-        _: &Evidence,
-        _: Option<&Evidence>,
-    ) -> Result<BranchOutcome, HookError> {
-        self.end(branch, BranchOutcome::Committed).await
-    }
-
-    async fn abort(&self, branch: &BranchContext, _: Option<&Evidence>) -> Result<BranchOutcome, HookError> {
-        self.end(branch, BranchOutcome::Aborted).await
-    }
-
-    async fn recover(&self, _: &id::Cluster) -> Result<Vec<PreparedBranch>, HookError> {
-        let prepared = self.prepared.lock().unwrap().clone();
-        // The list is outdated when it arrives.
-        sleep(Duration::from_millis(50)).await;
-        Ok(prepared
-            .into_iter()
-            .map(|name| PreparedBranch { name, evidence: Evidence::new("1", "") })
-            .collect())
-    }
+/// Serves the store in a participant that looks for prepared branches very often.
+async fn serve(store: &Memory, pactum: &Pactum) -> Participant {
+    let builder = pactum.participant().scan_interval(Duration::from_millis(50));
+    let participant = builder.resource(store.clone()).start().await.unwrap();
+    participant.attached().await;
+    participant
 }
 
 /// The first copy commits one branch and aborts another, while the second one scans.
@@ -98,9 +33,9 @@ async fn each_hook_runs_once(first: &Pactum, second: &Pactum) {
     for timer in [LEFT_TO_HOLDER, LEFT_TO_STILL_OWNER, STALE_LIST] {
         timer.set(NEVER);
     }
-    let store =
-        Store { name: ResourceName::new("store").unwrap(), prepared: Arc::default(), ends: Arc::default() };
-    let (working, _neighbour) = (store.serve(first).await, store.serve(second).await);
+    let list_age = Duration::from_millis(50);
+    let store = Memory { end_time: SLOW, list_age, refused: Some(REFUSED), ..Memory::new("store") };
+    let (working, _neighbour) = (serve(&store, first).await, serve(&store, second).await);
 
     let commits = async |branches: Vec<BranchId>| {
         let tx = first.begin().await.unwrap();
@@ -111,11 +46,10 @@ async fn each_hook_runs_once(first: &Pactum, second: &Pactum) {
     };
     let outcomes = tokio::join!(commits(vec![BranchId::new(1)]), commits(vec![BranchId::new(2), REFUSED]));
     assert_eq!(outcomes, (true, false));
-    eventually("the end of both branches", async || store.prepared.lock().unwrap().is_empty().then_some(()))
-        .await;
+    until("the end of both branches", async || store.is_empty()).await;
     sleep(SLOW).await;
 
-    let mut ends = store.ends.lock().unwrap().clone();
+    let mut ends: Vec<u64> = store.ends().iter().map(|(branch, _)| *branch).collect();
     ends.sort_unstable();
     assert_eq!(ends, [1, 2]);
 }
@@ -129,7 +63,7 @@ async fn each_hook_runs_once_with_two_coordinators() {
 
 #[tokio::test]
 async fn each_hook_runs_once_with_embedded_coordinators() {
-    let log = postgres::database(postgres::shared(), "log");
+    let log = new_log();
     each_hook_runs_once(&Pactum::embedded(&log).await.unwrap(), &Pactum::embedded(&log).await.unwrap()).await;
 }
 

@@ -5,10 +5,12 @@
 
 use std::time::Duration;
 
-use pactum::Pactum;
-use pactum_tests::history::{Told, check, transfer_within};
-use pactum_tests::postgres;
-use pactum_tests::process::{At, BankProcess, Role, coordinator};
+use pactum_test_kit::wait::until;
+use pactum_tests::cluster::new_log;
+use pactum_tests::history::Told;
+use pactum_tests::process::{At, Role, coordinator};
+
+use crate::support::Banks;
 
 /// The process that is killed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,14 +32,12 @@ enum Expect {
 /// transfer must commit.
 async fn killed_at(victim: Victim, step: &'static str, nth: u32, expect: Expect) {
     let at = Some(At::Kill(step, nth));
-    let log = postgres::database(postgres::shared(), "log");
-    let c = coordinator(&log, at.filter(|_| victim == Victim::Coordinator)).await;
-    let a = BankProcess::start("bank-a", &c, None).await;
-    let b = BankProcess::start("bank-b", &c, at.filter(|_| victim == Victim::BankB)).await;
-    let pactum = Pactum::connect(c.url()).await.unwrap();
+    let c = coordinator(&new_log(), at.filter(|_| victim == Victim::Coordinator)).await;
+    let banks @ Banks { coordinator: c, b, pactum, .. } =
+        &Banks::around(c, at.filter(|_| victim == Victim::BankB)).await;
 
-    let during = transfer_within(Duration::from_secs(15), &pactum, &a, &b, "1", 7);
-    let dying: &Role = if victim == Victim::Coordinator { &c } else { &b.role };
+    let during = banks.transfer_within(Duration::from_secs(15), "1", 7);
+    let dying: &Role = if victim == Victim::Coordinator { c } else { &b.role };
     let restart = async {
         dying.died().await;
         dying.restart(None).await;
@@ -45,8 +45,7 @@ async fn killed_at(victim: Victim, step: &'static str, nth: u32, expect: Expect)
     let (done, ()) = futures::join!(during, restart);
     let told = done.told;
 
-    let books = [&a.books, &b.books];
-    let counts = check(&pactum, &books, vec![done.clone()]).await;
+    let counts = banks.check([done.clone()]).await;
     match expect {
         Expect::Committed => assert_eq!(counts, (1, 0), "{step}: {done:?}"),
         Expect::Aborted => assert_eq!(counts, (0, 1), "{step}: {done:?}"),
@@ -54,14 +53,12 @@ async fn killed_at(victim: Victim, step: &'static str, nth: u32, expect: Expect)
     }
     // A later question has the same answer (AC2).
     if told != Told::Unknown && !done.branches.is_empty() {
-        let again = pactum_tests::history::definite_outcome(&pactum, done.id.unwrap(), &done.branches).await;
+        let again = pactum_tests::history::definite_outcome(pactum, done.id.unwrap(), &done.branches).await;
         assert_eq!(again, told, "{step}");
     }
-    pactum_tests::wait::eventually("a transfer after the crash", || async {
-        let next = transfer_within(Duration::from_secs(15), &pactum, &a, &b, "2", 3).await;
-        (next.told == Told::Committed).then_some(())
-    })
-    .await;
+    let commits =
+        async || banks.transfer_within(Duration::from_secs(15), "2", 3).await.told == Told::Committed;
+    until("a transfer after the crash", commits).await;
 }
 
 macro_rules! crash_points {
@@ -119,30 +116,24 @@ crash_points! {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn coordinator_killed_while_it_recovers_recovers_at_the_next_start() {
     // A5 twice: it dies after the decision, and again after it has read the unfinished commits.
-    let log = postgres::database(postgres::shared(), "log");
-    let c = coordinator(&log, Some(At::Kill("decision-durable", 1))).await;
-    let a = BankProcess::start("bank-a", &c, None).await;
-    let b = BankProcess::start("bank-b", &c, None).await;
-    let pactum = Pactum::connect(c.url()).await.unwrap();
+    let banks @ Banks { coordinator: c, .. } =
+        &Banks::in_processes(Some(At::Kill("decision-durable", 1))).await;
     let restarts = async {
         c.died().await;
         c.restart(Some(At::Kill("recovery-scanned", 1))).await;
         c.died().await;
         c.restart(None).await;
     };
-    let during = transfer_within(Duration::from_secs(15), &pactum, &a, &b, "1", 7);
+    let during = banks.transfer_within(Duration::from_secs(15), "1", 7);
     let (done, ()) = futures::join!(during, restarts);
-    assert_eq!(check(&pactum, &[&a.books, &b.books], vec![done]).await, (1, 0));
+    assert_eq!(banks.check([done]).await, (1, 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn participant_killed_while_it_recovers_recovers_at_the_next_start() {
     // C3, then C10.
-    let log = postgres::database(postgres::shared(), "log");
-    let c = coordinator(&log, Some(At::Pause("decision-durable", 1))).await;
-    let a = BankProcess::start("bank-a", &c, None).await;
-    let b = BankProcess::start("bank-b", &c, None).await;
-    let pactum = Pactum::connect(c.url()).await.unwrap();
+    let banks @ Banks { coordinator: c, b, .. } =
+        &Banks::in_processes(Some(At::Pause("decision-durable", 1))).await;
     let restarts = async {
         c.paused().await;
         b.role.kill().await;
@@ -151,28 +142,21 @@ async fn participant_killed_while_it_recovers_recovers_at_the_next_start() {
         b.role.died().await;
         b.role.restart(None).await;
     };
-    let during = transfer_within(Duration::from_secs(15), &pactum, &a, &b, "1", 7);
+    let during = banks.transfer_within(Duration::from_secs(15), "1", 7);
     let (done, ()) = futures::join!(during, restarts);
-    assert_eq!(check(&pactum, &[&a.books, &b.books], vec![done]).await, (1, 0));
+    assert_eq!(banks.check([done]).await, (1, 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn participant_killed_when_it_inquires_inquires_again() {
     // A3, then C10.
-    let log = postgres::database(postgres::shared(), "log");
-    let c = coordinator(&log, Some(At::Kill("vote-received", 2))).await;
-    let a = BankProcess::start("bank-a", &c, None).await;
-    let b = BankProcess::start("bank-b", &c, Some(At::Kill("inquiry-sent", 1))).await;
-    let pactum = Pactum::connect(c.url()).await.unwrap();
-    let during = Box::pin(transfer_within(Duration::from_mins(1), &pactum, &a, &b, "1", 7));
+    let c = coordinator(&new_log(), Some(At::Kill("vote-received", 2))).await;
+    let banks @ Banks { coordinator: c, b, .. } = &Banks::around(c, Some(At::Kill("inquiry-sent", 1))).await;
     // The application disappears as well. If it asked again, the coordinator would abort the transaction and tell the
     // branches, and no inquiry would be needed.
-    match futures::future::select(during, Box::pin(c.died())).await {
-        futures::future::Either::Left(_) => panic!("no answer can have come"),
-        futures::future::Either::Right(((), during)) => std::mem::forget(during),
-    }
+    banks.abandon_transfer("1", 7, c.died()).await;
     c.restart(None).await;
     b.role.died().await;
     b.role.restart(None).await;
-    assert_eq!(check(&pactum, &[&a.books, &b.books], vec![]).await, (0, 0));
+    assert_eq!(banks.check([]).await, (0, 0));
 }

@@ -8,12 +8,14 @@ use std::time::Duration;
 use pactum::embedded::Config;
 use pactum::{Context, Pactum, PostgresResource, Statement, TransactionError};
 use pactum_coordinator::observe::{Observer, Step};
+use pactum_proto::v1::admin_service_client::AdminServiceClient;
+use pactum_test_kit::Sql as _;
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::{SOON, until};
 use pactum_tests::bank::{Books, Entry, apply};
 use pactum_tests::cluster::Cluster;
 use pactum_tests::history::fresh_key;
-use pactum_tests::postgres;
 use pactum_tests::process::{At, BankProcess, ask_service, coordinator, service};
-use pactum_tests::wait::{SOON, eventually};
 
 /// Two databases with their books, and a log in the first one.
 pub(crate) struct Databases {
@@ -36,9 +38,14 @@ impl Databases {
         self.urls.each_ref().map(String::as_str)
     }
 
+    /// How many branches are prepared in both databases together.
+    pub(crate) async fn prepared(&self) -> usize {
+        self.books[0].prepared().await.unwrap().len() + self.books[1].prepared().await.unwrap().len()
+    }
+
     /// Waits until no branch is prepared. Returns whether the transfer is in both databases; it must not be in one.
     pub(crate) async fn settled(&self, key: &str) -> bool {
-        let found = eventually("the end of every branch", || async {
+        let found = until("the end of every branch", async || {
             let mut found = Vec::new();
             for books in &self.books {
                 if !books.prepared().await.ok()?.is_empty() {
@@ -52,6 +59,14 @@ impl Databases {
         assert_eq!(found[0], found[1], "one database has changed and the other has not");
         found[0]
     }
+}
+
+/// Starts a service on this log, and asks it for a transfer in which it is killed. Returns the key of the transfer.
+pub(crate) async fn crash(log: &str, databases: &Databases, account: &str, at: At) -> String {
+    let (killed, key) = (service(log, databases.urls(), Some(at)).await, fresh_key());
+    ask_service(&killed, &Entry::new(&key, account, 7)).await.unwrap_err();
+    killed.died().await;
+    key
 }
 
 /// A service is killed when it reaches the step. Either it is restarted, or a copy of it is running.
@@ -105,10 +120,7 @@ async fn a_separate_coordinator_finishes_the_transactions_of_a_dead_service() {
     for (name, url) in ["bank-a", "bank-b"].into_iter().zip(&databases.urls) {
         banks.push(BankProcess::start_on(name, url, url, &other.url(), false, None).await);
     }
-    let killed = service(databases.log(), databases.urls(), Some(At::Kill("decision-durable", 1))).await;
-    let key = fresh_key();
-    ask_service(&killed, &Entry::new(&key, "1", 7)).await.unwrap_err();
-    killed.died().await;
+    let key = crash(databases.log(), &databases, "1", At::Kill("decision-durable", 1)).await;
     assert!(databases.settled(&key).await);
 }
 
@@ -124,14 +136,11 @@ async fn services_with_other_databases_leave_a_transaction_to_those_that_can_fin
         other.postgres("elsewhere", pool).await.unwrap();
         others.push(other);
     }
-    let killed = service(databases.log(), databases.urls(), Some(At::Kill("decision-durable", 1))).await;
-    let key = fresh_key();
-    ask_service(&killed, &Entry::new(&key, "1", 7)).await.unwrap_err();
-    killed.died().await;
+    let key = crash(databases.log(), &databases, "1", At::Kill("decision-durable", 1)).await;
     let copy = service(databases.log(), databases.urls(), None).await;
     assert!(databases.settled(&key).await);
     let log = pactum_coordinator::open_log(databases.log()).await.unwrap();
-    eventually("the end of the transaction in the log", || async {
+    until("the end of the transaction in the log", async || {
         let unrecovered = log.unrecovered_incarnations().await.ok()?;
         for incarnation in unrecovered {
             if !log.unfinished_commits(incarnation, None, 10).await.ok()?.is_empty() {
@@ -145,12 +154,8 @@ async fn services_with_other_databases_leave_a_transaction_to_those_that_can_fin
 }
 
 pub(crate) async fn attach(pactum: &Pactum, databases: &Databases) -> [PostgresResource; 2] {
-    let [from, to] = [("a", 0), ("b", 1)].map(|(name, place)| {
-        let pool = databases.books[place].pool().clone();
-        (format!("bank-{name}"), pool)
-    });
-    let (from, to) = (pactum.postgres(&from.0, from.1).await, pactum.postgres(&to.0, to.1).await);
-    [from.unwrap(), to.unwrap()]
+    let attach = async |name, books: &Books| pactum.postgres(name, books.pool().clone()).await.unwrap();
+    [attach("bank-a", &databases.books[0]).await, attach("bank-b", &databases.books[1]).await]
 }
 
 pub(crate) async fn transfer(
@@ -210,10 +215,7 @@ async fn operators_are_served_if_the_service_opens_an_address() {
     let databases = Databases::create().await;
     let free = pactum_process::free_address();
     let pactum = Pactum::embedded_with(databases.log()).admin(free).start().await.unwrap();
-    let mut admin =
-        pactum_proto::v1::admin_service_client::AdminServiceClient::connect(format!("http://{free}"))
-            .await
-            .unwrap();
+    let mut admin = AdminServiceClient::connect(format!("http://{free}")).await.unwrap();
     admin.list_participants(pactum_proto::v1::ListParticipantsRequest::default()).await.unwrap();
     let taken = Pactum::embedded_with(databases.log()).admin(free).start().await.unwrap_err();
     assert!(taken.to_string().contains(&free.to_string()), "{taken}");
@@ -297,7 +299,7 @@ async fn statements_after_the_commit_are_refused() {
     let pactum = Pactum::embedded(databases.log()).await.unwrap();
     let bank = pactum.postgres("bank-a", databases.books[0].pool().clone()).await.unwrap();
     let insert = || Statement::new("INSERT INTO later VALUES (1)");
-    sqlx::raw_sql("CREATE TABLE later (number int)").execute(databases.books[0].pool()).await.unwrap();
+    databases.books[0].pool().run("CREATE TABLE later (number int)").await;
     let early = pactum.begin().await.unwrap();
     let context = early.context().clone();
     bank.at_commit(&context, insert()).await.unwrap();
@@ -308,8 +310,7 @@ async fn statements_after_the_commit_are_refused() {
     let context = empty.context().clone();
     assert!(empty.commit().await.unwrap().is_committed());
     bank.at_commit(&context, insert()).await.unwrap_err();
-    let count = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM later");
-    assert_eq!(count.fetch_one(databases.books[0].pool()).await.unwrap(), 3);
+    assert_eq!(databases.books[0].pool().value::<i64>("SELECT count(*) FROM later").await, 3);
     pactum.shutdown().await;
 }
 
@@ -319,7 +320,7 @@ async fn statements_of_a_call_whose_answer_was_lost_abort_the_transaction() {
     let databases = Databases::create().await;
     let pactum = Pactum::embedded(databases.log()).await.unwrap();
     let bank = pactum.postgres("bank-a", databases.books[0].pool().clone()).await.unwrap();
-    sqlx::raw_sql("CREATE TABLE calls (number int)").execute(databases.books[0].pool()).await.unwrap();
+    databases.books[0].pool().run("CREATE TABLE calls (number int)").await;
     for (calls, commits) in [(1, true), (2, false)] {
         let tx = pactum.begin().await.unwrap();
         for call in 1..=calls {
@@ -333,8 +334,7 @@ async fn statements_of_a_call_whose_answer_was_lost_abort_the_transaction() {
         }
         assert_eq!(tx.commit().await.unwrap().is_committed(), commits);
     }
-    let count = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM calls");
-    assert_eq!(count.fetch_one(databases.books[0].pool()).await.unwrap(), 1);
+    assert_eq!(databases.books[0].pool().value::<i64>("SELECT count(*) FROM calls").await, 1);
     pactum.shutdown().await;
 }
 

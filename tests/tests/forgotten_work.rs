@@ -9,42 +9,42 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use pactum::resource::BeginOptions;
-use pactum::{Context, ContextLayer, Outcome, Pactum, TransactionError, WithTransaction as _};
-use pactum_tests::bank::{Bank, Entry, OPENING, Teller, apply};
+use pactum::{Context, ContextLayer, Outcome, Transaction, TransactionError, WithTransaction as _};
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::until;
+use pactum_tests::bank::{Entry, OPENING, Teller, apply};
 use pactum_tests::cluster::Cluster;
 use pactum_tests::history::fresh_key;
-use pactum_tests::wait::eventually;
 use tokio::sync::Notify;
 use tower::{Layer as _, ServiceExt as _, service_fn};
 
-struct Scene {
-    /// Not dropped before the banks.
-    _cluster: Cluster,
-    a: Bank,
-    b: Arc<Bank>,
-    pactum: Pactum,
+use crate::support::Banks;
+
+/// Starts banks with marker tables.
+async fn start() -> Banks {
+    let cluster = Cluster::start().await;
+    Banks::of(cluster.bank_with_markers("bank-a").await, cluster.bank_with_markers("bank-b").await, cluster)
+        .await
 }
 
-impl Scene {
-    async fn open() -> Self {
-        let cluster = Cluster::start().await;
-        let (a, b) = (cluster.bank_with_markers("bank-a").await, cluster.bank_with_markers("bank-b").await);
-        let pactum = cluster.application().await;
-        Self { _cluster: cluster, a, b: Arc::new(b), pactum }
-    }
+async fn balances(banks: &Banks) -> (i64, i64) {
+    (banks.a.books.balance("1").await.unwrap(), banks.b.books.balance("1").await.unwrap())
+}
 
-    async fn balances(&self) -> (i64, i64) {
-        (self.a.books.balance("1").await.unwrap(), self.b.books.balance("1").await.unwrap())
-    }
+/// Begins a transaction that takes 5 from the first bank.
+async fn debit(banks: &Banks) -> Transaction {
+    let tx = banks.pactum.begin().await.unwrap();
+    banks.a.apply(tx.context(), &entry(-5)).await.unwrap();
+    tx
+}
 
-    /// The outcome is an abort whose reason contains these words, and no balance has changed.
-    async fn aborted_for(&self, outcome: &Outcome, says: &[&str]) {
-        let reason = outcome.abort_reason().unwrap_or_else(|| panic!("half a transaction: {outcome:?}"));
-        for word in says {
-            assert!(reason.message.contains(word), "{word}: {reason}");
-        }
-        assert_eq!(self.balances().await, (OPENING, OPENING));
+/// The outcome is an abort whose reason contains these words, and no balance has changed.
+async fn aborted_for(banks: &Banks, outcome: &Outcome, says: &[&str]) {
+    let reason = outcome.abort_reason().unwrap_or_else(|| panic!("half a transaction: {outcome:?}"));
+    for word in says {
+        assert!(reason.message.contains(word), "{word}: {reason}");
     }
+    assert_eq!(balances(banks).await, (OPENING, OPENING));
 }
 
 fn entry(amount: i64) -> Entry {
@@ -53,57 +53,53 @@ fn entry(amount: i64) -> Entry {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forgotten_enlist_aborts_and_names_the_resource() {
-    let scene = Scene::open().await;
-    let tx = scene.pactum.begin().await.unwrap();
-    scene.a.apply(tx.context(), &entry(-5)).await.unwrap();
-    drop(scene.b.work(tx.context(), &entry(5)).await.unwrap());
-    scene.aborted_for(&tx.commit().await.unwrap(), &["bank-b", "enlist()"]).await;
+    let banks = start().await;
+    let tx = debit(&banks).await;
+    drop(banks.b.work(tx.context(), &entry(5)).await.unwrap());
+    aborted_for(&banks, &tx.commit().await.unwrap(), &["bank-b", "enlist()"]).await;
 
     // The same if it is the only branch, whose own database would decide.
-    let tx = scene.pactum.begin().await.unwrap();
-    drop(scene.b.work(tx.context(), &entry(5)).await.unwrap());
-    scene.aborted_for(&tx.commit().await.unwrap(), &["bank-b", "enlist()"]).await;
+    let tx = banks.pactum.begin().await.unwrap();
+    drop(banks.b.work(tx.context(), &entry(5)).await.unwrap());
+    aborted_for(&banks, &tx.commit().await.unwrap(), &["bank-b", "enlist()"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commit_aborts_if_a_branch_is_not_finished_and_the_branch_cannot_enlist_later() {
-    let scene = Scene::open().await;
-    let tx = scene.pactum.begin().await.unwrap();
-    scene.a.apply(tx.context(), &entry(-5)).await.unwrap();
-    let late = scene.b.work(tx.context(), &entry(5)).await.unwrap();
-    scene.aborted_for(&tx.commit().await.unwrap(), &["bank-b", "in progress"]).await;
+    let banks = start().await;
+    let tx = debit(&banks).await;
+    let late = banks.b.work(tx.context(), &entry(5)).await.unwrap();
+    aborted_for(&banks, &tx.commit().await.unwrap(), &["bank-b", "in progress"]).await;
     let error = late.enlist().await.unwrap_err();
     assert!(format!("{error:?}").contains("has ended"), "{error:?}");
-    assert_eq!(scene.balances().await, (OPENING, OPENING));
+    assert_eq!(balances(&banks).await, (OPENING, OPENING));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_rest_commits_although_a_read_only_branch_was_dropped() {
-    let scene = Scene::open().await;
-    let tx = scene.pactum.begin().await.unwrap();
-    scene.a.apply(tx.context(), &entry(-5)).await.unwrap();
-    let mut look = scene.b.resource.begin_with(tx.context(), BeginOptions::new().read_only()).await.unwrap();
+    let banks = start().await;
+    let tx = debit(&banks).await;
+    let mut look = banks.b.resource.begin_with(tx.context(), BeginOptions::new().read_only()).await.unwrap();
     sqlx::query("select from accounts").execute(&mut *look).await.unwrap();
     drop(look);
     let outcome = tx.commit().await.unwrap();
     assert!(outcome.is_committed(), "{outcome:?}");
-    assert_eq!(scene.balances().await, (OPENING - 5, OPENING));
+    assert_eq!(balances(&banks).await, (OPENING - 5, OPENING));
 }
 
 /// The service does not wait for a slow database.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_rest_commits_although_a_begin_was_cancelled() {
-    let scene = Scene::open().await;
-    let tx = scene.pactum.begin().await.unwrap();
-    scene.a.apply(tx.context(), &entry(-5)).await.unwrap();
-    let mut begin = Box::pin(scene.b.resource.begin(tx.context()));
+    let banks = start().await;
+    let tx = debit(&banks).await;
+    let mut begin = Box::pin(banks.b.resource.begin(tx.context()));
     assert!(futures::poll!(&mut begin).is_pending());
     drop(begin);
     // The coordinator has been asked to take the branch, so commit has to name it.
-    eventually("the enlisted branch", async || (tx.enlisted().len() == 2).then_some(())).await;
+    until("the enlisted branch", async || tx.enlisted().len() == 2).await;
     let outcome = tx.commit().await.unwrap();
     assert!(outcome.is_committed(), "{outcome:?}");
-    assert_eq!(scene.balances().await, (OPENING - 5, OPENING));
+    assert_eq!(balances(&banks).await, (OPENING - 5, OPENING));
 }
 
 /// How a service ends a request in which it has begun work.
@@ -119,16 +115,16 @@ enum Ends {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_called_service_that_forgets_its_work_aborts_the_transaction() {
-    let scene = Scene::open().await;
+    let banks = Arc::new(start().await);
     for ends in [Ends::Early, Ends::Panics, Ends::TooLate] {
-        let bank = Arc::clone(&scene.b);
+        let shared = Arc::clone(&banks);
         let worked = Arc::new(Notify::new());
         let told = Arc::clone(&worked);
         let handler = service_fn(move |request: http::Request<()>| {
-            let (bank, told) = (Arc::clone(&bank), Arc::clone(&told));
+            let (banks, told) = (Arc::clone(&shared), Arc::clone(&told));
             async move {
                 let context = request.extensions().get::<Context>().unwrap().clone();
-                let _work = bank.work(&context, &entry(5)).await.unwrap();
+                let _work = banks.b.work(&context, &entry(5)).await.unwrap();
                 told.notify_one();
                 match ends {
                     Ends::Early => {}
@@ -146,8 +142,7 @@ async fn a_called_service_that_forgets_its_work_aborts_the_transaction() {
         });
         let client = ContextLayer::client().layer(wire);
 
-        let tx = scene.pactum.begin().await.unwrap();
-        scene.a.apply(tx.context(), &entry(-5)).await.unwrap();
+        let tx = debit(&banks).await;
         let call = client.oneshot(http::Request::new(())).with(&tx);
         if ends == Ends::TooLate {
             tokio::select! {
@@ -158,15 +153,15 @@ async fn a_called_service_that_forgets_its_work_aborts_the_transaction() {
             assert_eq!(Box::pin(call).await.is_ok(), ends == Ends::Early);
         }
         // The application commits although the call failed.
-        scene.aborted_for(&tx.commit().await.unwrap(), &["bank-b"]).await;
+        aborted_for(&banks, &tx.commit().await.unwrap(), &["bank-b"]).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_closure_that_fails_changes_nothing() {
-    let scene = Scene::open().await;
-    let (a, b) = (&scene.a.resource, &scene.b.resource);
-    let overdrawn = scene.pactum.transaction(async |tx| {
+    let banks = start().await;
+    let (a, b) = (&banks.a.resource, &banks.b.resource);
+    let overdrawn = banks.pactum.transaction(async |tx| {
         apply(&mut *b.begin(&tx).await?, &entry(5)).await?;
         apply(&mut *a.begin(&tx).await?, &entry(-2 * OPENING)).await?;
         Ok(())
@@ -175,7 +170,7 @@ async fn a_closure_that_fails_changes_nothing() {
     assert!(error.to_string().contains("balance"), "{error}");
 
     // The closure ignores the error of a statement.
-    let hidden = scene.pactum.transaction(async |tx| {
+    let hidden = banks.pactum.transaction(async |tx| {
         apply(&mut *b.begin(&tx).await?, &entry(5)).await?;
         apply(&mut *a.begin(&tx).await?, &entry(-2 * OPENING)).await.ok();
         Ok(())
@@ -183,29 +178,25 @@ async fn a_closure_that_fails_changes_nothing() {
     let error = hidden.await.unwrap_err();
     assert!(matches!(&error, TransactionError::Aborted { .. }), "{error:?}");
     assert!(error.to_string().contains("bank-a"), "{error}");
-    assert_eq!(scene.balances().await, (OPENING, OPENING));
+    assert_eq!(balances(&banks).await, (OPENING, OPENING));
 }
 
 /// The closure stops waiting for a lock, and returns no error. No driver can tell that from a stream of rows that is left early.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_statement_whose_future_is_dropped_commits_as_in_a_local_transaction() {
-    let scene = Scene::open().await;
-    let (a, b) = (&scene.a.resource, &scene.b.resource);
-    let mut holder = scene.b.books.pool().begin().await.unwrap();
+    let banks = start().await;
+    let (a, b) = (&banks.a.resource, &banks.b.resource);
+    let mut holder = banks.b.books.pool().begin().await.unwrap();
     sqlx::query("select from accounts where id = '1' for update").execute(&mut *holder).await.unwrap();
     let holder = std::sync::Mutex::new(Some(holder));
-    let done = scene.pactum.transaction(async |tx| {
+    let done = banks.pactum.transaction(async |tx| {
         apply(&mut *a.begin(&tx).await?, &entry(-5)).await?;
         let mut branch = b.begin(&tx).await?;
-        let waits = eventually("a statement that waits for the lock", async || {
-            let waiting = "select pid from pg_stat_activity \
-                            where datname = current_database() and wait_event_type = 'Lock'";
-            sqlx::query(waiting).fetch_optional(scene.b.books.pool()).await.unwrap().map(drop)
-        });
+        let waits = postgres::until_sessions(banks.b.books.pool(), postgres::WAITS_FOR_LOCK, 1);
         let credit = sqlx::query("update accounts set balance = balance + 5 where id = '1'");
         tokio::select! {
             applied = credit.execute(&mut *branch) => panic!("it does not wait: {applied:?}"),
-            () = waits => drop(branch),
+            _ = waits => drop(branch),
         }
         // Now the statement can end.
         let holder = holder.lock().unwrap().take().unwrap();
@@ -213,18 +204,18 @@ async fn a_statement_whose_future_is_dropped_commits_as_in_a_local_transaction()
         Ok(())
     });
     done.await.unwrap();
-    assert_eq!(scene.balances().await, (OPENING - 5, OPENING + 5));
+    assert_eq!(balances(&banks).await, (OPENING - 5, OPENING + 5));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_closure_runs_again_after_a_lock_timeout() {
-    let scene = Scene::open().await;
-    let (a, b) = (&scene.a.resource, &scene.b.resource);
-    let mut holder = scene.a.books.pool().begin().await.unwrap();
+    let banks = start().await;
+    let (a, b) = (&banks.a.resource, &banks.b.resource);
+    let mut holder = banks.a.books.pool().begin().await.unwrap();
     sqlx::query("select from accounts where id = '1' for update").execute(&mut *holder).await.unwrap();
     let (runs, holder) = (AtomicUsize::new(0), std::sync::Mutex::new(Some(holder)));
     let options = BeginOptions::new().lock_timeout(Duration::from_millis(50));
-    let done = scene.pactum.transaction(async |tx| {
+    let done = banks.pactum.transaction(async |tx| {
         if runs.fetch_add(1, Ordering::Relaxed) == 1 {
             let holder = holder.lock().unwrap().take().unwrap();
             holder.rollback().await?;
@@ -235,5 +226,5 @@ async fn a_closure_runs_again_after_a_lock_timeout() {
     });
     done.await.unwrap();
     assert_eq!(runs.into_inner(), 2);
-    assert_eq!(scene.balances().await, (OPENING - 5, OPENING + 5));
+    assert_eq!(balances(&banks).await, (OPENING - 5, OPENING + 5));
 }

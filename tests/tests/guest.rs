@@ -7,10 +7,11 @@ use futures::future::join_all;
 use pactum::resource::BeginOptions;
 use pactum::{Pactum, PostgresResource, Statement};
 use pactum_postgres_server::PostgresServer;
-use pactum_tests::bank::{Books, Entry, apply};
+use pactum_test_kit::Sql as _;
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::until;
+use pactum_tests::bank::{self, Entry, apply};
 use pactum_tests::history::fresh_key;
-use pactum_tests::postgres;
-use pactum_tests::wait::until_ok;
 use sqlx::{Connection as _, PgConnection, PgPool};
 
 /// The program of the README.
@@ -42,22 +43,14 @@ impl Service {
 }
 
 async fn databases(server: &PostgresServer) -> [String; 2] {
-    let urls = ["bank-a", "bank-b"].map(|name| postgres::database(server, name));
-    for url in &urls {
-        Books::create(url).await.pool().close().await;
-    }
-    urls
-}
-
-async fn count(watcher: &mut PgConnection, sql: &'static str) -> i64 {
-    sqlx::query_scalar(sql).fetch_one(watcher).await.unwrap()
+    [bank::database(server, "bank-a").await, bank::database(server, "bank-b").await]
 }
 
 /// The connections to both databases that are in no service's pool.
 async fn beyond_pools(watcher: &mut PgConnection, copies: &[Service]) -> i64 {
     let all = "SELECT count(*) FROM pg_stat_activity WHERE datname LIKE 'bank%' AND backend_type = 'client backend'";
     let pooled: u32 = copies.iter().flat_map(|copy| &copy.pools).map(PgPool::size).sum();
-    count(watcher, all).await - i64::from(pooled)
+    watcher.value::<i64>(all).await - i64::from(pooled)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -76,7 +69,7 @@ async fn ten_idle_copies_hold_forty_connections_also_after_a_burst() {
     let watcher = tokio::sync::Mutex::new(PgConnection::connect(&server.superuser_url()).await.unwrap());
     let held = async || beyond_pools(&mut *watcher.lock().await, &copies).await;
     assert!(held().await > 40, "the burst has opened no connection");
-    until_ok("at most 40 connections", || async {
+    until("at most 40 connections", async || {
         tokio::time::sleep(Duration::from_millis(250)).await;
         let held = held().await;
         if held <= 40 { Ok(()) } else { Err(format!("{held} are held")) }
@@ -113,7 +106,7 @@ async fn branches_add_no_entries_to_pg_stat_statements_and_the_statements_of_the
     let mut watcher = PgConnection::connect(&server.superuser_url()).await.unwrap();
     let counted =
         "SELECT sum(calls)::int8 FROM pg_stat_statements WHERE query ~* '(insert into|update|lock) ledger'";
-    assert_eq!(count(&mut watcher, counted).await, 20 + 10 + 5);
+    assert_eq!(watcher.value::<i64>(counted).await, 20 + 10 + 5);
 
     // The connections lose the right to pause, which the resource cannot know.
     server.psql("postgres", "CREATE ROLE plain IN ROLE pg_read_all_data, pg_write_all_data").unwrap();

@@ -9,29 +9,18 @@ use std::time::Duration;
 use pactum::participant::{Participant, SessionStatus};
 use pactum::{Outcome, Pactum, Tls};
 use pactum_coordinator::Config;
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::until;
 use pactum_tests::authority::{Authority, Issued, served};
-use pactum_tests::bank::{APPLY, Books, Entry, resource};
-use pactum_tests::cluster::{Cluster, config};
+use pactum_tests::bank::{self, resource};
+use pactum_tests::cluster::{Cluster, config, new_log};
 use pactum_tests::history::{TIMEOUT, fresh_key};
-use pactum_tests::postgres;
-use pactum_tests::wait::eventually;
 use rcgen::{DnType, ExtendedKeyUsagePurpose, SanType, date_time_ymd};
 use sha2::{Digest as _, Sha256};
 
-const SHOP: &str = "spiffe://example.org/shop";
+use crate::support::{refusal, submit};
 
-/// Connects, and returns the error with its sources.
-async fn refused(address: &str, tls: Tls) -> String {
-    let connect = Pactum::builder([address]).connect_timeout(Duration::from_secs(5)).tls(tls).connect();
-    let error = connect.await.unwrap_err();
-    let mut text = error.to_string();
-    let mut source = std::error::Error::source(&error);
-    while let Some(inner) = source {
-        write!(text, ": {inner}").unwrap();
-        source = inner.source();
-    }
-    text
-}
+const SHOP: &str = "spiffe://example.org/shop";
 
 fn uri(text: &str) -> SanType {
     SanType::URI(text.try_into().unwrap())
@@ -46,7 +35,7 @@ async fn a_certificate_that_is_wrong_in_any_way_is_refused_with_the_cause() {
     std::fs::write(&identities, listed).unwrap();
     let tls = Some(served(directory.path(), &servers.issue("127.0.0.1"), Some(&clients)));
     let config = Config { tls, identities: Some(identities), ..config() };
-    let cluster = Cluster::start_on(&postgres::database(postgres::shared(), "log"), config).await;
+    let cluster = Cluster::start_on(&new_log(), config).await;
     let address = cluster.coordinator.public_url();
 
     let issue = |names: &[&str], change: fn(&mut rcgen::CertificateParams)| clients.issue_with(names, change);
@@ -101,7 +90,7 @@ async fn a_certificate_that_is_wrong_in_any_way_is_refused_with_the_cause() {
         // was closed, and learns the cause at another attempt.
         let mut told = String::new();
         for _ in 0..20 {
-            told = refused(&address, issued.presented_to(&servers)).await;
+            told = refusal(&address, issued.presented_to(&servers)).await;
             if told.contains(cause) {
                 break;
             }
@@ -111,8 +100,8 @@ async fn a_certificate_that_is_wrong_in_any_way_is_refused_with_the_cause() {
     // At once, because each client tries until its timeout.
     let (_, none, unknown) = futures::join!(
         futures::future::join_all(certificates),
-        refused(&address, Tls::new(servers.pem())),
-        refused(&address, Tls::new(servers.pem()).token("x".repeat(40))),
+        refusal(&address, Tls::new(servers.pem())),
+        refusal(&address, Tls::new(servers.pem()).token("x".repeat(40))),
     );
     assert!(none.contains("a client certificate or a token is needed"), "{none}");
     assert!(unknown.contains("the token is not known"), "{unknown}");
@@ -153,20 +142,16 @@ async fn credentials_are_replaced_under_load_and_nothing_is_aborted() {
     listed(&["old"]);
     let tls = Some(served(directory.path(), &authority.issue("127.0.0.1"), Some(&authority)));
     let config = Config { tls, identities: Some(identities.clone()), ..config() };
-    let cluster = Cluster::start_on(&postgres::database(postgres::shared(), "log"), config).await;
+    let cluster = Cluster::start_on(&new_log(), config).await;
     let address = cluster.coordinator.public_url();
 
     let mut banks = Vec::new();
     for name in ["bank-a", "bank-b"] {
-        let url = postgres::database(postgres::shared(), name);
-        Books::create(&url).await;
+        let url = bank::database(postgres::shared(), name).await;
         std::fs::write(at(name), of(name, "old")).unwrap();
-        let participant = Participant::builder([address.clone()])
-            .tls(Tls::file(at("ca.pem")).token_file(at(name)))
-            .resource(resource(name, &url, false).await)
-            .start()
-            .await
-            .unwrap();
+        let builder =
+            Participant::builder([address.clone()]).tls(Tls::file(at("ca.pem")).token_file(at(name)));
+        let participant = builder.resource(resource(name, &url, false).await).start().await.unwrap();
         participant.attached().await;
         banks.push(participant);
     }
@@ -179,14 +164,9 @@ async fn credentials_are_replaced_under_load_and_nothing_is_aborted() {
     let committed = || commits.load(Ordering::Relaxed);
     let load = async {
         while !stop.load(Ordering::Relaxed) {
-            let key = fresh_key();
             // There and back, so that no account runs out of money however fast the machine is.
             let amount = if committed().is_multiple_of(2) { 1 } else { -1 };
-            let submit = pactum
-                .submit()
-                .operation("bank-a", APPLY, Entry::new(&key, "1", -amount).payload())
-                .operation("bank-b", APPLY, Entry::new(&key, "1", amount).payload())
-                .timeout(TIMEOUT);
+            let submit = submit(&pactum, &fresh_key(), "1", amount).timeout(TIMEOUT);
             if let Outcome::Aborted { reason, .. } = submit.await.unwrap() {
                 panic!("aborted after {}: {reason}", committed());
             }
@@ -198,7 +178,7 @@ async fn credentials_are_replaced_under_load_and_nothing_is_aborted() {
             // Nothing shows when the files have been read again.
             tokio::time::sleep(Duration::from_secs(2)).await;
             let target = committed() + 7;
-            eventually("more commits", || async { (committed() >= target).then_some(()) }).await;
+            until("more commits", async || committed() >= target).await;
         };
         authority.issue("127.0.0.1").write(directory.path(), "server");
         authority.issue("shop").write(directory.path(), "shop");
@@ -215,13 +195,13 @@ async fn credentials_are_replaced_under_load_and_nothing_is_aborted() {
     };
     futures::join!(load, replace);
     for participant in banks {
-        eventually("a stream with the new token", || async {
-            participant.sessions().iter().any(SessionStatus::is_attached).then_some(())
+        until("a stream with the new token", async || {
+            participant.sessions().iter().any(SessionStatus::is_attached)
         })
         .await;
         participant.shutdown().await;
     }
-    let left = refused(&address, Tls::file(at("ca.pem")).token(of("bank-a", "old"))).await;
+    let left = refusal(&address, Tls::file(at("ca.pem")).token(of("bank-a", "old"))).await;
     assert!(left.contains("the token is not known"), "{left}");
     cluster.coordinator.stop().await.unwrap();
 }

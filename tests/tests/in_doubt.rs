@@ -3,24 +3,22 @@
 
 use std::time::Duration;
 
-use pactum::Pactum;
-use pactum_tests::bank::{Bank, Books, Entry, Teller};
-use pactum_tests::cluster::Cluster;
-use pactum_tests::faults::{Cut, Proxy};
-use pactum_tests::history::{Told, check, fresh_key, transfer, transfer_within};
-use pactum_tests::postgres;
+use pactum_test_kit::Sql as _;
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::until;
+use pactum_test_kit::{Cut, Proxy};
+use pactum_tests::bank;
+use pactum_tests::cluster::{Cluster, new_log};
+use pactum_tests::history::{TIMEOUT, Told};
 use pactum_tests::process::{At, BankProcess, coordinator};
+
+use crate::support::Banks;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_participant_killed_after_its_vote_keeps_its_locks_and_commits_after_its_restart() {
     // C3, C10: the decision is made while it is dead.
-    let c =
-        coordinator(&postgres::database(postgres::shared(), "log"), Some(At::Pause("decision-durable", 1)))
-            .await;
-    let a = BankProcess::start("bank-a", &c, None).await;
-    let b = BankProcess::start("bank-b", &c, None).await;
-    let pactum = Pactum::connect(c.url()).await.unwrap();
-    let moving = transfer(&pactum, &a, &b, "1", 5);
+    let banks @ Banks { coordinator: c, b, .. } =
+        &Banks::in_processes(Some(At::Pause("decision-durable", 1))).await;
     let dying = async {
         c.paused().await;
         b.role.kill().await;
@@ -31,47 +29,39 @@ async fn a_participant_killed_after_its_vote_keeps_its_locks_and_commits_after_i
         c.resume();
         b.role.restart(None).await;
     };
-    let (done, ()) = futures::join!(moving, dying);
-    assert_eq!(check(&pactum, &[&a.books, &b.books], vec![done]).await, (1, 0));
+    let done = banks.transfer_while(dying).await;
+    assert_eq!(banks.check([done]).await, (1, 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_prepared_branch_survives_a_crash_of_its_database_and_is_committed() {
     // D9.
     let server = postgres::own(&[]);
-    let c =
-        coordinator(&postgres::database(postgres::shared(), "log"), Some(At::Pause("decision-durable", 1)))
-            .await;
-    let a = BankProcess::start("bank-a", &c, None).await;
-    let url = postgres::database(&server, "bank-b");
-    Books::create(&url).await;
-    let b = BankProcess::start_on("bank-b", &url, &url, &c.url(), false, None).await;
-    let pactum = Pactum::connect(c.url()).await.unwrap();
-    let moving = transfer(&pactum, &a, &b, "1", 5);
+    let banks @ Banks { coordinator: c, .. } =
+        &Banks::with_bank_b_on(&server, At::Pause("decision-durable", 1)).await;
     let dying = async {
         c.paused().await;
         server.kill().unwrap();
         c.resume(); // the database is down when Commit arrives
         server.restart().unwrap();
     };
-    let (done, ()) = futures::join!(moving, dying);
-    assert_eq!(check(&pactum, &[&a.books, &b.books], vec![done]).await, (1, 0));
+    let done = banks.transfer_while(dying).await;
+    assert_eq!(banks.check([done]).await, (1, 0));
 }
 
 /// Makes a transfer in which this statement of the second bank meets the fault. The next transfer must commit.
 async fn cut_at(statement: &str, cut: Cut, expected: Option<Told>) {
     let cluster = Cluster::start().await;
-    let a = cluster.bank("bank-a").await;
     let (b, proxy) = cluster.bank_behind_proxy("bank-b", false).await;
-    let pactum = cluster.application().await;
+    let banks = &Banks::of(cluster.bank("bank-a").await, b, cluster).await;
     proxy.arm(cut, statement);
-    let done = transfer_within(Duration::from_secs(20), &pactum, &a, &b, "1", 5).await;
+    let done = banks.transfer_within(Duration::from_secs(20), "1", 5).await;
     proxy.fired(1).await;
     if let Some(expected) = expected {
         assert_eq!(done.told, expected, "{done:?}");
     }
-    check(&pactum, &[&a.books, &b.books], vec![done]).await;
-    let next = transfer(&pactum, &a, &b, "2", 5).await;
+    banks.check([done]).await;
+    let next = banks.transfer("2", 5).await;
     assert_eq!(next.told, Told::Committed, "{next:?}");
 }
 
@@ -114,56 +104,42 @@ async fn after_a_lost_answer_to_commit_prepared_the_branch_is_found_committed() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_lost_answer_to_rollback_prepared_the_branch_is_found_aborted() {
     // D2: the coordinator dies before it decides.
-    let at = Some(At::Kill("vote-received", 2));
-    let c = coordinator(&postgres::database(postgres::shared(), "log"), at).await;
-    let a = BankProcess::start("bank-a", &c, None).await;
-    let url = postgres::database(postgres::shared(), "bank-b");
-    Books::create(&url).await;
+    let c = coordinator(&new_log(), Some(At::Kill("vote-received", 2))).await;
+    let url = bank::database(postgres::shared(), "bank-b").await;
     let proxy = Proxy::start(postgres::shared().port()).await;
     let b = BankProcess::start_on("bank-b", &url, &proxy.url(&url), &c.url(), false, None).await;
-    let pactum = Pactum::connect(c.url()).await.unwrap();
+    let banks @ Banks { coordinator: c, .. } = &Banks::with_bank_b(b, c).await;
     proxy.arm(Cut::Answer, "ROLLBACK PREPARED");
-    let moving = transfer_within(Duration::from_secs(15), &pactum, &a, &b, "1", 5);
+    let moving = banks.transfer_within(Duration::from_secs(15), "1", 5);
     let dying = async {
         c.died().await;
         c.restart(None).await;
         proxy.fired(1).await;
     };
     let (done, ()) = futures::join!(moving, dying);
-    assert_eq!(check(&pactum, &[&a.books, &b.books], vec![done]).await, (0, 1));
+    assert_eq!(banks.check([done]).await, (0, 1));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backend_terminated_under_an_open_branch_aborts_the_transaction() {
     // C1, with the participant alive: only its database session ends.
-    let cluster = Cluster::start().await;
-    let (a, b) = (cluster.bank("bank-a").await, cluster.bank("bank-b").await);
-    let pactum = cluster.application().await;
-    let key = fresh_key();
-    let tx = pactum.begin().await.unwrap();
-    let entry = |amount| Entry::new(&key, "1", amount);
-    a.apply(tx.context(), &entry(-5)).await.unwrap();
-    b.apply(tx.context(), &entry(5)).await.unwrap();
+    let banks @ Banks { a, b, .. } = &Banks::start().await;
+    let (tx, _) = banks.begin(TIMEOUT, "1", 5).await;
     let query = "select count(pg_terminate_backend(pid)) from pg_stat_activity
                  where datname = current_database() and state = 'idle in transaction'";
-    let ended: i64 = sqlx::Row::get(&sqlx::query(query).fetch_one(b.books.pool()).await.unwrap(), 0);
-    assert_eq!(ended, 1);
+    assert_eq!(b.books.pool().value::<i64>(query).await, 1);
     let outcome = tx.commit().await.unwrap();
     assert!(!outcome.is_committed(), "{outcome:?}");
     assert_eq!(a.books.ledger().await.unwrap(), []);
-    check(&pactum, &[&a.books, &b.books], Vec::new()).await;
+    banks.check([]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfers_keep_every_invariant_while_the_participants_stream_is_cut() {
     // E1, E9, E15.
     let cluster = Cluster::start().await;
-    let proxy = Proxy::start(cluster.coordinator.public_addr().port()).await;
-    let a = cluster.bank("bank-a").await;
-    let url = postgres::database(postgres::shared(), "bank-b");
-    Books::create(&url).await;
-    let b = Bank::start("bank-b", &url, &format!("http://{}", proxy.address()), false).await;
-    let pactum = cluster.application().await;
+    let (b, proxy) = cluster.bank_behind_stream("bank-b").await;
+    let banks = &Banks::of(cluster.bank("bank-a").await, b, cluster).await;
     let mut transfers = Vec::new();
     let cutting = async {
         let mut ticks = tokio::time::interval(Duration::from_millis(150));
@@ -175,22 +151,16 @@ async fn transfers_keep_every_invariant_while_the_participants_stream_is_cut() {
     let moving = async {
         for round in 0..40 {
             let account = (round % 10).to_string();
-            let moved =
-                transfer_within(Duration::from_secs(5), &pactum, &a, &b, &account, 1 + round % 3).await;
-            transfers.push(moved);
+            transfers.push(banks.transfer_within(Duration::from_secs(5), &account, 1 + round % 3).await);
         }
     };
     futures::join!(cutting, moving);
     // Afterwards transfers commit again (AC5).
-    let deadline = std::time::Instant::now() + pactum_tests::wait::SOON;
-    loop {
-        let last = transfer(&pactum, &a, &b, "1", 1).await;
-        let committed = last.told == Told::Committed;
-        transfers.push(last);
-        if committed {
-            break;
-        }
-        assert!(std::time::Instant::now() < deadline, "no transfer commits: {:?}", transfers.last());
-    }
-    check(&pactum, &[&a.books, &b.books], transfers).await;
+    until("a transfer that commits", async || {
+        let last = banks.transfer("1", 1).await;
+        transfers.push(last.clone());
+        if last.told == Told::Committed { Ok(()) } else { Err(last) }
+    })
+    .await;
+    banks.check(transfers).await;
 }

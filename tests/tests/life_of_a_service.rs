@@ -5,27 +5,21 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use pactum::embedded::Credentials;
 use pactum::{BeginError, Pactum, TransactionError};
+use pactum_test_kit::Sql as _;
+use pactum_test_kit::wait::{SOON, until, until_eq};
 use pactum_tests::bank::{Entry, apply};
 use pactum_tests::history::fresh_key;
-use pactum_tests::process::{At, ask_service, service};
-use pactum_tests::wait::{SOON, eventually};
-use sqlx::{AssertSqlSafe, PgPool};
+use pactum_tests::process::At;
+use sqlx::PgPool;
 
-use crate::embedded::{Databases, attach, transfer};
+use crate::embedded::{Databases, attach, crash, transfer};
 
 /// Databases in which a killed service has left prepared branches, and the key of their transfer.
 async fn after_crash(at: At) -> (Databases, String) {
-    let (databases, key) = (Databases::create().await, fresh_key());
-    let killed = service(databases.log(), databases.urls(), Some(at)).await;
-    ask_service(&killed, &Entry::new(&key, "2", 7)).await.unwrap_err();
-    killed.died().await;
-    assert!(prepared(&databases).await > 0);
+    let databases = Databases::create().await;
+    let key = crash(databases.log(), &databases, "2", at).await;
+    assert!(databases.prepared().await > 0);
     (databases, key)
-}
-
-async fn prepared(databases: &Databases) -> usize {
-    let [first, second] = &databases.books;
-    first.prepared().await.unwrap().len() + second.prepared().await.unwrap().len()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -34,7 +28,7 @@ async fn a_program_that_ends_at_once_finishes_what_a_crash_has_left() {
     let pactum = Pactum::embedded(databases.log()).await.unwrap();
     transfer(&pactum, &attach(&pactum, &databases).await, &fresh_key()).await.unwrap();
     pactum.shutdown().await;
-    assert_eq!(prepared(&databases).await, 0);
+    assert_eq!(databases.prepared().await, 0);
     assert!(databases.settled(&key).await);
 }
 
@@ -47,7 +41,7 @@ async fn migrations_can_wait_for_recovery() {
     let early = pactum.recovered(Duration::ZERO).await.unwrap_err();
     assert!(early.to_string().contains("bank-"), "{early}");
     pactum.recovered(SOON).await.unwrap();
-    assert_eq!(prepared(&databases).await, 0);
+    assert_eq!(databases.prepared().await, 0);
     assert!(!databases.settled(&key).await);
 }
 
@@ -60,15 +54,12 @@ async fn a_service_on_a_copy_of_the_log_does_not_call_the_coordinators_of_the_or
     let copied = log.start_incarnation(&production.local_addr().unwrap().to_string()).await.unwrap();
     let staging = Pactum::embedded(databases.log()).await.unwrap();
     attach(&staging, &databases).await;
-    eventually("the end of the copied coordinator", async || {
-        let ended = sqlx::query("SELECT FROM pactum.incarnations WHERE id = $1 AND ended_at IS NULL");
-        ended
-            .bind(copied.as_uuid())
-            .fetch_optional(databases.books[0].pool())
-            .await
-            .unwrap()
-            .is_none()
-            .then_some(())
+    let alive = format!(
+        "SELECT count(*) FROM pactum.incarnations WHERE id = '{}' AND ended_at IS NULL",
+        copied.as_uuid()
+    );
+    until_eq("the end of the copied coordinator", 0, async || {
+        databases.books[0].pool().value::<i64>(&alive).await
     })
     .await;
     assert!(production.accept().now_or_never().is_none());
@@ -78,8 +69,7 @@ async fn a_service_on_a_copy_of_the_log_does_not_call_the_coordinators_of_the_or
 async fn branches_and_log_go_on_after_a_change_of_the_password() {
     let databases = Databases::create().await;
     let owner = databases.books[0].pool();
-    let run = async |sql: &str| sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).execute(owner).await.unwrap();
-    run("CREATE ROLE rotated SUPERUSER LOGIN PASSWORD 'old'").await;
+    owner.run("CREATE ROLE rotated SUPERUSER LOGIN PASSWORD 'old'").await;
     let login = |password| (*owner.connect_options()).clone().username("rotated").password(password);
     let pool = PgPool::connect_with(login("old")).await.unwrap();
     let of_pool = pool.clone();
@@ -90,10 +80,12 @@ async fn branches_and_log_go_on_after_a_change_of_the_password() {
     transfer(&pactum, &banks, &fresh_key()).await.unwrap();
 
     pool.set_connect_options(login("new"));
-    run("ALTER ROLE rotated PASSWORD 'new'").await;
-    run("SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = 'rotated'").await;
+    owner.run("ALTER ROLE rotated PASSWORD 'new'").await;
+    owner
+        .run("SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = 'rotated'")
+        .await;
     // Commits are refused until the log is connected again.
-    let key = eventually("a commit", async || {
+    let key = until("a commit", async || {
         let key = fresh_key();
         transfer(&pactum, &banks, &key).await.ok().map(|()| key)
     })

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use pactum::Pactum;
 use pactum_postgres_server::PostgresServer;
-use pactum_tests::bank::{Books, Teller};
+use pactum_test_kit::scale;
+use pactum_test_kit::wait::SOON;
+use pactum_tests::bank::Teller;
 use pactum_tests::history::{Told, Transfer, check, transfer};
 use pactum_tests::majority::{DATABASE, LogServers};
-use pactum_tests::postgres;
 use pactum_tests::process::{BankProcess, Role, coordinator};
-use pactum_tests::wait::SOON;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -20,12 +20,6 @@ use tokio::task::JoinSet;
 const CLIENTS: usize = 4;
 /// How many commits show that the log works. Most of them have begun after the fault.
 const SOME: usize = 4 * CLIENTS;
-
-async fn bank(name: &str, coordinators: &str) -> BankProcess {
-    let url = postgres::database(postgres::shared(), name);
-    Books::create(&url).await;
-    BankProcess::start_on(name, &url, &url, coordinators, false, None).await
-}
 
 /// Transfers that are made until it is [ended](Self::end).
 struct Load {
@@ -90,14 +84,13 @@ async fn commits_go_on_whichever_server_of_the_log_is_away_or_replaced() {
     let log = LogServers::start();
     let coordinators: [Role; 2] = [coordinator(&log.url(), None).await, coordinator(&log.url(), None).await];
     let urls = coordinators.each_ref().map(Role::url);
-    let banks = Arc::new([bank("bank-a", &urls.join(",")).await, bank("bank-b", &urls.join(",")).await]);
+    let bank = async |name| BankProcess::start(name, &coordinators.each_ref(), None).await;
+    let banks = Arc::new([bank("bank-a").await, bank("bank-b").await]);
     let pactum = Pactum::builder(urls).connect().await.unwrap();
     let load = Load::start(&pactum, &banks);
     load.goes_on("all servers work").await;
     // Servers 0 and 1 are also away further down.
-    let is_full = std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full");
-    let places = if is_full { 0..3 } else { 2..3 };
-    for place in places {
+    for place in scale(2..3, 0..3) {
         log.whole().await;
         log.with(place, PostgresServer::kill).await;
         load.goes_on(&format!("server {place} is away")).await;

@@ -13,11 +13,11 @@ use pactum_coordinator::open_log;
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::{Details, HeuristicOutcome, ProposalResult};
 use pactum_tests::bank::Entry;
+use pactum_tests::cluster::new_log;
 use pactum_tests::history::fresh_key;
-use pactum_tests::postgres;
 use pactum_tests::process::{At, ask_service, service};
 
-use crate::embedded::Databases;
+use crate::embedded::{Databases, crash};
 
 async fn moved(file: &Path, to: &str) -> Moved {
     move_to_postgres(file, PostgresLogOptions::from_url(to).unwrap(), "ada").await.unwrap()
@@ -31,12 +31,9 @@ fn url(file: &Path) -> String {
 async fn branches_that_are_prepared_during_a_move_end_without_an_operator() {
     let cases = [("decision-durable", true), ("vote-received", false)].map(async |(step, commits)| {
         let (databases, folder) = (Databases::create().await, tempfile::tempdir().unwrap());
-        let (file, key) = (folder.path().join("log.db"), fresh_key());
-        let killed = service(&url(&file), databases.urls(), Some(At::Kill(step, 1))).await;
-        ask_service(&killed, &Entry::new(&key, "1", 7)).await.unwrap_err();
-        killed.died().await;
-        let [a, b] = &databases.books;
-        assert!(a.prepared().await.unwrap().len() + b.prepared().await.unwrap().len() > 0, "{step}");
+        let file = folder.path().join("log.db");
+        let key = crash(&url(&file), &databases, "1", At::Kill(step, 1)).await;
+        assert!(databases.prepared().await > 0, "{step}");
 
         assert!(!moved(&file, databases.log()).await.in_doubt);
         let again = service(databases.log(), databases.urls(), None).await;
@@ -105,7 +102,7 @@ async fn content(log: &dyn DecisionLog, own: Incarnation) -> Vec<String> {
 #[tokio::test]
 async fn a_moved_log_tells_what_its_file_told() {
     let folder = tempfile::tempdir().unwrap();
-    let (file, to) = (folder.path().join("log.db"), postgres::database(postgres::shared(), "log"));
+    let (file, to) = (folder.path().join("log.db"), new_log());
     let old = open_log(&url(&file)).await.unwrap();
     let own = fill(&*old).await;
     let doubted = old.start_incarnation("there").await.unwrap();
@@ -132,7 +129,7 @@ async fn a_moved_log_tells_what_its_file_told() {
 /// The original may have decided more than its copy knows.
 #[tokio::test]
 async fn a_copy_of_the_file_arrives_in_doubt() {
-    let (folder, to) = (tempfile::tempdir().unwrap(), postgres::database(postgres::shared(), "log"));
+    let (folder, to) = (tempfile::tempdir().unwrap(), new_log());
     let [original, copy] = ["original", "copy"].map(|name| folder.path().join(name));
     std::fs::create_dir(&original).unwrap();
     let databases = Databases::create().await;

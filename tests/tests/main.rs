@@ -50,6 +50,7 @@ mod service_tests;
 mod several_hosts;
 mod snapshots;
 mod sql_mutants;
+mod support;
 mod takeover;
 mod tls;
 mod ways;

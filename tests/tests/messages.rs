@@ -2,45 +2,43 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use pactum::Pactum;
 use pactum_coordinator::open_log;
 use pactum_core::id::Gid;
 use pactum_proto::v1;
 use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
-use pactum_tests::bank::{APPLY, Bank, Entry, Teller};
-use pactum_tests::cluster::Cluster;
-use pactum_tests::history::{TIMEOUT, Told, check, fresh_key, transfer, transfer_within};
-use pactum_tests::postgres;
+use pactum_test_kit::Sql as _;
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::until_eq;
+use pactum_tests::bank::{Entry, Teller};
+use pactum_tests::cluster::{Cluster, new_log};
+use pactum_tests::history::{TIMEOUT, Told, Transfer, fresh_key, transfer};
 use pactum_tests::process::{At, BankProcess, coordinator};
-use pactum_tests::wait::eventually;
 use tonic::transport::Channel;
 use uuid::Uuid;
+
+use crate::support::{Banks, commit_request, submit_request};
 
 type Client = TransactionsServiceClient<Channel>;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_vote_after_the_deadline_is_answered_with_abort() {
     // The bank is stopped after it has prepared its branch, until the deadline has passed.
-    let c = coordinator(&postgres::database(postgres::shared(), "log"), None).await;
-    let a = BankProcess::start("bank-a", &c, None).await;
-    let b = BankProcess::start("bank-b", &c, Some(At::Pause("prepared", 1))).await;
-    let pactum = Pactum::connect(c.url()).await.unwrap();
-    let done = transfer_within(Duration::from_secs(8), &pactum, &a, &b, "1", 5).await;
+    let banks @ Banks { b, .. } =
+        &Banks::around(coordinator(&new_log(), None).await, Some(At::Pause("prepared", 1))).await;
+    let done = banks.transfer_within(Duration::from_secs(8), "1", 5).await;
     assert_eq!(done.told, Told::Aborted, "{done:?}");
     b.role.paused().await;
     assert_eq!(b.books.prepared().await.unwrap().len(), 1, "it does not know the decision yet");
     b.role.resume();
-    assert_eq!(check(&pactum, &[&a.books, &b.books], vec![done]).await, (0, 1));
+    assert_eq!(banks.check([done]).await, (0, 1));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_vote_for_an_unknown_transaction_is_answered_with_the_decision() {
     // The coordinator is restarted before the vote arrives.
-    let c = coordinator(&postgres::database(postgres::shared(), "log"), None).await;
-    let a = BankProcess::start("bank-a", &c, None).await;
-    let b = BankProcess::start("bank-b", &c, Some(At::Pause("prepared", 1))).await;
-    let pactum = Pactum::connect(c.url()).await.unwrap();
-    let moving = transfer_within(Duration::from_secs(30), &pactum, &a, &b, "1", 5);
+    let banks @ Banks { coordinator: c, b, .. } =
+        &Banks::around(coordinator(&new_log(), None).await, Some(At::Pause("prepared", 1))).await;
+    let moving = banks.transfer_within(Duration::from_secs(30), "1", 5);
     let restarting = async {
         b.role.paused().await;
         c.restart(None).await;
@@ -48,36 +46,28 @@ async fn a_vote_for_an_unknown_transaction_is_answered_with_the_decision() {
     };
     let (done, ()) = futures::join!(moving, restarting);
     assert_ne!(done.told, Told::Committed, "{done:?}");
-    assert_eq!(check(&pactum, &[&a.books, &b.books], vec![done]).await, (0, 1));
+    assert_eq!(banks.check([done]).await, (0, 1));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_participant_that_is_slow_to_commit_delays_no_other() {
-    let c = coordinator(&postgres::database(postgres::shared(), "log"), None).await;
-    let (a, d) = (BankProcess::start("bank-a", &c, None).await, BankProcess::start("bank-d", &c, None).await);
-    let b = BankProcess::start("bank-b", &c, Some(At::Pause("decision-received", 1))).await;
-    let pactum = Pactum::connect(c.url()).await.unwrap();
+    let c = coordinator(&new_log(), None).await;
+    let d = BankProcess::start("bank-d", &[&c], None).await;
+    let banks @ Banks { a, b, pactum, .. } = &Banks::around(c, Some(At::Pause("decision-received", 1))).await;
     // An application that waits only for the decision is answered at once.
-    let (tx, key) = (pactum.begin().timeout(TIMEOUT).await.unwrap(), fresh_key());
-    a.apply(tx.context(), &Entry::new(&key, "1", -5)).await.unwrap();
-    b.apply(tx.context(), &Entry::new(&key, "1", 5)).await.unwrap();
+    let (tx, Transfer { key, .. }) = banks.begin(TIMEOUT, "1", 5).await;
     assert!(tx.commit().wait_decision().await.unwrap().is_committed());
     b.role.paused().await;
     // The outer branch waits for its turn, and other transactions commit beside it.
     for account in ["2", "3", "4"] {
-        assert_eq!(transfer(&pactum, &a, &d, account, 1).await.told, Told::Committed);
+        assert_eq!(transfer(pactum, a, &d, account, 1).await.told, Told::Committed);
     }
     assert_eq!(b.books.ledger().await.unwrap(), []);
-    assert!(a.books.ledger().await.unwrap().iter().all(|entry| entry.key != key));
+    assert_eq!(a.books.entries_with(&key).await, 0);
     b.role.resume();
-    eventually("the end of the other branch", || async {
-        a.books.ledger().await.ok()?.iter().any(|entry| entry.key == key).then_some(())
-    })
-    .await;
-    eventually("the end of the slow branch", || async {
-        b.books.ledger().await.ok()?.iter().any(|entry| entry.key == key).then_some(())
-    })
-    .await;
+    for books in banks.books() {
+        until_eq("the end of the branch", 1, async || books.entries_with(&key).await).await;
+    }
     assert_eq!(b.books.prepared().await.unwrap(), Vec::<String>::new());
 }
 
@@ -98,12 +88,10 @@ async fn a_repeated_begin_returns_the_same_transaction() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn late_requests_for_one_transaction_do_not_affect_the_next() {
-    let cluster = Cluster::start().await;
-    let (a, b) = (cluster.bank("bank-a").await, cluster.bank("bank-b").await);
-    let pactum = cluster.application().await;
+    let banks @ Banks { coordinator: cluster, a, b, pactum } = &Banks::start().await;
     let mut client = Client::connect(cluster.coordinator.public_url()).await.unwrap();
-    let first = transfer(&pactum, &a, &b, "1", 1).await;
-    let aborted = transfer(&pactum, &a, &b, "1", -100_000).await;
+    let first = banks.transfer("1", 1).await;
+    let aborted = banks.transfer("1", -100_000).await;
     assert_eq!((first.told, aborted.told), (Told::Committed, Told::Aborted));
     let mut transfers = vec![first.clone(), aborted.clone()];
     for account in ["2", "3"] {
@@ -113,13 +101,8 @@ async fn late_requests_for_one_transaction_do_not_affect_the_next() {
         let entries = vec![(0, Entry::new(&key, account, -1)), (1, Entry::new(&key, account, 1))];
         a.apply(&context, &entries[0].1).await.unwrap();
         for old in [&first, &aborted] {
-            let branches: Vec<v1::Branch> = old.branches.iter().cloned().map(Into::into).collect();
-            let id = old.id.map(Into::into);
-            let commit = v1::CommitRequest {
-                id: Some(id.clone().unwrap()),
-                branches: branches.clone(),
-                ..Default::default()
-            };
+            let commit = commit_request(old);
+            let (id, branches) = (commit.id.clone(), commit.branches.clone());
             let abort = v1::AbortRequest { id, branches, ..Default::default() };
             let states = [
                 client.commit(commit).await.unwrap().into_inner().outcome.unwrap().state(),
@@ -139,7 +122,7 @@ async fn late_requests_for_one_transaction_do_not_affect_the_next() {
         (done.key, done.id, done.entries, done.branches) = (key, Some(id), entries, context.enlisted());
         transfers.push(done);
     }
-    assert_eq!(check(&pactum, &[&a.books, &b.books], transfers).await, (3, 1));
+    assert_eq!(banks.check(transfers).await, (3, 1));
 }
 
 /// A gid as it is made when the clock shows this time.
@@ -148,57 +131,30 @@ fn gid_at(milliseconds: u64) -> Uuid {
     uuid::Builder::from_unix_timestamp_millis(milliseconds, &random).into_uuid()
 }
 
-async fn submit(
-    client: &mut Client,
-    id: v1::TransactionId,
-    key: &str,
-) -> Result<v1::OutcomeState, tonic::Status> {
-    let operation = |branch, resource: &str, amount| v1::Operation {
-        branch,
-        resource: resource.to_owned(),
-        name: APPLY.to_owned(),
-        payload: Entry::new(key, "1", amount).payload(),
-    };
-    let operations = vec![operation(1, "bank-a", -1), operation(2, "bank-b", 1)];
-    let request = v1::SubmitRequest { id: Some(id), operations, ..v1::SubmitRequest::default() };
-    Ok(client.submit(request).await?.into_inner().outcome.unwrap().state())
-}
-
-/// How many entries with this key the bank has.
-async fn entries(bank: &Bank, key: &str) -> usize {
-    bank.books.ledger().await.unwrap().iter().filter(|entry| entry.key == key).count()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_clock_never_leads_to_a_wrong_outcome() {
     // Others see a process's clock only in the gids that it makes. With a clock that is a thousand years wrong, each
     // transaction commits once or not at all, with the same answer each time, and others are not affected.
     const THOUSAND_YEARS: u64 = 31_556_952_000_000;
-    let cluster = Cluster::start().await;
-    let (a, b) = (cluster.bank("bank-a").await, cluster.bank("bank-b").await);
-    let pactum = cluster.application().await;
+    let banks @ Banks { coordinator: cluster, a, b, pactum } = &Banks::start().await;
     let mut client = Client::connect(cluster.coordinator.public_url()).await.unwrap();
-    let id: v1::TransactionId = pactum.begin().await.unwrap().id().into();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let now = u64::try_from(now.as_millis()).unwrap();
     let mut executed = 0;
     for milliseconds in [now + THOUSAND_YEARS, 1_000, now + 2 * THOUSAND_YEARS, now, 0] {
-        let id = v1::TransactionId { gid: gid_at(milliseconds).as_bytes().to_vec(), ..id.clone() };
         let key = fresh_key();
-        let answers = [submit(&mut client, id.clone(), &key).await, submit(&mut client, id, &key).await];
-        let expected = match &answers[0] {
-            Ok(v1::OutcomeState::Committed) => 1,
-            _ => 0,
-        };
+        let request = submit_request(pactum, gid_at(milliseconds), &key).await;
+        let mut submit =
+            async || client.submit(request.clone()).await.map(|it| it.into_inner().outcome.unwrap().state());
+        let answers = [submit().await, submit().await];
+        let expected = usize::from(matches!(answers[0], Ok(v1::OutcomeState::Committed)));
         executed += expected;
         let committed =
             answers.iter().filter(|answer| matches!(answer, Ok(v1::OutcomeState::Committed))).count();
         assert!(committed == 0 || committed == 2, "{milliseconds}: {answers:?}");
-        eventually("books that agree with the answer", || async {
-            (entries(&a, &key).await == expected && entries(&b, &key).await == expected).then_some(())
-        })
-        .await;
-        let next = transfer(&pactum, &a, &b, "2", 1).await;
+        let entries = async || [a.books.entries_with(&key).await, b.books.entries_with(&key).await];
+        until_eq("books that agree with the answer", [expected; 2], entries).await;
+        let next = banks.transfer("2", 1).await;
         assert_eq!(next.told, Told::Committed, "with a right clock: {next:?}");
     }
     assert!(executed >= 1, "one of these gids is near the log's clock");
@@ -208,22 +164,16 @@ async fn a_wrong_clock_never_leads_to_a_wrong_outcome() {
 async fn a_wrong_clock_never_deletes_an_unfinished_decision() {
     // The log's clock decides only how long records are kept. If it is far ahead, no record is old enough by its gid too,
     // and the floor does not pass a decision that a branch may need.
-    let log_url = postgres::database(postgres::shared(), "log");
-    let c = coordinator(&log_url, Some(At::Pause("decision-durable", 1))).await;
-    let (a, b) = (BankProcess::start("bank-a", &c, None).await, BankProcess::start("bank-b", &c, None).await);
-    let pactum = Pactum::connect(c.url()).await.unwrap();
-    let moving = transfer(&pactum, &a, &b, "1", 5);
+    let banks @ Banks { coordinator: c, .. } =
+        &Banks::in_processes(Some(At::Pause("decision-durable", 1))).await;
     let jumping = async {
-        c.paused().await;
-        let url = sqlx::PgPool::connect(&log_url).await.unwrap();
         let jump = "update pactum.decisions set decided_at = decided_at - interval '1000 years'";
-        sqlx::query(jump).execute(&url).await.unwrap();
-        let log = open_log(&log_url).await.unwrap();
+        postgres::connect(c.log_url()).await.run(jump).await;
+        let log = open_log(c.log_url()).await.unwrap();
         assert_eq!(log.newest_older_than(Duration::from_hours(24 * 365)).await.unwrap(), None);
         let floor = log.raise_floor(Gid::from_uuid(Uuid::now_v7())).await.unwrap();
         assert_eq!((floor, log.delete_below_floor(10).await.unwrap()), (Gid::NIL, 0));
-        c.resume();
     };
-    let (done, ()) = futures::join!(moving, jumping);
-    assert_eq!(check(&pactum, &[&a.books, &b.books], vec![done]).await, (1, 0));
+    let done = Box::pin(banks.transfer_with_pause(jumping)).await;
+    assert_eq!(banks.check([done]).await, (1, 0));
 }

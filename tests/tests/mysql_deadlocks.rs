@@ -2,16 +2,16 @@
 //!
 //! Each transaction has a minute. A test that ends before that has not waited for a timeout.
 
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use pactum::resource::MysqlResource;
 use pactum::{BoxError, Context, Outcome, Pactum, PostgresResource};
-use pactum_postgres_server::{MysqlKind, MysqlServer};
+use pactum_postgres_server::MysqlKind;
+use pactum_test_kit::Sql as _;
+use pactum_test_kit::mysql;
+use pactum_test_kit::postgres;
 use pactum_tests::cluster::Cluster;
-use pactum_tests::postgres;
-use sqlx::{AssertSqlSafe, MySqlPool, PgPool};
+use sqlx::{MySqlPool, PgPool};
 use tokio::time::timeout;
 
 /// Well below the lock timeout, and long enough for a busy machine.
@@ -66,17 +66,9 @@ impl Shop {
 
 /// A new database with the table, on the server that the tests share.
 async fn database(kind: MysqlKind) -> String {
-    static SERVERS: [OnceLock<MysqlServer>; 2] = [const { OnceLock::new() }; 2];
-    static COUNT: AtomicUsize = AtomicUsize::new(0);
-    let place = match kind {
-        MysqlKind::MariaDb => &SERVERS[0],
-        MysqlKind::MySql => &SERVERS[1],
-    };
-    let server = place.get_or_init(|| MysqlServer::start(kind).unwrap());
-    let name = format!("shop_{}", COUNT.fetch_add(1, Ordering::Relaxed));
+    let (server, name) = (mysql::shared(kind), postgres::unique_name("shop"));
     let pool = MySqlPool::connect(&server.url("")).await.unwrap();
-    let create = format!("CREATE DATABASE {name}; USE {name}; {TABLE}");
-    sqlx::raw_sql(AssertSqlSafe(create)).execute(&pool).await.unwrap();
+    pool.run(&format!("CREATE DATABASE {name}; USE {name}; {TABLE}")).await;
     pool.close().await;
     server.url(&name)
 }

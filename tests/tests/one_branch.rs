@@ -2,13 +2,12 @@
 
 use pactum::{Branch, Pactum, TransactionId};
 use pactum_core::outcome::LookUpResult;
-use pactum_tests::bank::{Bank, Books, Entry, OPENING, Teller};
-use pactum_tests::cluster::Cluster;
-use pactum_tests::faults::Cut;
+use pactum_test_kit::Cut;
+use pactum_test_kit::postgres;
+use pactum_tests::bank::{self, Entry, OPENING, Teller};
+use pactum_tests::cluster::{Cluster, new_log};
 use pactum_tests::history::{Told, definite_outcome, fresh_key, told};
-use pactum_tests::postgres;
 use pactum_tests::process::{At, BankProcess, coordinator};
-use pactum_tests::wait::until_ok;
 
 /// The end of the statement that writes the marker and commits.
 const COMMIT: &str = ", true); COMMIT";
@@ -27,26 +26,10 @@ async fn deposit(pactum: &Pactum, bank: &impl Teller, key: &str) -> (Transaction
     (id, context.enlisted(), outcome.as_ref().map_or(Told::Unknown, told))
 }
 
-/// Waits until the books have the deposit once if it is committed, or not at all, and nothing is prepared.
-async fn books_agree(books: &Books, key: &str, committed: bool) {
-    until_ok("books that agree with the outcome", || async {
-        let found = books.ledger().await.unwrap().iter().filter(|entry| entry.key == key).count();
-        let prepared = books.prepared().await.unwrap();
-        let right = found == usize::from(committed) && prepared.is_empty();
-        if right { Ok(()) } else { Err(format!("{found} entries, {prepared:?} prepared")) }
-    })
-    .await;
-}
-
-async fn cluster_and_bank() -> (Cluster, Bank) {
-    let cluster = Cluster::start().await;
-    let bank = cluster.bank_with_markers("bank-a").await;
-    (cluster, bank)
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_branch_with_a_marker_commits_without_a_row_in_the_log() {
-    let (cluster, bank) = cluster_and_bank().await;
+    let cluster = Cluster::start().await;
+    let bank = cluster.bank_with_markers("bank-a").await;
     let pactum = cluster.application().await;
     let key = fresh_key();
     let (id, branches, told) = deposit(&pactum, &bank, &key).await;
@@ -55,7 +38,7 @@ async fn one_branch_with_a_marker_commits_without_a_row_in_the_log() {
     assert_eq!(bank.books.balance("1").await.unwrap(), OPENING + 5);
     assert!(matches!(in_the_log(&cluster.log_url, id).await, LookUpResult::NoRecord));
     assert_eq!(definite_outcome(&pactum, id, &branches).await, Told::Committed);
-    books_agree(&bank.books, &key, true).await;
+    bank.books.until_settled(&key, true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -68,7 +51,7 @@ async fn one_branch_without_a_marker_commits_through_the_log() {
     assert_eq!(told, Told::Committed);
     assert!(!branches[0].marker);
     assert!(matches!(in_the_log(&cluster.log_url, id).await, LookUpResult::Stands(_)));
-    books_agree(&bank.books, &key, true).await;
+    bank.books.until_settled(&key, true).await;
 }
 
 /// The commit meets the fault. The outcome must become definite, and the same for all.
@@ -85,7 +68,7 @@ async fn commit_meets(cut: Cut, expected: Option<Told>) {
     if let Some(expected) = expected {
         assert_eq!(definite, expected);
     }
-    books_agree(&bank.books, &key, definite == Told::Committed).await;
+    bank.books.until_settled(&key, definite == Told::Committed).await;
     assert!(!matches!(in_the_log(&cluster.log_url, id).await, LookUpResult::Stands(_)), "never in the log");
 }
 
@@ -107,10 +90,9 @@ async fn an_interrupted_one_phase_commit_has_one_outcome_for_all() {
 
 /// One of the processes dies during the commit, and restarts.
 async fn dies_at(coordinator_at: Option<At>, bank_at: Option<At>) {
-    let log = postgres::database(postgres::shared(), "log");
+    let log = new_log();
     let c = coordinator(&log, coordinator_at).await;
-    let url = postgres::database(postgres::shared(), "bank-a");
-    Books::create(&url).await;
+    let url = bank::database(postgres::shared(), "bank-a").await;
     let bank = BankProcess::start_on("bank-a", &url, &url, &c.url(), true, bank_at).await;
     let pactum = Pactum::connect(c.url()).await.unwrap();
     let key = fresh_key();
@@ -123,7 +105,7 @@ async fn dies_at(coordinator_at: Option<At>, bank_at: Option<At>) {
     let ((id, branches, told), ()) = futures::join!(moving, dying);
     let definite = definite_outcome(&pactum, id, &branches).await;
     assert!(told == definite || told == Told::Unknown, "told {told:?}, but it is {definite:?}");
-    books_agree(&bank.books, &key, definite == Told::Committed).await;
+    bank.books.until_settled(&key, definite == Told::Committed).await;
     assert!(!matches!(in_the_log(&log, id).await, LookUpResult::Stands(_)), "never in the log");
 }
 

@@ -4,7 +4,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use pactum_coordinator::{Config, Coordinator, Listeners, open_log};
+use pactum_coordinator::Config;
+use pactum_tests::cluster::Cluster;
 use pactum_tests::python::{installed, run};
 
 /// How many claims the script prints if all hold.
@@ -15,15 +16,10 @@ async fn a_python_program_commits_over_two_branches_with_the_proto_files_alone()
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let scripts = root.join("tests/python");
     let folder = tempfile::tempdir().unwrap();
-    let config = Config {
-        listen: "127.0.0.1:0".parse().unwrap(),
-        admin_listen: "127.0.0.1:0".parse().unwrap(),
-        ..Config::default()
-    };
-    let log = open_log(&format!("sqlite:{}", folder.path().join("log.db").display())).await.unwrap();
-    let listeners = Listeners::bind(&config).await.unwrap();
-    let coordinator = Coordinator::start(listeners, log, config).unwrap();
-    coordinator.ready().await;
+    let log = format!("sqlite:{}", folder.path().join("log.db").display());
+    let free = "127.0.0.1:0".parse().unwrap();
+    let config = Config { listen: free, admin_listen: free, ..Config::default() };
+    let coordinator = Cluster::start_on(&log, config).await.coordinator;
     let address = coordinator.public_addr().to_string();
     let stubs = folder.path().join("stubs");
 

@@ -11,9 +11,10 @@ use pactum_coordinator::Config;
 use pactum_coordinator::observe::{Observer, Step};
 use pactum_gateway::{Database, Gateway};
 use pactum_postgres_server::{PostgresServer, ServerError};
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::{SOON, until};
 use pactum_tests::cluster::{Cluster, config};
-use pactum_tests::wait::{SOON, eventually};
-use pactum_tests::{gateway, postgres};
+use pactum_tests::gateway;
 use pactum_timers::NEVER;
 use pactum_timers::sdk::CATCH_UP;
 use sqlx::{Connection as _, Executor as _, PgConnection, PgPool};
@@ -106,9 +107,9 @@ impl Shop {
 
     /// Commits resume by themselves, and both databases then have this count.
     async fn sells_again(&self, count: i32) {
-        eventually("a sale", async || self.run(COUNT, &[&self.orders, &self.audit]).await.ok()).await;
+        until("a sale", async || self.run(COUNT, &[&self.orders, &self.audit]).await.ok()).await;
         for name in ["orders", "audit"] {
-            let mut client = eventually("a login", async || self.client(name).await.ok()).await;
+            let mut client = until("a login", async || self.client(name).await.ok()).await;
             let read = sqlx::query_scalar::<_, i32>("SELECT value FROM counter FOR SHARE");
             assert_eq!(read.fetch_one(&mut client).await.unwrap(), count, "{name}");
         }
@@ -242,7 +243,7 @@ async fn a_server_with_slow_logins_can_be_reached() {
     soon(pactum::Resource::check_reachable(&resource)).await.unwrap();
 
     server.kill().unwrap();
-    eventually("a failed ping", async || pactum::Resource::check_reachable(&resource).await.err()).await;
+    until("a failed ping", async || pactum::Resource::check_reachable(&resource).await.err()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use pactum::resource::BeginOptions;
 use pactum::{BoxError, Context, Pactum, PostgresResource, Transaction, WithTransaction as _};
+use pactum_test_kit::wait::eventually;
 use pactum_tests::bank::{Bank, Entry, OPENING, apply};
 use pactum_tests::cluster::Cluster;
 use pactum_tests::history::fresh_key;
-use pactum_tests::wait::eventually;
 use sqlx::PgConnection;
 
 async fn open() -> (Cluster, Bank, Pactum) {

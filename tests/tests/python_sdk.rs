@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use pactum_postgres_server::{PgBouncer, PoolMode};
-use pactum_tests::postgres;
+use pactum_test_kit::postgres;
 use pactum_tests::python::{installed, package, run};
 
 /// The least number of tests that must run.

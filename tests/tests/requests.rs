@@ -1,17 +1,17 @@
 //! Requests that are repeated, late or malformed.
 
-use std::time::Duration;
-
 use pactum_proto::v1;
 use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
-use pactum_tests::bank::{APPLY, Bank, Entry, Teller};
+use pactum_test_kit::wait::until;
+use pactum_tests::bank::{Entry, Teller};
 use pactum_tests::cluster::Cluster;
-use pactum_tests::history::fresh_key;
-use pactum_tests::wait::eventually;
+use pactum_tests::history::{TIMEOUT, fresh_key};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 use uuid::Uuid;
+
+use crate::support::{Banks, commit_request, submit_request};
 
 type Client = TransactionsServiceClient<Channel>;
 
@@ -29,76 +29,55 @@ fn reason(status: &Status) -> String {
     info.reason
 }
 
-/// Does the work of a transfer, and returns the request to commit it, the context, and the key of its entries.
-async fn enlisted(cluster: &Cluster, a: &Bank, b: &Bank) -> (v1::CommitRequest, pactum::Context, String) {
-    let pactum = cluster.application().await;
-    let (tx, key) = (pactum.begin().timeout(Duration::from_mins(1)).await.unwrap(), fresh_key());
-    let context = tx.context().clone();
-    a.apply(&context, &Entry::new(&key, "1", -1)).await.unwrap();
-    b.apply(&context, &Entry::new(&key, "1", 1)).await.unwrap();
-    let request = v1::CommitRequest {
-        id: Some(tx.id().into()),
-        branches: context.enlisted().into_iter().map(Into::into).collect(),
-        ..v1::CommitRequest::default()
-    };
-    // Dropping it would ask for an abort.
-    std::mem::forget(tx);
-    (request, context, key)
+/// How many entries with this key both banks have together.
+async fn entries(banks: &Banks, key: &str) -> usize {
+    banks.a.books.entries_with(key).await + banks.b.books.entries_with(key).await
 }
 
-/// How many entries with this key both banks have together.
-async fn entries(a: &Bank, b: &Bank, key: &str) -> usize {
-    let (a, b) = (a.books.ledger().await.unwrap(), b.books.ledger().await.unwrap());
-    a.iter().chain(&b).filter(|entry| entry.key == key).count()
+/// Does the work of a transfer. Returns the request to commit it, and the key of its entries.
+async fn enlisted(banks: &Banks) -> (v1::CommitRequest, String) {
+    let transfer = banks.leave_open(1).await;
+    (commit_request(&transfer), transfer.key)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_commits_and_aborts_all_get_the_same_outcome() {
     // A13.
-    let cluster = Cluster::start().await;
-    let (a, b) = (cluster.bank("bank-a").await, cluster.bank("bank-b").await);
+    let banks @ Banks { coordinator: cluster, .. } = &Banks::start().await;
     for round in 0..6 {
-        let (request, _, key) = enlisted(&cluster, &a, &b).await;
-        let abort = v1::AbortRequest {
-            id: request.id.clone(),
-            branches: request.branches.clone(),
-            ..Default::default()
-        };
-        let calls = (0..6).map(|number| {
-            let (request, abort, cluster) = (request.clone(), abort.clone(), &cluster);
-            async move {
-                let mut client = client(cluster).await;
-                // The first round has six commits, the last one a single commit and five aborts.
-                let answer = if number < 6 - round {
-                    client.commit(request).await.map(|answer| answer.into_inner().outcome)
-                } else {
-                    client.abort(abort).await.map(|answer| answer.into_inner().outcome)
-                };
-                answer.unwrap().unwrap().state()
-            }
+        let (request, key) = enlisted(banks).await;
+        let (id, branches) = (request.id.clone(), request.branches.clone());
+        let abort = v1::AbortRequest { id, branches, ..Default::default() };
+        let calls = (0..6).map(async |number| {
+            let mut client = client(cluster).await;
+            // The first round has six commits, the last one a single commit and five aborts.
+            let answer = if number < 6 - round {
+                client.commit(request.clone()).await.map(|answer| answer.into_inner().outcome)
+            } else {
+                client.abort(abort.clone()).await.map(|answer| answer.into_inner().outcome)
+            };
+            answer.unwrap().unwrap().state()
         });
         let states = futures::future::join_all(calls).await;
         let first = states[0];
         assert!(matches!(first, v1::OutcomeState::Committed | v1::OutcomeState::Aborted), "{states:?}");
         assert!(states.iter().all(|state| *state == first), "{states:?}");
         let expected = if first == v1::OutcomeState::Committed { 2 } else { 0 };
-        eventually("books that agree with the answers", || async {
-            (entries(&a, &b, &key).await == expected).then_some(())
-        })
-        .await;
+        until("books that agree with the answers", async || entries(banks, &key).await == expected).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_branch_cannot_enlist_after_commit_was_requested() {
     // E10.
-    let cluster = Cluster::start().await;
-    let (a, b) = (cluster.bank("bank-a").await, cluster.bank("bank-b").await);
-    let (request, context, key) = enlisted(&cluster, &a, &b).await;
-    let outcome = client(&cluster).await.commit(request).await.unwrap().into_inner().outcome.unwrap();
+    let banks @ Banks { coordinator: cluster, a, .. } = &Banks::start().await;
+    let (tx, transfer) = banks.begin(TIMEOUT, "1", 1).await;
+    let (request, key, context) = (commit_request(&transfer), transfer.key, tx.context().clone());
+    std::mem::forget(tx);
+    let outcome = client(cluster).await.commit(request).await.unwrap().into_inner().outcome.unwrap();
     assert_eq!(outcome.state(), v1::OutcomeState::Committed);
     a.apply(&context, &Entry::new(&key, "2", -1)).await.unwrap_err();
-    assert_eq!(entries(&a, &b, &key).await, 2);
+    assert_eq!(entries(banks, &key).await, 2);
     let lock = "select 1 from accounts where id = '2' for update nowait";
     sqlx::query(lock).execute(a.books.pool()).await.unwrap();
 }
@@ -106,54 +85,39 @@ async fn a_branch_cannot_enlist_after_commit_was_requested() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_branch_that_commit_does_not_name_aborts_the_transaction() {
     // Law 9, E11.
-    let cluster = Cluster::start().await;
-    let (a, b) = (cluster.bank("bank-a").await, cluster.bank("bank-b").await);
-    let (mut request, _, key) = enlisted(&cluster, &a, &b).await;
+    let banks @ Banks { coordinator: cluster, .. } = &Banks::start().await;
+    let (mut request, key) = enlisted(banks).await;
     request.branches.pop();
-    let outcome = client(&cluster).await.commit(request.clone()).await.unwrap().into_inner().outcome.unwrap();
+    let outcome = client(cluster).await.commit(request.clone()).await.unwrap().into_inner().outcome.unwrap();
     assert_eq!(outcome.state(), v1::OutcomeState::Aborted, "{outcome:?}");
     assert_eq!(outcome.reason.unwrap().kind(), v1::AbortKind::BranchSetDiffers);
-    assert_eq!(entries(&a, &b, &key).await, 0);
+    assert_eq!(entries(banks, &key).await, 0);
     // The right number of branches, one of them another one.
-    let (mut request, _, key) = enlisted(&cluster, &a, &b).await;
+    let (mut request, key) = enlisted(banks).await;
     request.branches[0].id ^= 1;
-    let outcome = client(&cluster).await.commit(request).await.unwrap().into_inner().outcome.unwrap();
+    let outcome = client(cluster).await.commit(request).await.unwrap().into_inner().outcome.unwrap();
     assert_eq!(outcome.state(), v1::OutcomeState::Aborted, "{outcome:?}");
-    assert_eq!(entries(&a, &b, &key).await, 0);
+    assert_eq!(entries(banks, &key).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_submit_is_not_run_again_and_other_content_is_refused() {
     // I8, H2, law 10.
-    let cluster = Cluster::start().await;
-    let (a, b) = (cluster.bank("bank-a").await, cluster.bank("bank-b").await);
-    let pactum = cluster.application().await;
-    let mut id: v1::TransactionId = pactum.begin().await.unwrap().id().into();
-    id.gid = Uuid::now_v7().as_bytes().to_vec();
+    let banks @ Banks { coordinator: cluster, pactum, .. } = &Banks::start().await;
     let key = fresh_key();
-    let operation = |branch, resource: &str, amount| v1::Operation {
-        branch,
-        resource: resource.to_owned(),
-        name: APPLY.to_owned(),
-        payload: Entry::new(&key, "1", amount).payload(),
-    };
-    let request = v1::SubmitRequest {
-        id: Some(id),
-        operations: vec![operation(1, "bank-a", -1), operation(2, "bank-b", 1)],
-        ..v1::SubmitRequest::default()
-    };
-    let mut client = client(&cluster).await;
+    let request = submit_request(pactum, Uuid::now_v7(), &key).await;
+    let mut client = client(cluster).await;
     for _ in 0..3 {
         let outcome = client.submit(request.clone()).await.unwrap().into_inner().outcome.unwrap();
         assert_eq!(outcome.state(), v1::OutcomeState::Committed, "{outcome:?}");
     }
-    assert_eq!(entries(&a, &b, &key).await, 2);
+    assert_eq!(entries(banks, &key).await, 2);
     let mut other = request.clone();
-    other.operations[1] = operation(2, "bank-b", 2);
+    other.operations[1].payload = Entry::new(&key, "1", 2).payload();
     let status = client.submit(other).await.unwrap_err();
     assert_eq!(status.code(), Code::AlreadyExists, "{status:?}");
     reason(&status);
-    assert_eq!(entries(&a, &b, &key).await, 2);
+    assert_eq!(entries(banks, &key).await, 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

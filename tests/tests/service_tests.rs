@@ -3,8 +3,8 @@
 use pactum::testing::{self, Fault};
 use pactum::{CommitError, Outcome, Pactum, PostgresResource, Standing, Statement};
 use pactum_postgres_server::{MysqlKind, MysqlServer};
+use pactum_test_kit::postgres;
 use pactum_tests::bank::{Books, Entry, OPENING, apply};
-use pactum_tests::postgres;
 
 const FAULTS: [Fault; 3] = [Fault::Abort, Fault::UnknownCommitted, Fault::UnknownAborted];
 

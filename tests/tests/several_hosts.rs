@@ -3,15 +3,19 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use pactum::{Pactum, follow_primary};
-use pactum_gateway::{Database, Gateway, Listener, Options};
+use pactum::observe::Observer;
+use pactum::{Pactum, PostgresResource, Transaction, follow_primary};
+use pactum_gateway::Database;
 use pactum_guards::address::Address;
 use pactum_guards::hosts::{Searches, first};
 use pactum_guards::parameters::known;
 use pactum_postgres_server::PostgresServer;
-use pactum_process::wait;
-use pactum_tests::faults::Proxy;
-use pactum_tests::postgres;
+use pactum_test_kit::Proxy;
+use pactum_test_kit::Psql as _;
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::{self, until};
+use pactum_tests::cluster::new_log;
+use pactum_tests::gateway;
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use sqlx::{Connection as _, Executor as _, PgConnection};
 
@@ -22,8 +26,13 @@ fn on(servers: [&PostgresServer; 2], database: &str, attributes: &str) -> String
     format!("{url}?target_session_attrs={attributes}")
 }
 
-async fn until_ok<F: Future<Output = anyhow::Result<()>>>(what: &str, check: impl Fn() -> F) {
-    wait::until_ok(what, || async { check().await.map_err(|error| format!("{error:#}")) }).await;
+/// Begins a transaction with one branch, which inserts a row.
+async fn insert(pactum: &Pactum, shop: &PostgresResource) -> anyhow::Result<Transaction> {
+    let tx = pactum.begin().await?;
+    let mut branch = shop.begin(tx.context()).await?;
+    branch.execute("INSERT INTO items VALUES ('pool')").await?;
+    branch.enlist().await?;
+    Ok(tx)
 }
 
 /// One transaction that begins at the gateway.
@@ -52,27 +61,18 @@ async fn the_log_a_pool_and_the_gateway_follow_a_promotion() {
     let proxy = Proxy::start(old.port()).await;
     let url = url.replace(&format!("127.0.0.1:{}/", old.port()), &format!("{}/", proxy.address()));
     let database = Database::new("front", &url).unwrap();
-    let gateway = Gateway::start(pactum.clone(), vec![database.clone()], Options::default()).await.unwrap();
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let front =
-        old.url("front").parse::<PgConnectOptions>().unwrap().port(listener.local_addr().unwrap().port());
-    gateway.listen(Listener::Tcp(listener));
-    let (pactum, shop, front) = (&pactum, &shop, &front);
-    let with_pool = || async move {
-        let tx = pactum.begin().await?;
-        let mut branch = shop.begin(tx.context()).await?;
-        branch.execute("INSERT INTO items VALUES ('pool')").await?;
-        branch.enlist().await?;
-        anyhow::ensure!(tx.commit().await?.is_committed());
-        anyhow::Ok(())
-    };
-    until_ok("a commit with the pool", with_pool).await;
-    until_ok("a commit through the gateway", || through(front)).await;
-    let settled = || async {
-        anyhow::ensure!(new.psql("shop", "SELECT count(DISTINCT way) FROM items")? == "2");
+    let databases = std::slice::from_ref(&database);
+    let (_gateway, address) = gateway::start(&pactum, databases, Observer::default()).await.unwrap();
+    let front = &gateway::through(address, "front", &old.url("front")).unwrap();
+    let with_pool = async || {
+        anyhow::ensure!(insert(&pactum, &shop).await?.commit().await?.is_committed());
         Ok(())
     };
-    until_ok("both rows at the standby", settled).await;
+    until("a commit with the pool", with_pool).await;
+    until("a commit through the gateway", async || through(front).await).await;
+    let ways =
+        async || new.psql("shop", "SELECT count(DISTINCT way) FROM items").is_ok_and(|ways| ways == "2");
+    until("both rows at the standby", ways).await;
 
     // The last known primary is a standby, and there is no other. A client's pool would keep such a connection.
     proxy.redirect(new.port());
@@ -83,9 +83,9 @@ async fn the_log_a_pool_and_the_gateway_follow_a_promotion() {
     // A paused server closes no connection, so nothing but its silence shows the failure.
     old.pause().unwrap();
     new.promote().unwrap();
-    until_ok("a commit with the pool at the new primary", with_pool).await;
+    until("a commit with the pool at the new primary", with_pool).await;
     database.set_login(&url).unwrap();
-    until_ok("a commit through the gateway at the new primary", || through(front)).await;
+    until("a commit through the gateway at the new primary", async || through(front).await).await;
     assert_eq!(pool.connect_options().get_port(), new.port());
     assert!(database.set_login(&new.url("shop")).is_err(), "the hosts cannot change");
     old.kill().unwrap();
@@ -108,21 +108,13 @@ async fn read_write_passes_over_a_read_only_primary_and_no_standby_is_taken() {
     // The former primary goes on. A connection that was in use during the move does not return to the pool.
     let held = pool.acquire().await.unwrap();
     second.promote().unwrap();
-    let moved = || async {
-        anyhow::ensure!(pool.connect_options().get_port() == second.port());
-        Ok(())
-    };
-    until_ok("the move", moved).await;
+    until("the move", async || pool.connect_options().get_port() == second.port()).await;
     assert_eq!(follow("any").await.unwrap().connect_options().get_port(), second.port());
     // A full disk of the new primary must not lead anybody back.
     second.set("default_transaction_read_only", "on").unwrap();
     follow("read-write").await.unwrap_err();
     drop(held);
-    until_ok("an empty pool", || async {
-        anyhow::ensure!(pool.size() == 0);
-        Ok(())
-    })
-    .await;
+    until("an empty pool", async || pool.size() == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -130,34 +122,21 @@ async fn branches_are_ended_at_the_new_primary_while_the_former_one_still_answer
     let old = postgres::own(&[]);
     old.psql("postgres", "CREATE TABLE items (way text)").unwrap();
     let new = old.standby("new").unwrap();
-    let pactum = Pactum::embedded(postgres::database(postgres::shared(), "log")).await.unwrap();
+    let pactum = Pactum::embedded(new_log()).await.unwrap();
     let pool =
         follow_primary(PgPoolOptions::new(), &on([&old, &new], "postgres", "read-write")).await.unwrap();
     let shop = pactum.postgres("shop", pool.clone()).await.unwrap();
     new.promote().unwrap();
     old.set("default_transaction_read_only", "on").unwrap();
-    let moved = || async {
-        anyhow::ensure!(pool.connect_options().get_port() == new.port());
-        Ok(())
-    };
-    until_ok("the move", moved).await;
+    until("the move", async || pool.connect_options().get_port() == new.port()).await;
     old.set("default_transaction_read_only", "off").unwrap();
 
-    let (pactum, shop) = (&pactum, &shop);
-    let insert = || async move {
-        let tx = pactum.begin().await?;
-        let mut branch = shop.begin(tx.context()).await?;
-        branch.execute("INSERT INTO items VALUES ('pool')").await?;
-        branch.enlist().await?;
-        anyhow::ensure!(tx.commit().wait_decision().await?.is_committed());
-        anyhow::Ok(())
-    };
-    until_ok("a commit", insert).await;
-    let ended = || async {
-        anyhow::ensure!(new.psql("postgres", "SELECT count(*) > 0 FROM items")? == "t");
+    let commit = async || {
+        anyhow::ensure!(insert(&pactum, &shop).await?.commit().wait_decision().await?.is_committed());
         Ok(())
     };
-    until_ok("its row at the new primary", ended).await;
+    until("a commit", commit).await;
+    until("its row at the new primary", async || new.count("postgres", "items") > 0).await;
 }
 
 #[tokio::test]

@@ -9,8 +9,9 @@ use diesel_async::{AsyncPgConnection, SimpleAsyncConnection as _};
 use futures::future::join_all;
 use pactum::snapshot::SnapshotError;
 use pactum::{Pactum, PostgresResource};
-use pactum_tests::postgres;
-use pactum_tests::wait::eventually;
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::until;
+use pactum_tests::cluster::new_log;
 use sea_orm::ConnectionTrait as _;
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
@@ -76,6 +77,18 @@ impl Banks {
     }
 }
 
+/// Pools of one connection for tokio-postgres, diesel and `SeaORM`.
+async fn other_drivers(
+    url: &str,
+) -> (deadpool_postgres::Pool, deadpool::Pool<AsyncPgConnection>, sea_orm::DatabaseConnection) {
+    let manager = deadpool_postgres::Manager::new(url.parse().unwrap(), tokio_postgres::NoTls);
+    let tokio_pool = deadpool_postgres::Pool::builder(manager).max_size(1).build().unwrap();
+    let diesel_pool =
+        deadpool::Pool::builder(AsyncDieselConnectionManager::new(url)).max_size(1).build().unwrap();
+    let options = sea_orm::ConnectOptions::new(url).max_connections(1).to_owned();
+    (tokio_pool, diesel_pool, sea_orm::Database::connect(options).await.unwrap())
+}
+
 async fn sum(bank: &mut PgConnection) -> i64 {
     sqlx::query_scalar("SELECT sum(balance) FROM accounts").fetch_one(bank).await.unwrap()
 }
@@ -84,8 +97,7 @@ async fn sum(bank: &mut PgConnection) -> i64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_sum_is_right_and_none_is_refused() {
     let folder = tempfile::tempdir().unwrap();
-    let (file, apart) =
-        (format!("sqlite:{}/log.db", folder.path().display()), postgres::database(postgres::shared(), "log"));
+    let (file, apart) = (format!("sqlite:{}/log.db", folder.path().display()), new_log());
     for log in [None, Some(&*file), Some(&*apart)] {
         let banks = Banks::start(log, 6).await;
         let read = async |_| {
@@ -107,7 +119,7 @@ async fn many_readers_and_writers_share_small_pools_in_any_order() {
         let banks = Banks { has_both_orders, ..Banks::start(None, connections).await };
         let case = &format!("pools of {connections}, both orders: {has_both_orders}");
         let read = async |reader: usize| {
-            eventually("a transfer", async || (banks.transfers.load(Relaxed) > 0).then_some(())).await;
+            until("a transfer", async || banks.transfers.load(Relaxed) > 0).await;
             let both = [&banks.both[reader % 2], &banks.both[1 - reader % 2]];
             let [mut one, mut other] = banks.pactum.snapshot(both).await.expect(case);
             assert_eq!(sum(&mut one).await + sum(&mut other).await, 0);
@@ -121,12 +133,7 @@ async fn many_readers_and_writers_share_small_pools_in_any_order() {
 async fn waiting_readers_leave_the_last_connection_to_a_writer_that_has_the_other_pool() {
     let banks = Banks::start(None, 1).await;
     let url = &banks.urls[0];
-    let manager = deadpool_postgres::Manager::new(url.parse().unwrap(), tokio_postgres::NoTls);
-    let tokio_pool = deadpool_postgres::Pool::builder(manager).max_size(1).build().unwrap();
-    let manager = AsyncDieselConnectionManager::<AsyncPgConnection>::new(url);
-    let diesel_pool = deadpool::Pool::builder(manager).max_size(1).build().unwrap();
-    let options = sea_orm::ConnectOptions::new(url).max_connections(1).to_owned();
-    let sea = sea_orm::Database::connect(options).await.unwrap();
+    let (tokio_pool, diesel_pool, sea) = other_drivers(url).await;
     let resources = (
         PostgresResource::with_driver("a", tokio_pool.clone(), url).unwrap(),
         PostgresResource::with_driver("a", diesel_pool.clone(), url).unwrap(),
@@ -152,13 +159,7 @@ async fn an_open_view_of_each_driver_holds_nothing_back_and_cannot_write() {
     let banks = Banks::start(None, 4).await;
     let url = &banks.urls[0];
     let sqlx_pool: PgPool = PgPoolOptions::new().max_connections(1).connect(url).await.unwrap();
-    let manager = deadpool_postgres::Manager::new(url.parse().unwrap(), tokio_postgres::NoTls);
-    let tokio_pool = deadpool_postgres::Pool::builder(manager).max_size(1).build().unwrap();
-    let manager = AsyncDieselConnectionManager::<AsyncPgConnection>::new(url);
-    let diesel_pool = deadpool::Pool::builder(manager).max_size(1).build().unwrap();
-    let sea = sea_orm::Database::connect(sea_orm::ConnectOptions::new(url).max_connections(1).to_owned())
-        .await
-        .unwrap();
+    let (tokio_pool, diesel_pool, sea) = other_drivers(url).await;
     let resources = (
         PostgresResource::new("a", sqlx_pool.clone()).unwrap(),
         PostgresResource::with_driver("a", tokio_pool.clone(), url).unwrap(),

@@ -8,7 +8,6 @@ mod log;
 mod owned;
 mod resource;
 
-use std::io::Write as _;
 use std::sync::Mutex;
 
 use pactum_postgres_server::PostgresServer;
@@ -74,8 +73,5 @@ async fn caught_with(
     {
         print!("{lines}");
     }
-    if let Some(path) = std::env::var_os("PACTUM_EVIDENCE") {
-        let mut file = std::fs::File::options().create(true).append(true).open(path).unwrap();
-        file.write_all(b"sql_mutants caught 1\n").unwrap();
-    }
+    pactum_tests::evidence::count("sql_mutants", "caught", 1);
 }

@@ -13,6 +13,8 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use pactum::{Pactum, Standing};
 use pactum_postgres_server::PostgresServer;
 use pactum_proto::headers::{parse_context, parse_enlisted};
+use pactum_test_kit::Proxy;
+use pactum_test_kit::wait::{self, SOON};
 use sqlx::PgPool;
 use tempfile::NamedTempFile;
 use tokio::sync::{Semaphore, watch};
@@ -24,8 +26,6 @@ use uuid::Uuid;
 use super::provider::Provider;
 use super::{Stage, Victim};
 use crate::dice::Dice;
-use crate::faults::Proxy;
-use crate::wait::{SOON, until_ok};
 
 const CLIENTS: usize = 12;
 
@@ -69,8 +69,8 @@ pub async fn run(requests: usize, seed: u64) -> anyhow::Result<BTreeMap<&'static
         (Dice::new(seed), BTreeMap::new(), SHARE_MAX.min(requests / FAULTS.len()));
     for (turn, fault) in FAULTS.into_iter().cycle().take(requests / share).enumerate() {
         let until = async |what, is_true: &dyn Fn() -> bool| {
-            until_ok(what, async || {
-                (sending.is_finished() || is_true()).then_some(()).ok_or_else(|| stage.tail())
+            wait::until(what, async || {
+                (sending.is_finished() || is_true()).then_some(()).with_context(|| stage.tail())
             })
             .await;
         };
@@ -109,9 +109,9 @@ pub async fn run(requests: usize, seed: u64) -> anyhow::Result<BTreeMap<&'static
 
 async fn until_calm(stage: &Stage) -> sqlx::Result<()> {
     let log = PgPool::connect_lazy(&stage.servers[0].url("orders"))?;
-    until_ok("a calm log", async || {
+    wait::until("a calm log", async || {
         let is_calm = sqlx::query_scalar::<_, bool>(IS_CALM).fetch_one(&log).await.unwrap_or(false);
-        is_calm.then_some(()).ok_or_else(|| stage.tail())
+        is_calm.then_some(()).with_context(|| stage.tail())
     })
     .await;
     log.close().await;

@@ -19,9 +19,10 @@ use tokio::task::JoinSet;
 
 use super::child::{Child, Deed, Health, Kind};
 use super::guard::Guard;
-use super::link::{Link, Weather};
+use super::link::Link;
 use super::stage::{PROCESSES_PER_BANK, Server, Stage};
 use crate::dice::Dice;
+use pactum_test_kit::proxy::Weather;
 
 /// Crash points of a running coordinator, each named after the step before it.
 pub(crate) const COORDINATOR_POINTS: &[&str] = &[
@@ -363,7 +364,7 @@ impl Attack {
         self.stage.tally.list(&format!("{}: {fault:?}", link.name));
         // A delay is no outage: recoveries must be fast all the same.
         let outage = (!matches!(fault.weather, Weather::Delay(_))).then(|| self.stage.outages.begin());
-        link.set(fault.weather, fault.percent);
+        link.set_weather(fault.weather, fault.percent);
         self.rest(fault.time).await;
         link.heal(fault.cut);
         drop(outage);

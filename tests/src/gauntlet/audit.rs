@@ -16,7 +16,7 @@ use super::journal::{self, Shape, Told, Transfer};
 use super::pauses::{self, Pauses};
 use super::register;
 use super::stage::{Servers, Stage};
-use crate::postgres::COUNT_LAST_BRANCHES;
+use crate::evidence::COUNT_LAST_BRANCHES;
 
 /// How long transactions may take to end after the last fault and the last request.
 const QUIET_MAX: Duration = Duration::from_mins(1);

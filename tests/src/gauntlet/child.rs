@@ -202,7 +202,7 @@ impl Keeper {
 
     fn lead_to(&self, address: Option<SocketAddr>) {
         if let Some(front) = &self.plan.front {
-            front.lead_to(address);
+            front.set_target(address);
         }
     }
 
@@ -347,7 +347,7 @@ impl Keeper {
     /// The process has ended without our SIGKILL: by a trap, or by an error.
     fn buried(&self, life: &Life, status: std::process::ExitStatus) {
         if life.killed_at.is_none() {
-            let tail = tail(&self.plan.directory, 20);
+            let tail = crate::process::tail(log_path(&self.plan.directory), 20);
             self.tally.violation(format!("{} ended unexpectedly ({status}):\n{tail}", self.plan.name));
         }
         self.dead(life);
@@ -439,12 +439,6 @@ impl Life {
 /// The file with the log of a process, which all its runs share.
 pub(crate) fn log_path(directory: &Path) -> PathBuf {
     directory.join("log")
-}
-
-fn tail(directory: &Path, lines_max: usize) -> String {
-    let log = std::fs::read_to_string(log_path(directory)).unwrap_or_default();
-    let lines: Vec<&str> = log.lines().collect();
-    lines[lines.len().saturating_sub(lines_max)..].join("\n")
 }
 
 #[cfg(test)]

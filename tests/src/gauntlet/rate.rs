@@ -176,7 +176,7 @@ async fn leave_commits(servers: &Servers, transactions: u32) -> anyhow::Result<(
 /// coordinator's start, both to the end of the last branch.
 async fn drive(servers: &Servers, directory: &Path) -> anyhow::Result<(Duration, Duration)> {
     let tally = Arc::new(Tally::default());
-    let front = Arc::new(Link::start("clients to the coordinator", None).await?);
+    let front = Arc::new(Link::start("clients to the coordinator", None).await);
     let start = |kind, name: &str, arguments: Vec<String>, front: Option<Arc<Link>>| {
         let arguments: Vec<String> = std::iter::once("role".into()).chain(arguments).collect();
         let plan = Plan {
@@ -190,7 +190,7 @@ async fn drive(servers: &Servers, directory: &Path) -> anyhow::Result<(Duration,
     };
     let mut banks = Vec::new();
     for (bank, url) in BANKS.iter().zip(&servers.bank_urls) {
-        let arguments = ["bank", "--name", bank, "--database", url, "--coordinators", &front.url()];
+        let arguments = ["bank", "--name", bank, "--database", url, "--coordinators", &front.http_url()];
         banks.push(start(Kind::Bank, bank, arguments.map(Into::into).into(), None)?);
     }
     for bank in &banks {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pactum::{MysqlResource, Pactum, PostgresResource};
+use pactum_test_kit::scale;
 use tokio::sync::watch;
 
 use super::ledger::{self, ACCOUNTS, BANKS, OPENING};
@@ -25,7 +26,7 @@ pub(super) async fn run(stage: Arc<Stage>, mut enough: watch::Receiver<bool>) {
 }
 
 async fn read(stage: &Stage) -> anyhow::Result<()> {
-    let readers = READERS[usize::from(super::targets::is_full_scale())];
+    let readers = READERS[scale(0, 1)];
     let urls = &stage.servers.bank_urls;
     let postgres =
         |bank: usize| anyhow::Ok(PostgresResource::new(BANKS[bank], ledger::pool(&urls[bank], readers)?)?);
@@ -41,7 +42,7 @@ async fn read(stage: &Stage) -> anyhow::Result<()> {
 }
 
 async fn keep_reading(stage: &Stage, pactum: &Pactum, banks: &Banks) {
-    let pause = PAUSES[usize::from(super::targets::is_full_scale())];
+    let pause = PAUSES[scale(0, 1)];
     loop {
         match surplus(pactum, banks).await {
             Ok(0) => stage.tally.lock().right_sums += 1,

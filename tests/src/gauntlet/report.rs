@@ -1,6 +1,5 @@
 //! The report of a run, as JSON or as a table, and its counters for `tests/gate.txt`.
 
-use std::fs::OpenOptions;
 use std::io::Write;
 
 use serde::Serialize;
@@ -10,9 +9,6 @@ use super::audit::Audit;
 use super::recovery::Recoveries;
 use super::tally::Counts;
 use super::targets::{Counters, layer};
-
-/// The variable with the file to which the checking layers append their counters.
-const EVIDENCE: &str = "PACTUM_EVIDENCE";
 
 /// The result. Scripts read these names.
 #[derive(Clone, Debug, Serialize)]
@@ -149,12 +145,12 @@ impl Report {
 /// Prints the counters above zero and appends them to the file in [`EVIDENCE`], if that is set.
 pub(super) fn tell_evidence(mode: &str, counters: &Counters) -> anyhow::Result<()> {
     let layer = layer(mode);
-    let Some(path) = std::env::var_os(EVIDENCE) else { return Ok(()) };
-    let mut file = OpenOptions::new().create(true).append(true).open(path)?;
+    if std::env::var_os("PACTUM_EVIDENCE").is_none() {
+        return Ok(());
+    }
     for (name, value) in counters.iter().filter(|(_, value)| **value > 0) {
-        let line = format!("{layer} {name} {value}");
-        file.write_all(format!("{line}\n").as_bytes())?;
-        print(&line)?;
+        crate::evidence::count(&layer, name, usize::try_from(*value)?);
+        print(&format!("{layer} {name} {value}"))?;
     }
     Ok(())
 }

@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use pactum_test_kit::wait::eventually;
+
 use super::Running;
 use super::arguments::Run;
 use super::child::Deed;
 use super::stage::ONE;
 use crate::majority::Votes;
-use crate::wait::eventually;
 
 /// So many transfers commit before the first kill, and between a takeover and the next kill.
 const COMMITS_BETWEEN: u64 = 40;

@@ -319,7 +319,7 @@ pub(crate) struct Stage {
 
 impl Stage {
     pub(crate) fn coordinator_urls(&self) -> Vec<String> {
-        self.coordinators.iter().zip(&self.fronts).map(|(_, front)| front.url()).collect()
+        self.coordinators.iter().zip(&self.fronts).map(|(_, front)| front.http_url()).collect()
     }
 
     /// Starts everything. The applications start when all others serve.
@@ -343,21 +343,21 @@ impl Stage {
         let mut coordinator_plans = Vec::new();
         for number in 1..=COORDINATORS {
             let name = format!("coordinator-{number}");
-            let front = Arc::new(Link::start(format!("clients to {name}"), None).await?);
+            let front = Arc::new(Link::start(format!("clients to {name}"), None).await);
             let url = link_to_log(&servers, &name, &mut log_links).await?;
             let advertise = front.address().to_string();
             let arguments = ["coordinator", "--database", &url, "--advertise", &advertise];
             coordinator_plans.push(plan(Kind::Coordinator, name, &directory, &arguments, &front));
             fronts.push(front);
         }
-        let urls: Vec<String> = fronts.iter().map(|front| front.url()).collect();
+        let urls: Vec<String> = fronts.iter().map(|front| front.http_url()).collect();
         let urls = urls.join(",");
 
         let (mut bank_plans, mut bank_addresses) = (Vec::new(), Vec::new());
         for (place, bank) in BANKS.iter().enumerate() {
             for number in 1..=PROCESSES_PER_BANK {
                 let name = format!("{bank}-{number}");
-                let front = Arc::new(Link::start(format!("applications to {name}"), None).await?);
+                let front = Arc::new(Link::start(format!("applications to {name}"), None).await);
                 let database = link_to_bank(&servers, place, &name, &mut bank_links).await?;
                 let arguments = ["bank", "--name", bank, "--database", &database, "--coordinators", &urls];
                 bank_plans.push(plan(Kind::Bank, name, &directory, &arguments, &front));
@@ -459,8 +459,8 @@ async fn link_to_bank(
     }
     let server = &servers.banks[bank - usize::from(servers.hosted.is_some())];
     let link =
-        Link::start(format!("{name} to the database of {}", server.name), Some(server.address())).await?;
-    let url = link.lead(&servers.bank_urls[bank]);
+        Link::start(format!("{name} to the database of {}", server.name), Some(server.address())).await;
+    let url = link.url(&servers.bank_urls[bank]);
     links[bank].push(Arc::new(link));
     Ok(url)
 }
@@ -484,8 +484,8 @@ async fn link_to_log(servers: &Servers, name: &str, links: &mut [Vec<Arc<Link>>]
     }
     let mut urls = Vec::new();
     for ((server, url), links) in servers.logs.iter().zip(&servers.log_urls).zip(links) {
-        let link = Link::start(format!("{name} to {}", server.name), Some(server.address())).await?;
-        urls.push(link.lead(url));
+        let link = Link::start(format!("{name} to {}", server.name), Some(server.address())).await;
+        urls.push(link.url(url));
         links.push(Arc::new(link));
     }
     Ok(urls.join(" "))

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use pactum_test_kit::scale;
 
 const GATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/gate.txt");
 /// A run fails if none of the counters below their targets rises for this long.
@@ -15,10 +16,6 @@ pub(super) type Counters = BTreeMap<&'static str, u64>;
 /// The name of a mode in `tests/gate.txt`.
 pub(super) fn layer(mode: &str) -> String {
     mode.replace('-', "_")
-}
-
-pub(super) fn is_full_scale() -> bool {
-    std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full")
 }
 
 #[derive(Debug)]
@@ -33,7 +30,7 @@ impl Targets {
     /// Reads the ordinary minimums, or those of the full run if `PACTUM_SCALE` is `full`.
     pub(super) fn read(mode: &str) -> anyhow::Result<Self> {
         let gate = std::fs::read_to_string(GATE).with_context(|| format!("cannot read {GATE}"))?;
-        Self::parse(&gate, &layer(mode), is_full_scale())
+        Self::parse(&gate, &layer(mode), scale(false, true))
     }
 
     fn parse(gate: &str, layer: &str, is_full: bool) -> anyhow::Result<Self> {

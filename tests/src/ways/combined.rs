@@ -18,6 +18,8 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::wait::SOON;
+use pactum_test_kit::{postgres, scale};
 
 use self::nested::Nested;
 use self::program::{DATABASES, Program};
@@ -25,9 +27,7 @@ use self::rival::Rival;
 use self::services::Services;
 use super::program::Answer;
 use super::way::Way;
-use crate::postgres;
 use crate::process::{self, Role};
-use crate::wait::SOON;
 
 /// Each database has another driver.
 const DRIVERS: [Way; DATABASES] = [Way::Connection, Way::TokioPostgres, Way::SeaOrm, Way::Diesel];
@@ -61,7 +61,7 @@ struct Stage {
 /// A program has another effect than in nested transactions. The message has the smallest part of it that is still wrong.
 pub async fn combined_programs() {
     let first = super::seed_base();
-    let count = if super::is_full_scale() { ROUND * DRIVERS.len() as u64 } else { FEW_SEEDS };
+    let count = scale(FEW_SEEDS, ROUND * DRIVERS.len() as u64);
     let seeds: Vec<u64> = (first..first + count).collect();
     for round in seeds.chunk_by(|one, next| one / ROUND == next / ROUND) {
         let mut stage = Box::pin(Stage::start(round[0] / ROUND)).await.expect("the services start");

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use futures::future::join_all;
+use pactum_test_kit::scale;
+use pactum_test_kit::wait::SOON;
 use tokio::time::{Instant, sleep};
 
 use super::Way;
@@ -16,7 +18,6 @@ use super::program::{Answer, Flaw, NO_DEADLINE, Program};
 use super::tap::{Command, Cut, OUTAGE, SILENCE};
 use super::world::{Run, World};
 use crate::dice::Dice;
-use crate::wait::SOON;
 
 /// The timeout of a transfer that is cut. After some cuts only the deadline can end it.
 const TIMEOUT: Duration = SILENCE.saturating_sub(Duration::from_secs(1));
@@ -62,7 +63,7 @@ pub async fn cuts(way: Way) {
     let mut dice = Dice::new(seed).fork(way as u64);
     let all = [None].into_iter().chain(Flaw::ALL.map(Some));
     let flaws: Vec<_> = all.filter(|flaw| way.lacks(&transfer(*flaw, 0)).is_none()).collect();
-    if !super::is_full_scale() {
+    if scale(true, false) {
         return Cutter::with(way, async |cutter| cutter.sample(&flaws, &mut dice).await).await;
     }
     // Cuts mostly wait, so each flaw gets a world of its own.

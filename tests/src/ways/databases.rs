@@ -8,14 +8,14 @@ use anyhow::ensure;
 use pactum::Lease;
 use pactum_postgres_server::{MysqlKind, MysqlServer, PostgresServer};
 use pactum_process::host_and_port;
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::SOON;
 use sqlx::{Connection as _, MySqlConnection, PgConnection, PgPool};
 
 use super::messages;
 use super::program::Program;
 use super::session::Session;
 use super::way::Way;
-use crate::postgres;
-use crate::wait::SOON;
 
 /// The rows of `items` in each database, as `id amount`, followed by the other values that are not NULL.
 pub(super) type Rows = Vec<Vec<String>>;
@@ -136,7 +136,7 @@ impl Databases {
     /// Whether a branch has written a commit into the log in the first database.
     pub(super) async fn had_last_branch(&self) -> anyhow::Result<bool> {
         let mut log = PgConnection::connect(&self.urls[0]).await?;
-        Ok(sqlx::query_scalar::<_, i64>(postgres::COUNT_LAST_BRANCHES).fetch_one(&mut log).await? > 0)
+        Ok(sqlx::query_scalar::<_, i64>(crate::evidence::COUNT_LAST_BRANCHES).fetch_one(&mut log).await? > 0)
     }
 
     /// Makes a login that is a member of this role at PostgreSQL.

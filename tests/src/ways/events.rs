@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use pactum_postgres_server::{PgBouncer, PoolMode, PostgresServer};
+use pactum_test_kit::wait::eventually;
 use sqlx::PgPool;
 use tokio::time::{Instant, sleep};
 
@@ -14,7 +15,6 @@ use super::program::{Answer, NO_DEADLINE, Part, Program, Sql};
 use super::tap::Link;
 use super::value::Value;
 use super::world::World;
-use crate::wait::eventually;
 
 /// Only a branch that is decided gets this message.
 const COMMIT: &str = "COMMIT PREPARED";

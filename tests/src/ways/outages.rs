@@ -8,6 +8,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use futures::future::join_all;
 use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::wait::SOON;
+use pactum_test_kit::{postgres, scale};
 use tokio::time::{sleep, timeout};
 
 use super::Way;
@@ -16,8 +18,6 @@ use super::side_by_side::{CROWD, RESET, Round};
 use super::tap::Stall;
 use super::world::World;
 use crate::dice::Dice;
-use crate::postgres;
-use crate::wait::SOON;
 
 /// The default timeout of a transaction. No limit for a statement, a scan or an answer is longer.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -47,7 +47,7 @@ pub async fn through_outages() {
     let [outer, inner] =
         [(); 2].map(|()| postgres::own(&[("max_connections", "1000"), ("wal_keep_size", "256MB")]));
     let mut worlds = Vec::new();
-    let ways: &[Way] = if super::is_full_scale() { &Way::ALL } else { &DISTINCT };
+    let ways: &[Way] = scale(&DISTINCT[..], &Way::ALL[..]);
     for &way in ways {
         let mut servers = [&outer; 3];
         servers[innermost(way, Outage::Restart)] = &inner;
@@ -72,7 +72,7 @@ pub async fn through_outages() {
 }
 
 fn stall_time() -> Duration {
-    ABSENCE + TIMEOUT * if super::is_full_scale() { 4 } else { 1 }
+    ABSENCE + TIMEOUT * scale(1, 4)
 }
 
 /// The place of the database that fails.
@@ -133,7 +133,7 @@ impl<'a> Trial<'a> {
         let around = (0..3).filter(|place| *place != innermost).take(depth);
         let round = Round::nested(way, around.chain([innermost]).collect(), seed, true);
         // In a stall, one crowd after the other waits for the lock until its timeout.
-        let crowds = if super::is_full_scale() { 5 } else { 2 };
+        let crowds = scale(2, 5);
         let program = |id| Program { timeout: TIMEOUT, ..round.program(id, &mut dice) };
         let programs = (1..=crowds * CROWD).map(program).collect();
         Self { world, innermost, round, programs }

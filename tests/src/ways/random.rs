@@ -1,6 +1,7 @@
 //! Seeded random programs have the effect that they have in plain local transactions.
 
 use anyhow::Context as _;
+use pactum_test_kit::scale;
 
 use super::Way;
 use super::program::{Answer, End, Guard, Part, Program, Sql};
@@ -19,7 +20,7 @@ const COLUMNS: [&str; 6] = ["large", "price", "moment", "ratio", "note", "data"]
 /// # Panics
 /// The rows or the answer differ.
 pub async fn random_programs(way: Way) {
-    let seeds = if super::is_full_scale() { 1000 } else { 2 * ROUND };
+    let seeds = scale(2 * ROUND, 1000);
     let mut world = World::start(way).await.expect("the way starts");
     let base = super::seed_base();
     // The schema repeats after two rounds.

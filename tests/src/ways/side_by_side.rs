@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use pactum_test_kit::{postgres, scale};
 
 use super::Way;
 use super::databases::Worker;
 use super::program::{Answer, Code, Guard, Part, Program, Sql};
 use super::world::World;
 use crate::dice::Dice;
-use crate::postgres;
 
 /// How many programs run at once.
 pub(super) const CROWD: u64 = 6;
@@ -46,7 +46,7 @@ pub(super) struct Round {
 /// The rows differ, a worker sees a job before its rows, or a program fails without a reason.
 pub async fn side_by_side(way: Way) {
     // Three rounds in a row take each of the locks, and the last one has a kill.
-    let rounds = if super::is_full_scale() { 0..10 * KILL_EVERY } else { KILL_EVERY - 3..KILL_EVERY };
+    let rounds = scale(KILL_EVERY - 3..KILL_EVERY, 0..10 * KILL_EVERY);
     let mut world = World::start_with(way, &[postgres::shared(); 3], true).await.expect("the way starts");
     for seed in rounds.map(|round| super::seed_base() + round) {
         let mut dice = Dice::new(seed);

@@ -4,12 +4,12 @@ use std::fmt::Write as _;
 
 use anyhow::{Context as _, bail};
 use pactum_postgres_server::PostgresServer;
+use pactum_test_kit::postgres;
 
 use super::Way;
 use super::events::Event;
 use super::program::{Answer, End, Flaw, Guard, Part, Program, Sql};
 use super::world::World;
-use crate::postgres;
 
 /// How a program ends.
 #[derive(Clone, Copy, Debug)]
@@ -240,7 +240,7 @@ impl Situation {
 /// # Panics
 /// One ends otherwise than it should.
 pub async fn situations(way: Way) {
-    let own = super::is_full_scale().then(|| postgres::own(&[]));
+    let own = pactum_test_kit::scale(false, true).then(|| postgres::own(&[]));
     let server = own.as_ref().unwrap_or_else(|| postgres::shared());
     let mut world = World::start_on(way, server).await.expect("the way starts");
     let runs = |situation: &&Situation| {

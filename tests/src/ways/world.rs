@@ -6,6 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use pactum_postgres_server::PostgresServer;
 use pactum_process::{Child, Forwarder};
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::SOON;
 use pactum_timers::guards::POOLER_CHECK;
 use pactum_timers::sdk::CHECK_TIMEOUT;
 use sqlx::{Connection as _, PgConnection};
@@ -21,8 +23,7 @@ use super::program::{Answer, Program};
 use super::tap::{Cut, Link, Strike, Tap};
 use crate::majority::LogServers;
 use crate::process::{self, Role};
-use crate::wait::SOON;
-use crate::{postgres, python};
+use crate::python;
 
 /// How long messages that follow the answer still count as those of the transaction.
 const AFTERMATH: Duration = Duration::from_millis(30);
@@ -316,7 +317,7 @@ impl World {
 
     /// Panics with the error, and the last lines that the driver has logged.
     pub(super) fn fail(&self, error: &anyhow::Error) -> ! {
-        panic!("{:?}: {error:?}\n{}", self.setup.way, tail(&self.driver_log));
+        panic!("{:?}: {error:?}\n{}", self.setup.way, process::tail(&self.driver_log, 40));
     }
 }
 
@@ -335,13 +336,6 @@ async fn start_driver(setup: &Setup, log: &NamedTempFile) -> anyhow::Result<Chil
     command.arg(serde_json::to_string(setup)?).stderr(File::options().append(true).open(log)?);
     let mut driver = Child::start(&mut command)?;
     let said = timeout(SOON, driver.hear()).await??;
-    ensure!(said.as_deref() == Some("ready"), "the driver has not started:\n{}", tail(log));
+    ensure!(said.as_deref() == Some("ready"), "the driver has not started:\n{}", process::tail(log, 40));
     Ok(driver)
-}
-
-/// The last lines of a log.
-pub(crate) fn tail(log: &NamedTempFile) -> String {
-    let log = std::fs::read_to_string(log).unwrap_or_default();
-    let lines: Vec<&str> = log.lines().collect();
-    lines[lines.len().saturating_sub(40)..].join("\n")
 }

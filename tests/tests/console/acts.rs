@@ -1,11 +1,11 @@
 //! Operators find a transaction in the console, read why it waits, and act on it.
 
-use fantoccini::Locator;
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
 use pactum_proto::v1::problems_service_client::ProblemsServiceClient;
-use pactum_tests::cluster::config;
-use pactum_tests::wait::eventually;
+use pactum_test_kit::Cut;
+use pactum_test_kit::wait::until;
+use pactum_tests::cluster::{Cluster, config};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
@@ -61,8 +61,7 @@ pub(super) async fn the_console_shows_why_a_branch_waits_and_refuses_to_abort_a_
 
     scene.repair();
     assert_eq!(browser.problems().await, Vec::<String>::new());
-    browser.leave().await;
-    scene.cluster.coordinator.stop().await.unwrap();
+    scene.end(browser).await;
 }
 
 pub(super) async fn an_undecided_transaction_is_resolved_and_the_audit_shows_the_reason(
@@ -107,8 +106,7 @@ pub(super) async fn an_undecided_transaction_is_resolved_and_the_audit_shows_the
     browser.says("The audit is intact").await;
     browser.screenshot("audit-verified").await;
     assert_eq!(browser.problems().await, Vec::<String>::new());
-    browser.leave().await;
-    scene.cluster.coordinator.stop().await.unwrap();
+    scene.end(browser).await;
 }
 
 pub(super) async fn an_outdated_plan_is_refused_with_what_changed(browser: &mut Browser) {
@@ -119,7 +117,7 @@ pub(super) async fn an_outdated_plan_is_refused_with_what_changed(browser: &mut 
     browser.go(&format!("/act?do=resolve&gid={gid}")).await;
     browser.says("What would be done").await;
     // Meanwhile the application commits. One branch cannot end yet, because bank-b has lost its database.
-    scene.database.arm(pactum_tests::faults::Cut::Outage, "COMMIT PREPARED");
+    scene.database.arm(Cut::Outage, "COMMIT PREPARED");
     let (outcome, ()) = futures::join!(async { tx.commit().wait_decision().await }, scene.database.fired(1));
     assert!(outcome.unwrap().is_committed());
     confirm(browser, "too late").await;
@@ -129,9 +127,7 @@ pub(super) async fn an_outdated_plan_is_refused_with_what_changed(browser: &mut 
     assert!(changed.contains("the log says commit"), "the change is shown: {changed}");
     assert!(!changed.contains("its coordinator is this one"), "only the change is shown: {changed}");
     browser.screenshot("plan-changed").await;
-    scene.repair();
-    browser.leave().await;
-    scene.cluster.coordinator.stop().await.unwrap();
+    scene.end(browser).await;
 }
 
 pub(super) async fn the_console_works_without_javascript(browser: &mut Browser) {
@@ -161,8 +157,7 @@ pub(super) async fn the_console_works_without_javascript(browser: &mut Browser) 
     confirm(browser, "by hand, without a script").await;
     browser.says("Recorded as entry").await;
     drop(tx);
-    browser.leave().await;
-    scene.cluster.coordinator.stop().await.unwrap();
+    scene.end(browser).await;
 }
 
 pub(super) async fn an_open_page_updates_itself_and_can_be_paused(browser: &mut Browser) {
@@ -197,17 +192,15 @@ pub(super) async fn an_open_page_updates_itself_and_can_be_paused(browser: &mut 
     // An update does not replace what the operator is typing.
     browser.fill("#filter", "name=tr").await;
     let _aborted = first.abort().await.unwrap();
-    eventually("the note that the page is outdated", || async {
-        let live = browser.client.find(Locator::Css("#live")).await.ok()?.text().await.ok()?;
-        live.contains("Changed since").then_some(())
+    until("the note that the page is outdated", async || {
+        browser.text_of("#live").await.contains("Changed since")
     })
     .await;
     let typed = browser.find("#filter").await.prop("value").await.unwrap();
     assert_eq!(typed.as_deref(), Some("name=tr"));
     assert_eq!(browser.problems().await, Vec::<String>::new());
     let _aborted = second.abort().await.unwrap();
-    browser.leave().await;
-    scene.cluster.coordinator.stop().await.unwrap();
+    scene.end(browser).await;
 }
 
 pub(super) async fn a_viewer_sees_plans_and_cannot_act(browser: &mut Browser) {
@@ -222,11 +215,8 @@ pub(super) async fn a_viewer_sees_plans_and_cannot_act(browser: &mut Browser) {
     let scene = Scene::start().await;
     scene.in_doubt().await;
     // A second coordinator, which asks for a token.
-    let guarded = pactum_tests::cluster::Cluster::start_on(
-        &scene.cluster.log_url,
-        pactum_coordinator::Config { admin_tokens: Some(path), ..config() },
-    )
-    .await;
+    let config = pactum_coordinator::Config { admin_tokens: Some(path), ..config() };
+    let guarded = Cluster::start_on(&scene.cluster.log_url, config).await;
     browser.visit(guarded.coordinator.admin_url(), Kind::DESK).await;
 
     browser.go("/in-doubt").await;

@@ -3,13 +3,12 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Duration;
 
 use fantoccini::elements::Element;
 use fantoccini::wd::WebDriverCompatibleCommand;
 use fantoccini::{Client, ClientBuilder, Locator};
 use hyper_util::client::legacy::connect::HttpConnector;
-use pactum_tests::wait::eventually;
+use pactum_test_kit::wait::until;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
@@ -54,35 +53,20 @@ impl fmt::Debug for Browser {
     }
 }
 
-/// A command of the browser's debugging protocol, sent through the driver.
+/// A request to the driver that the standard does not have.
 #[derive(Debug)]
-struct DevTools {
-    method: &'static str,
-    parameters: Value,
+struct Extension {
+    path: &'static str,
+    body: Value,
 }
 
-impl WebDriverCompatibleCommand for DevTools {
+impl WebDriverCompatibleCommand for Extension {
     fn endpoint(&self, base: &Url, session: Option<&str>) -> Result<Url, ParseError> {
-        base.join(&format!("session/{}/goog/cdp/execute", session.unwrap_or_default()))
+        base.join(&format!("session/{}/{}", session.unwrap_or_default(), self.path))
     }
 
     fn method_and_body(&self, _url: &Url) -> (http::Method, Option<String>) {
-        let body = json!({"cmd": self.method, "params": self.parameters});
-        (http::Method::POST, Some(body.to_string()))
-    }
-}
-
-/// Fetches the browser's log messages since the last time.
-#[derive(Debug)]
-struct BrowserLog;
-
-impl WebDriverCompatibleCommand for BrowserLog {
-    fn endpoint(&self, base: &Url, session: Option<&str>) -> Result<Url, ParseError> {
-        base.join(&format!("session/{}/se/log", session.unwrap_or_default()))
-    }
-
-    fn method_and_body(&self, _url: &Url) -> (http::Method, Option<String>) {
-        (http::Method::POST, Some(json!({"type": "browser"}).to_string()))
+        (http::Method::POST, Some(self.body.to_string()))
     }
 }
 
@@ -172,8 +156,10 @@ impl Browser {
         self.tools("Emulation.setEmulatedMedia", features).await;
     }
 
+    /// Sends a command of the browser's debugging protocol.
     async fn tools(&self, method: &'static str, parameters: Value) -> Value {
-        self.client.issue_cmd(DevTools { method, parameters }).await.unwrap()
+        let body = json!({"cmd": method, "params": parameters});
+        self.client.issue_cmd(Extension { path: "goog/cdp/execute", body }).await.unwrap()
     }
 
     /// Goes to a page.
@@ -195,23 +181,21 @@ impl Browser {
     /// The text of the first element with this selector.
     pub(crate) async fn text_of(&self, css: &str) -> String {
         // Retried, because the page may replace it before it is read.
-        eventually(css, || async { self.client.find(Locator::Css(css)).await.ok()?.text().await.ok() }).await
+        until(css, async || self.find(css).await.text().await).await
     }
 
     /// Waits until the page contains this text.
     pub(crate) async fn says(&self, text: &str) {
-        let waited = tokio::time::timeout(pactum_tests::wait::SOON, async {
-            while !self.text().await.contains(text) {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        });
-        let in_time = waited.await.is_ok();
-        assert!(in_time, "the page {} never said {text:?}:\n{}", self.path().await, self.text().await);
+        until(text, async || {
+            let page = self.text().await;
+            if page.contains(text) { Ok(()) } else { Err((self.path().await, page)) }
+        })
+        .await;
     }
 
     /// Waits for an element with this selector.
     pub(crate) async fn find(&self, css: &str) -> Element {
-        eventually(css, || async { self.client.find(Locator::Css(css)).await.ok() }).await
+        until(css, async || self.client.find(Locator::Css(css)).await).await
     }
 
     /// How many elements match.
@@ -221,22 +205,18 @@ impl Browser {
 
     /// Clicks the first element with this selector. Retries, because the page may replace it meanwhile.
     pub(crate) async fn click_on(&self, css: &str) {
-        eventually(css, || async { self.client.find(Locator::Css(css)).await.ok()?.click().await.ok() })
-            .await;
+        until(css, async || self.find(css).await.click().await).await;
     }
 
     /// Clicks the link or button with this text.
     pub(crate) async fn click(&self, text: &str) {
         let path = format!("//a[normalize-space()='{text}'] | //button[normalize-space()='{text}']");
-        let found = eventually(text, || async {
-            self.client.find(Locator::XPath(&path)).await.ok()?.click().await.ok()
-        });
-        found.await;
+        until(text, async || self.client.find(Locator::XPath(&path)).await?.click().await).await;
     }
 
     /// Types into a field.
     pub(crate) async fn fill(&self, css: &str, text: &str) {
-        eventually(css, || async {
+        until(css, async || {
             let field = self.client.find(Locator::Css(css)).await.ok()?;
             field.clear().await.ok()?;
             field.send_keys(text).await.ok()
@@ -269,7 +249,11 @@ impl Browser {
 
     /// Errors and warnings of scripts and of the content security policy, since the last call.
     pub(crate) async fn problems(&self) -> Vec<String> {
-        let log = self.client.issue_cmd(BrowserLog).await.unwrap();
+        let log = self
+            .client
+            .issue_cmd(Extension { path: "se/log", body: json!({"type": "browser"}) })
+            .await
+            .unwrap();
         let entries = log.as_array().cloned().unwrap_or_default();
         let messages = entries.iter().filter_map(|entry| entry["message"].as_str().map(str::to_owned));
         // The browser also logs error responses, which the tests cause on purpose.

@@ -3,8 +3,9 @@
 use pactum::resource::postgres::outbox;
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
+use pactum_test_kit::scale;
+use pactum_test_kit::wait::until;
 use pactum_tests::cluster::Cluster;
-use pactum_tests::wait::until_ok;
 use pactum_timers::coordinator::SAMPLE_PERIOD;
 use serde_json::json;
 
@@ -17,19 +18,15 @@ use crate::console::scene::Scene;
 /// Waits until the page has one incident, which contains this text, and returns all of its text. On a busy machine, a late
 /// answer of a participant can be a second incident for a moment.
 async fn only_incident(browser: &Browser, text: &str) -> String {
-    let read = async || {
+    until(&format!("one incident, with {text:?}"), async || {
         let all =
             browser.run("return [...document.querySelectorAll('.incident')].map(one => one.innerText)").await;
-        serde_json::from_value::<Vec<String>>(all).unwrap()
-    };
-    until_ok("one incident", || async {
-        match &read().await[..] {
-            [only] if only.contains(text) => Ok(()),
-            all => Err(format!("{text:?} is not the only one: {all:#?}")),
+        match all[0].as_str() {
+            Some(only) if only.contains(text) && all[1].is_null() => Ok(only.to_owned()),
+            _ => Err(all),
         }
     })
-    .await;
-    read().await.swap_remove(0)
+    .await
 }
 
 /// Checks this page in a wide and in a narrow window.
@@ -75,8 +72,7 @@ pub(super) async fn a_dead_database_is_an_incident_with_its_host_until_it_is_bac
     scene.repair();
     browser.says("There is no incident").await;
     assert_eq!(browser.problems().await, Vec::<String>::new());
-    browser.leave().await;
-    scene.cluster.coordinator.stop().await.unwrap();
+    scene.end(browser).await;
 }
 
 pub(super) async fn eight_transactions_are_one_incident_with_one_audited_action(browser: &mut Browser) {
@@ -125,7 +121,7 @@ pub(super) async fn eight_transactions_are_one_incident_with_one_audited_action(
 pub(super) async fn many_transactions_are_folded_and_can_be_searched(browser: &mut Browser) {
     let cluster = Cluster::start().await;
     let url = cluster.coordinator.admin_url();
-    let sales = if std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full") { 500 } else { 60 };
+    let sales = scale(60, 500);
     let jam = Jam::start(&cluster, sales).await;
     let oldest = &jam.gids[0];
     browser.visit(&url, Kind::DESK).await;
@@ -200,6 +196,5 @@ pub(super) async fn the_first_page_shows_aborts_the_outbox_and_a_time_axis(brows
     assert_eq!(browser.count(".chart").await, 4);
     assert_eq!(browser.count(".chart .axis text").await, 16, "each chart names four quarters of an hour");
     look_at(browser, &scene.url(), "lately").await;
-    browser.leave().await;
-    scene.cluster.coordinator.stop().await.unwrap();
+    scene.end(browser).await;
 }

@@ -124,9 +124,7 @@ pub(super) async fn every_page_has_enough_contrast_and_names_its_controls(browse
     let dark = browser.run(ground).await;
     browser.dark(false).await;
     assert_ne!(browser.run(ground).await, dark);
-    scene.repair();
-    browser.leave().await;
-    scene.cluster.coordinator.stop().await.unwrap();
+    scene.end(browser).await;
 }
 
 pub(super) async fn no_page_is_wider_than_a_phone(browser: &mut Browser) {
@@ -138,9 +136,7 @@ pub(super) async fn no_page_is_wider_than_a_phone(browser: &mut Browser) {
         assert_fits(browser, name, Kind::PHONE).await;
         browser.screenshot(&format!("phone-{name}")).await;
     }
-    scene.repair();
-    browser.leave().await;
-    scene.cluster.coordinator.stop().await.unwrap();
+    scene.end(browser).await;
 }
 
 pub(super) async fn keyboard_focus_is_always_visible(browser: &mut Browser) {
@@ -165,6 +161,5 @@ pub(super) async fn keyboard_focus_is_always_visible(browser: &mut Browser) {
     browser.press("\u{E004}").await;
     let first = browser.client.active_element().await.unwrap();
     assert_eq!(first.text().await.unwrap(), "Skip to content");
-    browser.leave().await;
-    scene.cluster.coordinator.stop().await.unwrap();
+    scene.end(browser).await;
 }

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use futures::join;
 use pactum::Transaction;
-use pactum_coordinator::Config;
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
+use pactum_test_kit::wait::until;
+use pactum_test_kit::{Cut, Proxy};
 use pactum_tests::bank::{ACCOUNTS, Bank, Entry, Teller as _};
-use pactum_tests::cluster::{self, Cluster};
-use pactum_tests::faults::{Cut, Proxy};
+use pactum_tests::cluster::Cluster;
 use pactum_tests::history::fresh_key;
-use pactum_tests::postgres;
-use pactum_tests::wait::eventually;
+
+use crate::console::browser::Browser;
 
 /// An undecided transaction must outlast a browser on a slow machine.
 const TIMEOUT: Duration = Duration::from_mins(10);
@@ -31,11 +31,7 @@ pub(crate) struct Scene {
 
 impl Scene {
     pub(crate) async fn start() -> Self {
-        Self::start_with(cluster::config()).await
-    }
-
-    pub(crate) async fn start_with(config: Config) -> Self {
-        let cluster = Cluster::start_on(&postgres::database(postgres::shared(), "log"), config).await;
+        let cluster = Cluster::start().await;
         let a = cluster.bank("bank-a").await;
         let (b, database) = cluster.bank_behind_proxy("bank-b", false).await;
         Self { cluster, a, b, database, begun: AtomicI64::new(0) }
@@ -68,14 +64,11 @@ impl Scene {
         self.database.arm(Cut::Outage, "COMMIT PREPARED");
         let (outcome, ()) = join!(async { tx.commit().wait_decision().await }, self.database.fired(1));
         assert!(outcome.unwrap().is_committed());
-        let admin = AdminServiceClient::connect(self.url()).await.unwrap();
+        let mut admin = AdminServiceClient::connect(self.url()).await.unwrap();
         let inspect = v1::InspectTransactionRequest { gid: gid.clone(), examine: false };
-        eventually("a failed attempt", || {
-            let (mut admin, inspect) = (admin.clone(), inspect.clone());
-            async move {
-                let shown = admin.inspect_transaction(inspect).await.ok()?.into_inner().transaction?;
-                shown.branches.iter().any(|branch| !branch.last_error.is_empty()).then_some(())
-            }
+        until("a failed attempt", async || {
+            let shown = admin.inspect_transaction(inspect.clone()).await.ok()?.into_inner().transaction?;
+            shown.branches.into_iter().find(|branch| !branch.last_error.is_empty())
         })
         .await;
         gid
@@ -84,5 +77,12 @@ impl Scene {
     /// Gives bank-b its database back.
     pub(crate) fn repair(&self) {
         self.database.refuse(false);
+    }
+
+    /// Ends the browser's visit, and stops the coordinator with bank-b in working order.
+    pub(crate) async fn end(self, browser: &Browser) {
+        self.repair();
+        browser.leave().await;
+        self.cluster.coordinator.stop().await.unwrap();
     }
 }

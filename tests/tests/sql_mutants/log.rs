@@ -8,9 +8,9 @@ use pactum_coordinator::decision_log::{DecisionLog as _, DecisionLogError, Decis
 use pactum_core::id::{Gid, Incarnation};
 use pactum_core::outcome::{Decision, LookUpResult, ProposalResult};
 use pactum_postgres_server::PostgresServer;
-use pactum_tests::postgres;
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::until;
 use pactum_tests::rewrite::Rule;
-use pactum_tests::wait::eventually;
 use sqlx::{AssertSqlSafe, PgPool, Row as _};
 use tokio::task::JoinHandle;
 
@@ -78,7 +78,7 @@ impl Log {
         let sql = format!(
             "select count(*) from pg_stat_activity where datname = current_database() and {condition}"
         );
-        eventually(condition, || async {
+        until(condition, async || {
             let query = sqlx::query_scalar::<_, i64>(AssertSqlSafe(sql.clone()));
             (query.fetch_one(&self.direct).await.ok()? >= count).then_some(())
         })
@@ -142,7 +142,7 @@ async fn no_commit_follows_the_end(front: &Front, commits: u64) -> Verdict {
         sqlx::query(end).execute(&direct).await.unwrap();
         decisions(&direct).await
     });
-    eventually("the end of the incarnation, or its wait for the writer", || async {
+    until("the end of the incarnation, or its wait for the writer", async || {
         let query = "select count(*) from pg_stat_activity where datname = current_database()
                        and wait_event_type = 'Lock'";
         let count: i64 = sqlx::query_scalar(query).fetch_one(&log.direct).await.ok()?;
@@ -343,7 +343,7 @@ async fn acknowledged_commits_survive_a_kill(front: &Front, server: &PostgresSer
         }
         server.kill().unwrap();
         server.restart().unwrap();
-        let found = eventually("the log after its restart", || async {
+        let found = until("the log after its restart", async || {
             let query =
                 sqlx::query_scalar::<_, i64>("select count(*) from pactum.decisions where number > 0");
             query.fetch_one(&log.direct).await.ok()
@@ -407,7 +407,7 @@ async fn acting_on_a_row_that_was_never_replicated_is_caught() {
         assert_eq!(log.decisions().await, [(gid(1), "commit".to_owned())]);
         let asked = Arc::clone(&log.log);
         let asking = tokio::spawn(async move { asked.look_up(&[gid(1)]).await });
-        eventually("an answer, or a wait for the standby", || async {
+        until("an answer, or a wait for the standby", async || {
             let query = "select count(*) from pg_stat_activity where wait_event = 'SyncRep'";
             let count: i64 = sqlx::query_scalar(query).fetch_one(&log.direct).await.ok()?;
             (asking.is_finished() || count > 0).then_some(())

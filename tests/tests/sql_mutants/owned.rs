@@ -4,9 +4,9 @@ use pactum::resource::{BeginOptions, BranchContext, Prepared, Resource as _};
 use pactum::testing;
 use pactum_core::coordinator::Operation;
 use pactum_core::vote::AbortReason;
-use pactum_tests::postgres;
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::{eventually, until};
 use pactum_tests::rewrite::Rule;
-use pactum_tests::wait::eventually;
 
 use crate::sql_mutants::resource::{Bank, a_yes_vote_keeps_all_of_an_operation};
 use crate::sql_mutants::{Front, Verdict, caught_with};
@@ -95,7 +95,7 @@ async fn writing_to_a_server_that_was_made_read_only_is_caught() {
         let others = "select count(*) = 0 from pg_stat_activity where state <> 'idle' and pid <> pg_backend_pid() \
                       and datname = current_database() and backend_type = 'client backend'";
         let are_idle = async || sqlx::query_scalar::<_, bool>(others).fetch_one(&bank.direct).await.unwrap();
-        eventually("an idle session", async || are_idle().await.then_some(())).await;
+        until("an idle session", async || are_idle().await).await;
         server.set("default_transaction_read_only", "on").unwrap();
         let is_read_only = eventually("the new setting", session_is_read_only).await;
         server.set("default_transaction_read_only", "off").unwrap();

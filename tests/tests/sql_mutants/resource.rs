@@ -10,9 +10,9 @@ use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::Evidence;
 use pactum_postgres_server::{PostgresServer, Restored};
-use pactum_tests::postgres;
+use pactum_test_kit::postgres;
+use pactum_test_kit::wait::{SOON, until};
 use pactum_tests::rewrite::Rule;
-use pactum_tests::wait::{SOON, eventually};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{AssertSqlSafe, PgPool};
 
@@ -87,7 +87,7 @@ impl Bank {
 
     /// Whether the branch that wrote `key` has committed.
     pub(super) async fn has(&self, key: i64) -> bool {
-        eventually("the ledger", || async {
+        until("the ledger", async || {
             let query = sqlx::query_scalar("select exists (select from ledger where key = $1)").bind(key);
             query.fetch_one(&self.direct).await.ok()
         })
@@ -320,7 +320,7 @@ async fn trusting_a_transaction_id_after_a_restore_is_caught() {
         let xid: u64 = evidence.execution.parse().unwrap();
         server.restore(&copy, Restored::SameTimeline).unwrap();
         // The prepared branch is lost, and another transaction gets its id and commits.
-        eventually("the next use of the transaction id", || async {
+        until("the next use of the transaction id", async || {
             let query = "insert into ledger values (-1) returning pg_current_xact_id()::text";
             let used = sqlx::query_scalar::<_, String>(query).fetch_one(&bank.direct).await.ok()?;
             (used.parse::<u64>().ok()? > xid).then_some(())
@@ -350,7 +350,7 @@ async fn a_one_phase_commit_that_is_not_forced_is_caught() {
         }
         server.kill().unwrap();
         server.restart().unwrap();
-        let found = eventually("the bank after its restart", || async {
+        let found = until("the bank after its restart", async || {
             let query = sqlx::query_scalar::<_, i64>("select count(*) from ledger");
             tokio::time::timeout(Duration::from_secs(10), query.fetch_one(&bank.direct)).await.ok()?.ok()
         })

@@ -13,10 +13,10 @@ use pactum_postgres_server::PostgresServer;
 
 use super::{Attack, Dice};
 use crate::gauntlet::journal::now;
-use crate::gauntlet::link::Weather;
 use crate::gauntlet::register::{self, Row};
 use crate::gauntlet::tally::LogFault;
 use crate::majority::{DATABASE, Votes};
+use pactum_test_kit::proxy::Weather;
 
 /// How long a server is away. A replaced one is away for longer, until the new one has started.
 const AWAY_MILLISECONDS: std::ops::Range<u64> = 1_000..5_000;
@@ -99,7 +99,7 @@ impl Attack {
         let (server, links) = (&self.stage.servers.logs[place], &self.stage.log_links[place]);
         let set = |weather| {
             for link in links {
-                link.set(weather, 100);
+                link.set_weather(weather, 100);
             }
         };
         let heal = |cut| {

@@ -77,7 +77,7 @@ mod tests {
             throttle.turn().await.run(async { is_committed }).await;
         }
         for _ in 0..2 {
-            let turn = tokio::time::timeout(crate::wait::SOON, throttle.turn()).await.unwrap();
+            let turn = tokio::time::timeout(pactum_test_kit::wait::SOON, throttle.turn()).await.unwrap();
             tokio::spawn(turn.run(std::future::pending()));
         }
         tokio::time::timeout(FRESH_FOR * 2, throttle.turn()).await.unwrap_err();

@@ -10,12 +10,12 @@ use pactum::resource::{
     Resource,
 };
 use pactum::{AbortReason, BranchId, Cluster, Context, ResourceName, TransactionId};
+use pactum_test_kit::wait::eventually;
 use tokio::sync::Mutex;
 
 use super::program::takes_turns;
 use super::rival::Rival;
 use crate::dice::Dice;
-use crate::wait::eventually;
 
 /// The numbers of each branch that has not ended.
 type Pending = HashMap<(TransactionId, BranchId), Vec<u64>>;

@@ -5,11 +5,11 @@ use std::fmt::Debug;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
+use pactum_test_kit::wait::SOON;
 use sqlx::{Connection as _, PgConnection};
 use tokio::sync::Mutex;
 
 use super::program::{DATABASES, Place, Program, Work};
-use crate::wait::SOON;
 
 /// A program changes `value`, and the rival `turns`. The sequence names the last local transaction that has locked a row.
 const SCHEMA: &str = "\

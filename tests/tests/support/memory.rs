@@ -1,0 +1,101 @@
+//! A resource in memory, whose hooks are slow or fail as a test chooses.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use pactum::resource::{
+    BranchContext, BranchOutcome, Evidence, HookError, Operation, Prepared, PreparedBranch, PreparedName,
+    Registration, Resource,
+};
+use pactum::{AbortKind, AbortReason, BranchId, Cluster, ResourceName};
+use tokio::time::sleep;
+
+/// Clones share the branches and the record of calls.
+#[derive(Clone, Debug)]
+pub(crate) struct Memory {
+    pub(crate) name: ResourceName,
+    /// How long the hooks for commit and abort take.
+    pub(crate) end_time: Duration,
+    /// How old the list of prepared branches is when `recover` returns it.
+    pub(crate) list_age: Duration,
+    /// The branch that votes no.
+    pub(crate) refused: Option<BranchId>,
+    /// While this is set, the commit hook fails and panics in turn.
+    pub(crate) is_broken: Arc<AtomicBool>,
+    pub(crate) prepared: Arc<Mutex<BTreeSet<PreparedName>>>,
+    pub(crate) ends: Arc<Mutex<Vec<(u64, BranchOutcome)>>>,
+}
+
+impl Memory {
+    pub(crate) fn new(name: &str) -> Self {
+        Self {
+            name: ResourceName::new(name).unwrap(),
+            end_time: Duration::ZERO,
+            list_age: Duration::ZERO,
+            refused: None,
+            is_broken: Arc::default(),
+            prepared: Arc::default(),
+            ends: Arc::default(),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.prepared.lock().unwrap().is_empty()
+    }
+
+    /// The branch's number and the requested outcome, for each call of the hooks for commit and abort.
+    pub(crate) fn ends(&self) -> Vec<(u64, BranchOutcome)> {
+        self.ends.lock().unwrap().clone()
+    }
+
+    async fn end(&self, branch: &BranchContext, outcome: BranchOutcome) -> Result<BranchOutcome, HookError> {
+        self.ends.lock().unwrap().push((branch.name.branch.number(), outcome.clone()));
+        if outcome == BranchOutcome::Committed && self.is_broken.load(Ordering::SeqCst) {
+            assert!(self.ends().len() % 2 == 1, "the hook panics every second time");
+            return Err(HookError::new("the printer is on fire"));
+        }
+
+        sleep(self.end_time).await;
+        self.prepared.lock().unwrap().remove(&branch.name);
+        Ok(outcome)
+    }
+}
+
+impl Resource for Memory {
+    fn name(&self) -> &ResourceName {
+        &self.name
+    }
+
+    async fn check(&self) -> Result<Registration, HookError> {
+        Ok(Registration::default())
+    }
+
+    async fn prepare(&self, branch: &BranchContext, _: Option<&Operation>) -> Result<Prepared, AbortReason> {
+        if self.refused == Some(branch.name.branch) {
+            return Err(AbortReason::new(AbortKind::VotedNo, "refused"));
+        }
+        self.prepared.lock().unwrap().insert(branch.name.clone());
+        Ok(Prepared::Yes(Evidence::new("1", "")))
+    }
+
+    async fn commit(
+        &self,
+        branch: &BranchContext,
+        _: &Evidence,
+        _: Option<&Evidence>,
+    ) -> Result<BranchOutcome, HookError> {
+        self.end(branch, BranchOutcome::Committed).await
+    }
+
+    async fn abort(&self, branch: &BranchContext, _: Option<&Evidence>) -> Result<BranchOutcome, HookError> {
+        self.end(branch, BranchOutcome::Aborted).await
+    }
+
+    async fn recover(&self, _: &Cluster) -> Result<Vec<PreparedBranch>, HookError> {
+        let names = self.prepared.lock().unwrap().clone();
+        sleep(self.list_age).await;
+        Ok(names.into_iter().map(|name| PreparedBranch { name, evidence: Evidence::new("1", "") }).collect())
+    }
+}
