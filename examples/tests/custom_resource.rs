@@ -3,8 +3,6 @@
 #[path = "../src/custom_resource/folder.rs"]
 mod folder;
 
-use std::process::Command;
-
 use pactum::BoxError;
 use pactum::testing::check_store;
 
@@ -32,9 +30,8 @@ fn the_folder_has_at_most_80_lines_of_code() {
 
 #[test]
 fn a_refusal_in_one_folder_keeps_the_other_unchanged() {
-    let output = Command::new(env!("CARGO_BIN_EXE_custom_resource")).output().unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && text.starts_with("soup: committed\n"), "{output:?}");
+    let text = crate::output_of(env!("CARGO_BIN_EXE_custom_resource"));
+    assert!(text.starts_with("soup: committed\n"), "{text}");
     assert!(text.ends_with("../tuesday is not a plain file name\nThe site shows soup.\n"), "{text}");
 }
 

@@ -1,13 +1,6 @@
 //! Runs the examples with a named lock and with a lease, and checks their output.
 
-use std::process::Command;
-
-fn output_of(program: &str) -> String {
-    let output = Command::new(program).output().unwrap();
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    text(&output.stdout)
-}
+use crate::output_of;
 
 #[test]
 fn a_reader_of_two_databases_sees_half_of_a_transfer_only_without_the_lock() {

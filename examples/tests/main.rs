@@ -21,3 +21,10 @@ fn assert_quotes(page: &str, source: &str) {
         assert!(plain(source).contains(&plain(piece)), "the page has another program:\n{piece}");
     }
 }
+
+/// Runs a program that must succeed, and returns what it prints.
+fn output_of(program: &str) -> String {
+    let output = std::process::Command::new(program).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}

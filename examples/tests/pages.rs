@@ -2,14 +2,10 @@
 
 #![cfg(all(feature = "messages", feature = "payments"))]
 
-use std::process::Command;
-
 /// Returns what the program prints. Each piece of Rust on the page must be a part of its source.
 fn run(program: &str, source: &str, page: &str) -> String {
     crate::assert_quotes(page, source);
-    let output = Command::new(program).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
+    crate::output_of(program)
 }
 
 #[test]

@@ -1,10 +1,6 @@
 //! Runs the example with one service, and checks its output.
 
-use std::process::{Command, Output};
-
-fn shop(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_shop")).args(arguments).output().unwrap()
-}
+use std::process::Command;
 
 #[test]
 fn both_databases_are_changed() {
@@ -14,10 +10,7 @@ fn both_databases_are_changed() {
 
 /// A program of the manual runs as it stands: only the addresses differ. `page` is the text from its section on.
 fn runs_as_on_its_page(program: &str, source: &str, page: &str) {
-    let output = Command::new(program).output().unwrap();
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    assert_eq!(text(&output.stdout), "orders: 1\nlamps in stock: 9\n");
+    assert_eq!(crate::output_of(program), "orders: 1\nlamps in stock: 9\n");
 
     // Without layout, which differs.
     let plain = |text: &str| text.split_whitespace().collect::<String>();
@@ -65,7 +58,8 @@ fn without_postgresql_it_says_what_is_missing_and_what_runs_without() {
 
 #[test]
 fn a_single_url_is_refused() {
-    let output = shop(&["postgres://localhost/orders"]);
+    let output =
+        Command::new(env!("CARGO_BIN_EXE_shop")).arg("postgres://localhost/orders").output().unwrap();
     assert!(!output.status.success());
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(error.contains("give the URLs of two databases, or none"), "{error}");
