@@ -50,9 +50,10 @@ def cargo(*arguments: str) -> list[str]:
 
 
 def without_c_libraries() -> list[str]:
-    """Options for a call of cargo that links nothing. They skip the long builds of librdkafka and OpenSSL."""
+    """Options for a call of cargo that links nothing. They skip the long builds of Kafka's C libraries."""
     system = subprocess.check_output(["rustc", "--print", "host-tuple"], text=True).strip()
-    return [f"--config=target.{system}.{library}.rustc-link-lib=[]" for library in ("rdkafka", "openssl")]
+    libraries = "rdkafka", "openssl", "z", "zstd"
+    return [f"--config=target.{system}.{library}.rustc-link-lib=[]" for library in libraries]
 
 
 def clippy() -> list[str]:

@@ -337,7 +337,7 @@ async fn a_branch_that_was_aborted_during_its_begin_does_not_wait_for_locks() {
     let abort_meanwhile = async {
         barrier.wait().await;
         pactum_test_kit::wait::until("the enlistment", async || !context.enlisted().is_empty()).await;
-        tx.abort().await.unwrap();
+        assert!(!tx.abort().await.unwrap().is_committed());
         barrier.wait().await;
     };
     let (branch, ()) = tokio::join!(slow.begin(&context), abort_meanwhile);
