@@ -11,9 +11,7 @@ use sqlx::PgPool;
 
 use self::shop::Shop;
 use crate::support::page::blocks;
-use crate::support::{
-    Folder, Ran, Run as _, first_line, gateway_on, pactum, path_with, read, run, send, step,
-};
+use crate::support::{Folder, Ran, Run as _, first_line, pactum, path_with, read, run, send, step};
 
 const MESSAGE: &str = "SELECT pactum_participant.publish('hook', 'sold', 'lamp', 'key', '{\"a\": \"b\"}')";
 
@@ -27,7 +25,12 @@ fn command(arguments: &[&str]) -> Result<(), String> {
 
 /// Starts a gateway that has its log in the database, and ends it when it is ready.
 fn gateway(url: &str) -> Result<(), String> {
-    let mut command = gateway_on(url, &[&format!("shop={url}")]);
+    // Without `-o json`, since the tests follow the lines of the error message.
+    let mut command = pactum(&["gateway", "--log", url, "--database", &format!("shop={url}")]);
+    for option in ["--listen", "--monitor-listen", "--admin-listen"] {
+        command.args([option, "127.0.0.1:0"]);
+    }
+
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let is_ready = first_line(&mut child).is_some();
     send(&child, Signal::TERM);
