@@ -42,6 +42,12 @@ fn metric(node: &Node, series: &str) -> f64 {
     line.unwrap_or_else(|| panic!("no {series}: {scrape}")).trim().parse().unwrap()
 }
 
+/// The cause of a problem, without the seconds left until a deadline, which change from one command to the next.
+fn cause_of<'a>(report: &'a Value, problem: &str) -> &'a str {
+    let cause = find(&report["problems"], "id", problem)["cause"].as_str().unwrap();
+    cause.split_inclusive("aborts by itself in ").next().unwrap()
+}
+
 /// Checks that all of them report that something of this kind has waited too long.
 async fn all_tell(node: &Node, told: Told) {
     let Told { kind, problem, check, doctor, words } = told;
@@ -56,14 +62,14 @@ async fn all_tell(node: &Node, told: Told) {
     .await;
     let one = find(&status["waiting"]["waiting"], "kind", kind);
     assert!(one["text"].as_str().unwrap().contains(words), "{one}");
-    let cause = find(&status["problems"], "id", problem)["cause"].as_str().unwrap();
+    let cause = cause_of(&status, problem);
     run(&["status", "--server", &admin]).prints(cause);
 
     let (code, checked) = json(node, "check");
     let item = find(&checked["items"], "name", check);
     assert!(code > 0 && item["level"] != "ok", "{kind}: {checked}");
     assert!(item["text"].as_str().unwrap().contains(words) || kind == "heuristic", "{item}");
-    assert_eq!(find(&checked["problems"], "id", problem)["cause"], cause);
+    assert_eq!(cause_of(&checked, problem), cause);
     let (_, found) = json(node, "doctor");
     let listed = find(&found["findings"], "what", problem);
     assert!(listed["found"].as_str().unwrap().starts_with(cause), "{found}");
