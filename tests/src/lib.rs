@@ -30,6 +30,3 @@ pub mod rewrite;
 pub mod role;
 pub mod traffic;
 pub mod ways;
-
-pub use pactum_process::wait;
-pub use pactum_test_kit::postgres;

@@ -11,12 +11,12 @@ use futures::future::{join_all, try_join_all};
 use pactum::application::Submit;
 use pactum::resource::Statement;
 use pactum::{AbortReason, BoxError, Context, Outcome, Pactum, PostgresResource, Transaction};
+use pactum_test_kit::postgres;
 use pactum_test_kit::proxy::{Cut, Direction, Inspector, Proxy, contains};
+use pactum_test_kit::wait::until;
 use pactum_tests::bank::{APPLY, Bank, Entry, OPENING, Teller as _, apply};
 use pactum_tests::cluster::Cluster;
 use pactum_tests::history::fresh_key;
-use pactum_tests::postgres;
-use pactum_tests::wait::until_ok;
 use sqlx::postgres::PgPoolOptions;
 use tokio::sync::Barrier;
 use tokio::time::timeout;
@@ -47,7 +47,7 @@ impl Town {
 
     async fn nothing_is_left(&self) {
         for bank in [&self.a, &self.b] {
-            until_ok("no prepared branch", || async {
+            until("no prepared branch", async || {
                 let prepared = bank.books.prepared().await.unwrap();
                 if prepared.is_empty() { Ok(()) } else { Err(format!("{prepared:?}")) }
             })
@@ -122,7 +122,7 @@ async fn only_calls_behind_a_deadlock_that_can_run_again_give_way() {
     let begin = || town.pactum.begin().timeout(Duration::from_mins(1));
     let waiting = async |bank: &Bank, count: i64| {
         let sql = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
-        until_ok("the lock waits", || async {
+        until("the lock waits", async || {
             let found: i64 = sqlx::query_scalar(sql).fetch_one(bank.books.pool()).await.unwrap();
             if found == count { Ok(()) } else { Err(format!("{found} wait")) }
         })
@@ -156,7 +156,7 @@ async fn only_calls_behind_a_deadlock_that_can_run_again_give_way() {
     let close_the_circle = async {
         waiting(&town.a, 4).await;
         town.a.apply(winner.context(), &entry("2")).await.unwrap();
-        until_ok("the second run", || async {
+        until("the second run", async || {
             let are_repeated = runs[..2].iter().all(|runs| runs.load(Ordering::Relaxed) > 1);
             if are_repeated { Ok(()) } else { Err(String::from("a call has run once")) }
         })
@@ -185,7 +185,7 @@ async fn statements_that_are_sent_with_the_vote_take_part() {
         bank.resource.at_commit(younger.context(), add("1")).await.unwrap();
     }
     let younger = tokio::spawn(async move { younger.commit().await });
-    until_ok("the first branch of the younger one", || async {
+    until("the first branch of the younger one", async || {
         let prepared = town.a.books.prepared().await.unwrap().len();
         if prepared == 1 { Ok(()) } else { Err(format!("{prepared} prepared")) }
     })
@@ -336,7 +336,7 @@ async fn a_branch_that_was_aborted_during_its_begin_does_not_wait_for_locks() {
     let context = tx.context().clone();
     let abort_meanwhile = async {
         barrier.wait().await;
-        pactum_test_kit::wait::until("the enlistment", async || !context.enlisted().is_empty()).await;
+        until("the enlistment", async || !context.enlisted().is_empty()).await;
         assert!(!tx.abort().await.unwrap().is_committed());
         barrier.wait().await;
     };
