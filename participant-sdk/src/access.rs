@@ -4,19 +4,22 @@
 //! program, other code of the same transaction (a helper, a task, or a call from another service), and the coordinator, whose
 //! Prepare or Abort can arrive at any moment. [`Access`] decides between them.
 //!
-//! Like the protocol's core, this file is pure: it takes no lock, reads no clock and never waits. `access/registry.rs` is its shell.
+//! This file is pure: it takes no lock, reads no clock and never waits. `access/registry.rs` does all that around it.
+//!
+//! A *closure* here is the code that a program gives to `atomic` or `participate`, or wraps in `with`. A *hook* is the SDK's call
+//! that prepares, commits or aborts a branch for the coordinator.
 //!
 //! # The states of a branch
 //!
 //! | State | Meaning | Its vote, if Prepare arrives now |
 //! |---|---|---|
-//! | Begun | The program has the connection, and has nothing to lose yet. | no |
-//! | Working | The program has the connection, and may have made changes. | no |
+//! | Begun | The program has the connection. The transaction does not depend on the branch yet. | no |
+//! | Working | The program has the connection, and the branch may have work that must not be lost. | no |
 //! | Idle | The program has handed the local transaction back. A later `begin` continues it. | yes, if it can be prepared |
-//! | Left | The program has taken the branch out. The transaction may commit without it. | read-only |
-//! | Lost | The program has dropped work without handing it back. | no |
-//! | Abandoned | The application has given the transaction up, and the work was rolled back. | no |
-//! | Failed | The database has refused the work, and it was rolled back. | no |
+//! | Left | The program has withdrawn the branch. The transaction may commit without it. | read-only |
+//! | Lost | The program has dropped work without handing it back, for example after an error. | no |
+//! | Abandoned | The application has given the transaction up, and the idle work was rolled back. | no |
+//! | Failed | The SDK has found that the work cannot be prepared, and has rolled it back. | no |
 //!
 //! A new branch is Begun. The table below gives the next state for each [`Event`]. An empty cell means that nothing changes, and
 //! so Left, Lost, Abandoned and Failed are final. A test compares this table with the code.
@@ -27,17 +30,21 @@
 //! | Working | | Idle | Left | Failed | Lost | | |
 //! | Idle | | | | | | Begun | Abandoned |
 //!
-//! The first hook that prepares or aborts a branch [takes it out](Access::take) of the machine, whatever its state. If the
-//! program still has the connection at that moment, the machine refuses the later `Return`, and the program rolls back.
+//! The machine does not look into a local transaction. So the code that begins or continues a branch sends `Work` right away,
+//! before it awaits anything, unless the branch only reads and nothing depends on its locks or its snapshot.
+//!
+//! The first hook [removes](Access::take) a branch from the machine, whatever its state. If the program still has the connection at
+//! that moment, the machine refuses the later `Return`, and the program rolls back.
 //!
 //! # The states of a request
 //!
-//! If a `begin` came while the branch is in use, it would have to open a second local transaction, which could not see the changes
-//! of the first. So in strict mode, and always at a resource of the user's own, a `begin` first asks for its *turn*.
+//! If a `begin` comes while the branch is in use, it can only open a second local transaction, which does not see the changes of
+//! the first. That is what happens without *strict mode*, the mode of `connect_strict` and `embedded_strict`. In strict mode, and
+//! always at a resource that a user has written, a `begin` first asks for its *turn*.
 //!
 //! | State | Meaning | Becomes |
 //! |---|---|---|
-//! | Queued | An earlier request has the turn. | Beginning, when all earlier requests have been released |
+//! | Queued | Another request has the turn. | Beginning, when no request has the turn and this is the oldest |
 //! | Beginning | The request has the turn, and its `begin` is talking to the database. | Holding, when that `begin` returns |
 //! | Holding | The request has the turn, and the program has the connection. | |
 //!
@@ -45,13 +52,15 @@
 //!
 //! A program that holds a branch and begins the same resource again waits for itself. The machine cannot tell that from two helpers
 //! in a `join!`, which only have to take turns. So such a wait ends with an error at the transaction's deadline. There are two
-//! exceptions, in which a request shares the turn and gets a second local transaction:
+//! exceptions, in which a request passes the queue, shares the turn, and gets a second local transaction:
 //!
 //! 1. **Readers.** At READ COMMITTED, two readers see the same rows in two local transactions as in one, provided that the
-//!    transaction has written nothing at this resource. So a reader may share the turn with other readers. That costs a connection,
-//!    so only a task's second reader does so at once, as in a read-only helper. Further readers first wait for a while.
+//!    transaction has written nothing at this resource. So a reader may share the turn with readers that are Holding. That costs a
+//!    connection, so a reader does so at once only if the sole other request is from its own task, as with a read-only helper. Any
+//!    other reader first waits for a second.
 //! 2. **Code outside of any closure.** Such code manages its transaction by hand, and usually runs one step after the other. So it
-//!    never waits for its own request. If the second local transaction would miss changes, `resource/branch.rs` refuses it.
+//!    does not wait if its own task has got the turn outside of a closure too. If the second local transaction would miss changes,
+//!    `resource/branch.rs` refuses it.
 
 pub(crate) mod registry;
 #[cfg(test)]
@@ -62,7 +71,7 @@ use pactum_core::vote::{AbortKind, AbortReason};
 
 /// The branches and requests of one transaction at one resource.
 ///
-/// `L` is an open local transaction. `C` identifies a caller, that is, a task that works with one context.
+/// `L` is an open local transaction. `C` identifies a caller, that is, one task that works on one request or closure.
 #[derive(Debug)]
 pub(crate) struct Access<L, C> {
     /// In the order of their begin. There is usually one.
@@ -95,17 +104,19 @@ pub(crate) enum State<L> {
 pub(crate) enum Event<L> {
     /// The program is about to do work that must not be lost.
     Work,
-    /// The program has finished a part of its work, and hands the local transaction back.
+    /// The program has finished a part of its work, and hands the local transaction back. It does so by calling
+    /// `enlist`, or by dropping the branch inside a closure.
     Return(L),
-    /// The program has rolled its work back on purpose.
+    /// The program has rolled its work back on purpose, by calling `leave`.
     Leave,
-    /// The database has refused the work.
+    /// The SDK has found that the work cannot be prepared, for example because a statement had failed.
     Fail(AbortReason),
-    /// The program has dropped the local transaction without any of the three events above.
+    /// The program has dropped the local transaction without `Return`, `Leave` or `Fail`.
     Drop,
     /// A later `begin` wants the local transaction.
     Continue,
-    /// The application has stopped waiting for the transaction.
+    /// The application has stopped waiting for the transaction. A branch that is in use is not affected, because only
+    /// its user can roll it back.
     Abandon,
 }
 
@@ -141,9 +152,9 @@ pub(crate) struct RequestId(pub(crate) u64);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Asker<C> {
     pub(crate) caller: C,
-    /// Whether the code will only read, as the first exception requires.
+    /// Whether the code will only read. Such code may share the turn with other readers.
     pub(crate) is_reader: bool,
-    /// Whether the code runs outside of any closure, as the second exception requires.
+    /// Whether the code runs outside of any closure. Such code does not wait for a turn that its own task has.
     pub(crate) is_outside_closure: bool,
 }
 
@@ -287,7 +298,7 @@ impl<L, C> Access<L, C> {
         open
     }
 
-    /// Whether there is no branch and no request, so that the shell can drop the machine.
+    /// Whether there is no branch and no request, so that the registry can drop this machine.
     pub(crate) fn is_empty(&self) -> bool {
         self.branches.is_empty() && self.requests.is_empty()
     }
@@ -313,7 +324,7 @@ impl<L, C: PartialEq> Access<L, C> {
         has_turn
     }
 
-    /// A queued request has waited for a while. If it is a reader that may share the turn, it gets the turn now.
+    /// A queued request has waited for another second. If it is a reader that may share the turn, it gets the turn now.
     pub(crate) fn has_waited(&mut self, id: RequestId) {
         if self.requests.iter().any(|request| request.id == id && self.may_share_as_reader(&request.asker)) {
             self.advance(id, RequestState::Queued, RequestState::Beginning);
@@ -325,7 +336,7 @@ impl<L, C: PartialEq> Access<L, C> {
         self.advance(id, RequestState::Beginning, RequestState::Holding);
     }
 
-    /// Removes a request. Returns the request that gets the turn because of that, which the shell must wake.
+    /// Removes a request. Returns the request that gets the turn because of that, which the registry must wake.
     pub(crate) fn release(&mut self, id: RequestId) -> Option<RequestId> {
         self.requests.retain(|request| request.id != id);
         if self.holders().next().is_some() {
@@ -346,7 +357,8 @@ impl<L, C: PartialEq> Access<L, C> {
         self.holders().any(|holder| holder.asker.caller == *caller)
     }
 
-    /// The condition of the first exception. A holder that is still beginning does not know its isolation level yet.
+    /// Whether this asker is a reader that would see the same rows beside the requests that have the turn. All of those
+    /// must be Holding, because the isolation level of a branch is known only when its `begin` has returned.
     fn may_share_as_reader(&self, asker: &Asker<C>) -> bool {
         let open = self.open(None);
         let is_reading =
