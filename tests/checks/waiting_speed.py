@@ -1,4 +1,7 @@
-"""Compares the rates of two builds of waiting_speed.rs. The arguments are the released build and the current one."""
+"""Compares the transactions per second of two builds of the benchmark waiting_speed.rs.
+
+The arguments are the paths of the build with the released SDK and of the build with the current SDK.
+"""
 
 import sys
 from functools import partial
@@ -9,7 +12,8 @@ from kit.postgres import url
 
 ROUNDS = 31
 
-#: For each kind of transaction, the least rate relative to the released build. The ratios vary by about 0.02.
+#: The lowest acceptable throughput of the current build, as a fraction of the released build's. A key lists the
+#: databases that a transaction updates in order: "ABA" means A, then B, then A again. Measurements vary by about 0.02.
 GOALS = {"A": 0.98, "AB": 0.93, "ABA": 0.0}
 
 

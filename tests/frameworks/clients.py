@@ -1,4 +1,10 @@
-"""Builds and starts the drivers. A driver is a small web service that runs a test's steps with one client."""
+"""Builds and starts the drivers, through which the tests in this folder use each client of Pactum's gateway.
+
+A *client* is Pactum's library for one framework or language: an installable *package*, or a helper file that users copy
+(Rails and Laravel). A *driver* is a small web service that uses Pactum through one framework. A test sends it *steps*,
+which are JSON instructions such as "insert a row", and the driver runs them. A *variant* of a driver is the database
+library or mode that it uses.
+"""
 
 import fcntl
 import json
@@ -10,7 +16,7 @@ from kit import INHERITED, Process, free_port, request, run
 
 HERE = Path(__file__).resolve().parent
 
-#: The variants of each client. CI runs the first variant of each package.
+#: For each installable package, the variants of its driver. CI runs only the first variant of each package.
 PACKAGES = {
     "sqlalchemy": ["sync", "async"],
     "go": ["gorm", "pgx", "sql"],
@@ -39,7 +45,7 @@ def built(client):
 
 
 class Failed(Exception):
-    """A driver has run the steps, and one of them has raised an error."""
+    """Raised when a driver reports that one of the test's steps has failed with an error."""
 
     def __init__(self, answer):
         super().__init__(answer["error"])
@@ -47,7 +53,7 @@ class Failed(Exception):
 
 
 class Driver(Process):
-    """A running driver. `name` is a client and its variant, as in `go:gorm`."""
+    """The process of a running driver. `name` has the form `client:variant`, as in `go:gorm`."""
 
     def __init__(self, name, stage, port=None, **variables):
         self.client, self.variant = name.split(":")
@@ -72,7 +78,10 @@ class Driver(Process):
         return response
 
     def run(self, *steps):
-        """Runs the steps in the driver. Returns what they have noted, or raises `Failed`."""
+        """Runs the steps in the driver, and returns the texts that they have recorded, such as those of `note` steps.
+
+        Raises `Failed` if a step fails.
+        """
         response = self.post("/run", steps)
         assert response.status == 200, response.text
         answer = json.loads(response.text)

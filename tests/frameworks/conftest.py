@@ -1,4 +1,10 @@
-"""A test with the fixture `app` runs for each chosen variant, and one with `package` for each chosen package."""
+"""The pytest options and fixtures for the tests of the gateway's client libraries.
+
+A *driver* is a small web service that uses Pactum through one framework. A test sends it *steps*, which are JSON
+instructions such as "insert a row", and the driver runs them. A *variant* of a driver is the database library or mode
+that it uses. A test with the fixture `app` runs once for each variant that the command line selects. A test with the
+fixture `package` runs once for each selected client package.
+"""
 
 import pytest
 

@@ -1,4 +1,10 @@
-"""The servers of the suite. Drivers connect to `balancer`, which leads to two gateways, which connect to `proxy`."""
+"""Starts the servers that the tests in this folder share. The class `Stage` holds them.
+
+A *driver* is a small web service that uses Pactum through one framework. A test sends it *steps*, which are JSON
+instructions such as "insert a row", and the driver runs them. Drivers connect to the load balancer `balancer`, which
+forwards to two gateways. The gateways reach PostgreSQL through `proxy`, where a test can watch or delay their
+statements.
+"""
 
 import signal
 import threading
@@ -46,7 +52,7 @@ class Stage(Shop):
         self.gateways.pop(port).end(how)
 
     def create_example_tables(self):
-        """Gives `orders` and `stock` the tables of examples/gateway, with their first rows."""
+        """Creates the tables of examples/gateway, with their initial rows, in the databases `orders` and `stock`."""
         for database, table in ("orders", "orders"), ("stock", "items"):
             self.direct[database].execute(f"DROP TABLE IF EXISTS {table}")
             self.direct[database].execute((ROOT / f"examples/gateway/{database}.sql").read_text())
@@ -61,15 +67,18 @@ class Stage(Shop):
             self.direct[name].execute("SELECT setval('conflicts', 1, false)")
 
     def connect(self, database):
-        """Connects to a gateway, so that the test can play another service."""
+        """Opens a psycopg connection to a gateway, so that the test itself can act as a service in a transaction."""
         return psycopg.connect(self.url(database, next(iter(self.gateways))))
 
     def serve(self, function):
-        """Starts a web server, and returns its URL. `function` maps a request's headers to a status and headers."""
+        """Starts a web server, and returns its URL.
+
+        `function` gets the headers of each request, and returns the status and the headers of the response.
+        """
         return WebServer(lambda headers, _: function(headers)).url
 
     def visit(self, function):
-        """Returns a step at which the driver calls back into the test, which then runs the function."""
+        """Returns a step that makes the driver send a request to the test, which runs `function` before it answers."""
 
         def answer(_headers):
             function()
@@ -78,7 +87,10 @@ class Stage(Shop):
         return {"op": "visit", "url": self.serve(answer)}
 
     def once_before(self, database, statement, function):
-        """Runs the function when a gateway next sends this statement. Returns an event that is set afterwards."""
+        """Runs `function` once, just before this statement of a gateway next reaches this database.
+
+        Returns an event that is set when the function has run.
+        """
         has_run = threading.Event()
 
         def watch(its_database, piece):
@@ -91,7 +103,7 @@ class Stage(Shop):
         return has_run
 
     def take_rows(self):
-        """Returns and deletes the rows of each database, once no transaction is left open or prepared."""
+        """Waits until no transaction is open or prepared. Then returns and deletes each database's rows in `notes`."""
         unfinished = """SELECT (SELECT count(*) FROM pg_prepared_xacts) + count(*) FROM pg_stat_activity
             WHERE datname <> 'log' AND usename = 'me' AND (backend_xid IS NOT NULL OR state ^@ 'idle in')"""
         until("no transaction is open or prepared", lambda: not value(self.direct["log"], unfinished))

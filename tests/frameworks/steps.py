@@ -1,4 +1,9 @@
-"""The steps that a driver runs. README.md describes them."""
+"""Functions that build the steps of a test. README.md describes each kind of step.
+
+A *driver* is a small web service that uses Pactum through one framework. A test sends it *steps*, which are JSON
+instructions such as "insert a row", and the driver runs them. The steps work in two databases, `orders` and `stock`,
+and insert numbers into the table `notes` of each.
+"""
 
 import pytest
 from clients import Failed
@@ -30,7 +35,7 @@ def write(db, n):
 
 
 def both(n):
-    """Writes to both databases. An ORM may delay that until the commit."""
+    """Returns steps that insert `n` into both databases in the framework's usual way. An ORM may delay the inserts."""
     return [write(db, n) for db in DATABASES]
 
 
@@ -39,12 +44,15 @@ def sql(db, text):
 
 
 def insert(db, n):
-    """Writes with plain SQL, so that no ORM can delay the write."""
+    """Returns a step that inserts `n` with plain SQL, so that no ORM can delay the insert."""
     return sql(db, f"INSERT INTO notes (n) VALUES ({n})")
 
 
 def both_now(n):
-    """Writes to both databases at once. `orders` comes first, so it becomes the transaction's root."""
+    """Returns steps that insert `n` into both databases with plain SQL, which no ORM delays.
+
+    `orders` is used first, so its connection is the *root*: the one whose COMMIT commits the whole transaction.
+    """
     return [insert(db, n) for db in DATABASES]
 
 
@@ -53,12 +61,16 @@ def lock(db):
 
 
 def next_number(db):
-    """Inserts the count of rows plus 1. If the count misses a row, the number is a duplicate, and the commit fails."""
+    """Returns a step that counts the rows of `notes`, and inserts that count plus 1.
+
+    If the count misses a row, the new number is a duplicate, and a unique constraint fails the commit. That exposes an
+    outdated read.
+    """
     return sql(db, "INSERT INTO notes (n) SELECT count(*) + 1 FROM notes")
 
 
 def conflict(db, times):
-    """A statement that raises a serialization failure the first `times` times that it runs in a test."""
+    """Returns a step that raises a serialization failure the first `times` times that it runs in a test."""
     return sql(db, f"SELECT conflict({times})")
 
 

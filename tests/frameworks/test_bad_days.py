@@ -1,4 +1,9 @@
-"""Lost connections, lost answers, a killed gateway and a deploy."""
+"""Tests each client library with lost connections, lost answers to a commit, and killed or restarted gateways.
+
+The fixture `app` is a *driver*: a small web service that uses Pactum through one framework, and runs the *steps*
+(instructions, see steps.py) that a test sends it. The fixture `stage` has the database server, two gateways and a load
+balancer.
+"""
 
 import itertools
 import signal
@@ -49,7 +54,7 @@ def test_without_any_gateway_the_error_has_the_receipt(app, stage):
 
 
 def kill_gateway_before(stage, statement):
-    """Moves all clients to one gateway, which is killed when it sends this statement to `orders`."""
+    """Routes all connections to one gateway, and kills that gateway when it sends this statement to `orders`."""
     victim, survivor = stage.balancer.targets
     stage.balancer.targets = [victim]
     stage.balancer.cut()

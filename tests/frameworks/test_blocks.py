@@ -1,4 +1,9 @@
-"""Commits, rollbacks, options and hooks."""
+"""Tests how each client library commits and rolls back a block, applies its options, and runs after-commit hooks.
+
+A *block* is the code that runs in one Pactum transaction. The fixture `app` is a *driver*: a small web service that
+uses Pactum through one framework, and runs the *steps* (instructions, see steps.py) that a test sends it. The fixture
+`stage` has the database server, two gateways and a load balancer.
+"""
 
 import json
 from contextlib import suppress
@@ -63,7 +68,8 @@ def test_a_second_use_of_a_database_sees_the_first(app, stage, db):
 
 @each_database
 def test_a_transaction_in_one_database_runs_as_before(app, stage, db):
-    # PostgreSQL cannot prepare a transaction with NOTIFY, so this succeeds only as a local commit.
+    # PostgreSQL cannot prepare a transaction that has run NOTIFY. So this commit succeeds only if it is an ordinary
+    # one, without two-phase commit.
     app.run(transaction(db, write(db, 1), sql(db, "NOTIFY sold")))
     with fails("raised"):
         app.run(transaction(db, insert(db, 2), RAISE))
@@ -117,7 +123,7 @@ def test_repetitions_have_a_limit(app, retries):
 
 @pytest.mark.packages
 def test_a_swallowed_timeout_commits_nothing(app):
-    # This statement is shorter than the default timeout, so only the block's own timeout can stop it.
+    # The sleep of 20 s is shorter than the default timeout of a transaction, so only `timeout=1` below can stop it.
     sleep = sql("stock", "SELECT 1 FROM pg_sleep(20)")
     with fails():
         app.run(atomic(*both_now(1), caught(sleep), *map(caught, both_now(2)), timeout=1))

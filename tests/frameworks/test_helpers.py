@@ -1,4 +1,9 @@
-"""The tests that the helpers for Rails and Laravel have in common."""
+"""Tests Pactum's helpers for Rails and Laravel, which are source files that users copy into their projects.
+
+The fixture `app` is a *driver*: a small web service that uses Pactum through one framework, and runs the *steps*
+(instructions, see steps.py) that a test sends it. The fixture `stage` has the database server, two gateways and a load
+balancer.
+"""
 
 from contextlib import closing
 
@@ -31,10 +36,12 @@ pytestmark = pytest.mark.only("rails", "laravel")
 EXAMPLES = ROOT / "examples/gateway"
 BUY = {"rails": ["ruby", "rails/buy.rb"], "laravel": ["php", "-d", "display_errors=stderr", "laravel/buy.php"]}
 
-#: These steps register an after-commit hook in each database. Each hook notes its database's name.
+#: These steps register an after-commit hook in each database. When a hook runs, it adds its database's name to the list
+#: that `app.run` returns.
 HOOKS = [hook(note(db)) | {"db": db} for db in DATABASES]
 
-#: This step reads the transaction's context once. The driver then sends that context with all later calls.
+#: This step makes the driver read the transaction's context (the value with which other services join) and keep it. The
+#: driver sends the kept value with all later calls to services, without asking the helper again.
 KEEP_CONTEXT = {"op": "context"}
 
 

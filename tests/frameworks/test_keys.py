@@ -1,4 +1,4 @@
-"""Idempotency keys."""
+"""Tests idempotency keys in each client package: a repeated request gets the first result, and does no work again."""
 
 from functools import partial
 from uuid import uuid4

@@ -1,4 +1,9 @@
-"""A lock in any database guards the others."""
+"""Tests that a lock in one database also protects rows in other databases, with each client library.
+
+For that, a client that switches to another database must wait until earlier transactions are visible there. The fixture
+`app` is a *driver*: a small web service that uses Pactum through one framework, and runs the *steps* (instructions, see
+steps.py) that a test sends it. The fixture `stage` has the database server, two gateways and a load balancer.
+"""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -28,10 +33,11 @@ from steps import (
 
 @contextmanager
 def late_rival(stage, locked, guarded):
-    """Yields two steps that control a rival transaction, which takes the lock in `locked` and writes in `guarded`.
+    """Yields two steps that control a competing transaction, the *rival*, whose commit arrives late in one database.
 
-    After the first step, the rival has committed in `locked` and freed the lock, but its number 1 is still invisible in
-    `guarded`. That number appears 0.3 s after the second step. A client that does not wait for it reads too early.
+    The rival takes a lock in the database `locked`, and inserts the number 1 in the database `guarded`. The first step
+    starts the rival, and lets it commit and release the lock in `locked`, but holds back its commit in `guarded`. That
+    commit goes through 0.3 s after the second step. A client that does not wait for it misses the rival's row.
     """
     is_held, may_commit = threading.Event(), threading.Event()
 
@@ -128,7 +134,8 @@ def test_the_victim_of_a_deadlock_across_databases_runs_again(app, stage):
 
 @each_database
 def test_a_swallowed_deadlock_commits_nothing(app, stage, db):
-    # The rival is older, so the driver's transaction is the victim.
+    # The test begins a competing transaction first. Pactum ends a deadlock by aborting the younger transaction, so the
+    # driver's transaction is the one that is aborted.
     with closing(stage.connect(db)) as root, closing(stage.connect(other(db))) as joined:
         value(joined, "SELECT pactum.join(%s)", value(root, "SELECT pactum.begin()"))
         root.execute(lock(db)["text"])

@@ -1,4 +1,9 @@
-"""Blocks and the framework's own transactions inside a block."""
+"""Tests nesting inside a Pactum transaction: of further `atomic` calls, and of the framework's own transactions.
+
+The fixture `app` is a *driver*: a small web service that uses Pactum through one framework, and runs the *steps*
+(instructions, see steps.py) that a test sends it. The fixture `stage` has the database server, two gateways and a load
+balancer.
+"""
 
 from contextlib import suppress
 

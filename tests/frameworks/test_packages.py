@@ -1,4 +1,8 @@
-"""Each package as a whole: its own checks, its installation, and its speed."""
+"""Tests each client package as a whole: its linters and unit tests, its installation, and its speed.
+
+A *package* is Pactum's library for SQLAlchemy, Go, Node.js or Spring. Each has a *driver*, which is a small web service
+through which the tests use the package, and a script `tasks` that builds, checks and installs it.
+"""
 
 import os
 import time
@@ -24,7 +28,11 @@ def test_linters_and_unit_tests_pass(package):
 @pytest.mark.readme
 @pytest.mark.parametrize("source", ["release", "git"])
 def test_the_readme_sells_a_lamp(package, stage, source):
-    """Installs the package from the release in the folder `RELEASE`, from a fresh pack, or from the last commit."""
+    """Installs the package, and runs the first program of its README, which must sell one lamp.
+
+    With the source "git", the package comes from the last commit. With "release", it comes from the folder that the
+    variable `RELEASE` names, or else it is packed from the working tree.
+    """
     stage.create_example_tables()
 
     place = ROOT.as_uri() if source == "git" else os.environ.get("RELEASE")
@@ -47,7 +55,10 @@ def test_the_readme_sells_a_lamp(package, stage, source):
 @pytest.mark.speed
 @pytest.mark.packages
 def test_speed_beside_the_same_calls_by_hand(variant, stage, capsys):
-    """Only reports the ratio of the rates. The variable `BENCHMARK` tells the driver that it is being measured."""
+    """Prints the package's throughput relative to the same SQL calls without the package.
+
+    A low ratio does not fail the test. The variable `BENCHMARK` tells the driver that it is being measured.
+    """
     in_flight, sales = 4, 50
     warm_up, rounds = int(os.environ.get("WARM_UP", 1)), int(os.environ.get("ROUNDS", 5))
 

@@ -1,4 +1,9 @@
-"""Calls between services."""
+"""Tests transactions that span services, with each client library as the caller and as the called service.
+
+The fixture `app` is a *driver*: a small web service that uses Pactum through one framework, and runs the *steps*
+(instructions, see steps.py) that a test sends it. The fixture `stage` has the database server, two gateways and a load
+balancer.
+"""
 
 from contextlib import ExitStack, closing
 
@@ -25,7 +30,10 @@ from steps import (
 
 
 def service(stage, n, status=200, db="third"):
-    """Returns a step that calls a service, which the test plays with plain SQL. With no status, no response arrives."""
+    """Returns a step that calls a fake service, which joins the transaction with plain SQL and inserts `n`.
+
+    The service answers with `status`. If that is None, the service closes the connection without a response.
+    """
 
     def answer(headers):
         with stage.connect(db) as connection:
@@ -40,7 +48,7 @@ def service(stage, n, status=200, db="third"):
 
 
 class Caller:
-    """The test as the calling service. It begins the transaction with plain SQL at the gateway."""
+    """Lets the test act as the calling service, which begins a transaction with plain SQL at the gateway."""
 
     def __init__(self, connection):
         self.connection, self.context = connection, value(connection, "SELECT pactum.begin()")

@@ -1,1 +1,1 @@
-"""Tests the image and the manifests for Kubernetes with the real tools. `tests/checks/image` runs it."""
+"""Tests the container image and the Kubernetes manifests with the real tools. Run it with `tests/checks/image`."""

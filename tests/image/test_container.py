@@ -1,7 +1,7 @@
-"""Buildah builds the shipped Dockerfile, and runs the image in a chroot.
+"""Tests the container image: Buildah builds the shipped Dockerfile, and runs the image in a chroot.
 
-Two parts are stand-ins, so that no registry of images is needed: a ready command replaces the stage that compiles it,
-and a base from debootstrap replaces the distroless one.
+Two parts are replaced, so that no image registry is needed. An existing `pactum` executable replaces the build stage
+that would compile it, and a base image made with debootstrap replaces the distroless one.
 """
 
 import json
@@ -20,7 +20,8 @@ from runbooks.servers import Server, url
 
 RECIPE = ROOT / "coordinator/deploy/container/Dockerfile"
 
-#: Our base image has only these packages. The real, distroless base image has them too. Neither has a shell.
+#: The Debian packages in the test's substitute for the base image. The real, distroless base image has them too.
+#: Neither image has a shell.
 LIBRARIES = ("libc6", "libgcc-s1", "libstdc++6")
 
 
@@ -60,7 +61,7 @@ class Image:
         self._ask("add", empty, f"{make_base(self.home, release=compiler.rpartition('-')[2])}/", "/")
         self._ask("commit", "--quiet", "--rm", empty, base)
 
-        # Only Docker's format has a health check.
+        # Build in Docker's image format, because the default OCI format cannot store a health check.
         options = ["--pull-never", "--isolation=chroot", "--format=docker", f"--ignorefile={RECIPE}.dockerignore"]
         stage = f"--build-context=build={make_build_stage(self.home)}"
         self._ask("build", "--quiet", *options, stage, "--tag=localhost/pactum", f"--file={RECIPE}", str(ROOT))

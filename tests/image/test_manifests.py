@@ -1,4 +1,7 @@
-"""Applies the manifests to Kubernetes' API server with the manual's commands. There is no node, so no pod runs."""
+"""Tests the Kubernetes manifests by applying them to a real API server, with the commands that the manual gives.
+
+The test cluster has no node, so no pod runs.
+"""
 
 import json
 import re
@@ -12,12 +15,16 @@ from kit import ENVIRONMENT, LIMIT, PACTUM, ROOT, Answer, attempt, cleanup, free
 
 FOLDER = "coordinator/deploy/kubernetes"
 
-#: The sections of the manual whose commands install everything, in the order in which they need each other.
+#: The page and heading of each section in the manual that has installation commands. Later sections depend on earlier
+#: ones.
 SECTIONS = [("majority", "Kubernetes"), ("install", "Kubernetes"), ("install", "Gateway and relay")]
 
 
 class Cluster:
-    """etcd and the API server on loopback. Commands run in a folder that has a copy of the manifests."""
+    """A minimal Kubernetes cluster: etcd and the API server on 127.0.0.1.
+
+    Its methods run shell commands in a folder that has a copy of the manifests.
+    """
 
     def __init__(self) -> None:
         self.home = temporary_directory(in_memory=True)
@@ -51,7 +58,8 @@ class Cluster:
         ready = "kubectl get --raw /readyz && kubectl get namespace default"
         until("the API server is ready", lambda: self.attempt(ready), lambda answer: answer.code == 0)
 
-        # No controller runs, so create the default account here. The label enforces the strictest rules for pods.
+        # Create the default service account, which a controller would create in a full cluster. Then label the
+        # namespace, so that the API server enforces the strictest Pod Security Standard.
         self.run("kubectl create serviceaccount default")
         self.run("kubectl label namespace default pod-security.kubernetes.io/enforce=restricted")
 
@@ -77,7 +85,10 @@ def commands(page: str, heading: str) -> str:
 
 
 def first_pod(workload: Any) -> Any:
-    """The pod that a controller would make. The API server checks a pod more strictly than its template."""
+    """Returns the first pod that Kubernetes would create for a Deployment or StatefulSet.
+
+    The tests submit this pod too, because the API server checks a pod more strictly than a pod template.
+    """
     spec = workload["spec"]
     pod = {"apiVersion": "v1", "kind": "Pod", **spec["template"]}
     pod["metadata"]["name"] = f"{workload['metadata']['name']}-0"
@@ -95,7 +106,7 @@ class Manifests(unittest.TestCase):
         cls.addClassCleanup(cleanup.close)
         cls.cluster = cluster = Cluster()
 
-        # The manual tells its reader to write these files.
+        # Create the files that the manual's commands read. The manual tells its reader to write them first.
         (cluster.home / "database-url").write_text("postgres://shop@orders/orders")
         (cluster.home / "databases").write_text("orders=postgres://shop@orders/orders")
         (cluster.home / "to-url").write_text("nats://nats:4222")

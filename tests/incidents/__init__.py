@@ -1,9 +1,11 @@
-"""Tests the shipped files for Prometheus with real incidents. `tests/checks/incidents --help` says how to run it.
+"""Tests the alert rules and runbooks in docs/monitoring by causing real failures, called *incidents*.
 
-A *run* starts a site of tests/traffic with a relay and light load (scenes.py), and lets Prometheus and Alertmanager
-watch it (monitoring.py). Then it stages one incident (cases.py), or only restarts processes, and is judged (runs.py).
-All timers keep their real lengths. rules.yaml tests the alerts for cases that no site can stage, such as a coordinator
-of version 0.3.0.
+Each *run* starts a test deployment from tests/traffic, adds a relay and light load (scenes.py), and lets Prometheus and
+Alertmanager watch it (monitoring.py). The run then causes one incident (cases.py), or only restarts processes, and
+checks which alerts fire (runs.py). No timer is shortened.
+
+rules.yaml tests the alerts for cases that these runs cannot produce, such as a coordinator of version 0.3.0.
+`tests/checks/incidents --help` says how to run the tests.
 """
 
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Stages incidents under Prometheus and Alertmanager, and checks that healthy sites raise no alert."""
+"""Checks that each kind of failure raises the right Prometheus alert, and that a healthy deployment raises none."""
 
 import functools
 import sys
@@ -8,7 +8,7 @@ from kit import runs
 from .cases import CASES
 from .runs import perform
 
-#: The healthy runs begin first, since they take longest.
+#: The names of all test runs. Those without a failure come first, because they take longest.
 ALL = ["django.healthy", "python.healthy", "rust.healthy", *CASES]
 
 

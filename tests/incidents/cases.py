@@ -1,4 +1,8 @@
-"""The incidents. Each function stages one, and returns the alert that it must raise and the steps that cure it."""
+"""The *incidents*: failures that the tests cause on purpose, to check the alerts and the runbooks.
+
+Each function causes one incident in a `Scene`, which is a test deployment with two coordinators and the databases
+`orders` and `stock`. It returns the alert that must fire, and a function `cure` that repairs the failure.
+"""
 
 import contextlib
 import socket
@@ -21,7 +25,8 @@ class Incident:
     #: Labels that the expected alert must have.
     alert: Labels
     cure: Callable[[Runbook], None]
-    #: Whether the test restarts both coordinators during the incident. A dead log, for one, would prevent that.
+    #: Whether the test restarts both coordinators during the incident. Some incidents, such as an outage of the
+    #: decision log, would prevent that restart.
     restarts_nodes: bool = False
     #: The least number of transactions that the incident must affect.
     transactions: int = 0
@@ -59,7 +64,11 @@ def eight_wait_for_stock(scene: Scene) -> Incident:
 
 
 def connections_are_full(scene: Scene) -> Incident:
-    """A full server alone would not affect Pactum's open connections. So first close those, as a failover does."""
+    """Uses up all free connections of the database servers.
+
+    That alone would not affect the connections that Pactum has open already. So first close those to `stock`, as a
+    failover would.
+    """
     others = cleanup.enter_context(OtherPrograms(scene.site))
     scene.stock.lock_out()
     others.fill()
@@ -77,8 +86,8 @@ def connections_are_full(scene: Scene) -> Incident:
 def prepared_transactions_are_off(scene: Scene) -> Incident:
     scene.stock.sql("ALTER SYSTEM SET max_prepared_transactions = 0")
 
-    # With this setting, PostgreSQL cannot start while it has a prepared branch. The lock waits until all prepared
-    # branches have ended, and keeps new branches out.
+    # With max_prepared_transactions = 0, PostgreSQL cannot start if it has a prepared transaction. So stop it while
+    # holding a table lock, which waits until all prepared transactions have ended and keeps new ones out.
     with contextlib.closing(connect(scene.stock.port)) as session:
         session.execute("BEGIN; LOCK TABLE sales IN EXCLUSIVE MODE")
         scene.stock.stop()
@@ -191,7 +200,7 @@ def copy_is_killed(scene: Scene) -> Incident:
     return Incident(vanished(copy.process.pid), lambda it: it.run("pactum problem dismiss KIND:PART --reason TEXT"))
 
 
-#: Each key is `SITE.NAME`, where SITE is a site of tests/traffic.
+#: All incidents by name. The part of a name before the dot chooses the test deployment from tests/traffic/sites.py.
 CASES: dict[str, Callable[[Scene], Incident]] = {
     "django.log-down": server_fails("refusing", "log"),
     "rust.log-silent": server_fails("silent", "log"),

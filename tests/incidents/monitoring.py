@@ -1,4 +1,4 @@
-"""Prometheus and Alertmanager with the shipped files, in which only addresses are replaced."""
+"""Runs Prometheus and Alertmanager with the configuration in docs/monitoring. Only the addresses in it are changed."""
 
 import json
 import shutil
@@ -29,7 +29,7 @@ class Notification:
 
 
 class Pager(WebServer):
-    """The webhook to which Alertmanager sends both pages and tickets."""
+    """A fake paging service: the webhook that records all notifications of Alertmanager, both pages and tickets."""
 
     def __init__(self) -> None:
         super().__init__(self._receive)
@@ -51,7 +51,11 @@ class Pager(WebServer):
 
 
 class Monitoring:
-    """Starts Prometheus and Alertmanager. `targets` maps each port in prometheus.yaml to the ports to scrape."""
+    """Starts Prometheus and Alertmanager.
+
+    `targets` maps each default port in prometheus.yaml to the ports of the test's processes, which Prometheus scrapes
+    instead.
+    """
 
     def __init__(self, home: Path, targets: Mapping[int, list[int]]) -> None:
         self.pager, self._home, self._port = Pager(), home, free_port()
@@ -74,7 +78,8 @@ class Monitoring:
         self._prometheus.end(signal.SIGTERM)
         self._start_prometheus()
 
-        # Wait for a first scrape. If a series ended before that, Prometheus would keep it alive for five minutes.
+        # Wait for the first scrape after the restart. If a time series disappeared before that scrape, Prometheus would
+        # not notice, and would go on using its last value for five minutes.
         def is_scraped() -> bool:
             targets = self._ask("targets")["activeTargets"]
             return bool(targets) and all(target["health"] != "unknown" for target in targets)

@@ -1,4 +1,8 @@
-"""The course of a run with an incident, and of a healthy one."""
+"""Performs one test run of the alerts, in a *site*: a test deployment with two coordinators, called *nodes*.
+
+A run either causes an *incident* (a failure) and checks that the right alert fires until the repair, or it only
+restarts processes of a healthy site and checks that no alert fires.
+"""
 
 import time
 import traceback
@@ -16,7 +20,7 @@ from .monitoring import Labels
 from .runbook import Runbook
 from .scenes import Scene
 
-#: Seconds between two rolling restarts of a healthy site.
+#: The seconds between two rolling restarts, in a run without an incident.
 CALM = 20
 
 
@@ -24,13 +28,14 @@ CALM = 20
 class Run:
     name: str
     notes: list[str] = field(default_factory=list)
-    #: The counters for which tests/gate.txt has a minimum.
+    #: Counts of what the run has tested, such as repaired incidents. The test runner compares them with the minimums in
+    #: tests/gate.txt.
     counters: dict[str, int] = field(default_factory=dict)
     failure: str | None = None
 
 
 def perform(options: Namespace, name: str) -> Run:
-    """Performs the run with this name, with the options of the command line."""
+    """Performs the run with this name, and returns its result. `options` are the parsed command-line options."""
     run, home = Run(name), emptied(options.logs / name)
     with cleanup:
         try:
@@ -66,7 +71,8 @@ def _suffer(scene: Scene, stage: Callable[[Scene], Incident], seconds: float, ru
     if incident.restarts_nodes:
         scene.restart_nodes()
     time.sleep(max(0, began + seconds - time.time()))
-    # Ignore the label `kind`. It changes from down to unfit when no participant can attach for a dead database.
+    # Check that the alert has fired without a break, but ignore its label `kind`. For a dead database, that label
+    # changes from `database_down` to `database_unfit` when no participant for it can connect to a coordinator.
     pauses = monitoring.pauses({name: value for name, value in incident.alert.items() if name != "kind"}, since=told)
     assert not pauses, f"the alert was not firing at these seconds after the notification: {pauses}"
     run.notes += _compare_nodes(scene, incident)
@@ -85,7 +91,10 @@ def _suffer(scene: Scene, stage: Callable[[Scene], Incident], seconds: float, ru
 
 
 def _compare_nodes(scene: Scene, incident: Incident) -> Iterator[str]:
-    """Checks that all running nodes list and export the same problems, and fail `check`. Describes each problem."""
+    """Checks that all running coordinators show the same problems, in their lists and in their metrics.
+
+    Also checks that `pactum check` fails at each coordinator. Yields a line of text for each problem.
+    """
     nodes = scene.running_nodes()
 
     def are_same(lists: list[list[dict[str, object]]]) -> bool:
@@ -107,8 +116,12 @@ def _compare_nodes(scene: Scene, incident: Incident) -> Iterator[str]:
 
 
 def _shared(problem: dict[str, object]) -> list[object]:
-    """The fields that must be equal at all nodes. The count of affected transactions is left out, as it may grow."""
-    # While the log is down, the nodes cannot agree on the time at which the problem began.
+    """Returns the fields of a problem that all coordinators must report alike.
+
+    The count of affected transactions is left out, because it may grow between two queries.
+    """
+    # Do not compare the start time of an outage of the decision log. Coordinators agree on a start time through that
+    # log, so they cannot agree while it is down.
     start = [] if problem["kind"] == "log_unavailable" else ["since"]
     return [problem[key] for key in ("id", "severity", "host", "cause", "next", "actions", *start)]
 
@@ -125,7 +138,7 @@ def _stay_healthy(scene: Scene, minutes: float, run: Run) -> None:
         restarts += 1
         time.sleep(CALM)
 
-    # Short problems raise no alert, so note every problem that Prometheus has seen.
+    # A problem that lasts only briefly raises no alert. So list all problems that Prometheus has seen, for the report.
     listed = scene.monitoring.query("max by (kind, part) (max_over_time(pactum_problem_age_seconds[1d]))")
     failed = sum(request.status not in (0, 200) for request in scene.load.requests)
     run.notes.append(f"{restarts} rolling restarts; {failed} of {len(scene.load.requests)} requests failed")

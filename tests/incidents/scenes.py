@@ -1,4 +1,9 @@
-"""A site with a relay, light load and monitoring. All of Pactum's processes have their default settings."""
+"""Starts the deployment in which the alert tests cause failures. Pactum's processes have their default settings.
+
+A *site* is one test deployment: a small web shop, its PostgreSQL servers, and Pactum's processes. A `Scene` adds an
+outbox relay, light load, Prometheus and Alertmanager. A *sale* is one request that inserts a numbered row into the
+table `sales`.
+"""
 
 import contextlib
 import json
@@ -16,13 +21,14 @@ from traffic.sites import Site
 
 from .monitoring import Monitoring
 
-#: Requests per second.
+#: The rate of the background load, in requests per second.
 RATE = 2
 
-#: Sales from this number on wait in their commit while the table `barrier` has a row.
+#: A sale with this number or a higher one blocks during its commit for as long as the table `barrier` has a row.
 HELD = 1_000_000
 
-#: Each sale in `orders` publishes a message.
+#: Two triggers for the database `orders`. `announce` publishes an outbox message for each sale, and `hold` blocks the
+#: commit of sales from the number `HELD` on.
 TRIGGERS = f"""
     CREATE FUNCTION announce() RETURNS trigger LANGUAGE plpgsql
         AS $$BEGIN PERFORM pactum_participant.publish('parcels', 'sold', NEW.number::text); RETURN NULL; END$$;
@@ -36,7 +42,11 @@ TRIGGERS = f"""
 
 
 class Scene:
-    """`nodes` are the two coordinators. At the site `django`, they are inside the gateways."""
+    """A running site with its relay, load and monitoring.
+
+    `nodes` lists the two processes that run a coordinator. In the site `django`, those are gateways with an embedded
+    coordinator.
+    """
 
     def __init__(self, site: str, home: Path) -> None:
         self.site = Site(site, is_plain=False, home=home)
@@ -60,7 +70,7 @@ class Scene:
         return [node for node in self.nodes if node.process.poll() is None]
 
     def restart_nodes(self) -> None:
-        """Stops both nodes before it starts either, so that no coordinator remembers anything in memory."""
+        """Stops both coordinators before it starts either, so that no state survives in the memory of one of them."""
         for node in self.nodes:
             node.stop()
         for node in self.nodes:
@@ -81,13 +91,17 @@ class Scene:
 
     @contextlib.contextmanager
     def committing(self, count: int) -> Iterator[list[str]]:
-        """Keeps `count` sales undecided during the block. Yields their prepared branches in `stock`."""
+        """Starts `count` sales, and blocks their commits before the decision until the `with` block ends.
+
+        Yields the names of their prepared transactions in the database `stock`.
+        """
         self.orders.sql("INSERT INTO barrier DEFAULT VALUES")
         kind = Kind("held", "atomic", "write-orders,write-stock")
         for number in range(HELD, HELD + count):
             threading.Thread(target=self.load.send, args=[Request(number, kind, time.monotonic())], daemon=True).start()
 
-        # Ignore young branches. Those belong to the steady load, whose branches are prepared only for a moment.
+        # Count only transactions that have been prepared for over 2 s. Younger ones may belong to the background load,
+        # whose transactions are prepared only for a moment.
         lasting = "SELECT gid FROM pg_prepared_xacts WHERE prepared < now() - interval '2 s'"
         yield until("the sales are prepared", lambda: self.stock.sql(lasting), lambda found: len(found) == count)
         self.orders.sql("DELETE FROM barrier")

@@ -1,4 +1,8 @@
-"""A service with a store in a folder. It sells each second. Its commit hook fails while the file `broken` exists."""
+"""A service whose commits can be made to fail, for the test of the alert about failing branches.
+
+Once a second, it commits a transaction in a custom store that keeps its data as files in a folder. The store's method
+`commit` fails for as long as that folder has a file named `broken`.
+"""
 
 import contextlib
 import os

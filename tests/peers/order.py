@@ -1,7 +1,8 @@
-"""The work of `run --order`: an order of four items, with ten statements in each database.
+"""The SQL for the benchmark `tests/peers/run --order`: an order of four items, with ten statements in each database.
 
-Each statement gets an amount as `$1` and an account as `$2`, and finds one row. The order also makes the transfer, so
-the audit of the balances still shows whether it was atomic.
+The two databases are called *banks*, because each has a table of accounts. Each statement gets an amount as `$1` and an
+account as `$2`, and finds one row. An order also transfers money between the banks, so the final check of the total
+balance still shows whether all orders were atomic.
 """
 
 from kit.bank import ACCOUNTS
@@ -28,7 +29,7 @@ SCHEMAS = (
     ],
 )
 
-#: What an order runs in the first and in the second bank.
+#: The statements of one order: a list for the first database, and a list for the second.
 STATEMENTS = (
     [
         "SELECT balance FROM accounts WHERE id = $2 FOR UPDATE",

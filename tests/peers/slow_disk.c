@@ -1,5 +1,8 @@
-/* Makes each forced write of a process take at least SLOW_DISK_MICROS microseconds. `run --disk-delay` preloads it into the
- * PostgreSQL servers and the JVMs alike, so that all logs have the same disk. */
+/*
+ * Simulates a slow disk: makes each fsync, fdatasync and msync take at least SLOW_DISK_MICROS microseconds.
+ * `tests/peers/run --disk-delay` preloads this library into both the PostgreSQL servers and the JVMs, so that all
+ * compared systems write their transaction logs equally slowly.
+ */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <sys/syscall.h>

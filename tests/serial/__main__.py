@@ -1,4 +1,4 @@
-"""Runs random programs side by side, and checks that they have the effect of a serial run."""
+"""Runs random transactions concurrently, and checks that the result is as if they had run one after the other."""
 
 import sys
 

@@ -1,14 +1,16 @@
 # shellcheck shell=bash
-# Builds the services of tests/serial with other SDKs than those of this tree. It is read after tests/checks/common.sh.
+# Builds the test services of tests/serial with another version of the SDKs, such as a release. Source this file after
+# tests/checks/common.sh.
 
 checkout=$PWD
 
-# build_sdks FOLDER: puts the Rust service and the Python SDK of the current directory into the folder, for `--sdks`.
-# The current directory must be a copy of the sources, because its manifests are changed.
+# build_sdks FOLDER: builds the Rust test service with the SDK in the current directory. Then puts the executable and
+# that directory's Python SDK into FOLDER, which can be passed to `tests/checks/serial --sdks`. The current directory
+# must be a copy of the sources, because this function changes its Cargo.toml.
 build_sdks() {
     [ "$PWD" != "$checkout" ] || stop "build_sdks needs a copy of the sources"
 
-    # A crate of its own spares the build of all other tests.
+    # Put the service into a crate of its own, so that cargo need not compile all the other tests.
     mkdir serial
     cp -R "$checkout/tests/serial/rust" serial/src
     {
@@ -18,11 +20,13 @@ build_sdks() {
         echo 'pactum = { workspace = true, features = ["diesel", "embedded-lean", "mysql", "sea-orm", "tokio-postgres"] }'
     } >serial/Cargo.toml
 
-    # With the same profiles, all copies share their compiled dependencies.
+    # Add the crate to the workspace, and use the working tree's Cargo profiles. With equal profiles, the builds for all
+    # SDK versions can share their compiled dependencies.
     sed -i 's/^members = \[/&"serial",/; /^\[profile/,$d' Cargo.toml
     sed -n '/^\[profile/,$p' "$checkout/Cargo.toml" >>Cargo.toml
 
-    # In 0.2.0, `participate` has another name, and a called service needs the layer.
+    # Adapt the service to the SDK of version 0.2.0. There, `participate` is called `join_once`, and a called service
+    # works only behind the middleware `ContextLayer`.
     if ! grep -rq 'fn participate' participant-sdk/src; then
         sed -i 's/^async fn participate_by_hand/#[expect(dead_code)] &/
             s/pactum\.participate(/pactum.join_once(/; s/context.response_headers()/HeaderMap::new()/

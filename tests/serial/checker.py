@@ -1,11 +1,14 @@
-"""Judges whether the programs that have committed have had the effect of a serial run."""
+"""Checks that concurrent transactions were serializable: that some *serial run*, one after the other, has their effect.
+
+A *program* is one random transaction. It reads *items*, which are counters in the databases, and may add one to each.
+"""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
 from .programs import Item, Program
 
-#: Programs, each with the values that it has read.
+#: The programs that have committed, each paired with the values that it has read.
 Committed = Sequence[tuple[Program, list[int]]]
 
 
@@ -13,7 +16,7 @@ def violations(committed: Committed, rows: Mapping[Item, list[int]]) -> Iterator
     if not _has_serial_order(committed, Counter()):
         yield "no serial run reads these values"
 
-    # Each write adds one, so all serial runs leave the same rows.
+    # Each write adds one to an item, so the expected rows depend only on the number of writes, not on their order.
     writes = Counter(item for program, _ in committed for item in program.items("write"))
     for item, found in rows.items():
         if found != (expected := item.rows_after(writes[item])):
@@ -21,9 +24,10 @@ def violations(committed: Committed, rows: Mapping[Item, list[int]]) -> Iterator
 
 
 def _has_serial_order(left: Committed, state: Counter[Item]) -> bool:
-    """Searches for an order of the programs in which each reads the values that it has really read.
+    """Returns whether the programs in `left` can be ordered so that each would read the values that it really read.
 
-    This relies on a rule of programs.py: a program reads an item at most once, and before it writes that item.
+    `state` has the value of each item before these programs. The search relies on a rule of programs.py: a program
+    reads an item at most once, and does so before it writes that item.
     """
     return not left or any(
         values == [state[item] for item in program.items("read")]

@@ -1,4 +1,7 @@
-"""The databases of a site. The test reaches them directly, and the services reach them through a slow proxy."""
+"""The databases for the serializability tests. The services under test reach them through a proxy that delays commits.
+
+The test itself connects to them directly.
+"""
 
 import json
 import os
@@ -12,14 +15,15 @@ from kit import LIMIT, Proxy, cleanup, start
 from kit.sql import Session
 from runbooks.servers import Server, url
 
-#: Each commit waits for one of these numbers of seconds.
+#: The proxy delays each commit by one of these times, in seconds, which it chooses at random.
 DELAYS = (0.01, 0.08, 0.16)
 
 
 class Delay:
-    """Delays phase two at random, so that a transaction is committed in only some of its databases for a while.
+    """A proxy that delays each commit of a prepared transaction by a random time.
 
-    `url` leads to the given database through the proxy, and `commits` counts the delayed commits.
+    For a while, a transaction is then committed in only some of its databases. The attribute `url` leads to the given
+    database through the proxy, and `commits` counts the delayed commits.
     """
 
     def __init__(self, url: str) -> None:
@@ -39,7 +43,10 @@ def create_database(server: Server, name: str) -> Session:
 
 
 class Mariadb:
-    """The MariaDB server that rust/mariadb.rs starts. That program stops the server when its input ends."""
+    """A MariaDB server, which a helper process (rust/mariadb.rs) starts and sends statements to.
+
+    The helper stops the server when its standard input is closed.
+    """
 
     def __init__(self, program: str) -> None:
         self._server = start([program, "mariadb"], talks=True, env=os.environ)

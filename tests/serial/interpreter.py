@@ -1,7 +1,8 @@
-"""Runs the steps of a program with the Python SDK of any version.
+"""Runs a random test transaction, called a *program*, with any version of the Python SDK.
 
-The same coroutine serves asyncio and threads. For threads it uses the SDK's blocking `with`, so it never suspends, and
-needs no event loop.
+The program arrives as a list of *steps*, which are JSON instructions that steps.py describes. The same coroutine runs
+them in the service with asyncio and in the service with threads. With threads it makes only blocking calls, so it never
+suspends and needs no event loop.
 """
 
 import asyncio
@@ -15,7 +16,7 @@ import httpx
 
 import pactum
 
-#: Version 0.2.0 has no header `pactum-aborted`.
+#: Whether the SDK under test supports the HTTP header `pactum-aborted`. Version 0.2.0 does not.
 KNOWS_ABORTED = hasattr(pactum.Context, "response_headers")
 
 
@@ -43,7 +44,10 @@ class Interpreter:
             return await self.run(None, steps, values)
 
     async def run(self, given: pactum.Context | None, steps: list[Any], values: list[int]) -> list[int]:
-        """Works in the given transaction, or in the current one. Returns all values that the program has read."""
+        """Runs the steps in the transaction `given`, or in the current transaction if that is None.
+
+        Returns `values`, followed by the values that the steps have read.
+        """
         tx, blocks, held = given or pactum.current(), {}, {}
         assert tx, "there is no transaction"
         async with AsyncExitStack() as outer:
@@ -61,7 +65,8 @@ class Interpreter:
                     case "execute":
                         await _result(held[name].execute(step["sql"].format(*values)))
                     case "call":
-                        # `pactum.carry` sends only the current transaction. Any other needs its headers by hand.
+                        # An HTTP client from `pactum.carry` adds headers only for the current transaction. So set the
+                        # headers manually if the transaction was passed in as `given`, or if the step asks for that.
                         values = await self._call(tx if step["by_hand"] else given, step, values)
                     case "task" if self.is_async:
                         work = self.run(given if step["inherits"] else tx, step["steps"], values)

@@ -1,4 +1,9 @@
-"""Draws random programs. Each locks an item before it reads it, so in one database they would be serializable."""
+"""Generates random transactions, called *programs*, for the serializability tests.
+
+A program reads and increments *items*, which are counters in three databases. Before it reads an item, it takes the
+lock that protects the item, which may be in another database. So if all data were in one database, the programs would
+be serializable. A *round* is a group of programs that run at the same time.
+"""
 
 import itertools
 from collections.abc import Collection, Sequence
@@ -16,7 +21,11 @@ TABLES = (
 
 @dataclass(frozen=True)
 class Item:
-    """A counter, or a series of numbered tickets. A program reads the value, and writes the next value."""
+    """A number that programs read and then increment.
+
+    In the table `counters`, it is the value of one row. In the table `tickets`, it is the count of rows with this id,
+    and a program increments it by inserting a row.
+    """
 
     database: str
     id: int
@@ -36,7 +45,7 @@ class Item:
 
 @dataclass(frozen=True)
 class Lock:
-    """A lock that guards an item in each database. Each of the statements takes the lock."""
+    """A lock in one database that protects `items`, one in each database. Any one of `statements` takes the lock."""
 
     database: str
     id: int
@@ -45,7 +54,7 @@ class Lock:
 
 
 class Action(NamedTuple):
-    """A statement. A `glance` is a query without a lock, whose result the program ignores."""
+    """One SQL statement of a program. The kind `glance` is a query that needs no lock, and whose result is ignored."""
 
     kind: Literal["lock", "read", "write", "glance"]
     database: str
@@ -56,7 +65,8 @@ class Action(NamedTuple):
 @dataclass(frozen=True)
 class Program:
     actions: Sequence[Action]
-    #: A database that the program uses only after its last lock, so that every isolation level is safe there.
+    #: The database in which the program uses an isolation level above READ COMMITTED, if any. The program uses that
+    #: database only after it has taken its last lock, so that its snapshot there is not outdated.
     isolated: str | None
     gives_up: bool
 
@@ -65,7 +75,7 @@ class Program:
 
 
 def draw_locks(dice: Random, first_id: int, mariadb: Collection[str]) -> list[Lock]:
-    """Draws the locks of a round. Programs that take the locks in this order cannot deadlock."""
+    """Generates random locks for one round. Programs that take them in the order of the list cannot deadlock."""
     ids, locks = itertools.count(first_id), []
     for database in dice.choices(DATABASES, k=dice.randint(1, 3)):
         key = next(ids)
@@ -80,7 +90,7 @@ def draw_locks(dice: Random, first_id: int, mariadb: Collection[str]) -> list[Lo
 
 
 def draw_program(dice: Random, locks: Sequence[Lock], mariadb: Collection[str]) -> Program:
-    """Draws a program that takes some of the locks, in the given order."""
+    """Generates a random program that takes some of the locks, in the given order."""
     ahead = [lock for lock in locks if dice.random() < 0.7] or [dice.choice(locks)]
     unlocked = [name for name in DATABASES if all(lock.database != name for lock in ahead)]
     isolated = dice.choice(unlocked) if unlocked and dice.random() < 0.2 else None
@@ -89,7 +99,8 @@ def draw_program(dice: Random, locks: Sequence[Lock], mariadb: Collection[str]) 
     glanced = dice.sample(DATABASES, dice.randint(0, 2))
     waiting = [Action("glance", name, "SELECT count(*) FROM counters") for name in glanced]
     while ahead or waiting:
-        # Above READ COMMITTED, the first query fixes the snapshot. So use such a database only after the last lock.
+        # Above READ COMMITTED, the first query fixes the transaction's snapshot. So while locks remain to be taken, do
+        # not use a database with such a level: the database `isolated`, or MariaDB with its default level.
         allowed = [each for each in waiting if not (ahead and each.database in (*mariadb, isolated))]
         if ahead and (not allowed or dice.random() < 0.4):
             lock = ahead.pop(0)

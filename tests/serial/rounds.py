@@ -1,4 +1,9 @@
-"""Runs the rounds of a site. Each round has its own seed and its own rows."""
+"""Runs the rounds of the serializability test at one site.
+
+A *site* is one test setup: three databases, and services that use them through an SDK. A *program* is one random
+transaction. In a *round*, six programs run at the same time, and their results are checked. Each round has its own
+random seed and its own rows.
+"""
 
 import json
 from collections.abc import Sequence
@@ -16,7 +21,8 @@ from .steps import Step, Writer, show
 
 AT_ONCE = 6
 
-#: Pactum detects all deadlocks at these sites. So some of their rounds take locks in conflicting orders on purpose.
+#: The names of the sites (test setups) in which Pactum can detect every deadlock. Only there do some rounds take locks
+#: in conflicting orders, to cause deadlocks on purpose.
 WITH_DEADLOCKS = ("sqlx", "drivers", "embedded")
 
 
@@ -25,8 +31,8 @@ class Run:
     site: str
     sdks: Path | None
     seeds: range
-    #: Whether the results are compared with a release. Each round then runs six copies of one program, so that a
-    #: difference can be traced to that program.
+    #: Whether the results are compared with those of a released SDK. If so, each round runs six copies of one program,
+    #: so that a difference can be traced to that program.
     is_compared: bool
     logs: Path
 
@@ -35,7 +41,7 @@ class Run:
 class Round:
     seed: int
     committed: int
-    #: How many programs have failed, not counting those that give up on purpose.
+    #: The number of programs that have failed, not counting those that abort on purpose.
     failed: int
     is_serial: bool
     story: str
@@ -97,7 +103,7 @@ def _draw(
 
 
 def _send(front: Service, steps: list[Step]) -> list[int] | str:
-    """Returns the values that the program has read, or its error."""
+    """Sends a program to the service `front`. Returns the values that the program has read, or its error message."""
     response = request(front.port, "/atomic", "POST", {"steps": steps, "values": []}, timeout=5 * LIMIT)
     assert response.status, response.text
     return list(json.loads(response.text)) if response.status == 200 else response.text

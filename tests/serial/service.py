@@ -1,4 +1,7 @@
-"""The Python service, with threads and WSGI, or with asyncio and ASGI."""
+"""The Python web service that runs the random transactions of the serializability tests.
+
+It uses the SDK either with threads and the WSGI middleware, or with asyncio and the ASGI middleware.
+"""
 
 import asyncio
 import json
@@ -20,7 +23,7 @@ IS_ASYNC = DATABASES[0][1] == "asyncio"
 
 
 async def answer(path: str, header: str, body: bytes) -> tuple[int, list[tuple[str, str]], bytes]:
-    """Returns the status, the headers and the body."""
+    """Runs the instructions in a request's body. Returns the status, the headers and the body of the response."""
     work, given = json.loads(body), None if uses_middleware(path) else pactum.Context.parse(header)
     try:
         values = await (interpreter.atomic(**work) if path == "/atomic" else interpreter.run(given, **work))
@@ -51,7 +54,7 @@ def with_threads(request: Any, start_response: Any) -> Any:
 
 
 def with_asyncio(request: Any, start_response: Any) -> list[bytes]:
-    """Hands the request to the event loop, as an ASGI server does."""
+    """Converts a WSGI request to an ASGI call and runs that on the event loop, to test the SDK's ASGI middleware."""
     path, header, work = parts(request)
 
     async def application(_scope: Any, _receive: Any, send: Any) -> None:

@@ -1,4 +1,8 @@
-"""The servers and processes of a site. Pactum has its default settings."""
+"""Starts the servers and processes for the serializability tests. Pactum runs with its default settings.
+
+A *site* is one test setup: three databases, and services that use them through an SDK. Sites differ mainly in their
+*drivers*, which are the database libraries that the services use.
+"""
 
 import json
 import os
@@ -18,7 +22,8 @@ from .programs import DATABASES, TABLES
 
 PYTHON = ("threads", "asyncio")
 
-#: For each process of a site, the driver of each database. With `-`, the process does not have that database.
+#: For each site, a string for each of its services. The three words are the service's drivers for the databases
+#: `orders`, `stock` and `audit`. A `-` means that the service does not use that database.
 SITES = {
     "sqlx": 2 * ["sqlx sqlx sqlx"],
     "drivers": ["tokio-postgres sea-orm diesel", "diesel tokio-postgres sea-orm"],
@@ -29,7 +34,7 @@ SITES = {
     "mixed": 2 * ["sqlx sqlx -", "- threads threads"],
 }
 
-#: These sites run without strict mode. By default they run only in a comparison with released SDKs.
+#: Sites whose services turn the SDK's strict mode off. By default, they run only in a comparison with released SDKs.
 LAX_SITES = {f"lax-{name}": SITES[name] for name in ("sqlx", "drivers", "threads")}
 
 
@@ -41,7 +46,10 @@ class Service:
 
 
 class Site:
-    """Starts a site. `home` gets its logs, and `sdks` is a folder of build.sh, or None for the SDKs of this tree."""
+    """Starts the site with this name, and writes its logs to the folder `home`.
+
+    `sdks` is a folder in which build.sh has put another version of the SDKs, or None for the SDKs of the working tree.
+    """
 
     def __init__(self, name: str, sdks: Path | None, home: Path) -> None:
         self.name, self.is_strict, self.is_embedded = name, name in SITES, name == "embedded"

@@ -1,13 +1,16 @@
-"""Draws how a program is written: which service runs each action, and how that service gets its connections.
+"""Turns a *program* (a random transaction, as a list of SQL *actions*) into *steps*: JSON instructions for services.
 
-The key `do` names a step:
+Random choices decide which service runs each action, and when that service opens and releases each *branch*, which is
+the transaction's connection to one database. The key `do` has the kind of a step:
 
-    begin, end       take and give back the branch of `database`; `options` has READ ONLY and an isolation level
-    read, execute    run `sql` on a branch that is held; `read` adds a value, and `{0}` stands for the first value
-    at_commit        hands `sql` to the SDK's `at_commit`, which runs it later
-    call             sends `steps` to `url`, through the SDK's layer or with headers `by_hand`
-    task             runs `steps` in a task or thread, and waits; the task `inherits` the transaction or gets a clone
-    fail             returns an error
+    begin, end   open and release the branch in `database`; `options` may have READ ONLY and an isolation level
+    read         runs `sql` on an open branch, and appends the result to the list of values that the program has read
+    execute      runs `sql` on an open branch; `{0}` in the SQL stands for the first value that the program has read
+    at_commit    passes `sql` to the SDK's method `at_commit`, which runs the statement later
+    call         sends `steps` to the service at `url`; with `by_hand`, the caller sets Pactum's headers itself
+    task         runs `steps` in a new task or thread, and waits for it; with `inherits`, the transaction is also the
+                 task's current transaction, and otherwise the task gets it only as an argument
+    fail         returns an error, so that the transaction aborts
 """
 
 from collections import deque
@@ -25,7 +28,10 @@ LEVELS = ("REPEATABLE READ", "SERIALIZABLE")
 
 
 class Writer:
-    """Writes one program. With `is_daring`, the program may use forms that some version of an SDK refuses."""
+    """Generates the steps of one program.
+
+    With `is_daring`, the steps may use the SDK in ways that some of its versions refuse.
+    """
 
     def __init__(self, dice: Random, site: Site, program: Program, is_daring: bool) -> None:
         self.dice, self.site, self.program, self.is_daring = dice, site, program, is_daring
@@ -50,11 +56,17 @@ class Writer:
         return [*steps, {"do": "fail"}] if self.program.gives_up else steps
 
     def own(self, service: Service) -> list[str]:
-        """The databases that a service may begin at any time."""
+        """Returns the databases that are assigned to this service, and in which it may open a branch at any time.
+
+        That excludes the database `program.isolated`, which must not be used before the program's last lock.
+        """
         return [name for name in DATABASES if self.owners[name] == service and name != self.program.isolated]
 
     def _report(self) -> Iterator[Step]:
-        """Sometimes opens the program with a read-only query above READ COMMITTED. Later steps may write there too."""
+        """Sometimes yields steps that start the program with a report: a read-only query above READ COMMITTED.
+
+        Later steps may still write to the database that the report has read.
+        """
         own = self.own(self.front)
         if not (self.is_daring and self.front.is_rust and own and self.dice.random() < 0.4):
             return
@@ -62,7 +74,8 @@ class Writer:
         name = self.reported = self.dice.choice(own)
         by_sql = self.dice.random() < 0.4
         yield {"do": "begin", "database": name, "options": [READ_ONLY] if by_sql else [READ_ONLY, self.level]}
-        # MariaDB cannot change the level in a transaction, and has REPEATABLE READ by default.
+        # Skip SET TRANSACTION in MariaDB. It cannot change the isolation level inside a transaction, and its default is
+        # REPEATABLE READ already.
         if by_sql and name not in self.site.mariadb:
             yield _set_level(name, self.level)
         yield {"do": "execute", "database": name, "sql": "SELECT count(*) FROM counters"}
@@ -70,13 +83,14 @@ class Writer:
 
 
 class Handler:
-    """Writes the steps of one request to a service."""
+    """Generates the steps that one service runs while it handles one request."""
 
     def __init__(self, writer: Writer, service: Service, callers: Sequence[Service]) -> None:
         self.writer, self.dice, self.service, self.callers = writer, writer.dice, service, callers
-        #: The branches that this request holds now, oldest first, and whether each is read-only.
+        #: The databases in which this request has an open branch, oldest first. The value is True for a read-only
+        #: branch.
         self.held: dict[str, bool] = {}
-        #: The chance that the request keeps a branch after a statement. With 0, it takes the branch anew for each.
+        #: The probability that a branch stays open after a statement. With 0, each statement opens its branch again.
         self.keeps = self.dice.choice((0, 0.5, 1, 1))
         self.declares = self.dice.choice((0, 0, 0.7))
 
@@ -87,7 +101,8 @@ class Handler:
             for name in self.dice.sample(own, len(own)):
                 yield from self._begin(name, read_only=False)
 
-        # A called service must return when the next action belongs to one of its callers. Sometimes it returns earlier.
+        # Generate steps until the next action belongs to a service further up the call chain, to which this service
+        # must then return. A called service sometimes returns earlier, at random.
         while writer.left and (owner := writer.owners[writer.left[0].database]) not in self.callers:
             yield from self._act(writer.left.popleft()) if owner == self.service else [self._call(owner)]
             if self.callers and self.dice.random() < 0.4:
@@ -102,7 +117,8 @@ class Handler:
     def _act(self, action: Action) -> Iterator[Step]:
         name, only_reads = action.database, action.kind in ("read", "glance")
 
-        # Prefer `at_commit` for a service's last statement, because version 0.2.0 allows it only there.
+        # Make `at_commit` more likely for a service's last statement, because the SDK of version 0.2.0 allows
+        # `at_commit` only for that statement.
         is_last = all(self.writer.owners[later.database] != self.service for later in self.writer.left)
         if self._may_declare(action) and self.dice.random() < (0.6 if is_last else self.declares):
             self.writer.has_declared = True
@@ -115,7 +131,8 @@ class Handler:
             yield from self._end(name)
         steps = [{"do": "read" if action.kind == "read" else "execute", "database": name, "sql": action.sql}]
         if name not in self.held:
-            # After `_report`, a read-only branch would reuse the report's snapshot, which is older than the locks.
+            # Do not open a read-only branch in the database that the program's initial report (see `_report`) has read.
+            # That branch would reuse the report's snapshot, which was taken before the program's locks.
             may_be_reader = only_reads and self.service.is_rust and name != self.writer.reported
             steps[:0] = self._begin(name, may_be_reader and self.dice.random() < 0.4)
             if self.dice.random() < 0.1:
@@ -133,8 +150,9 @@ class Handler:
         if action.kind != "lock":
             return action.kind == "write"
 
-        # A lock may go into `at_commit` only in strict mode, which runs it before later statements. A read must follow
-        # at once, because two such locks in a row could be taken in the other order.
+        # A statement that takes a lock may be deferred with `at_commit` only in the SDK's strict mode, which runs
+        # deferred statements before any later statement. The next action must also be a read, because two deferred
+        # locks in a row could be taken in the wrong order.
         return writer.site.is_strict and writer.left[0].kind == "read"
 
     def _begin(self, name: str, read_only: bool) -> Iterator[Step]:
@@ -161,7 +179,7 @@ def _set_level(name: str, level: str) -> Step:
 
 
 def show(steps: Sequence[Step], indent: str) -> Iterator[str]:
-    """Yields a line for each step."""
+    """Yields a line of text for each step, for reports. Nested steps are indented."""
     for step in steps:
         words = [key if value is True else str(value) for key, value in step.items() if value and key != "steps"]
         yield indent + " ".join(words)

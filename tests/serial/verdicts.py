@@ -1,4 +1,9 @@
-"""Prints what the rounds of a site have shown, and decides whether the site has passed."""
+"""Prints the results of the serializability test at one site, and decides whether the site has passed.
+
+A *site* is one test setup: three databases, and services that use them through an SDK. A *program* is one random
+transaction, and in a *round*, six programs run at once. A round is *serial* if its result is as if its programs had run
+one after the other.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -6,12 +11,12 @@ from kit.runs import count
 
 from .rounds import Round
 
-#: At most one program may fail for so many that commit. A few may fail, since a busy machine can cause an abort.
+#: One failed program is tolerated for this many that commit, because a busy machine can cause an occasional abort.
 COMMITS_PER_FAILURE = 200
 
 
 def judge(site: str, rounds: Sequence[Round]) -> bool:
-    """All rounds must be serial, and practically all programs must commit."""
+    """Prints a site's results. Returns True if all rounds were serial, and almost all programs have committed."""
     wrong = [each for each in rounds if not each.is_serial]
     committed, failed = sum(each.committed for each in rounds), sum(each.failed for each in rounds)
     _show_shortest(wrong)
@@ -23,7 +28,10 @@ def judge(site: str, rounds: Sequence[Round]) -> bool:
 
 
 def compare(site: str, rounds: Sequence[Round], releases: Mapping[str, Sequence[Round]]) -> bool:
-    """Each program that has committed with right rows in a release must still do so."""
+    """Compares a site's results with those of released SDKs, and prints the differences.
+
+    Returns True if no round has wrong results, and each program that committed correctly with a release still does so.
+    """
     has_passed = True
     for release, earlier in releases.items():
         promised = [now for now, then in zip(rounds, earlier, strict=True) if then.is_right and then.committed]
@@ -34,7 +42,7 @@ def compare(site: str, rounds: Sequence[Round], releases: Mapping[str, Sequence[
         count("serial_released", "programs", len(promised))
         has_passed &= not broken
 
-    # A program that no release could run may still be refused, but must not commit wrong rows.
+    # The current SDK may refuse a program that no release could run either. But no program may commit wrong rows.
     wrong = [each for each in rounds if not each.is_serial]
     _show_shortest(wrong)
     print(f"{site}: now {sum(each.failed > 0 for each in rounds)} programs fail, and {len(wrong)} are wrong")

@@ -1,6 +1,7 @@
-"""Starts PostgreSQL and a receiver of spans. PACTUM is the path of the command.
+"""The fixtures of the tracing tests. They start PostgreSQL, a coordinator, and a server that receives trace spans.
 
-If COLLECTOR is the path of an OpenTelemetry Collector, all spans go through that.
+The variable PACTUM is the path of the `pactum` executable. If COLLECTOR is the path of an OpenTelemetry Collector, all
+spans pass through that collector on their way to the receiver.
 """
 
 import os
@@ -23,9 +24,10 @@ def shop() -> Shop:
 
 @pytest.fixture(scope="session", autouse=True)
 def receiver(shop: Shop, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Receiver]:
-    """Starts the receiver, and points the OTEL variables of this process and of its children at it.
+    """Starts the receiver of spans, and points the OTEL_* variables of this process and of its children at it.
 
-    It depends on `shop` only to start after it: starting a server forks, which is unsafe once gRPC has threads.
+    The argument `shop` only makes PostgreSQL start first. Starting a server forks this process, which is unsafe once
+    the receiver's gRPC threads are running.
     """
     folder = tmp_path_factory.mktemp("certificates")
     for kind in ["server", "127.0.0.1"], ["client", "exporter", "--application", "--identities=identities.toml"]:

@@ -1,4 +1,4 @@
-"""The usual set-up of OpenTelemetry. It knows nothing of Pactum."""
+"""Sets up OpenTelemetry as an ordinary application would, without any code that is specific to Pactum."""
 
 from opentelemetry import trace
 from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExporter

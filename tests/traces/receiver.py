@@ -1,4 +1,4 @@
-"""A server of the OTLP protocol that needs TLS with a client certificate, and stores the spans."""
+"""An OpenTelemetry (OTLP) server that stores the spans it receives. It requires TLS with a client certificate."""
 
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -15,7 +15,7 @@ class Span:
     trace: int
     id: bytes
     parent: bytes
-    #: The service and the name, as "shop: pactum commit".
+    #: The name of the sending service and the name of the span, as in "shop: pactum commit".
     name: str
     attributes: dict[str, str]
     is_error: bool
@@ -46,9 +46,10 @@ class Receiver:
         return messages.ExportTraceServiceResponse()
 
     def expect(self, trace: int, *lines: str) -> list[Span]:
-        """Waits until a trace has these spans, and every span's parent has arrived. Returns all spans of the trace.
+        """Waits until a trace has the spans in `lines`, and every span's parent has arrived. Returns all its spans.
 
-        A line describes a span as "parent > child", followed by the child's resource, outcome and error, if it has any.
+        Each line has the form "parent's name > span's name". If the span has a resource, an outcome or an error, these
+        follow after commas, as in "test: request > test: pactum commit, aborted, error".
         """
 
         def found() -> set[str]:

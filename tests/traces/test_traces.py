@@ -1,4 +1,4 @@
-"""Programs with the usual set-up of OpenTelemetry get Pactum's spans in their traces."""
+"""Tests that Pactum's spans appear in the traces of applications that set up OpenTelemetry in the usual way."""
 
 import asyncio
 import signal
@@ -23,7 +23,7 @@ FAILED_EXPORT = "spans could not be sent to the collector"
 
 @contextmanager
 def request() -> Iterator[int]:
-    """Runs the block in a span of the application. Yields the id of that span's trace."""
+    """Runs the `with` block in a new span that stands for an application's request. Yields the id of its trace."""
     with trace.get_tracer(__name__).start_as_current_span("request") as span:
         yield span.get_span_context().trace_id
 
@@ -35,7 +35,7 @@ def start_service(*arguments: object) -> str:
 
 
 def start_plain_gateway(shop: Shop, coordinator: Coordinator, **options: Any) -> Gateway:
-    """Starts a gateway for the database `plain`, without a coordinator inside."""
+    """Starts a gateway for the database named `plain`. It uses the given coordinator instead of an embedded one."""
     return shop.start_gateway(f"--coordinator={coordinator.url}", databases=("plain",), **options)
 
 
@@ -85,7 +85,8 @@ def test_a_request_through_two_django_services_is_one_trace(shop: Shop, receiver
         "pactum: pactum transaction > pactum: abort, stock",
     )
 
-    # Only the shop has this number, so its COMMIT fails.
+    # Insert the number 2 into the database `shop` beforehand. The next request inserts it again, so the deferred unique
+    # constraint fails that request's COMMIT.
     with psycopg.connect(shop.url("shop")) as connection:
         connection.execute("INSERT INTO numbers VALUES (2)")
     with request() as refused:
@@ -107,7 +108,8 @@ def test_any_client_of_a_gateway_names_its_span_in_a_comment(
         for number, is_prepared in (10, False), (20, True):
             with request() as traced:
                 commit(number, f"/*route='buy',traceparent='{traceparent()}'*/", is_prepared)
-                # These three have no valid, sampled traceparent. They must not inherit the first commit's span.
+                # The next three commits have a missing, a malformed and an unsampled traceparent. They must not appear
+                # in the trace of the commit above, although they use the same connection.
                 commit(number + 1, "", is_prepared)
                 commit(number + 2, f"/*traceparent='{traceparent()}x'*/", is_prepared)
                 commit(number + 3, f"/*traceparent='{traceparent()[:-1]}0'*/", is_prepared)
@@ -186,7 +188,7 @@ def abort_one(coordinator: Coordinator) -> int:
 def test_the_authorities_of_the_system_are_trusted_and_a_stop_sends_the_last_spans(receiver: Receiver) -> None:
     environment = ENVIRONMENT | {"OTEL_BSP_SCHEDULE_DELAY": "3600000"}
     environment["SSL_CERT_FILE"] = environment.pop("OTEL_EXPORTER_OTLP_CERTIFICATE")
-    # The endpoint for traces must take precedence over the general endpoint.
+    # Give only the variable for traces a valid address. It must take precedence over the general endpoint variable.
     environment["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"] = environment["OTEL_EXPORTER_OTLP_ENDPOINT"]
     environment["OTEL_EXPORTER_OTLP_ENDPOINT"] = "no address"
     coordinator = Coordinator(env=environment).start("--log=memory:")

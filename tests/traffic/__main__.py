@@ -1,4 +1,4 @@
-"""Counts the requests that fail or wait in deploys and outages, beside the same program without Pactum."""
+"""Counts the requests that fail or are slow during rolling restarts and outages, with and without Pactum."""
 
 import functools
 import sys
@@ -28,7 +28,8 @@ def main() -> int:
     if not options.no_plain:
         chosen += [Run(run.site, run.event, is_plain=True) for run in chosen if has_twin(run.event)]
 
-    # Deploys go first. They take longest, and their restarts would slow down the requests of an outage beside them.
+    # Start the runs with rolling restarts first. They take longest, and their restarts would slow down the requests of
+    # any outage test that ran at the same time.
     queue = sorted(chosen, key=lambda run: not run.event.startswith(tuple(DEPLOYS)))
     done = {}
     with runs.workers(options.jobs) as pool:

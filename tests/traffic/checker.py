@@ -1,4 +1,8 @@
-"""What must hold for a site with Pactum. Each function yields a sentence for each rule that is broken."""
+"""Checks the answers and the database rows after a test with steady requests during a rolling restart or an outage.
+
+Each function yields a sentence for each broken rule. A *site* is one test deployment: a small web shop, its PostgreSQL
+servers, and Pactum's processes. The *failed part* is the server that was down.
+"""
 
 import re
 from collections import Counter

@@ -1,4 +1,9 @@
-"""What happens to a site. An event is named `HOW-WHAT`, such as `restart-gateway` or `silent-log`."""
+"""The *events* that the traffic tests cause at a site: rolling restarts (*deploys*), outages, and full servers.
+
+A *site* is one test deployment: a small web shop, its PostgreSQL servers, and Pactum's processes. Each process runs in
+two *copies*. An event is named `HOW-WHAT`: `restart-gateway` restarts the gateways, and `silent-log` makes the server
+of the decision log stop answering.
+"""
 
 import contextlib
 import os
@@ -13,7 +18,8 @@ from runbooks.servers import connect
 
 from .sites import DATABASES, SITES, Site
 
-#: The signal that stops a process in each kind of deploy. SIGUSR1 makes a shop in Python reach the end of its program.
+#: For each kind of deploy, the signal that stops a process. On SIGUSR1, the Python shop lets its program end without
+#: closing its connection to Pactum.
 DEPLOYS = {"restart": signal.SIGTERM, "exit": signal.SIGUSR1}
 OUTAGES = ("refusing", "silent")
 
@@ -28,12 +34,16 @@ def events(site: str) -> list[str]:
 
 
 def has_twin(event: str) -> bool:
-    """Whether the event also runs without Pactum. An exit does not, since it would be the same as a restart."""
+    """Returns whether the event is also tested with a shop that does not use Pactum, for comparison.
+
+    That excludes events that hit Pactum's own processes or log, and the events `exit-*`, which would then equal
+    `restart-*`.
+    """
     return not event.startswith("exit") and not event.endswith(("coordinator", "gateway", "log"))
 
 
 def deploy(site: Site, how: str, kind: str) -> None:
-    """One rolling restart, which replaces both copies in turn."""
+    """Performs one rolling restart: stops and starts the two copies of a process, one after the other."""
     for copy in site.copies[kind]:
         copy.stop(DEPLOYS[how])
         copy.start()
@@ -42,14 +52,18 @@ def deploy(site: Site, how: str, kind: str) -> None:
 
 @contextlib.contextmanager
 def outage(site: Site, how: str, part: str) -> Iterator[None]:
-    """Takes a server away at the worst moment: while an invoice commits, and holds the lock on the invoice counter."""
+    """Crashes or freezes the database server `part` for the duration of the `with` block.
+
+    The outage starts at the worst moment: while a transaction that creates an invoice is committing, and holds the lock
+    on the invoice counter that all such transactions need.
+    """
     orders, server = site.servers["orders"], site.servers[part]
     orders.sql("INSERT INTO delays VALUES (0.5)")
     delayed = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
     until("an invoice commits", lambda: orders.sql(delayed), pause_max=0.02)
     orders.sql("DELETE FROM delays")
 
-    # Give the invoice time to prepare its branch in `stock`.
+    # Give the delayed transaction, which creates an invoice, time to prepare its branch in the database `stock`.
     time.sleep(0.1)
     if how == "silent":
         with _frozen(server):
@@ -77,13 +91,16 @@ def _frozen(server: Postgres) -> Iterator[None]:
 
 
 class OtherPrograms(contextlib.ExitStack):
-    """Programs that take the free connections of all servers, and keep them until the end of the block."""
+    """Simulates other programs that take all free connections of the database servers.
+
+    `fill` opens the connections, and they stay open until the end of the `with` block.
+    """
 
     def __init__(self, site: Site) -> None:
         super().__init__()
         self._servers = list(site.servers.values())
         for server in self._servers:
-            # Reuse the password hash of `shop`. It has one iteration, so each login is cheap.
+            # Give the new role the password hash of the role `shop`. That hash has one iteration, so logins are fast.
             [secret] = server.sql("SELECT rolpassword FROM pg_authid WHERE rolname = 'shop'")
             server.sql(f"CREATE ROLE other LOGIN PASSWORD '{secret}'")
 

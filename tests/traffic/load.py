@@ -1,4 +1,4 @@
-"""Requests that arrive at a steady rate, whether or not the earlier ones are answered."""
+"""Sends requests to the test shop at a steady rate, whether or not earlier requests have been answered."""
 
 import contextlib
 import math
@@ -12,13 +12,17 @@ from kit import LIMIT, web
 
 from .sites import DATABASES, Site
 
-#: A request is slow after so many seconds, including its wait for a worker.
+#: A request counts as slow if it takes more than this many seconds, including its wait for a free worker of the shop.
 SLOW = 1.0
 
 
 @dataclass(frozen=True)
 class Kind:
-    """What a request does. The package `shops` explains modes and steps."""
+    """A kind of request.
+
+    `mode` says whether it uses a Pactum transaction, and `steps` lists what it does in which database.
+    shops/__init__.py describes both.
+    """
 
     name: str
     mode: str
@@ -34,8 +38,9 @@ class Kind:
 
 
 def kinds(failed: str | None) -> list[Kind]:
-    """Returns the eight kinds of request, which are equally frequent. `failed` is the part that will be down."""
-    # Local transactions use a healthy database. At a silent one they would block workers, which Pactum cannot prevent.
+    """Returns the eight kinds of request, which are sent equally often. `failed` names the server that will be down."""
+    # Send the transactions that bypass Pactum to a database that stays up. At a database that does not answer, they
+    # would block the shop's workers, and Pactum could not prevent that.
     healthy = "stock" if failed == "orders" else "orders"
     single = [f"{action}-{name}" for name in DATABASES for action in ("read", "write")]
     return [
@@ -84,7 +89,10 @@ class Load:
         arrivals.join()
 
     def wait_calm(self) -> float | None:
-        """Waits until new requests of all kinds succeed in time. Returns the seconds until that began, or None."""
+        """Waits until an unbroken series of new requests, of all kinds, has succeeded without being slow.
+
+        Returns the seconds from this call until the first request of that series, or None after a timeout.
+        """
         began, first, enough = time.monotonic(), len(self.requests), 4 * len(self._kinds)
         while time.monotonic() < began + LIMIT:
             time.sleep(0.25)
@@ -109,7 +117,7 @@ class Load:
             sender.join()
 
     def send(self, request: Request) -> None:
-        """Sends a request, and writes the answer into it."""
+        """Sends a request, and stores the response's status, text and duration in the `Request` object."""
         mode = "local" if self._site.is_plain else request.kind.mode
         path = f"/{mode}/{request.number}/{request.kind.steps}"
         request.status, request.text, _ = web.request(self._site.port, path, "POST")

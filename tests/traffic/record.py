@@ -1,11 +1,16 @@
-"""What a run is asked to do, and what it has seen."""
+"""The parameters and the results of one *run*: a test that sends steady requests to a shop during one *event*.
+
+An event is a rolling restart, an outage of a server, or a lack of free connections. The *failed part* is the server
+that is down in an outage: `orders`, `stock`, or `log` with Pactum's decision log.
+"""
 
 from dataclasses import dataclass, field
 
 from .events import OUTAGES
 from .load import Kind, Request
 
-#: So many seconds after the start of an outage, Pactum must have noticed the outage, and must fail requests at once.
+#: Pactum must have noticed an outage this many seconds after its start. From then on, requests that need the failed
+#: server must fail at once.
 GRACE = 4
 
 
@@ -36,13 +41,16 @@ class Run:
         if self.failed_part != "log":
             return self.failed_part in kind.databases
 
-        # Only a transaction that writes to two databases needs the log. With one database, an SDK commits in one phase,
-        # and Django commits locally.
+        # Only a transaction that writes to two databases needs the decision log. With one database, the SDKs use
+        # one-phase commit, and Django uses an ordinary local commit.
         return kind.mode == "atomic" and len(kind.written) >= 2
 
     def after_patience(self) -> list[Request]:
         return [request for request in self.requests if request.arrived >= self.began + GRACE]
 
     def bystanders(self) -> list[Request]:
-        """The requests that an outage must not affect."""
+        """Returns the requests that an outage must not affect.
+
+        They do not need the failed server, and they arrived after Pactum had had time to notice the outage.
+        """
         return [request for request in self.after_patience() if not self.needs_failed_part(request.kind)]

@@ -1,4 +1,4 @@
-"""The counts as a table for the manual, and the details of a run."""
+"""Formats the results of the traffic tests: a table of failed and slow requests, and the details of each test."""
 
 import re
 from collections import Counter
@@ -28,7 +28,7 @@ def summary(run: Run) -> Iterator[str]:
     calm = "never calm again" if run.resumed is None else f"calm after {abs(run.resumed):.1f} s"
     yield f"{run.name}: {len(run.requests)} requests, {_count(run.requests)} failed/slow, worst {slowest:.1f} s, {calm}"
 
-    # Errors that differ only in ids and numbers count as one.
+    # Replace ids and numbers with "#", so that error messages that differ only in those are counted together.
     texts = (re.sub(r"[\w.-]*\d[\w-]*", "#", _line(each.text)) for each in run.requests if each.has_failed)
     yield from (f"  {count:4} x {text}" for text, count in Counter(texts).most_common())
     yield from (f"  FAILED: {problem}" for problem in run.problems)

@@ -1,4 +1,8 @@
-"""The course of one run: a healthy start, the event, the recovery, and the checks."""
+"""Performs one *run* of the traffic tests: checks the healthy site, causes an event, and checks the recovery.
+
+A *site* is one test deployment: a small web shop, its PostgreSQL servers, and Pactum's processes. An *event* is a
+rolling restart (a *deploy*), an outage of a server, or a lack of free connections.
+"""
 
 import time
 from argparse import Namespace
@@ -13,7 +17,8 @@ from .record import Run
 from .report import trace
 from .sites import Site
 
-#: The site is idle for so many seconds before other programs take all free connections of its servers.
+#: In the event `full-connections`, the site gets no requests for this many seconds before other programs take all free
+#: connections of its database servers.
 IDLE = 15
 
 
@@ -44,7 +49,8 @@ def _perform(options: Namespace, run: Run, site: Site) -> None:
     finally:
         run.requests = load.requests[healthy:]
 
-    # A shop without Pactum may fail in an outage. If it fails in a deploy, this test itself has a bug.
+    # Do not check the shop without Pactum in an outage, where it is allowed to fail. Do check it in a rolling restart,
+    # because a failure there means that this test itself has a bug.
     if is_deploy or not run.is_plain:
         run.problems += check_requests(run)
         run.problems += check_rows(site, load.requests)

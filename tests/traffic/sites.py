@@ -1,4 +1,8 @@
-"""The servers and processes of a site. Each process has two copies, and Pactum's default settings."""
+"""Starts the servers and processes for the traffic tests. Pactum runs with its default settings.
+
+A *site* is one test deployment: a small web shop, its PostgreSQL servers, and Pactum's processes. Each process but
+PostgreSQL and HAProxy runs in two *copies*, so that one can serve while the other restarts.
+"""
 
 import os
 import re
@@ -11,7 +15,8 @@ from kit import ENVIRONMENT, ROOT, Coordinator, Gateway, Process, cleanup, datab
 from kit.programs import start_balancer
 from runbooks.servers import Server, url
 
-#: The kinds of process that each site has.
+#: For each site, the kinds of process that it runs. `front` is the shop that receives the test's requests, and
+#: `service` is a second shop that `front` calls for its work in the database `stock`.
 SITES = {
     "django": ("gateway", "front"),
     "python": ("coordinator", "service", "front"),
@@ -23,7 +28,8 @@ DATABASES = ("orders", "stock")
 #: How many requests each copy of a shop serves at once.
 WORKERS = 8
 
-#: While `delays` has a row, the commit of an invoice takes long enough for an outage to hit it.
+#: Creates the counter for invoice numbers, with a trigger that delays the commit of each update to it for as long as
+#: the table `delays` has a row. A test uses that delay to start an outage in the middle of a commit.
 INVOICES = """
     CREATE TABLE invoices AS SELECT 0 AS last;
     CREATE TABLE delays (seconds float);
@@ -34,7 +40,10 @@ INVOICES = """
 
 
 def make_shop(command: Sequence[str], output: Path, listener: socket.socket, variables: Mapping[str, str]) -> Process:
-    """Makes a copy of the user's program, without starting it. The copy accepts requests on its standard input."""
+    """Returns a process for one copy of a shop, without starting it.
+
+    The process gets the listening socket `listener` as its standard input.
+    """
     environment = {**ENVIRONMENT, "WORKERS": str(WORKERS), **variables}
     return Process(command, output, ready="the shop is open", stdin=listener, env=environment, cwd=ROOT / "tests")
 
@@ -59,7 +68,7 @@ class Site:
         self.port = self._start_shops("front", pactum | stock | {"ORDERS": url(self.servers["orders"])})
 
     def database_errors(self) -> list[str]:
-        """Returns the errors in the servers' logs. The shop's statements cause none, so Pactum has caused them."""
+        """Returns the errors in the PostgreSQL logs. The shop's own statements cause none, so any are Pactum's."""
         logs = {part: server.printed() for part, server in self.servers.items()}
         return [f"{part}: {line}" for part, log in logs.items() for line in re.findall("ERROR: .*", log)]
 

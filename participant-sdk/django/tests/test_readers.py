@@ -1,4 +1,4 @@
-"""Transactions whose first statement only reads."""
+"""Tests Pactum transactions that begin with a read-only query, and then write to the same or another database."""
 
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,6 +1,10 @@
-"""A service with a database and a folder: `store_service.py FLAVOUR COORDINATOR DATABASE FOLDER [TRAP]`.
+"""A test service that writes to a database and to a store, and can kill itself while Pactum calls the store.
 
-FLAVOUR is plain or async. The service kills itself at TRAP, such as `before commit` or `after recover`.
+A *store* is a user's own storage that takes part in transactions through four methods, its *hooks*: `prepare`,
+`commit`, `abort` and `recover`. This one keeps its data in a folder.
+
+Usage: `store_service.py FLAVOUR COORDINATOR DATABASE FOLDER [TRAP]`. FLAVOUR is `plain` or `async`, for the kind of
+hooks. TRAP is the moment at which the service kills itself, such as `before commit` or `after recover`.
 """
 
 import asyncio
@@ -22,7 +26,8 @@ has_worked = threading.Event()
 
 
 def step(name: str) -> None:
-    # The SDK calls `recover` periodically. Die there only if the store has a prepared branch.
+    # Kill the process if this moment is the trap. The SDK calls `recover` periodically, so a trap at `recover` counts
+    # only while the store has a prepared branch.
     if name in trap and has_worked.is_set() and ("recover" not in name or Folder(Path(root)).branches()):
         os.kill(os.getpid(), signal.SIGKILL)
 

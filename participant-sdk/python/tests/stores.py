@@ -1,4 +1,8 @@
-"""Correct stores for the tests."""
+"""Correct implementations of a store, for the tests.
+
+A *store* is a user's own storage that takes part in transactions through four methods, its *hooks*: `prepare`,
+`commit`, `abort` and `recover`.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ Change = tuple[str, int]
 
 
 class Folder:
-    """A store with a file for each key. A change sets one key. There is no `fsync`, since no test cuts the power."""
+    """A store that keeps the value of each key in a file. It calls no `fsync`, since no test simulates a power cut."""
 
     def __init__(self, root: Path) -> None:
         self.root, self.staged = root, root / "staged"
@@ -45,7 +49,10 @@ class Folder:
 
 
 class Async:
-    """Gives a store async hooks. Like a client of asyncio, it works only on the event loop that has made it."""
+    """Wraps a `Folder` so that its hooks are async.
+
+    Like a real asyncio client, the wrapper works only on the event loop on which it was created.
+    """
 
     def __init__(self, folder: Folder) -> None:
         self._folder, self._loop = folder, asyncio.get_running_loop()

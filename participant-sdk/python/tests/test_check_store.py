@@ -1,4 +1,8 @@
-"""`check_store` passes correct stores, and finds a planted fault of each kind."""
+"""Tests `check_store`, the conformance test for stores: it must pass correct ones, and find each deliberate bug.
+
+A *store* is a user's own storage that takes part in transactions through four methods, its *hooks*: `prepare`,
+`commit`, `abort` and `recover`.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,10 @@ from pactum.testing import StoreFault, check_store
 
 @pytest.fixture(autouse=True)
 def small_heap() -> Iterator[None]:
-    """Hides the objects of other tests from the garbage collector, which `check_store` runs at each restart."""
+    """Hides the objects of other tests from the garbage collector, to make these tests faster.
+
+    `check_store` runs the collector each time that it simulates a restart.
+    """
     gc.freeze()
     yield
     gc.unfreeze()
@@ -114,7 +121,8 @@ FAULTS = {
 
 @pytest.mark.parametrize(
     ("fault", "flavour"),
-    # The check interrupts each flavour of store in its own way. So a fault that needs an interruption runs with all.
+    # The faults with "then" in their name show only if a hook is interrupted half-way. `check_store` interrupts plain,
+    # async and threaded hooks in different ways, so test those faults with all three kinds of store.
     [(fault, each) for fault in FAULTS for each in ((plain, Async, InThread) if "then" in fault else (plain,))],
 )
 def test_a_planted_fault_is_found(fault: str, flavour: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -146,7 +154,8 @@ def test_a_store_that_admits_one_process_passes(tmp_path: Path) -> None:
 
 
 def test_the_sqlite_store_of_the_readme_passes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    # Keep the exception of each crashed hook alive, as a slow thread would. The hook's locks must be freed anyway.
+    # Keep a reference to the exception of each hook whose crash `check_store` simulates, as a slow thread would. The
+    # hook's SQLite locks must be released even though its exception is still alive.
     kept, set_exception = [], Future.set_exception
 
     def keep(future, error):

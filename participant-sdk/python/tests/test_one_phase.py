@@ -1,4 +1,7 @@
-"""A single branch commits in one phase, and each answer agrees with the rows."""
+"""Tests one-phase commit, which a transaction with a single branch uses. Each reported outcome must match the rows.
+
+Such a branch inserts a *marker* just before its COMMIT: a row that later proves whether the branch has committed.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +54,10 @@ def shop(coordinator: Coordinator, orders: Database, stock: Database) -> Iterato
 
 @pytest.fixture
 def script(shop: Shop) -> Iterator[Script]:
-    """Lets the test play the coordinator for one branch. The real coordinator only aborts the transaction later."""
+    """Opens a transaction with one branch, and yields a `Script` that sends that branch a coordinator's messages.
+
+    The real coordinator only aborts the transaction after the test.
+    """
     with contextlib.suppress(InterruptedError), pactum.transaction(timeout=600) as tx:
         write(shop.orders, "a")
         yield (script := Script(shop, tx))
@@ -64,7 +70,7 @@ def markers(database: Database) -> list[bool]:
 
 
 def after_each_insert(database: Database, statement: str) -> None:
-    """Runs a statement between each attempt to insert a marker and its COMMIT."""
+    """Installs a trigger that runs `statement` after each insert of a marker, and so before the branch's COMMIT."""
     database.run(f"""
         create or replace function pactum_participant.hook() returns trigger language plpgsql
             as $$ begin {statement}; return null; end $$;
@@ -74,7 +80,11 @@ def after_each_insert(database: Database, statement: str) -> None:
 
 @contextlib.contextmanager
 def held_commits(database: Database) -> Iterator[Callable[[str], None]]:
-    """Blocks each commit after it has inserted its marker. Yields a function that waits for a session's wait event."""
+    """Blocks each commit after it has inserted its marker.
+
+    Yields a function that waits until some session of the database is blocked on the given kind of lock, as named in
+    `pg_stat_activity.wait_event`.
+    """
     after_each_insert(database, "perform pg_advisory_xact_lock(1)")
     waits = "select 1 from pg_stat_activity where datname = current_database() and wait_event = %s"
     with psycopg.connect(database.url, autocommit=True) as holder:
@@ -205,7 +215,10 @@ def test_another_process_answers_after_a_kill(
     shop: Shop, coordinator: Coordinator, orders: Database, monkeypatch: pytest.MonkeyPatch, trap: str, keys: list[str]
 ) -> None:
     def ignore_once(*_: Any) -> None:
-        """Ignores the coordinator's first question, as version 0.3.0 does. The coordinator must then ask again."""
+        """Ignores the coordinator's first question about the outcome, as the SDK of version 0.3.0 does.
+
+        The coordinator must then ask again.
+        """
         monkeypatch.undo()
 
     monkeypatch.setenv("ONE_PHASE", "1")

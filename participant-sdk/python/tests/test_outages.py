@@ -1,4 +1,7 @@
-"""Requests fail at once if they need a part that is down. If they did not, these tests would time out."""
+"""Tests that a request fails at once if it needs a database or a coordinator that is known to be down.
+
+If a request waited instead, its test would time out.
+"""
 
 from __future__ import annotations
 
@@ -86,7 +89,8 @@ def test_nothing_waits_for_coordinators_that_are_gone(
         for _ in range(2):
             with pytest.raises(pactum.Refused, match="no coordinator"), pactum.transaction(timeout=PATIENCE):
                 pass
-            # The second request must fail without a backoff, so remove the function that a backoff would call.
+            # The second request must fail at once, without pausing to retry. Remove the function `jitter`, which such a
+            # pause would call, so that a pause would fail the test.
             monkeypatch.delattr("pactum._coordinators.jitter", raising=False)
 
 

@@ -1,4 +1,8 @@
-"""What a participant tells operators: its hosts, that it leaves, and why a database cannot take part."""
+"""Tests what the SDK reports to coordinators for operators to see.
+
+That includes the hosts of the process and of its database, the notice that the process is shutting down, and the
+reasons why a database cannot take part in transactions.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +63,7 @@ create constraint trigger fail after insert on ledger initially deferred for eac
 
 
 class Scripted:
-    """A coordinator that welcomes a participant, and keeps what that sends."""
+    """A fake coordinator. It accepts the connection of a participant, and records the messages that it receives."""
 
     def __init__(self) -> None:
         self.received: queue.SimpleQueue[p.ParticipantMessage] = queue.SimpleQueue()
@@ -98,11 +102,14 @@ class Scripted:
         return b""
 
     def settings(self) -> dict[str, str]:
-        """Waits for the Hello."""
+        """Waits for the participant's first message, `Hello`, and returns the settings of the first resource in it."""
         return dict(self.received.get(timeout=PATIENCE).hello.resources[0].settings)
 
     def problems(self) -> list[Waiting]:
-        """What is reported of `stock` before the answer to an operator's question."""
+        """Asks the participant to examine the database `stock`, as an operator's command would.
+
+        Returns the problems that the participant has reported before its answer.
+        """
         self._sending.put(p.CoordinatorMessage(examine=p.Examine(resource="stock", limit=10)))
         assert self.received.get(timeout=PATIENCE).HasField("examined")
         return [self.reported.get() for _ in range(self.reported.qsize())]
@@ -170,7 +177,8 @@ def test_each_state_in_which_branches_fail_is_reported_until_it_is_cured(scripte
                 stock.run(cure)
                 eventually(lambda: not scripted.problems())
 
-            # A full server is no reason, since commits go on.
+            # A server that refuses new connections because it is full must not be reported as a problem here, because
+            # commits still work on the open connections.
             stock.run("alter role unfit connection limit 0")
             assert scripted.problems() == []
 
@@ -213,7 +221,8 @@ def test_a_no_vote_has_the_sqlstate(one_phase: bool, coordinator: Coordinator, s
     orders.run(f"{FULL_DISK}; {pactum.Postgres.install_markers_sql()}")
     shop = Shop(coordinator, orders, stock, one_phase)
 
-    # The coordinator would put a message without a cause in quotes.
+    # The pattern ends with `$` to prove that the no vote carries the SQLSTATE as its cause. For a vote without a cause,
+    # the coordinator would put the message in quotes, so the text would end with a quote.
     with shop.pactum, pytest.raises(pactum.Aborted, match=r"\(SQLSTATE 53100\)$"):
         with pactum.transaction(), shop.orders.begin() as order:
             add(order, "a")

@@ -1,4 +1,4 @@
-"""A worker that is told to stop waits until its branches have ended, so its callers' transactions still commit."""
+"""Tests graceful shutdown: a service process waits for its open branches, so its callers' transactions still commit."""
 
 from __future__ import annotations
 

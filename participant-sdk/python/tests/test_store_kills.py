@@ -1,4 +1,8 @@
-"""A service with a store is killed before and after each hook, and another copy finishes its work."""
+"""Kills a service before and after each hook of its store, and checks that a second process finishes the transaction.
+
+A *store* is a user's own storage that takes part in transactions through four methods, its *hooks*: `prepare`,
+`commit`, `abort` and `recover`.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,10 @@ SERVICE = str(Path(__file__).with_name("store_service.py"))
 
 
 class Veto(Folder):
-    """This store votes no once the service's store has prepared, so that the service's `abort` runs."""
+    """A second store, whose `prepare` fails once the service's store has prepared.
+
+    That aborts the transaction, so that the hook `abort` of the service's store runs.
+    """
 
     def prepare(self, id: str, changes: list[Change]) -> None:
         if changes:
@@ -77,7 +84,7 @@ def replace_by_another_folder(site: Site, flavour: str) -> None:
 
 @pytest.mark.parametrize("flavours", [("plain", "async"), ("async", "plain")][: 2 if IS_FULL else 1])
 def test_only_a_copy_with_the_same_folder_finishes_after_a_kill(flavours: tuple[str, str], tmp_path: Path) -> None:
-    """The cases run at once, because each of them mostly waits for a timer of its coordinator."""
+    """Runs all cases in parallel to save time, because each case mostly waits for a timer of its coordinator."""
     with contextlib.ExitStack() as stack, ThreadPoolExecutor(9) as threads:
 
         def site(name: str) -> Site:

@@ -1,4 +1,8 @@
-"""A store with four hooks takes part beside PostgreSQL."""
+"""Tests transactions that change both a PostgreSQL database and a store.
+
+A *store* is a user's own storage that takes part in transactions through four methods, its *hooks*: `prepare`,
+`commit`, `abort` and `recover`.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,10 @@ class Site:
         self.hooks.prepare.reset_mock()
 
     def sell(self, key: str, number: int = 1) -> None:
-        """Uses the store first. Branches commit in reverse order, so the store commits after the database."""
+        """Writes to the store and then to the database, in one transaction.
+
+        Branches commit in the reverse order of their first use, so the store commits after the database.
+        """
         with pactum.transaction():
             self.files.add((key, number))
             write(self.orders, key)

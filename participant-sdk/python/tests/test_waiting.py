@@ -1,4 +1,8 @@
-"""The waiting rule. Each test holds back the commit of a sale, until a program has begun to wait for it."""
+"""Tests the *waiting rule*: before a program switches to another database, the SDK waits for earlier commits there.
+
+Most tests hold back the commit of another transaction, the *sale*, in one database until the program under test has
+begun to wait for that commit.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ Connection = psycopg.Connection[Any]
 
 
 class Sale:
-    """A transaction that writes to `orders` and then to `stock`, so that `stock` commits first."""
+    """A transaction that writes to `orders` and then to `stock`. It commits in reverse order, so `stock` is first."""
 
     def __init__(self, databases: list[pactum.Postgres], patch: pytest.MonkeyPatch) -> None:
         self.orders, self.stock, self.third = databases
@@ -82,7 +86,7 @@ def read(database: pactum.Postgres, query: str = COUNT, context: pactum.Context 
 
 
 def refuse(patch: pytest.MonkeyPatch, refused: str) -> None:
-    """Makes one rpc fail, as at an old coordinator."""
+    """Makes the coordinator's RPC `refused` fail with UNIMPLEMENTED, as if the coordinator were too old to have it."""
     plain = Target.call
 
     def refusing(target: Target, rpc: str, *args: Any, **options: Any) -> Any:
@@ -287,7 +291,8 @@ def test_an_undecided_branch_is_awaited_only_if_nobody_can_tell(
         with pytest.raises(pactum.DatabaseBehind, match="whether it has") if is_unclear else contextlib.nullcontext():
             pactum.catch_up(sale.orders)
 
-        # A transaction never waits for its own branch.
+        # Switch to `stock` and back. That must not block, because a transaction never waits for its own prepared
+        # branch.
         read(sale.stock)
         read(sale.orders)
         orders.run(f"rollback prepared '{block.name[:-16]}{0:016x}'")
@@ -370,7 +375,8 @@ def test_a_listed_branch_with_visible_rows_is_not_reported_as_prepared(
     sale.hold(sale.orders)
     assert len(examine(sale.orders, "pactum:", Examine(limit=9)).findings) == 1
 
-    # A test cannot pause PostgreSQL in the middle of a commit. Fake that state: list the branch with a committed xid.
+    # While PostgreSQL commits a prepared transaction, it briefly still lists it although its rows are visible. A test
+    # cannot pause PostgreSQL there, so fake that state: give the listed branch the id of a committed transaction.
     (listed,) = sale.orders.prepared("pactum:")
     ((listed.evidence.execution,),) = orders.run("select pg_current_xact_id()::text")
     other = pactum.Postgres("orders", orders.url)

@@ -1,4 +1,7 @@
-"""A block refuses an argument that belongs to another open session, such as an object from a FastAPI dependency."""
+"""Tests that a function decorated with `atomic` refuses an ORM object that belongs to another open session.
+
+Such an argument can come from a FastAPI dependency, for example.
+"""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""A block without statements needs no server."""
+"""Tests of the SQLAlchemy package that need no database server, because their transactions send no statement."""
 
 import asyncio
 

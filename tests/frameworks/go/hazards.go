@@ -1,3 +1,6 @@
+// This file is part of the driver for Go, a small web service that runs the steps (JSON instructions) that a test sends
+// it. It has the steps for mistakes that are specific to Go: wrong contexts, goroutines, panics and unclosed rows.
+
 package main
 
 import (

@@ -1,4 +1,5 @@
-// The driver for Go. ../README.md describes its protocol.
+// The driver for Go: a small web service that uses Pactum's Go package. A test sends it steps, which are JSON
+// instructions such as "insert a row", and the driver runs them. ../README.md describes the requests and the steps.
 package main
 
 import (
@@ -14,7 +15,8 @@ import (
 
 var (
 	client pactum.Client
-	// handles go through the package, and pools do not.
+	// Both maps have an entry for each database. The entries of handles are wrapped by Pactum's Go package. Those of
+	// pools are the plain connection pools, which the benchmark uses for comparison.
 	handles, pools = map[string]database{}, map[string]database{}
 )
 

@@ -1,3 +1,7 @@
+// This file is part of the driver for Go, a small web service that runs the steps (JSON instructions) that a test sends
+// it. It has the steps that the drivers of all languages support. A block is the code that runs in one Pactum
+// transaction.
+
 package main
 
 import (
@@ -62,7 +66,8 @@ func (p program) step(ctx context.Context, s step) (err error) {
 	case "atomic":
 		return p.atomic(ctx, s)
 	case "transaction":
-		// A Tx has no context of its own, so only a nested block can cover other databases.
+		// Inside a block, wrap the Tx in a nested block, so that a rollback also undoes the work in other databases. A
+		// Tx alone cannot do that, because it has no context.Context that other statements could use.
 		if pactum.InBlock(ctx) {
 			return client.Atomic(ctx, func(ctx context.Context) error { return p.begin(ctx, s) })
 		}

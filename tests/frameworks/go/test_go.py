@@ -1,4 +1,9 @@
-"""Contexts, goroutines, panics and open rows. hazards.go has the extra steps."""
+"""Tests Pactum's Go package with contexts, goroutines, panics and unclosed rows. hazards.go has the steps for these.
+
+The fixture `app` is a *driver*: a small web service that uses Pactum through one framework, and runs the *steps*
+(instructions, see steps.py) that a test sends it. The fixture `stage` has the database server, two gateways and a load
+balancer. A *block* is the code that runs in one Pactum transaction.
+"""
 
 import threading
 

@@ -1,5 +1,7 @@
 <?php
-// The driver for Laravel. ../README.md describes the protocol. As under PHP-FPM, each request has new connections.
+// The driver for Laravel: a small web service that uses Pactum's helper for Laravel. A test sends it steps, which are
+// JSON instructions such as "insert a row", and the driver runs them. ../README.md describes the requests and the
+// steps. As under PHP-FPM, each request opens new database connections.
 
 use Illuminate\Database\DatabaseManager;
 
@@ -40,7 +42,7 @@ final class Program
             'call' => $this->call($step->url, $step->steps, $all),
             'outcome' => $this->notes[] = Everywhere::outcome($step->text, $name),
             'repeat' => array_map($block, array_fill(0, $step->n, $all)),
-            // The remaining steps are for the tests in this folder.
+            // The steps below are not common to all drivers. Only the tests of Rails and Laravel use them.
             'join' => Everywhere::join($all->context(), NAMES, $block),
             'context' => $this->context = $all->context(),
             'rollback' => $db->rollBack(),
@@ -75,7 +77,7 @@ function describe(?Throwable $error): string
     return $error ? get_debug_type($error) . ": {$error->getMessage()} " . describe($error->getPrevious()) : '';
 }
 
-// Laravel turns warnings into exceptions.
+// Turn PHP's warnings into exceptions, as a full Laravel application does.
 set_error_handler(fn ($level, $message) => throw new ErrorException($message), E_WARNING);
 
 foreach (NAMES as $name) {

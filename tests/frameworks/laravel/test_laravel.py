@@ -1,4 +1,9 @@
-"""The hazards of Laravel: unchecked connections, second connections, and hooks that run inside its commit."""
+"""Tests Pactum's helper for Laravel in three cases that are specific to Laravel.
+
+Laravel reuses a connection without checking that it is still open. It can open a second connection to the same
+database, as with the name `stock::write`. And it runs after-commit hooks inside its commit call, so a hook's error can
+look like a failed commit.
+"""
 
 from steps import atomic, both, fails, hook, sql, write
 

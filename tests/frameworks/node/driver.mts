@@ -1,4 +1,5 @@
-// The driver of ../README.md.
+// The driver for Node.js: a small web service that uses Pactum's Node.js package. A test sends it steps, which are JSON
+// instructions such as "insert a row", and the driver runs them. ../README.md describes the requests and the steps.
 
 import express from "express";
 import { afterCommit, atomic, fetchInTransaction, joinCaller, OutcomeUnknown, outcome } from "pactum-pg";

@@ -1,4 +1,5 @@
-// Promises, callbacks, and the special forms of each framework. test_node.py provides the gateway.
+// Tests Pactum's Node.js package with promises, with callbacks, and with the transaction APIs of Knex and Drizzle. A
+// block is the code that runs in one Pactum transaction. test_node.py runs this file, and provides the gateway.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -18,7 +19,8 @@ import { PactumClient } from "pactum-pg/knex";
 import pg from "pg";
 import { notes, settings } from "./variants.mjs";
 
-// With one connection, the next statement finds any that has leaked or is still in a transaction.
+// Each pool has only one connection. If a test leaks that connection or leaves it in a transaction, the next statement
+// notices.
 const orders = knex({ client: PactumClient, connection: settings("orders"), pool: { min: 0, max: 1 } });
 const pool = wrapPool(new pg.Pool({ ...settings("stock"), max: 1 }));
 const stock = wrapDrizzle(drizzle(pool, { schema: { notes } }));
@@ -37,7 +39,7 @@ async function expectRows(...expected: [number[], number[]]) {
   );
 }
 
-/** Orders number 1, and calls the service in the same block. */
+/** In one transaction, inserts the row 1 into `orders` and calls `service` over HTTP. Returns the status and body. */
 async function callWithOrder(service: RequestListener, afterwards = async () => {}) {
   const server = createServer(service).listen(0, "127.0.0.1");
   await once(server, "listening");
@@ -254,7 +256,7 @@ test("a handler that fails after it has responded commits nothing", async () => 
   assert.deepEqual(await callWithOrder(joined(handler)), [500, ""]);
   await expectRows([1], []);
 
-  // Express closes the connection, as it does without the middleware.
+  // With Express, the handler's late error closes the connection, just as it does without Pactum's middleware.
   await assert.rejects(callWithOrder(express().use(joinCaller(), handler)), /fetch failed/);
 });
 

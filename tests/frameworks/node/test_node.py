@@ -1,4 +1,4 @@
-"""Runs hazards.mts, whose programs cannot be written as steps."""
+"""Runs the Node.js tests in hazards.mts. They need JavaScript of their own, so they cannot be written in Python."""
 
 import pytest
 from clients import built

@@ -1,4 +1,5 @@
-// One database, as each framework uses it.
+// The database operations of the Node.js test service (driver.mts), implemented for Knex, Drizzle and node-postgres. A
+// `Store` gives access to one database through one of these libraries.
 
 import { readFileSync } from "node:fs";
 import { sql } from "drizzle-orm";
@@ -64,7 +65,7 @@ function pgStore(pool: pg.Pool, db: pg.Pool | pg.PoolClient = pool): Store {
 
     async transaction(work, isInBlock) {
       const client = await pool.connect();
-      // node-postgres has no nested transactions of its own.
+      // node-postgres has no nested transactions, so inside a Pactum transaction, nest with Pactum's `atomic`.
       if (isInBlock) return atomic(() => work(pgStore(pool, client)));
 
       try {

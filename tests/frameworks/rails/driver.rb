@@ -1,4 +1,5 @@
-# The driver for Rails. ../README.md describes the protocol.
+# The driver for Rails: a small web service that uses Pactum's helper for Rails. A test sends it steps, which are JSON
+# instructions such as "insert a row", and the driver runs them. ../README.md describes the requests and the steps.
 
 require "json"
 require "net/http"
@@ -16,7 +17,8 @@ MODELS = { "orders" => OrderNote, "stock" => StockNote }.each do |name, model|
   model.establish_connection "postgres://me:secret@127.0.0.1:#{ENV["GATEWAY_PORT"]}/#{ENV[name.upcase]}?pool=8"
   model.table_name = "notes"
 
-  # A called service refuses records with commit callbacks, so only a subclass has them.
+  # Only the subclass `Hooked` has commit callbacks. The plain model must have none, because Pactum's helper refuses
+  # records with such callbacks in a service that joins its caller's transaction.
   model.const_set(:Hooked, Class.new(model)).class_eval do
     attr_accessor :hooks
 
@@ -52,7 +54,7 @@ class Program
     when "call" then call(step["url"], steps, all)
     when "outcome" then notes << Everywhere.outcome(text, model)
     when "repeat" then step["n"].times { run(steps, all) }
-    # The remaining steps are for the tests in this folder.
+    # The steps below are not common to all drivers. Only the tests of Rails and Laravel use them.
     when "join" then Everywhere.join(all.context, *MODELS.values) { run(steps, _1) }
     when "context" then @context = all.context
     when "count" then notes << model.count
@@ -81,7 +83,7 @@ end
 
 def describe(error) = error && "#{error.class}: #{error.message} #{describe(error.cause)}"
 
-# As in Rails, a request has the query cache, and gives its connections back.
+# Runs the block as Rails runs a request: with the query cache on, and with all connections released afterwards.
 def as_request
   pools = MODELS.values.map(&:connection_pool).each(&:enable_query_cache!)
   yield

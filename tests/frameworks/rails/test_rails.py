@@ -1,4 +1,4 @@
-"""The hazards of Rails: jumps, the query cache, and the callbacks of records."""
+"""Tests Pactum's helper for Rails with Ruby's `throw`, with the query cache, and with the callbacks of records."""
 
 from steps import RAISE, atomic, both, caught, fails, hook, lock, note, sql, transaction, write
 from test_locks import late_rival

@@ -1,4 +1,9 @@
-"""Propagations, the late start of a global transaction, and Hibernate."""
+"""Tests Pactum's Spring package with Spring's propagation modes and with Hibernate.
+
+The tests also show that a transaction needs the gateway only once it uses a second database. The fixture `app` is a
+*driver*: a small web service that uses Pactum through one framework, and runs the *steps* (instructions, see steps.py)
+that a test sends it. The fixture `stage` has the database server, two gateways and a load balancer.
+"""
 
 import json
 from contextlib import closing
@@ -189,7 +194,7 @@ def test_the_second_level_cache_gets_only_committed_rows(variant, stage, context
     with Driver(variant, stage, CACHE="1") as cached:
         cached.run(atomic(insert("orders", 2), step("change", db="stock", n=2)))
 
-        # Change the row directly. Hibernate must still see the old value, which proves that its cache is on.
+        # Change the row with plain SQL. Hibernate must still return the old value, which proves that its cache is on.
         stage.direct["stock"].execute("UPDATE notes SET n = 3")
         assert cached.run(find) == ["2"]
 

@@ -1,6 +1,10 @@
-"""The driver for SQLAlchemy. `DBAPI` may name another database driver than the variant's usual one.
+"""The driver for SQLAlchemy: a small web service that uses Pactum's SQLAlchemy package.
 
-The steps are written once, as blocking code. With asyncio they run in a greenlet, and `wait` awaits each call.
+A test sends it *steps*, which are JSON instructions such as "insert a row". The argument `sync` or `async` chooses
+SQLAlchemy's API, and the variable `DBAPI` may name another database library than psycopg or asyncpg.
+
+The code for the steps is written once, as blocking code. With asyncio it runs in a greenlet, and the function `wait`
+awaits each asynchronous call.
 """
 
 import asyncio
@@ -55,7 +59,10 @@ def wait(result):
 
 
 def native(function, *arguments):
-    """Adapts a blocking function to this variant: with asyncio, the package needs a coroutine function."""
+    """Binds the arguments to a blocking function, for use as a callback of Pactum's package.
+
+    With asyncio, the result is a coroutine function, because `AsyncPactum` needs one.
+    """
     return partial(greenlet_spawn, function, *arguments) if IS_ASYNC else partial(function, *arguments)
 
 
@@ -79,7 +86,11 @@ class Program:
         self.notes, self.tasks, self.kept = [], [], {}
 
     def run(self, steps, sessions, result=None):
-        """Runs steps. Outside a block of Pactum, `sessions` has plain SQLAlchemy sessions. Inside, it is None."""
+        """Runs the steps, and returns `result`.
+
+        Inside a Pactum transaction, `sessions` is None. Outside of one, it maps the names of databases to plain
+        SQLAlchemy sessions.
+        """
         for step in steps:
             self.step(step, sessions)
         return result
@@ -123,7 +134,7 @@ class Program:
             case "by_hand":
                 self.by_hand(steps)
 
-            # The remaining steps are for test_sqlalchemy.py.
+            # The steps below are specific to SQLAlchemy. Only test_sqlalchemy.py uses them.
             case "method":
                 wait(getattr(session(), step["name"])())
             case "connection_method":

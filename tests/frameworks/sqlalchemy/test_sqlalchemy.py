@@ -1,4 +1,4 @@
-"""The hazards of SQLAlchemy, asyncio and FastAPI."""
+"""Tests Pactum's SQLAlchemy package with the features that are specific to SQLAlchemy, asyncio and FastAPI."""
 
 import threading
 

@@ -1,4 +1,4 @@
-"""What all tests, checks and benchmarks in Python share.
+"""The test kit: helpers that all tests, checks and benchmarks in Python share.
 
 | Module | What it has |
 |---|---|
@@ -11,8 +11,8 @@
 | web | an HTTP client and an HTTP server |
 | clients | threads that make load |
 | shop | a server with the databases that the examples use, and gateways in front of it |
-| bench, bank | the driver of the benchmarks, and the accounts that they transfer money between |
-| runs | what the checks share that perform many independent runs side by side |
+| bench, bank | the measuring loop of the benchmarks, and the accounts that they transfer money between |
+| runs | options, worker processes and reports for checks that run many scenarios in parallel |
 | sql | sessions with psycopg |
 
 Only `sql` needs more than the standard library, so the kit also works with the system's Python.

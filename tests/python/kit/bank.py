@@ -1,4 +1,8 @@
-"""The servers of the benchmarks, with the settings and accounts of `pactum bench transfer`."""
+"""Starts PostgreSQL servers for the benchmarks, with the same settings and accounts as `pactum bench transfer`.
+
+A *bank* is a server with a table of accounts. The benchmarks transfer money between two banks, either with Pactum or,
+for comparison, with *hand-written* two-phase commit: plain SQL statements without Pactum.
+"""
 
 import uuid
 from collections.abc import Sequence
@@ -16,14 +20,17 @@ DECIDE = "INSERT INTO hand_written_decisions VALUES (%s)"
 
 
 def start_log(wrapper: Command = (), **settings: object) -> Postgres:
-    """Starts a server for the decisions of Pactum and of hand-written two-phase commit."""
+    """Starts a server that stores commit decisions, both for Pactum and for hand-written two-phase commit."""
     server = Postgres.on_disk(wrapper, shared_buffers="512MB", **settings)
     server.psql("CREATE TABLE hand_written_decisions (gid uuid PRIMARY KEY)")
     return server
 
 
 def start_bank(in_flight: int, wrapper: Command = ()) -> Postgres:
-    """Starts a server with accounts, as in coordinator/bench/src/participant/bank.rs. It can hold decisions too."""
+    """Starts a server with the same accounts as coordinator/bench/src/participant/bank.rs creates.
+
+    The server can also store commit decisions, like one from `start_log`.
+    """
     server = start_log(wrapper, max_connections=300, max_prepared_transactions=2 * in_flight + 64)
     columns = "id bigint PRIMARY KEY, balance bigint NOT NULL CHECK (balance >= 0)"
     server.psql(
@@ -36,7 +43,10 @@ def start_bank(in_flight: int, wrapper: Command = ()) -> Postgres:
 
 
 def transfer_by_hand(first: Any, second: Any, log: Any, payer: int, payee: int) -> None:
-    """Moves 1 between two banks with hand-written two-phase commit. It takes psycopg connections in autocommit mode."""
+    """Transfers an amount of 1 from the first bank to the second, with hand-written two-phase commit.
+
+    `first`, `second` and `log` are psycopg connections in autocommit mode.
+    """
     gid = uuid.uuid4()
     for bank, change in (first, [-1, payer]), (second, [1, payee]):
         bank.execute("BEGIN")

@@ -1,4 +1,7 @@
-"""The driver of the benchmarks. It measures systems in short rounds, and compares them round by round."""
+"""Helpers for benchmarks, which measure several systems in turn and compare their results.
+
+A *side* is one of the systems that are compared. In each short *round*, every side is measured once.
+"""
 
 import statistics
 from collections.abc import Callable, Sequence
@@ -13,7 +16,8 @@ Side = TypeVar("Side")
 def in_turns(measure: Callable[[Side], T], sides: Sequence[Side], rounds: int, warm_up: int = 0) -> list[list[T]]:
     """Measures each side once in each round. Returns a list of results for each side, without the `warm_up` rounds.
 
-    Every other round has the opposite order, so that a drift of the machine affects all sides alike.
+    Every second round measures the sides in reverse order, so that a gradual change in the machine's speed affects all
+    sides alike.
     """
     results: list[list[T]] = [[] for _ in sides]
     for number in range(warm_up + rounds):
@@ -30,7 +34,10 @@ def spread(figures: Sequence[float]) -> tuple[float, float, float]:
 def compare(
     what: str, ours: Sequence[float], theirs: Sequence[float], goal: float = 0, unit: str = "per second"
 ) -> float:
-    """Prints the ratios of two sides in each round, and returns their median. A median below `goal` is reported."""
+    """Prints how the results `ours` compare with `theirs`, and returns the median of their ratios in each round.
+
+    If that median is below `goal`, a line that begins with "goal missed" is printed too.
+    """
     ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
     ratio, least, greatest = spread(ratios)
     low, _, high = statistics.quantiles(ratios * 2 if len(ratios) == 1 else ratios, method="inclusive")

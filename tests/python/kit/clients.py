@@ -1,4 +1,4 @@
-"""Runs clients in threads. An exception in a client reaches the test."""
+"""Runs functions in parallel threads, to make load. An exception in such a thread is raised again in the test."""
 
 import threading
 from collections.abc import Callable, Iterable
@@ -9,15 +9,15 @@ from .waiting import T, until
 
 
 def side_by_side(threads: int, work: Callable[..., T], *arguments: Iterable[Any]) -> list[T]:
-    """Like `map`, with so many calls at once. Returns when all calls have ended."""
+    """Works like `map`, but makes up to `threads` calls at the same time. Returns when all calls have ended."""
     with ThreadPoolExecutor(threads) as pool:
         return list(pool.map(work, *arguments))
 
 
 class Clients:
-    """During a `with` block, each client is called again and again in a thread of its own.
+    """During a `with` block, calls each of the functions `clients` again and again, each in a thread of its own.
 
-    Each call follows a pause of `pause` seconds. A client that raises an exception is not called again.
+    Each call follows a pause of `pause` seconds. A function that raises an exception is not called again.
     """
 
     def __init__(self, *clients: Callable[[], object], pause: float = 0) -> None:
@@ -40,7 +40,7 @@ class Clients:
                 client.result()
 
     def wait_for_more(self, done: Callable[[], int], more: int) -> None:
-        """Waits until a count has grown by `more`. Fails at once if a client fails."""
+        """Waits until the count that `done` returns has grown by `more`. Fails at once if a client fails."""
         enough = done() + more
 
         def look() -> int:

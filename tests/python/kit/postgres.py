@@ -23,7 +23,8 @@ from .waiting import Failure, is_empty, until
 
 Self = TypeVar("Self", bound="Postgres")
 
-#: Where packages install the server's programs, as in coordinator/sandbox/postgres-server/src/binaries.rs.
+#: The folders in which Linux packages install PostgreSQL's programs. The Rust code has such a list in
+#: coordinator/sandbox/postgres-server/src/binaries.rs.
 PLACES = (
     "/usr/lib/postgresql/*/bin",
     "/usr/pgsql-*/bin",
@@ -33,8 +34,9 @@ PLACES = (
     "/usr/local/pgsql/bin",
 )
 
-#: The settings of coordinator/sandbox/postgres-server/src/settings.rs. Settings for durability keep their defaults.
-#: The write-ahead log has room for all that a benchmark writes, so that no checkpoint starts during a measurement.
+#: The settings of each test server, as in coordinator/sandbox/postgres-server/src/settings.rs. Settings for durability
+#: keep their defaults. The write-ahead log has room for all that a benchmark writes, so that no checkpoint starts
+#: during a measurement.
 SETTINGS = {
     "listen_addresses": "127.0.0.1",
     "unix_socket_directories": "",
@@ -59,13 +61,16 @@ def binaries() -> Path:
 
     for directory in [chosen] if (chosen := os.environ.get("PACTUM_POSTGRES_BIN")) else candidates:
         if all(Path(directory, program).is_file() for program in ("postgres", "initdb")):
-            # A folder in PATH may have links to only some of the programs.
+            # Follow symbolic links to the real folder, because a folder in PATH may link to only some of the programs.
             return Path(directory, "postgres").resolve().parent
     raise Failure("PostgreSQL is missing. Install it (Debian: apt-get install postgresql), or set PACTUM_POSTGRES_BIN.")
 
 
 def scram_secret(password: str) -> str:
-    """Returns a password as PostgreSQL stores it (RFC 5803), but with 1 iteration instead of 4096, for cheap logins."""
+    """Returns the SCRAM hash of a password, as PostgreSQL stores it (RFC 5803).
+
+    The hash has 1 iteration instead of 4096, so that logins take little processor time.
+    """
     salt = secrets.token_bytes(16)
     salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, 1)
     client_key, server_key = (hmac.digest(salted, name, "sha256") for name in (b"Client Key", b"Server Key"))
@@ -73,8 +78,10 @@ def scram_secret(password: str) -> str:
     return "SCRAM-SHA-256$1:{}${}:{}".format(*parts)
 
 
-# Programs that have this variable share their templates of servers. The test runner sets it. Without the runner, this
-# program shares a folder with its children. That folder is not in `cleanup`, which some suites run after each test.
+# A template is a ready data folder that new servers copy, which is faster than `initdb`. TEST_SERVER_TEMPLATES names
+# the folder in which test programs share their templates, and the test runner sets it. Without the runner, create such
+# a folder for this program and its children. The folder is not registered with `cleanup`, because some suites run
+# `cleanup` after each test.
 if not os.environ.get("TEST_SERVER_TEMPLATES"):
     _own_templates = tempfile.TemporaryDirectory(prefix="pactum-templates-")
     os.chmod(_own_templates.name, 0o711)
@@ -83,7 +90,10 @@ if not os.environ.get("TEST_SERVER_TEMPLATES"):
 
 @contextlib.contextmanager
 def _locked(name: str) -> Iterator[Path]:
-    """Yields a path among the templates. During the block, no other process creates or reads that path."""
+    """Yields the path `name` in the shared folder of server templates.
+
+    During the `with` block, a file lock keeps other processes from creating or reading that path.
+    """
     folder = Path(os.environ["TEST_SERVER_TEMPLATES"], "python")
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     with open(folder / f"{name}.lock", "w") as lock:
@@ -94,7 +104,8 @@ def _locked(name: str) -> Iterator[Path]:
 with _locked("password") as _file:
     if not _file.exists():
         _file.write_text(secrets.token_hex(16))
-    #: The password of `postgres` and `shop`. Processes that share their templates must share it too.
+    #: The password of the logins `postgres` and `shop`. The server templates contain its hash, so all processes that
+    #: share the templates read the password from one file.
     PASSWORD = _file.read_text()
 
 
@@ -110,20 +121,27 @@ def psql(address: str, *statements: str, timeout: float | None = None) -> str:
 
 
 class Postgres(Process):
-    """A server on a free port. Get one from `empty` or `on_disk`: the constructor leaves the folder `data` missing."""
+    """A PostgreSQL server on a free port.
+
+    Create one with `empty` or `on_disk`, because the constructor alone does not create the server's data folder.
+    """
 
     def __init__(self, output: Path | None = None, wrapper: Command = (), in_memory: bool = True) -> None:
         self.home, self.port = give_to_server(temporary_directory(in_memory)), free_port()
         self.data = self.home / "data"
         self.as_server: dict[str, Any] = {**server_account(), "env": ENVIRONMENT, "cwd": "/"}
 
-        # SIGQUIT stops a server at once. Its data is not needed any more.
+        # At the end of the test program, SIGQUIT stops the server at once, since its data is no longer needed.
         command = [*wrapper, binaries() / "postgres", "-D", self.data]
         super().__init__(command, output or self.home / "postgres.log", last_signal=signal.SIGQUIT, **self.as_server)
 
     @classmethod
     def empty(cls: type[Self], template: str, output: Path | None = None, **settings: object) -> Self:
-        """Starts a small server in memory, by copying a template. Each template has its own system identifier."""
+        """Starts a small server whose files are in memory, by copying the ready data folder with the name `template`.
+
+        That folder is created on first use. Servers from different templates have different PostgreSQL system
+        identifiers.
+        """
         server = cls(output)
         with _locked("-".join([*binaries().parts[1:], template])) as files:
             if not files.exists():
@@ -134,7 +152,10 @@ class Postgres(Process):
 
     @classmethod
     def on_disk(cls: type[Self], wrapper: Command = (), **settings: object) -> Self:
-        """Starts a server as `initdb` makes it, for benchmarks and other projects' tests. `wrapper` runs the server."""
+        """Starts a server on disk with a fresh `initdb`, for benchmarks and for the test suites of other projects.
+
+        `wrapper` is a command that is put in front of the server's command line.
+        """
         server = cls(wrapper=wrapper, in_memory=False)
         server._initdb(PASSWORD)
         server.set(**settings)
@@ -146,7 +167,7 @@ class Postgres(Process):
         return url(self.port)
 
     def set(self, **settings: object) -> None:
-        """Changes settings for the next start."""
+        """Appends settings to postgresql.conf. They take effect when the server next starts."""
         with open(self.data / "postgresql.conf", "a") as file:
             file.writelines(f"{name} = '{setting}'\n" for name, setting in settings.items())
 
@@ -170,7 +191,7 @@ class Postgres(Process):
         self.start()
 
     def psql(self, *statements: str, database: str = "postgres") -> str:
-        """Runs the function `psql` as the superuser."""
+        """Runs statements in a database of this server as the superuser, and returns the output of `psql`."""
         return psql(url(self.port, database=database), *statements)
 
     def wait_none_prepared(self) -> None:
@@ -181,7 +202,7 @@ class Postgres(Process):
         run([binaries() / program, *arguments], input=input, **self.as_server)
 
     def copy_from(self, original: str, *options: str) -> None:
-        """Fills `data` with a base backup of the server at this URL."""
+        """Fills this server's data folder with a base backup of the server at the URL `original`."""
         self.tool("pg_basebackup", "-cfast", "--no-sync", "--no-manifest", "-D", self.data, "-d", original, *options)
 
     def _initdb(self, password: str, *options: str) -> None:

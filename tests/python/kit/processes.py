@@ -20,19 +20,20 @@ Self = TypeVar("Self", bound="Process")
 #: The top of the repository.
 ROOT = Path(__file__).resolve().parents[3]
 
-#: Whether tests make all their repetitions, as in tests/full.
+#: True if tests should run at full size, with all their repetitions. The script tests/full asks for that.
 IS_FULL = os.environ.get("PACTUM_SCALE") == "full"
 
 #: The default environment of a `Process`. It leaves out the user's variables, which could name real servers.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if name.startswith(("PYTHON", "LD_", "TMPDIR"))}
 ENVIRONMENT |= {"PATH": f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin", "LC_ALL": "C", "TZ": "UTC"}
 
-#: The default environment of `run`, for tools such as Maven: all the user's variables but Pactum's and PostgreSQL's.
+#: The default environment of `run`, for tools such as Maven. It has all of the user's variables, except those that
+#: configure Pactum or PostgreSQL.
 INHERITED = {name: value for name, value in os.environ.items() if not name.startswith(("PACTUM", "PG"))}
 
 
 def say(text: object) -> None:
-    """Prints progress to stderr. A check's stdout is reserved for its counters."""
+    """Prints a progress message to stderr, so that stdout has only the results of the test program."""
     print(text, file=sys.stderr, flush=True)
 
 
@@ -66,9 +67,9 @@ class Process:
     """A child process that can be started, stopped and started again. A `with` block kills it at the end.
 
     * `output` is the file to which the process appends what it prints. The default is this program's stderr.
-    * `ready` is a port on which the process listens, or a text that it writes to `output`, once it has started.
-      That may take `ready_within` seconds.
-    * With `talks`, stdin and stdout are pipes for `tell` and `hear`.
+    * `ready` shows when the process has started: it is a port on which the process then listens, or a text that the
+      process then writes to `output`. The start may take `ready_within` seconds.
+    * With `talks`, the test can write lines to the process with `tell`, and read its answers with `hear`.
     * `last_signal` is sent if the process still runs when this program ends.
     * The other options are those of `subprocess.Popen`.
     """
@@ -118,7 +119,7 @@ class Process:
             self.until(f"{self.name} says {ready!r}", lambda: ready in self.printed(), within=self._ready_within)
 
     def until(self, what: str, look: Callable[[], T], is_right: Callable[[T], object] = bool, **options: Any) -> T:
-        """Like the function `until`, but fails at once if the process has ended."""
+        """Waits until `is_right` accepts the result of `look`, but fails at once if this process has ended."""
 
         def look_while_it_runs() -> T:
             if self.process.poll() is not None:
@@ -132,7 +133,7 @@ class Process:
         return self.output.read_bytes()[self._earlier_output :].decode(errors="replace") if self.output else ""
 
     def tell(self, line: str) -> None:
-        # If the process has ended, the next `hear` reports that with its output.
+        # Ignore a broken pipe. If the process has ended, the next call of `hear` reports that, with its output.
         with contextlib.suppress(BrokenPipeError):
             print(line, file=self.process.stdin, flush=True)
 
@@ -163,7 +164,7 @@ class Process:
         _end(self.process, how)
 
     def stop(self, how: int = signal.SIGTERM) -> None:
-        """Like `end`, but the process must exit with the code 0."""
+        """Sends a signal to the process, waits for its end, and checks that its exit code is 0."""
         self.end(how)
         assert self.process.returncode == 0, f"{self.name} has stopped with {self.process.returncode}"
 
@@ -173,7 +174,7 @@ class Process:
     def freeze(self) -> None:
         """Pauses the process. Its connections stay open, but it answers nothing."""
         self.process.send_signal(signal.SIGSTOP)
-        # The threads of the process may go on for a moment after the signal.
+        # Wait until the process has really stopped, because its threads may run for a moment after the signal.
         os.waitpid(self.process.pid, os.WUNTRACED)
 
     def __enter__(self: Self) -> Self:

@@ -11,27 +11,27 @@ from .resources import free_port, server_account, temporary_directory
 from .waiting import LIMIT
 from .web import Response, request
 
-#: The command under test. The variable PACTUM has its path.
+#: The path of the `pactum` executable under test, from the environment variable PACTUM if that is set.
 PACTUM = os.path.abspath(os.environ["PACTUM"]) if os.environ.get("PACTUM") else "pactum"
 
 
 def try_pactum(*arguments: str) -> Answer:
-    """Runs an operator's command. If the command succeeds, its notes on stderr are dropped."""
+    """Runs `pactum` with these arguments, and returns its exit code and output. After a success, stderr is dropped."""
     answer = attempt([PACTUM, "--no-input", f"--timeout={LIMIT}s", *arguments], env=ENVIRONMENT, timeout=2 * LIMIT)
     return answer if answer.code else answer._replace(stderr="")
 
 
 def pactum(*arguments: str) -> str:
-    """Runs an operator's command that must succeed, and returns its stdout."""
+    """Runs `pactum` with these arguments, checks that it succeeds, and returns its stdout."""
     answer = try_pactum(*arguments)
     assert answer.code == 0, f"pactum {' '.join(arguments)} exits with {answer.code}:\n{answer.text}"
     return answer.text
 
 
 class Program(Process):
-    """A server of the command `pactum`. It keeps its ports when it is started again.
+    """A server process of `pactum`: a coordinator, a gateway or a relay. It keeps its ports when it is started again.
 
-    `port` is for clients, `admin` is for operators, and `monitor` has the health checks.
+    Clients connect to `port`, operators' commands go to the port `admin`, and the port `monitor` serves health checks.
     """
 
     def __init__(self, output: Path | None = None, command: Command = (PACTUM,), **options: Any) -> None:
@@ -70,7 +70,7 @@ class Program(Process):
 
 
 class Coordinator(Program):
-    """`pactum serve`. Applications connect to `url`."""
+    """A coordinator process, which runs `pactum serve`. Applications connect to `url`."""
 
     def __init__(self, output: Path | None = None, command: Command = (PACTUM,), **options: Any) -> None:
         super().__init__(output, command, **options)
@@ -81,7 +81,7 @@ class Coordinator(Program):
 
 
 class Gateway(Program):
-    """`pactum gateway`. With the option `--log` it has a coordinator inside, which listens on `admin`."""
+    """A process of `pactum gateway`. With `--log`, it has an embedded coordinator that listens on the port `admin`."""
 
     def command_line(self) -> Command:
         addresses = _addresses(listen=self.port, monitor_listen=self.monitor)
@@ -91,7 +91,10 @@ class Gateway(Program):
 
 
 class Relay(Program):
-    """`pactum relay` for the destination `parcels`. It counts as started even if it cannot reach its database."""
+    """A process of `pactum relay`, which delivers the outbox messages for the destination `parcels`.
+
+    `start` waits only until the process is alive, so it returns even if the relay cannot reach its database.
+    """
 
     def command_line(self) -> Command:
         address = _addresses(monitor_listen=self.monitor)
@@ -102,7 +105,7 @@ class Relay(Program):
 
 
 def database_options(urls: Mapping[str, str]) -> list[str]:
-    """The options that name databases, for a gateway or a backup. The name `log` stands for the decision log."""
+    """Turns names and URLs into `--database` options for a gateway or a backup. The name `log` becomes `--log`."""
     return [f"--log={url}" if name == "log" else f"--database={name}={url}" for name, url in urls.items()]
 
 

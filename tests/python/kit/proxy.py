@@ -1,4 +1,4 @@
-"""A TCP proxy with which tests balance, delay, silence and cut connections."""
+"""A TCP proxy with which tests spread connections over servers, delay or drop their data, or cut them."""
 
 import itertools
 import re
@@ -12,8 +12,9 @@ from dataclasses import dataclass
 
 from .waiting import until
 
-#: The proxy calls a hook with each piece of data before it passes that piece on, so a hook can delay or cut. The first
-#: argument is the connection's database, which the proxy knows only for PostgreSQL without TLS.
+#: A callback that the proxy calls with each piece of data before it forwards that piece. The callback can sleep to
+#: delay the data, or cut connections. Its first argument is the name of the connection's database, which the proxy
+#: knows only for PostgreSQL without TLS.
 Hook = Callable[[str, bytes], object]
 
 
@@ -28,16 +29,17 @@ class _Link:
 
 
 class Proxy:
-    """Listens on `port`, and leads each connection to a port in `targets`. A `with` block closes it at the end.
+    """Listens on `port`, and forwards each connection to one of the ports in `targets`. A `with` block closes it.
 
-    Connections try the targets from the front and from the back in turn, and take the first target that accepts.
+    A connection goes to the first target that accepts it. Every second connection tries the targets in reverse order,
+    which spreads the load.
     """
 
     def __init__(self, *targets: int) -> None:
         self.targets = list(targets)
         self.before_request: Hook | None = None
         self.before_answer: Hook | None = None
-        #: A round trip is everything that a client sends until the server answers.
+        #: The number of round trips so far. All that a client sends before the server answers counts as one round trip.
         self.round_trips = 0
 
         self._links: set[_Link] = set()
@@ -58,7 +60,8 @@ class Proxy:
 
     def close(self) -> None:
         """Ends all connections, and refuses new ones."""
-        # A connection that is just being accepted must be cut too, or its client would wait for ever.
+        # Wait for the accepting thread to end before cutting. Otherwise a connection that is just being accepted could
+        # stay open, and its client would wait for ever.
         with suppress(OSError):
             self._listener.shutdown(socket.SHUT_RDWR)
             self._acceptor.join()
@@ -100,7 +103,8 @@ class Proxy:
                 if not link.is_silent:
                     target.sendall(piece)
 
-        # Close the other side too, even after a reset. Otherwise an idle session would stay open there.
+        # Pass the end of the connection on to the other peer, even after a TCP reset. Otherwise that peer would keep an
+        # idle session open.
         with suppress(OSError):
             target.shutdown(socket.SHUT_WR)
 
@@ -113,13 +117,14 @@ class LateCommits:
         #: How many commits of each database were delayed so far.
         self.late: Counter[str] = Counter()
         self._delays: dict[str, float] = {}
-        #: For each held database: the event that says that a commit has arrived, and the event that lets commits go on.
+        #: For each database whose commits are held back, two events: the first is set when a commit has arrived at the
+        #: proxy, and the second lets the commits pass.
         self._holds: dict[str, tuple[threading.Event, threading.Event]] = {}
         proxy.before_request = self._stall
 
     @contextmanager
     def held(self, database: str) -> Iterator[None]:
-        """No commit reaches the database before the block ends."""
+        """Holds back each `COMMIT PREPARED` for this database until the `with` block ends."""
         assert database in self._databases - self._holds.keys()
         self._holds[database] = threading.Event(), threading.Event()
         try:
@@ -128,12 +133,15 @@ class LateCommits:
             self._holds.pop(database)[1].set()
 
     def wait_until_held(self, database: str) -> None:
-        """Returns when a commit waits for the held database. The commit's transaction is decided by then."""
+        """Waits until the proxy holds back a `COMMIT PREPARED` for this database.
+
+        By then, the coordinator has decided to commit that transaction.
+        """
         until(f"{database} gets a commit", self._holds[database][0].is_set, pause_max=0.02)
 
     @contextmanager
     def delayed(self, **seconds: float) -> Iterator[None]:
-        """During the block, each commit reaches these databases so much later."""
+        """During the `with` block, delays each commit. A keyword names a database, and its value is the delay."""
         assert seconds.keys() <= self._databases
         self._delays = seconds
         try:

@@ -16,7 +16,8 @@ from typing import Any
 
 from .waiting import Failure
 
-#: What must be undone at the end, in reverse order. `with cleanup:` undoes it at the end of the block instead.
+#: The stack of clean-up actions, which run in reverse order when the program ends. To run them earlier, use
+#: `with cleanup:`, which runs them at the end of the block.
 cleanup = contextlib.ExitStack()
 
 _received: int | None = None
@@ -25,10 +26,12 @@ _may_interrupt = True
 
 @contextlib.contextmanager
 def uninterrupted() -> Iterator[None]:
-    """Delays signals while the block creates something and adds it to `cleanup`. A signal in between would leak it.
+    """Delays signals while a `with` block creates a process or a folder and registers it with `cleanup`.
 
-    From the first such block on, SIGINT, SIGTERM and SIGHUP end the program with `SystemExit`, so that `cleanup` runs.
-    Importing the kit changes no handler, because some services under test import it too.
+    A signal between those two steps would leave the process or folder behind.
+
+    The first call also installs handlers that turn SIGINT, SIGTERM and SIGHUP into `SystemExit`, so that `cleanup`
+    runs. They are not installed on import, because some services under test import this package too.
     """
     global _may_interrupt
     if threading.current_thread() is threading.main_thread():
@@ -71,19 +74,20 @@ def server_account() -> dict[str, Any]:
 
 
 def give_to_server(path: Path) -> Path:
-    """Makes the user of `server_account` the owner of a file or folder."""
+    """Changes the owner of a file or folder to the user that runs the test servers (see `server_account`)."""
     os.chown(path, server_account().get("user", -1), server_account().get("group", -1))
     return path
 
 
 def temporary_directory(in_memory: bool = False) -> Path:
-    """Makes a folder that the user of `server_account` can enter."""
+    """Makes a temporary folder that the user who runs the test servers can enter. It is removed at the end."""
     places = [Path(tempfile.gettempdir()), Path("/tmp"), Path("/var/tmp")]
-    # A container's /dev/shm may be too small.
+    # Use /dev/shm only if it has more than 2 GiB free, because in a container it may be too small.
     if in_memory and os.access("/dev/shm", os.W_OK) and shutil.disk_usage("/dev/shm").free > 2**31:
         places.insert(0, Path("/dev/shm"))
 
-    # TMPDIR may be in root's home, which other users cannot enter.
+    # As root, choose a folder that every user can enter, because servers run as another user. TMPDIR may be in root's
+    # home, which is closed to others.
     parent = next(place for place in places if os.geteuid() != 0 or is_public(place.resolve()))
     with uninterrupted():
         directory = Path(tempfile.mkdtemp(prefix="pactum-test-", dir=parent))
@@ -98,9 +102,10 @@ def is_public(directory: Path) -> bool:
 
 
 def free_port() -> int:
-    """Reserves a port of 127.0.0.1, which stays reserved while its server is down.
+    """Returns a free TCP port of 127.0.0.1, and reserves it so that no other test takes it while its server is down.
 
-    The tests in Rust reserve their ports in the same way. coordinator/sandbox/process/src/port.rs explains it.
+    The reservation is a UDP socket with the same port number. The tests in Rust reserve their ports in the same way,
+    and coordinator/sandbox/process/src/port.rs explains the method.
     """
     for _ in range(10_000):
         address = "127.0.0.1", 15_000 + secrets.randbelow(15_000)

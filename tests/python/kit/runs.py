@@ -1,4 +1,7 @@
-"""Options, workers and reports for checks that perform many independent runs, each in a process of its own."""
+"""Command-line options, worker processes and reports for tests/serial, tests/traffic and tests/incidents.
+
+Each of these *checks* consists of many independent *runs*. A run is one named scenario, and has a process of its own.
+"""
 
 import argparse
 import multiprocessing
@@ -11,7 +14,7 @@ from pathlib import Path
 
 
 def make_parser(check: str, about: str, names: Sequence[str], jobs: int) -> argparse.ArgumentParser:
-    """Returns a parser with the options that these checks share. `names` are the names of all runs."""
+    """Returns an argument parser with the options that all of these checks have. `names` lists the check's runs."""
     parser = argparse.ArgumentParser(f"tests/checks/{check}", description=about, epilog=f"runs: {' '.join(names)}")
     parser.add_argument("runs", nargs="*", metavar="RUN", help="a name or a pattern with *, instead of all runs")
     parser.add_argument("--jobs", type=int, default=jobs, help=f"how many runs go side by side (default: {jobs})")
@@ -32,25 +35,28 @@ def choose(parser: argparse.ArgumentParser, patterns: Sequence[str], names: Sequ
 
 
 def workers(jobs: int) -> multiprocessing.pool.Pool:
-    """Returns a pool with a new process for each run, because a run ends by stopping all that its process started."""
+    """Returns a pool that starts a new worker process for each run.
+
+    Workers are not reused, because at its end a run stops all the servers that its worker has started.
+    """
     return multiprocessing.get_context("spawn").Pool(jobs, maxtasksperchild=1)
 
 
 def emptied(home: Path) -> Path:
-    """Makes the folder for the logs of one run, without those of an earlier run."""
+    """Creates an empty folder for the logs of one run. Logs that an earlier run has left there are deleted."""
     shutil.rmtree(home, ignore_errors=True)
     home.mkdir(parents=True)
     return home
 
 
 def count(layer: str, counter: str, value: int) -> None:
-    """Reports a counter, for which tests/gate.txt has a minimum."""
+    """Tells the test runner how much a check has tested. The runner compares that with a minimum in tests/gate.txt."""
     with open(os.environ.get("PACTUM_EVIDENCE", os.devnull), "a") as evidence:
         print(layer, counter, value, file=evidence)
 
 
 def conclude(total: int, failed: Sequence[str], logs: Path) -> int:
-    """Prints the last lines of a check, and returns its exit code."""
+    """Prints where the logs are and which runs have failed. Returns the exit code of the check."""
     print(f"\nThe logs are in {logs}")
     print(f"{total - len(failed)} runs passed, {len(failed)} failed", *failed)
     return 1 if failed else 0

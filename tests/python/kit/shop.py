@@ -1,4 +1,4 @@
-"""The shop of the manual's examples: one server with several databases, and gateways in front of them."""
+"""The setup that the manual's examples assume: one PostgreSQL server with several databases, and gateways for them."""
 
 from typing import Any
 
@@ -8,7 +8,7 @@ from .proxy import Proxy
 
 
 class Shop:
-    """A server with these databases. The login `me` owns them, and has the password `secret`, as in the examples.
+    """A PostgreSQL server with the given databases. As in the examples, the login `me` (password `secret`) owns them.
 
     Gateways reach the databases through `proxy`, where a test can delay or cut their connections.
     """
@@ -21,18 +21,18 @@ class Shop:
         self.server.psql(*(f"CREATE DATABASE {name} OWNER me" for name in databases))
 
     def url(self, database: str, port: int | None = None) -> str:
-        """The URL for `me`, at the server itself or at the given port of a gateway or proxy."""
+        """Returns a database's URL for the login `me`. It leads to the server, or to a gateway or proxy at `port`."""
         return url(port or self.server.port, database=database, user="me", password="secret")
 
     def rows(self, database: str, *statements: str) -> list[str]:
-        """Runs statements as `me`, without a gateway. Returns the sorted lines of `psql`."""
+        """Runs statements as the login `me` directly at the server, and returns the result rows as sorted lines."""
         return sorted(psql(self.url(database), *statements).splitlines())
 
     def start_gateway(self, *options: str, databases: tuple[str, ...] = (), port: int = 0, **more: Any) -> Gateway:
-        """Starts a gateway for the given databases, or for all. `more` has options for its process.
+        """Starts a gateway for the given databases, or for all. `more` has keyword arguments for `Process`.
 
-        The gateway reaches the databases at `port`, or else through the proxy. Unless an option names a log or a
-        coordinator, the gateway has a coordinator inside, whose log is in the first database.
+        The gateway reaches the databases at `port`, or else through the proxy. Unless `options` has `--log` or
+        `--coordinator`, the gateway runs an embedded coordinator whose decision log is in the first database.
         """
         names = databases or self.databases
         urls = {name: self.url(name, port or self.proxy.port) for name in names}

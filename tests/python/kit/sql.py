@@ -1,4 +1,4 @@
-"""Sessions with psycopg. This is the only module of the kit that needs more than the standard library."""
+"""Runs SQL in tests with psycopg. No other module of this package needs more than the standard library."""
 
 import os
 import threading
@@ -11,7 +11,7 @@ from .waiting import LIMIT
 
 Connection = psycopg.Connection[tuple[Any, ...]]
 
-# These variables could point the libpq in this process at other servers.
+# Remove the PG* environment variables, because they could make psycopg connect to other servers than the test's.
 for _name in [name for name in os.environ if name.startswith("PG")]:
     del os.environ[_name]
 
@@ -27,7 +27,10 @@ def value(connection: Connection, statement: str, *arguments: object) -> Any:
 
 
 class Session:
-    """One connection that the threads of a test share. A new connection would cost ten times as much as a statement."""
+    """A database connection that the threads of a test share.
+
+    Sharing saves time, because opening a connection takes ten times as long as running a statement.
+    """
 
     def __init__(self, url: str) -> None:
         self.url = url
@@ -36,7 +39,11 @@ class Session:
         cleanup.callback(self.close)
 
     def sql(self, statement: str) -> list[Any]:
-        """Returns the first column. No setting of an earlier statement applies. A lost connection is opened again."""
+        """Runs a statement, and returns the first column of its rows.
+
+        Before that, this method reopens a lost connection, and resets the role and the settings that earlier statements
+        have changed.
+        """
         with self._lock:
             if self._connection is None or self._connection.closed:
                 self._connection = open_connection(self.url)

@@ -1,4 +1,4 @@
-"""Waits for conditions, and reports what has gone wrong."""
+"""Helpers with which tests wait for a condition, and fail with a message that says what they found."""
 
 import os
 import time
@@ -45,12 +45,15 @@ def until(
 
 
 def is_empty(found: object) -> bool:
-    """Pass this to `until` to wait for an empty result. A failure then shows what was left."""
+    """A condition for `until` that accepts an empty result. On a timeout, `until` shows the remaining items."""
     return not found
 
 
 def for_seconds(seconds: float) -> Iterator[None]:
-    """Drives a loop that checks that something does not happen. A slow machine checks less often, but does not fail."""
+    """Yields every 0.25 s for this many seconds, for a `for` loop that checks that something does not happen.
+
+    On a slow machine the loop runs fewer times, but the test does not fail.
+    """
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         time.sleep(0.25)

@@ -14,7 +14,7 @@ from .waiting import LIMIT
 
 
 class Response(NamedTuple):
-    """If no response has arrived, the status is 0 and the text names the error."""
+    """An HTTP response. If none has arrived, the status is 0 and the text describes the error."""
 
     status: int
     text: str
@@ -41,10 +41,10 @@ def request(
 
 
 class WebServer(http.server.ThreadingHTTPServer):
-    """Answers each GET and POST with the body `{}`.
+    """An HTTP server in a background thread, which answers each GET and POST with the body `{}`.
 
-    `respond` gets the headers and the body of a request. It returns a status and further headers. With the status
-    `None`, the server hangs up without a response.
+    The callback `respond` gets the headers and the body of a request, and returns the status and extra headers of the
+    response. If the status is `None`, the server closes the connection without a response.
     """
 
     request_queue_size = 64

@@ -1,17 +1,18 @@
-"""The shop, with the Python SDK and with Django. The same in Rust is in tests/src/traffic.rs.
+"""The small web shop that the traffic tests send requests to, written once with the Python SDK and once with Django.
 
-A request is `POST /MODE/NUMBER/STEP,STEP`. The mode is `atomic` for a transaction of Pactum, `joined` in a called
-service, or `local` for plain commits. A step is `ACTION-DATABASE`, `pause` or `nothing`. A shop that lacks the step's
-database calls the service. The status is 200 after a commit, 504 if the outcome is unknown, and otherwise 500.
+tests/src/traffic.rs has the same shop in Rust. A request is `POST /MODE/NUMBER/STEP,STEP`. The mode is `atomic` for a
+new Pactum transaction, `joined` for the caller's transaction, or `local` for plain commits without Pactum. A *step* is
+`pause`, `nothing`, or `ACTION-DATABASE`, such as `write-stock`. A shop without access to a step's database passes the
+step to a second shop, the *service*. The status is 200 after a commit, 504 for an unknown outcome, and otherwise 500.
 
-The environment has `WORKERS`, and the URLs `ORDERS`, `STOCK` and `SERVICE`. A shop uses Pactum only if it also gets
-`COORDINATORS`, `LOG` or `GATEWAY`.
+The environment has the number of threads in `WORKERS`, and the URLs `ORDERS`, `STOCK` and `SERVICE`. A shop uses Pactum
+only if it also gets `COORDINATORS`, `LOG` or `GATEWAY`.
 """
 
 import time
 from collections.abc import Callable, Iterator
 
-#: Seconds for which a caller goes on working after the called service has answered.
+#: The length of the step `pause` in seconds. It simulates a caller that goes on working after a service has answered.
 PAUSE = 0.25
 
 STATEMENTS = {
@@ -22,7 +23,10 @@ STATEMENTS = {
 
 
 def actions(steps: str) -> Iterator[tuple[str, str]]:
-    """Yields each action with its database, and makes the pauses."""
+    """Parses a request's steps, and yields the action and the database of each.
+
+    At the step `pause`, it sleeps instead.
+    """
     for step in steps.split(","):
         action, _, database = step.partition("-")
         if database:
@@ -38,5 +42,5 @@ def perform(execute: Callable[..., object], action: str, number: int) -> None:
 
 
 def describe(error: BaseException) -> str:
-    """An error with its causes."""
+    """Returns the type and message of an error, followed by those of its causes."""
     return f"{type(error).__name__}: {error}" + (f": {describe(error.__cause__)}" if error.__cause__ else "")

@@ -1,4 +1,4 @@
-"""The shop in Django, with Pactum's engine or with Django's own."""
+"""The web shop of the traffic tests, written with Django. It uses Pactum's database backend if GATEWAY is set."""
 
 import contextlib
 import os
@@ -49,7 +49,7 @@ def view(_request: HttpRequest, mode: str, number: int, steps: str) -> HttpRespo
 
 
 def connect() -> None:
-    """Opens this thread's connections in advance, as in a site that has been running for a while."""
+    """Opens this thread's database connections in advance, as a server that has run for a while would have them."""
     for connection in connections.all():
         connection.ensure_connection()
 

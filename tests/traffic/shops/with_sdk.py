@@ -1,4 +1,4 @@
-"""The shop with psycopg, and with or without the Python SDK."""
+"""The web shop of the traffic tests, written with psycopg. It uses Pactum's Python SDK if COORDINATORS is set."""
 
 import contextlib
 import logging
@@ -63,7 +63,8 @@ if COORDINATORS:
     for database in databases.values():
         database.install_markers()
     connection = pactum.connect(*COORDINATORS.split(","), databases=list(databases.values()), strict=True)
-    # After SIGUSR1 the program ends without calling `close`, like a worker that has reached its request limit.
+    # Call `close` only after SIGTERM. After SIGUSR1 the program just ends, like a web server's worker process that has
+    # reached its request limit.
     if serve(pactum.WsgiMiddleware(application)) == signal.SIGTERM:
         connection.close()
 else:

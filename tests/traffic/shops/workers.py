@@ -1,4 +1,8 @@
-"""A WSGI server with a fixed number of threads, on the listening socket that is its standard input."""
+"""A WSGI server with a fixed number of threads, for the test services.
+
+It inherits its listening socket as standard input. Two processes can share that socket, so that one serves while the
+other restarts.
+"""
 
 import contextlib
 import os
@@ -13,7 +17,10 @@ WORKERS = int(os.environ["WORKERS"])
 
 
 def serve(application: Callable[..., Iterable[bytes]], start_thread: Callable[[], None] = lambda: None) -> int:
-    """Serves until SIGTERM or SIGUSR1, and answers all accepted requests, as gunicorn does. Returns the signal."""
+    """Serves requests until SIGTERM or SIGUSR1 arrives, and returns the number of that signal.
+
+    Like gunicorn, it first answers all requests that it has accepted.
+    """
     listener = socket.socket(fileno=0)
     listener.setblocking(False)
     server = WSGIServer(listener.getsockname(), WSGIRequestHandler, bind_and_activate=False)
@@ -21,7 +28,8 @@ def serve(application: Callable[..., Iterable[bytes]], start_thread: Callable[[]
     server.setup_environ()
     server.set_app(application)
 
-    # A signal writes its number to this pipe. No thread reads it, so the pipe wakes up all of them.
+    # Python writes the number of each signal to this pipe. The worker threads watch the pipe but never read it, so it
+    # stays readable and wakes up all of them.
     stopped, stop = os.pipe2(os.O_NONBLOCK)
     signal.set_wakeup_fd(stop)
     for number in (signal.SIGTERM, signal.SIGUSR1):
@@ -31,7 +39,7 @@ def serve(application: Callable[..., Iterable[bytes]], start_thread: Callable[[]
     def accept() -> tuple[socket.socket, object] | None:
         with accepting:
             while stopped not in select.select([0, stopped], [], [])[0]:
-                # The other copy may have taken the connection.
+                # The other process that shares the listening socket may have accepted the connection first.
                 with contextlib.suppress(BlockingIOError):
                     return listener.accept()
         return None

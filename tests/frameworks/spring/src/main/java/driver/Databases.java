@@ -15,7 +15,10 @@ import org.springframework.orm.jpa.SharedEntityManagerCreator;
 import org.springframework.stereotype.Component;
 import org.springframework.transaction.support.TransactionTemplate;
 
-/** What differs between the variants. */
+/**
+ * Gives the Spring test service access to its two databases, `orders` and `stock`. It uses JPA if the Spring profile
+ * `jpa` is active, and plain JDBC otherwise.
+ */
 @Component
 class Databases {
     private final ApplicationContext beans;
@@ -57,7 +60,7 @@ class Databases {
         }
     }
 
-    /** The package demands this before a nested transaction. */
+    /** Flushes and detaches all JPA entities. Pactum refuses a nested transaction while any entity is managed. */
     void detachEntities() {
         entities.values().forEach(EntityManager::flush);
         entities.values().forEach(EntityManager::clear);

@@ -10,7 +10,11 @@ import org.springframework.resilience.annotation.EnableResilientMethods;
 import pactum.spring.PactumFilter;
 import pactum.spring.PactumTransactionManager;
 
-/** The driver's application. Its profile is the variant. */
+/**
+ * The driver for Spring: a small web service that uses Pactum's Spring package. A test sends it steps, which are JSON
+ * instructions such as "insert a row", and the driver runs them. The active Spring profile, `jpa` or `jdbc`, chooses
+ * how the driver accesses its databases.
+ */
 @SpringBootApplication
 @EnableResilientMethods
 public class Driver {

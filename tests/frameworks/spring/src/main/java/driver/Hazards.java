@@ -25,7 +25,10 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 import org.springframework.web.client.RestClient;
 import org.springframework.web.server.ResponseStatusException;
 
-/** Runs the steps that only test_spring.py uses. */
+/**
+ * Runs the steps that only test_spring.py uses, such as those for Spring's propagation modes and for Hibernate. A step
+ * is a JSON instruction that a test sends to this web service.
+ */
 @Component
 class Hazards {
     private final DataSource unmanaged = Driver.pool("third");
@@ -105,7 +108,10 @@ class Hazards {
         });
     }
 
-    /** Runs the work with a post-commit listener, which visits the step's URL. */
+    /**
+     * Runs `work` while a Hibernate listener is registered that sends a GET to `step.url()` after each committed
+     * insert.
+     */
     private void listen(Step step, Runnable work) {
         var unit = databases.entities(step.db()).getEntityManagerFactory().unwrap(SessionFactoryImplementor.class);
         var listeners = unit.getEventListenerRegistry().getEventListenerGroup(EventType.POST_COMMIT_INSERT);

@@ -14,7 +14,10 @@ import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
 import org.springframework.orm.jpa.SharedEntityManagerCreator;
 import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
 
-/** A persistence unit and a repository for each database. The variable CACHE turns on the second-level cache. */
+/**
+ * Configures a JPA persistence unit and a repository for each database. The environment variable CACHE turns on
+ * Hibernate's second-level cache.
+ */
 @Configuration
 @Profile("jpa")
 class Jpa {
@@ -57,7 +60,8 @@ class Jpa {
 
     private static JpaRepositoryFactoryBean<Notes, Note, Integer> repository(EntityManagerFactory unit) {
         var repository = new JpaRepositoryFactoryBean<Notes, Note, Integer>(Notes.class) {
-            // Without the inherited annotation, Spring does not look for a single persistence unit.
+            // This override exists only to drop the inherited annotation @PersistenceContext. With that annotation,
+            // Spring would look for a single persistence unit to inject, but there are two.
             @Override
             public void setEntityManager(EntityManager entities) {
                 super.setEntityManager(entities);

@@ -8,7 +8,10 @@ import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionalEventListener;
 
-/** The annotated methods in which steps run. */
+/**
+ * Methods with Spring's transaction annotations. Each runs the work that it is given, so that a test can run any code
+ * under any of these annotations.
+ */
 @Component
 class Methods {
     record Hook(Runnable work) {}

@@ -8,7 +8,7 @@ import jakarta.persistence.SequenceGenerator;
 import jakarta.persistence.Table;
 import org.hibernate.annotations.FilterDef;
 
-/** Its id comes from a sequence, so that Hibernate delays the INSERT until the flush. */
+/** A row of the table `notes`. Its id comes from a sequence, so that Hibernate delays the INSERT until the flush. */
 @Entity
 @Cacheable
 @FilterDef(name = "tenant")

@@ -21,7 +21,11 @@ import pactum.spring.PactumInterceptor;
 import pactum.spring.PactumTemplate;
 import pactum.spring.PactumTransactionManager;
 
-/** Runs the steps that all drivers have. */
+/**
+ * The HTTP endpoints of the Spring test service. A test posts a list of steps, which are JSON instructions such as
+ * "insert a row". This class runs the steps that the test services of all languages support, and passes the others to
+ * {@link Hazards}.
+ */
 @RestController
 class Steps {
     private final RestClient plain = RestClient.builder().requestFactory(new JdkClientHttpRequestFactory(
