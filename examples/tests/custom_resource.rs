@@ -1,4 +1,5 @@
-//! The example with four hooks, and the code of docs/stores.md.
+//! Tests the example `custom_resource`, which implements the trait `Store` for a folder of files. Also checks that the
+//! code in `docs/stores.md` is quoted from these sources.
 
 #[path = "../src/custom_resource/folder.rs"]
 mod folder;

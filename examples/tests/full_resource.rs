@@ -1,4 +1,9 @@
-//! Runs the example with a directory of files, and checks its hooks against the contract.
+//! Tests the example `full_resource`, in which a directory of files takes part in transactions. The tests run the
+//! example, and check its resource with `pactum::testing::contract`, the SDK's test suite for implementations of
+//! `Resource`.
+//!
+//! A prepared file is in `staged`. A commit first records the outcome in `ended`, and then moves the file to
+//! `published`.
 
 mod evidence;
 mod writes;
@@ -10,7 +15,7 @@ use pactum::resource::{BranchContext, Operation};
 use pactum::testing::{Fixture, contract};
 use pactum_examples::full_resource::{FileResource, Publication};
 
-/// The refused operation is larger than this.
+/// The largest file that the resource accepts in these tests. `refused_operation` exceeds this limit by one byte.
 const CONTENT_BYTES_MAX: usize = 64;
 
 struct Files {
@@ -71,7 +76,8 @@ async fn a_directory_of_files_keeps_the_contract() {
     assert_eq!(unfinished, 0, "every rule ends its branches");
 }
 
-/// After a crash between the evidence and the rename, the file is found and published once.
+/// Simulates a crash after a commit has recorded its outcome in `ended`, but before it has moved the file. After the
+/// restart, the resource must find the prepared file and publish it exactly once.
 #[tokio::test]
 async fn a_commit_that_was_cut_off_after_its_evidence_is_finished_once() {
     use pactum::Resource as _;
@@ -95,12 +101,14 @@ async fn a_commit_that_was_cut_off_after_its_evidence_is_finished_once() {
         let outcome = restarted.commit(&branch, &evidence, None).await;
         assert_eq!(outcome.unwrap(), BranchOutcome::Committed);
         assert_eq!(files.count(1).await.unwrap(), 1);
-        // A later publication under the same name must not be overwritten.
+        // Simulate a later transaction that publishes a file with the same name. The repeated commit must not overwrite
+        // that file.
         std::fs::write(place.path().join("published").join(Files::name(1)), "1").unwrap();
     }
 }
 
-/// Otherwise a later commit could overwrite an earlier one.
+/// While one branch has prepared a file, no other branch may prepare a file with the same name. Otherwise the two could
+/// commit in either order, and one would overwrite the other's file.
 #[tokio::test]
 async fn a_promise_keeps_other_branches_away_from_its_place() {
     use pactum::Resource as _;

@@ -1,4 +1,5 @@
-//! Stores with four hooks, and the call that tests them.
+//! Tests resources that implement the trait `Store`, with its four methods `prepare`, `commit`, `abort` and `recover`.
+//! Also tests that `pactum::testing::check_store` detects faulty implementations of that trait.
 
 mod memory;
 
@@ -18,7 +19,8 @@ async fn start() -> Pactum {
     Pactum::embedded_strict(Bank::open().await.url).await.unwrap()
 }
 
-/// One copy of a service. Dropping its participant is like a crash.
+/// Starts one instance of a service, whose store keeps its data on the simulated `disk` and has the given fault. A test
+/// simulates a crash of the instance by dropping the returned participant.
 async fn copy(
     pactum: &Pactum,
     disk: &Arc<Mutex<Disk>>,

@@ -1,5 +1,9 @@
-//! The waiting rule at each point where a transaction can turn to another database. A rival adds a row to `counter` and to
-//! `locks`, and is stopped in the middle of its commit. A program then uses `locks`, and must find the row in `counter`.
+//! Tests the *waiting rule*: when a transaction switches to another database, it first waits until that database shows
+//! all commits that the transaction may already have seen elsewhere. The tests cover each way to switch.
+//!
+//! A second transaction, the *rival*, inserts a row into the databases `counter` and `locks`, and is stopped in the
+//! middle of its commit. The *program* under test then uses `locks`. If the rival has committed there, the program must
+//! afterwards find the rival's row in `counter` too.
 
 mod gate;
 
@@ -27,19 +31,22 @@ const MARK: &str = "INSERT INTO marks VALUES (1)";
 const CLEAR: &str = "DELETE FROM marks";
 const TOUCH: &str = "SELECT 1";
 
-/// Fails in every kind of database unless the rival's row is visible, because its subquery then has two rows.
+/// A query that fails unless the rival's row is visible, in PostgreSQL and MySQL alike. Without that row, the scalar
+/// subquery returns two rows, which is an error.
 const FIND: &str =
     "SELECT (SELECT 1 UNION ALL SELECT 2 FROM (SELECT count(*) AS n FROM marks) AS found WHERE n = 0)";
 
-/// A program that does not wait has this long to show it.
+/// How long the rival stays stopped while the program runs. A program that wrongly does not wait reaches its query
+/// within this time, and fails because the rival's row is missing.
 const HEAD_START: Duration = Duration::from_millis(120);
 
 type Done = Result<(), BoxError>;
 
-/// Runs a statement in a branch of its own in `counter`.
+/// A function that begins a branch in the database `counter`, runs one statement there, and gives the branch back.
 type Helper = Box<dyn Fn(Context, &'static str) -> LocalBoxFuture<'static, Done>>;
 
-/// Where the rival is stopped.
+/// The point of its commit at which the rival is stopped: before the decision, after the decision but before any
+/// database has committed, or after `locks` has committed but before `counter` has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rival {
     Undecided,
@@ -69,7 +76,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Runs `meanwhile` while the rival is stopped.
+    /// Starts the rival, stops it at the given point, and runs `meanwhile`. Then lets the rival commit, and returns the
+    /// result of `meanwhile`.
     async fn beside(&self, rival: Rival, meanwhile: LocalBoxFuture<'_, Done>) -> Done {
         self.pactum.atomic(|tx| (self.in_counter)(tx, CLEAR)).await?;
         self.gate.state.send_replace(if rival == Rival::Undecided {
@@ -97,7 +105,9 @@ impl Stage {
         done
     }
 
-    /// The program's last statement, which it gets as an argument, waits only for a rival that it can have seen.
+    /// Runs `program` once for each point at which the rival can be stopped. The program must wait for a rival that has
+    /// committed in `locks`, and must not wait for one that has not. Its second argument is the SQL that it must run
+    /// last, in `counter`.
     async fn check(&self, what: &str, program: impl AsyncFn(Context, &'static str) -> Done) {
         self.check_boxed(what, &|tx, sql| program(tx, sql).boxed_local()).await;
     }
@@ -128,7 +138,8 @@ async fn database() -> String {
     bank.url
 }
 
-/// Calls a handler through both layers.
+/// Simulates an HTTP call to another service: runs `handler` behind the SDK's client and server middleware, which pass
+/// the transaction's context along.
 async fn call(handler: impl Future<Output = Done>) -> Done {
     let mut handler = Some(Box::pin(handler));
     let service = tower::service_fn(|_: http::Request<()>| {
@@ -141,7 +152,8 @@ async fn call(handler: impl Future<Output = Done>) -> Done {
     Ok(())
 }
 
-/// Makes a resource the stage's counter. `$send` is its driver's method for a statement.
+/// Makes the `Stage` use the resource `$counter` as its database `counter`. `$send` is the name of the method with
+/// which that resource's driver runs a statement.
 macro_rules! set_counter {
     ($stage:ident, $counter:ident, $send:ident) => {
         let resource = $counter.clone();
@@ -152,7 +164,8 @@ macro_rules! set_counter {
     };
 }
 
-/// The turns whose wait depends on the driver.
+/// Checks the waiting rule for programs that begin a branch in `counter`, use `locks`, and then return to the open
+/// branch. Each database driver waits in its own way there, so these checks are repeated for each driver.
 macro_rules! check_borrows {
     ($stage:ident, $counter:ident, $send:ident) => {
         set_counter!($stage, $counter, $send);
@@ -198,7 +211,8 @@ async fn a_borrow_and_a_first_begin_wait_on_owned_sessions() {
         stage.in_locks(&tx, TOUCH).await?;
         (stage.in_counter)(tx, sql).await
     };
-    // While no branch is prepared, the begin itself looks for some.
+    // While no branch is prepared in the database, the SDK looks for prepared branches as part of the begin, without a
+    // separate query. So first run the program without a rival.
     stage.pactum.atomic(|tx| first(tx, TOUCH)).await.unwrap();
     stage.check("a first begin", first).await;
 }

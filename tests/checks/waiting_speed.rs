@@ -1,7 +1,9 @@
-//! Runs small transactions on request, for `waiting_speed`. It compiles with this tree's SDK and with that of 0.3.0.
+//! The benchmark program that the script `tests/checks/waiting_speed` runs. It measures the throughput of small
+//! transactions, and must compile both with the current SDK and with version 0.3.0.
 //!
-//! The arguments are the URLs of the databases A and B. Each line of the input names the databases that a transaction updates,
-//! such as `ABA`, and how many run at once. The answer is a line with the transactions per second.
+//! The arguments are the URLs of the databases A and B. Each line of stdin starts one measurement. For example, `ABA 8`
+//! runs 8 transactions at a time, each of which updates A, then B, then A. The program prints the transactions per
+//! second.
 
 use std::time::{Duration, Instant};
 
@@ -37,7 +39,8 @@ async fn main() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Returns the number of commits. Each transaction keeps its branches at hand, as the README's does.
+/// Runs transactions one after another until the time `until`, and returns how many have committed. Like the README's
+/// example, a transaction begins each database's branch once, and reuses it for later statements in that database.
 async fn work(pactum: Pactum, databases: Vec<PostgresResource>, program: String, account: i32, until: Instant) -> Result<u32, BoxError> {
     let mut commits = 0;
     while Instant::now() < until {

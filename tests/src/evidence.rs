@@ -1,12 +1,15 @@
-//! The counters with which a test shows how much it has executed. `tests/gate.txt` has their minimums.
+//! Counters in which tests record how much they have executed, such as the number of commits. The test runner fails if
+//! a counter stays below its minimum in `tests/gate.txt`, so a test cannot pass by doing nothing.
 
 use std::io::Write as _;
 
-/// Counts the commits in a log that a branch has written together with its work.
+/// A query that counts the commits in the decision log that had a *last branch*: a branch that wrote the decision in
+/// its own local transaction, instead of being prepared. The text `/+0/+0` marks such a branch.
 pub(crate) const COUNT_LAST_BRANCHES: &str =
     "SELECT count(*) FROM pactum.decisions WHERE strpos(branches, '/+0/+0') > 0";
 
-/// Adds to a counter, in the file that the runner names in `PACTUM_EVIDENCE`.
+/// Adds `value` to the counter `layer.counter`, by appending a line to the file that the environment variable
+/// `PACTUM_EVIDENCE` names. Does nothing if that variable is not set.
 ///
 /// # Panics
 /// The file cannot be written.

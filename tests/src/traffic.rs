@@ -1,6 +1,7 @@
-//! The shop in Rust for `tests/traffic`, with Pactum or with plain commits.
+//! The *shop*: an HTTP service in Rust that writes to the databases `orders` and `stock`, either with Pactum or with
+//! plain local commits. The tests in `tests/traffic` send requests to it while they cause outages and restarts.
 //!
-//! `tests/traffic/shops/__init__.py` describes the requests, the answers and the environment.
+//! `tests/traffic/shops/__init__.py` describes the requests, the responses and the environment variables.
 
 mod workers;
 
@@ -19,7 +20,7 @@ use pactum::{BoxError, Certainty, Context, ContextLayer, Pactum, PostgresResourc
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
 
-/// How long a caller goes on working after the called service has answered.
+/// How long the step `pause` sleeps. It simulates a caller that keeps working after a called service has answered.
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// Serves requests until SIGTERM.
@@ -125,7 +126,8 @@ impl Shop {
             request = request.header(CONTEXT_HEADER, tx.header_value());
         }
 
-        // The URL contains the database's name, which the checker must find only in Pactum's own words.
+        // Remove the URL from the error, because the URL contains a database's name. The test checks that errors name
+        // the failed database, and that name must come from Pactum's message.
         let response = request.send().await.map_err(reqwest::Error::without_url)?;
         if let Some(tx) = tx {
             tx.record_response(response.headers());
@@ -148,7 +150,7 @@ async fn execute(connection: &mut PgConnection, action: &str, number: i32) -> Re
     Ok(())
 }
 
-/// An error with its causes.
+/// Formats an error and its chain of sources as one line, separated by colons.
 fn describe(error: &dyn Error) -> String {
     error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {}", describe(cause)))
 }

@@ -1,4 +1,6 @@
-//! The stop of a coordinator costs no transaction, and no request queues for coordinators that stay away.
+//! Tests that a coordinator that shuts down lets its open transactions commit. Also tests that requests fail quickly
+//! when no coordinator comes back: they wait only for the *patience*, a short time that is counted from the start of
+//! the outage.
 
 use std::time::Duration;
 
@@ -45,7 +47,8 @@ async fn neither_a_branch_nor_a_commit_waits_for_its_deadline_if_the_coordinator
     cluster.coordinator.kill();
 
     let failing = async {
-        // The first branch meets the end of the patience, and the second comes after it.
+        // The first request waits until the patience is over, and fails. The second starts after that, and must fail
+        // too instead of waiting for its deadline.
         for tx in &idle {
             bank.apply(tx.context(), &Entry::new(&fresh_key(), "2", 5)).await.unwrap_err();
         }

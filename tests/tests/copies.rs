@@ -1,4 +1,6 @@
-//! Two healthy copies of a service: each hook runs once, and the stop of a copy fails no caller.
+//! Tests with two running instances of a service that serve the same resource. The resource's `commit` or `abort`
+//! method must be called only once for each branch. Also tests that an instance that shuts down does not make its
+//! caller's transaction fail.
 
 use std::time::Duration;
 
@@ -14,13 +16,14 @@ use tokio::time::sleep;
 use crate::embedded::{Databases, attach};
 use crate::support::Memory;
 
-/// Longer than the pause between two inquiries, and than several repetitions of a decision.
+/// How long the resource takes to commit or abort a branch. In this time, the other instance asks the coordinator about
+/// the branch again, and the coordinator repeats its decision several times. Neither may cause a second call.
 const SLOW: Duration = Duration::from_millis(2500);
 
-/// The branch that votes no, so that a prepared one aborts.
+/// The id of a branch that votes no, so that the other, prepared branch of its transaction is aborted.
 const REFUSED: BranchId = BranchId::new(3);
 
-/// Serves the store in a participant that looks for prepared branches very often.
+/// Starts a participant for `store` that scans it for prepared branches every 50 ms.
 async fn serve(store: &Memory, pactum: &Pactum) -> Participant {
     let builder = pactum.participant().scan_interval(Duration::from_millis(50));
     let participant = builder.resource(store.clone()).start().await.unwrap();
@@ -28,7 +31,8 @@ async fn serve(store: &Memory, pactum: &Pactum) -> Participant {
     participant
 }
 
-/// The first copy commits one branch and aborts another, while the second one scans.
+/// The instance `first` commits one branch and aborts another, while the instance `second` keeps finding both branches
+/// in its scans. Checks that each branch is ended exactly once.
 async fn each_hook_runs_once(first: &Pactum, second: &Pactum) {
     for timer in [LEFT_TO_HOLDER, LEFT_TO_STILL_OWNER, STALE_LIST] {
         timer.set(NEVER);

@@ -1,4 +1,8 @@
-//! No request queues behind a part that is down. Deadlines and bounds are an hour here, so a request that waits for one hangs.
+//! Tests that while a database or the decision log is down, the requests that need it fail quickly, and all others
+//! still work. Deadlines and most other time limits are set to an hour, so a request that wrongly waits for one fails
+//! its test.
+//!
+//! A *sale* is a transaction that increments a counter in each of the databases `orders` and `audit`.
 
 use std::fmt::Debug;
 use std::net::SocketAddr;
@@ -26,12 +30,13 @@ const NOTE: &str = "INSERT INTO notes DEFAULT VALUES";
 
 type Act = fn(&PostgresServer) -> Result<(), ServerError>;
 
-/// How a server fails, and how it comes back.
+/// A pair of functions: the first makes a PostgreSQL server fail, and the second brings it back.
 type Fault = (Act, Act);
 const REFUSES: Fault = (PostgresServer::kill, PostgresServer::restart);
 const IS_SILENT: Fault = (PostgresServer::pause, PostgresServer::resume);
 
-/// A service with two databases, and a gateway for both that has a coordinator of its own.
+/// A service that uses the databases `orders` and `audit` through the SDK, and a gateway for the same two databases.
+/// The service uses a separate coordinator, and the gateway an embedded one. Both share one decision log.
 struct Shop {
     failing: Arc<PostgresServer>,
     at_decision: Arc<Mutex<Option<Act>>>,
@@ -44,7 +49,8 @@ struct Shop {
 }
 
 impl Shop {
-    /// `fails` is the database that gets a server of its own: `audit` or `log`.
+    /// Starts everything. The database named by `fails`, either `audit` or `log`, is put on a separate server that the
+    /// test can stop. `patience` is how long requests wait for an outage to end.
     async fn start(fails: &str, patience: Duration) -> Self {
         CATCH_UP.set(NEVER);
         let failing = Arc::new(postgres::own(&[]));
@@ -94,7 +100,8 @@ impl Shop {
         soon(running).await
     }
 
-    /// A sale whose branches are prepared when the server fails.
+    /// Runs a sale, and calls `fail` on the separate server at the moment when both branches are prepared and the
+    /// coordinator starts to write its decision.
     async fn sell_into(&self, fail: Act) -> anyhow::Result<Context> {
         *self.at_decision.lock().unwrap() = Some(fail);
         self.run(COUNT, &[&self.orders, &self.audit]).await
@@ -105,7 +112,8 @@ impl Shop {
         soon(PgConnection::connect_with(&options)).await
     }
 
-    /// Commits resume by themselves, and both databases then have this count.
+    /// Retries a sale until it commits, which shows that Pactum has recovered from the outage without help. Then checks
+    /// that the counter equals `count` in both databases.
     async fn sells_again(&self, count: i32) {
         until("a sale", async || self.run(COUNT, &[&self.orders, &self.audit]).await.ok()).await;
         for name in ["orders", "audit"] {
@@ -131,7 +139,8 @@ async fn a_database_fails((fail, repair): Fault) {
     let shop = Shop::start("audit", Duration::ZERO).await;
     let (mut orders, mut audit) = (shop.client("orders").await.unwrap(), shop.client("audit").await.unwrap());
 
-    // The sale has committed, and `orders` keeps its lock until `audit` is back.
+    // The sale is decided as committed, but neither branch can finish. `audit` is down, and `orders` must commit after
+    // it, so `orders` keeps its row locked until `audit` is back.
     assert_eq!(shop.sell_into(fail).await.unwrap().unfinished().len(), 2);
     let waited = names(shop.run(COUNT, &[&shop.orders]).await, "audit");
     let Some(TransactionError::Aborted { reason, .. }) = waited.downcast_ref() else { panic!("{waited:?}") };
@@ -187,7 +196,8 @@ async fn the_log_fails((fail, repair): Fault) {
     orders.execute("BEGIN").await.unwrap();
     names(soon(orders.execute("SELECT pactum.begin(3600)")).await, "log");
 
-    // The outage has aborted neither the proposed sale, nor the work that has outlasted it.
+    // The outage must have aborted neither the sale whose decision was being written, nor the transaction that stayed
+    // open all the time. Both commit once the log is back.
     repair(&shop.failing).unwrap();
     shop.sells_again(2).await;
     open.remove(0).commit().or_fail().await.unwrap();

@@ -1,5 +1,8 @@
-//! A participant's database goes back in time, by a restore or a failover. It has then lost branches, or shows branches
-//! as prepared that have ended.
+//! Tests what happens when a participant's database loses its latest changes, by a restore from a backup or by a
+//! failover. The database then lacks a branch that was prepared, or shows a finished branch as prepared again.
+//!
+//! Each test transfers money from bank `a` to bank `b`, and `b` is the database that loses changes. A *hazard* is the
+//! report that a branch's outcome is unknown. Ids such as D7 are rows of `docs/failures.md`.
 
 use pactum::HeuristicOutcome;
 use pactum::application::Standing;
@@ -16,13 +19,14 @@ use crate::support::{
     Banks, database_name, detach_when_caught_up, heuristic_answer, heuristics, until_heuristics,
 };
 
-/// The coordinator stops itself after its first decision is durable. The second bank has the returned server for itself.
+/// Starts both banks, and a coordinator that pauses as soon as its first decision is in the log. Also returns the
+/// PostgreSQL server of bank `b`, which nothing else uses, so that the test can restore it.
 async fn start() -> (Banks<Role, BankProcess>, PostgresServer) {
     let server = postgres::own(&[]);
     (Banks::with_bank_b_on(&server, At::Pause("decision-durable", 1)).await, server)
 }
 
-/// A committed transfer, and a copy of the second bank's server from when its branch was prepared.
+/// Commits a transfer. Returns it with a backup of bank `b`'s server, taken while the branch there was still prepared.
 async fn finished_transfer(
     banks: &Banks<Role, BankProcess>,
     server: &PostgresServer,
@@ -34,17 +38,19 @@ async fn finished_transfer(
     (done, copy.unwrap())
 }
 
-/// The restored server lacks the prepared branch (D7).
+/// D7: the server is restored from a backup that was taken before the branch was prepared. The lost branch must be
+/// reported as a hazard.
 async fn a_lost_prepare_is_a_hazard(how: Restored) {
     let (banks @ Banks { coordinator: c, a, b, pactum }, server) = &start().await;
     let copy = server.copy().unwrap();
-    // Moves the log position in the vote far ahead. A server that has passed that position again would show no sign of
-    // the restore.
+    // Write a lot of data, so that the vote records a WAL position far beyond that of the backup. Pactum detects the
+    // restore because the server's position is lower than the vote's, so later writes must not catch up with the vote.
     server.psql("postgres", "create table filler as select generate_series(1, 20000)").unwrap();
     let restoring = async {
         assert_eq!(b.books.prepared().await.unwrap().len(), 1);
         server.restore(&copy, how).unwrap();
-        // H6: other transactions get the same transaction id, and commit.
+        // H6: commit other transactions, so that one of them reuses the PostgreSQL transaction id of the lost branch.
+        // Pactum must not mistake that commit for the branch's.
         for _ in 0..8 {
             server.psql("postgres", "create table again (); drop table again").unwrap();
         }
@@ -69,7 +75,8 @@ async fn a_prepared_branch_lost_by_a_restore_with_a_new_timeline_is_reported_as_
     a_lost_prepare_is_a_hazard(Restored::NewTimeline).await;
 }
 
-/// The restored server shows a committed branch as prepared (D5, D6).
+/// D5, D6: the server is restored from a backup in which a branch that has since committed is still prepared. Pactum
+/// must commit that branch again.
 async fn a_branch_that_reappears_is_committed_again(how: Restored) {
     let (banks @ Banks { coordinator: c, .. }, server) = &start().await;
     let (done, copy) = finished_transfer(banks, server).await;
@@ -90,7 +97,8 @@ async fn a_branch_that_reappears_on_a_new_timeline_is_committed_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_branch_that_reappears_on_a_promoted_standby_is_committed_again() {
-    // D5: the standby has received the PREPARE TRANSACTION, and not the COMMIT PREPARED.
+    // D5: the standby has received the branch's PREPARE TRANSACTION, but not its COMMIT PREPARED. After the standby is
+    // promoted, Pactum must commit the branch there.
     let (banks @ Banks { coordinator: c, a, b, pactum }, server) = &start().await;
     let standby = server.standby("s1").unwrap();
     let done = banks.transfer_with_pause(detach_when_caught_up(server, &standby)).await;
@@ -103,7 +111,8 @@ async fn a_branch_that_reappears_on_a_promoted_standby_is_committed_again() {
     assert_eq!(check(pactum, &[&a.books, &promoted.books], vec![done]).await, (1, 0));
 }
 
-/// The bank's database is replaced by a new one while the coordinator keeps running.
+/// Bank `b` gets a new, empty database while its old one still has a prepared branch. The coordinator keeps running,
+/// and must report that branch as a hazard.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_branch_of_a_replaced_database_is_reported_as_a_hazard() {
     let (banks @ Banks { coordinator: c, b, .. }, server) = &start().await;
@@ -120,7 +129,8 @@ async fn a_branch_of_a_replaced_database_is_reported_as_a_hazard() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_branch_that_reappears_after_its_decision_was_deleted_waits_for_an_operator() {
-    // B8, D5, D6.
+    // B8, D5, D6: a restore makes a committed branch prepared again, after its decision was deleted from the log.
+    // Pactum cannot know the outcome any more, so the branch must stay prepared until an operator ends it.
     let (banks @ Banks { coordinator: c, b, pactum, .. }, server) = &start().await;
     let (done, copy) = finished_transfer(banks, server).await;
     let (id, branches) = (done.id.unwrap(), done.branches.clone());
@@ -128,7 +138,7 @@ async fn a_branch_that_reappears_after_its_decision_was_deleted_waits_for_an_ope
     server.restore(&copy, Restored::SameTimeline).unwrap();
     b.books.until_prepared(1).await;
     b.role.until_logged("stays prepared", 1).await;
-    // The same after a restart.
+    // The branch must also stay prepared after the coordinator and the participant have restarted.
     c.restart(None).await;
     b.role.restart(None).await;
     b.role.until_logged("stays prepared", 2).await;
@@ -138,24 +148,26 @@ async fn a_branch_that_reappears_after_its_decision_was_deleted_waits_for_an_ope
     }
     assert_eq!(b.books.prepared().await.unwrap().len(), 1, "it stays prepared");
     assert_eq!(b.books.ledger().await.unwrap(), [] as [Entry; 0]);
-    // The operator knows that the other bank has committed.
+    // Act as an operator, who sees that bank `a` has committed the transfer, and so commits the branch in `b` by hand.
     b.books.end_by_hand("commit prepared").await;
     assert_eq!(banks.check([done]).await, (1, 0));
     let next = banks.until_commit("2", 1).await;
     assert!(b.books.ledger().await.unwrap().iter().any(|entry| entry.key == next.key));
 }
 
-/// Deletes decisions up to the gid, as the coordinator does after the retention.
+/// Deletes the decisions of all transactions up to `gid` from the log, as the coordinator does when their retention
+/// time is over.
 async fn delete_decisions(log_url: &str, gid: Gid) {
     let log = pactum_coordinator::open_log(log_url).await.unwrap();
-    // This waits until the log has recorded that the transaction is finished.
+    // The *floor* is the id up to which decisions may be deleted. The log raises it to `gid` only after it has recorded
+    // that this transaction is finished, so retry until then.
     until("the new floor", async || log.raise_floor(gid).await.is_ok_and(|floor| floor >= gid)).await;
     assert_eq!(log.delete_below_floor(100).await.unwrap(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_decision_of_an_unfinished_transaction_cannot_be_deleted() {
-    // G4.
+    // G4: while a committed transaction still has prepared branches, the log must refuse to delete its decision.
     let (banks @ Banks { coordinator: c, .. }, _server) = &start().await;
     let deleting = async {
         let log = pactum_coordinator::open_log(c.log_url()).await.unwrap();

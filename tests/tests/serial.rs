@@ -1,4 +1,5 @@
-//! Starts the random programs of `tests/serial`, in which a lock in any database must guard all of them.
+//! Runs the Python test suite `tests/serial` from cargo. That suite runs random transactions concurrently, and checks
+//! that their result equals that of some serial order, even if a lock in one database protects rows in another.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! The list of problems: `problem`, and what `status`, `check`, `doctor` and `participant list` show of it.
+//! Tests the list of problems that coordinators keep for operators: the command `pactum problem`, and how `status`,
+//! `check`, `doctor` and `participant list` show these problems. This file has the helpers that the tests share.
 
 mod branches;
 mod databases;
@@ -21,17 +22,17 @@ const TIMERS: [(Timer, Duration); 3] = [
     (FAILURES_CURED, Duration::from_secs(1)),
 ];
 
-/// Starts a command that keeps running, with short timers.
+/// Starts a server command, such as a coordinator or a gateway, with the shortened timers of `TIMERS`.
 fn start(mut command: Command) -> Running {
     Running::start(command.envs([pactum_timers::variable(&TIMERS)]))
 }
 
-/// Starts a gateway on free ports, with these other options.
+/// Starts a gateway on free ports. `options` are added to its command line.
 fn gateway(options: &[&str]) -> Running {
     start(crate::support::gateway(options))
 }
 
-/// Waits until the list of problems meets a condition, and returns it.
+/// Polls `pactum problem list` at the address `admin` until the list meets the condition, and returns the list.
 #[track_caller]
 fn problems_when(admin: &str, holds: impl Fn(&[Value]) -> bool) -> Vec<Value> {
     until("a list of problems", || {
@@ -40,7 +41,7 @@ fn problems_when(admin: &str, holds: impl Fn(&[Value]) -> bool) -> Vec<Value> {
     })
 }
 
-/// Waits until there is exactly one problem and it meets a condition, and returns it.
+/// Waits until exactly one problem is listed and that problem meets the condition. Returns the problem.
 #[track_caller]
 fn only_problem(admin: &str, holds: impl Fn(&Value) -> bool) -> Value {
     problems_when(admin, |problems| matches!(problems, [only] if holds(only))).remove(0)

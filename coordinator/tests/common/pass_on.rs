@@ -1,7 +1,8 @@
-//! Wrappers of a decision log, which change a few of its calls.
+//! A macro for tests that wrap a decision log in order to change a few of its methods.
 
-/// Implements `DecisionLog` for a type with a field `log`. The methods in braces are taken as written. The calls that are
-/// listed after them go to `log` unchanged.
+/// Implements `DecisionLog` for a wrapper type that has the wrapped log in its field `log`. The methods inside the
+/// braces are copied as written. For each signature after the braces, the macro generates a method that just calls
+/// `log`.
 macro_rules! pass_on {
     (impl DecisionLog for $wrapper:ty { $($own:tt)* } $($call:ident($($argument:ident: $kind:ty),*) -> $answer:ty;)*) => {
         #[async_trait::async_trait]

@@ -1,5 +1,5 @@
-//! A folder of files as a [`Store`]. A prepared branch is the directory `staged/<id>`, and its commit moves the files from there
-//! to `published`.
+//! A folder of files that takes part in transactions as a [`Store`]. Preparing a branch writes its files into the
+//! directory `staged/<id>`. Committing the branch moves them from there into the directory `published`.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -52,7 +52,8 @@ impl Store for Folder {
     async fn commit(&self, id: &str) -> io::Result<()> {
         let branch = self.staged.join(id);
         for name in unless_gone(list(&branch).await)? {
-            // A rename applies the change and removes it in one step, so no file is published twice.
+            // A rename publishes the file and removes it from `staged` in one atomic step, so a repeated commit cannot
+            // publish the file twice.
             unless_gone(fs::rename(branch.join(&name), self.published.join(&name)).await)?;
         }
         sync(&self.published).await?;
@@ -77,7 +78,7 @@ async fn list(directory: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Makes the content of a file, or the names in a directory, survive a power failure.
+/// Flushes a file's content or a directory's entries to disk, so that they survive a power failure.
 async fn sync(path: &Path) -> io::Result<()> {
     fs::File::open(path).await?.sync_all().await
 }

@@ -1,4 +1,5 @@
-//! Publishes a file in two folders, or in neither. The four hooks are in `folder.rs`. Run it with
+//! An example of a custom resource: one transaction publishes a file in two folders, or in neither. `folder.rs`
+//! implements the four methods of the trait `Store`. Run the example with
 //! `cargo run -p pactum-examples --bin custom_resource`.
 
 #![allow(clippy::print_stdout, reason = "the example prints its results")]
@@ -17,7 +18,8 @@ async fn main() -> Result<(), BoxError> {
     let site = pactum.store("site", Folder::open(&root.join("site")).await?).await?;
     let archive = pactum.store("archive", Folder::open(&root.join("archive")).await?).await?;
 
-    // The archive refuses the second name, so the site keeps its first menu.
+    // The folder `archive` refuses the file name "../tuesday". So the second transaction aborts, and the folder `site`
+    // keeps the first menu.
     for (day, menu) in [("monday", "soup"), ("../tuesday", "stew")] {
         let published = pactum.atomic(async |tx| -> Result<(), BoxError> {
             site.add(&tx, File { name: "menu".into(), text: menu.into() }).await?;

@@ -1,12 +1,13 @@
-//! Publishes a file in two directories, or in neither. It implements the full trait `Resource`, with evidence of how each
-//! branch has ended. Run it with `cargo run -p pactum-examples --bin full_resource`.
+//! An example of a custom resource: one transaction publishes a menu file in the directories `left` and `right`, or in
+//! neither. The resource implements the full trait `Resource` (see `resource.rs` and `store.rs`), and records on disk
+//! how each branch has ended. Run the example with `cargo run -p pactum-examples --bin full_resource`.
 //!
-//! Everything runs in this process: a coordinator with its log in a SQLite file, a participant for each
-//! directory, and the application. The hooks are in `resource.rs` and `store.rs`.
+//! Everything runs in this process: a coordinator with its log in a SQLite file, a participant for each directory, and
+//! the application.
 //!
-//! The example shows a commit, an abort because one directory votes no, and a participant that is lost
-//! between its vote and the decision. That participant is *dropped*, which is like a crash: it sends nothing,
-//! and the participant that replaces it knows only what is on disk. A power failure is not tested.
+//! The example shows a commit, an abort because one directory votes no, and a participant that crashes between its vote
+//! and the decision. The crash is simulated by dropping the participant: it sends nothing more, and the participant
+//! that replaces it knows only what is on disk. A power failure is not tested.
 
 #![allow(clippy::print_stdout, reason = "the example prints its results")]
 
@@ -59,7 +60,8 @@ async fn main() -> anyhow::Result<()> {
     println!("3. The right participant is lost after its vote, and restarts after the decision.");
     let tx = publish(&pactum, &left, &right, "soup 6.00").await?;
     let gid = tx.id().gid;
-    // A frozen directory cannot vote, so the transaction stays undecided until we release it.
+    // Block all changes to the left directory. It then cannot vote, so the transaction stays undecided until `frozen`
+    // is dropped.
     let frozen = left.freeze().await?;
     let committing = tokio::spawn(tx.commit().wait_decision().into_future());
     seen(&mut votes, gid).await.context("the right vote did not arrive")?;
@@ -70,7 +72,8 @@ async fn main() -> anyhow::Result<()> {
     let right = FileResource::open("right", &right_root, RIGHT_BYTES_MAX)?;
     show(&outcome, &left, &right)?;
     ensure!(outcome.is_committed() && right.promises()? == 1, "the right file must still be staged");
-    // The left branch was begun first, so it commits last.
+    // Branches commit in the reverse order of their begins. The left branch began first, so it waits for the right one,
+    // and neither file is published yet.
     ensure!(both_say(&left, &right, "soup 4.00")?, "no file may be published yet");
 
     let (right_attached, mut right_ended) = attach(&url, &right).await?;
@@ -90,7 +93,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Publishes the menu in both directories, in a transaction that the caller must commit.
+/// Begins a transaction that writes the menu to both directories. The caller must commit the returned transaction.
 async fn publish(
     pactum: &Pactum,
     left: &FileResource,
@@ -98,14 +101,15 @@ async fn publish(
     menu: &str,
 ) -> anyhow::Result<Transaction> {
     let tx = pactum.begin().name("publish").label("file", FILE).timeout(PATIENCE).await?;
-    // Between services the context would travel with the calls. If there is an error, `tx` is dropped and
-    // aborts.
+    // If the directories belonged to other services, `tx.context()` would be sent along with the requests. If a call
+    // fails, `tx` is dropped, which aborts the transaction.
     left.publish(tx.context(), FILE, menu.as_bytes()).await?;
     right.publish(tx.context(), FILE, menu.as_bytes()).await?;
     Ok(tx)
 }
 
-/// Starts a coordinator in this process. Also returns a channel that gets a transaction's gid for each vote.
+/// Starts a coordinator in this process. Also returns a channel that receives the transaction's id (gid) whenever a
+/// vote arrives at the coordinator.
 async fn start_coordinator(log: &Path) -> anyhow::Result<(Coordinator, UnboundedReceiver<Gid>)> {
     let (tell, votes) = unbounded_channel();
     let config = Config {
@@ -124,7 +128,8 @@ async fn start_coordinator(log: &Path) -> anyhow::Result<(Coordinator, Unbounded
     Ok((coordinator, votes))
 }
 
-/// Starts a participant for the directory. Also returns a channel that gets the gid of each branch that ends there.
+/// Starts a participant for the directory. Also returns a channel that receives the transaction's id (gid) whenever a
+/// branch commits or rolls back in that directory.
 async fn attach(
     coordinator: &str,
     files: &FileResource,
@@ -150,7 +155,7 @@ async fn seen(gids: &mut UnboundedReceiver<Gid>, gid: Gid) -> anyhow::Result<()>
     timeout(PATIENCE, wait).await?
 }
 
-/// The menu that is published in a directory.
+/// Returns the text of the menu that is published in the directory, or "nothing" if there is none.
 fn menu(files: &FileResource) -> anyhow::Result<String> {
     let content = files.published(FILE)?;
     Ok(content.map_or_else(|| "nothing".into(), |content| String::from_utf8_lossy(&content).into_owned()))

@@ -1,4 +1,6 @@
-//! Evidence is deleted after a restart too, but not while its transaction is unfinished.
+//! Tests the cleanup in the example `full_resource`. The resource keeps *evidence* of how each branch has ended, as a
+//! file in the directory `ended`. A restarted participant must delete old evidence, but only once all branches of that
+//! transaction have finished.
 
 use std::time::Duration;
 
@@ -27,7 +29,8 @@ async fn a_restarted_participant_deletes_only_the_evidence_of_finished_transacti
     let crashing = pactum.participant().resource(inner.clone()).start().await?;
     pactum.atomic(async |tx| anyhow::Ok(inner.publish(&tx, "first", *b"text").await?)).await?;
 
-    // The second transaction commits in `inner`, and then waits for `outer`.
+    // Leave a second transaction half finished: its branch in `inner` commits, but its branch in `outer` cannot,
+    // because that directory is frozen.
     let tx = pactum.begin().await?;
     outer.publish(tx.context(), "second", *b"text").await?;
     inner.publish(tx.context(), "second", *b"text").await?;

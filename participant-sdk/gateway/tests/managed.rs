@@ -1,4 +1,6 @@
-//! The calls for client libraries. `tests/frameworks` tests the libraries themselves.
+//! Tests the SQL functions that the gateway offers to client libraries. `pactum.enter` starts or joins a transaction,
+//! `pactum.turn` waits until this database shows the commits that the client may have seen in others, and
+//! `pactum.finish` comes before COMMIT. `tests/frameworks` tests the libraries themselves.
 
 use std::time::Duration;
 
@@ -12,7 +14,8 @@ async fn try_enter(client: &mut Client, options: &str) -> Vec<String> {
     client.ask(&format!("SELECT pactum.enter('{options}')")).await
 }
 
-/// Also inserts an item.
+/// Begins a transaction, calls `pactum.enter` with these options, and inserts `item`. Returns the transaction's
+/// context, with which other connections can join it.
 async fn enter(client: &mut Client, options: &str, item: i32) -> String {
     client.run("BEGIN").await;
     let context = client.run(&format!("SELECT pactum.enter('timeout_ms=600000&{options}')")).await;
@@ -63,7 +66,8 @@ async fn a_second_branch_in_a_database_is_refused_at_any_gateway_until_the_first
     let stand = Stand::start().await;
     let second = stand.second().await;
     let ((mut a, mut b), mut other) = (stand.both().await, second.client("b").await);
-    // At this level, the branch begins again at its first statement.
+    // At SERIALIZABLE, the gateway restarts a joined branch at its first statement, to give it a fresh snapshot. That
+    // restart must not be refused as a second branch.
     b.run("SET default_transaction_isolation = serializable").await;
     let options = format!("context={}", a.begin().await);
 
@@ -141,7 +145,8 @@ async fn a_failed_wait_is_an_error_that_no_savepoint_undoes() {
     enter(&mut b, &format!("context={context}"), 1).await;
     let (mut other_root, _other_branch) = stand.prepared(2).await;
 
-    // The log cannot tell whether the other transaction has committed.
+    // Make the decision log unreadable, so that `pactum.turn` cannot find out whether the other, prepared transaction
+    // has committed.
     stand.send(0, "ALTER TABLE pactum.decisions RENAME decision TO unreadable").await;
     b.run("SAVEPOINT pactum_1").await;
     assert_eq!(b.ask("SELECT pactum.turn()").await, ["E 55000", "Z E"]);

@@ -1,4 +1,4 @@
-//! What a gateway tells operators of its tenants.
+//! Tests the problems that a gateway reports to operators about its *tenants*, which are the databases that it serves.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use pactum_timers::sdk::FITNESS_TRUSTED;
 use crate::client::Client;
 use crate::stand::{as_given, listen, start_server};
 
-/// With more than three, the databases of a server share a session, and an idle one is seldom visited.
+/// The test needs more than three databases on one server. Only then does the gateway watch all of them through one
+/// shared connection, and seldom connect to an idle one, which makes a problem there harder to notice.
 const TENANTS: [&str; 5] = ["t0", "t1", "t2", "t3", "t4"];
 
 const FULL_DISK: &str = "CREATE TABLE items (id int); GRANT ALL ON items TO PUBLIC; \
@@ -26,7 +27,8 @@ const OLD_MESSAGE: &str = "GRANT USAGE ON SCHEMA pactum_participant TO app; \
     INSERT INTO pactum_participant.outbox (destination, id, topic, body, created_at) \
     VALUES ('mail', gen_random_uuid(), 'sold', '', now() - interval '1 min')";
 
-/// Waits until the critical problems are exactly these, each given by its resource and some words.
+/// Waits until the coordinator reports exactly the `expected` critical problems. Each is given as the name of a
+/// resource and some words that the problem's text must contain.
 async fn until_reported(admin: &str, expected: &[(&str, &str)]) {
     let check = async || {
         let mut client = AdminServiceClient::connect(admin.to_owned()).await.unwrap();
@@ -48,7 +50,7 @@ async fn order(client: &mut Client, id: i32) -> Vec<String> {
     client.ask("COMMIT").await
 }
 
-/// Rolls a branch back after a statement has failed with this code.
+/// Begins a transaction, runs a statement that fails with this SQLSTATE, and rolls the transaction back.
 async fn fail(client: &mut Client, sqlstate: &str) {
     client.begin().await;
     let answers = client.ask(&format!("DO $$BEGIN RAISE SQLSTATE '{sqlstate}'; END$$")).await;
@@ -88,7 +90,8 @@ async fn an_unfit_tenant_failing_branches_and_a_missing_relay_are_reported_until
     assert_eq!(order(&mut client, 0).await, ["C COMMIT", "Z I"]);
     until_reported(&admin, &[]).await;
 
-    // The mistakes of the clients of t0 do not count, but a full disk at a statement in t2 does.
+    // In `t0`, raise errors that a client can cause by its own mistakes, which must not be reported. In `t2`, raise
+    // "disk full" (53100) in a statement, which must be reported.
     let mut mistaken = Client::log_in(port, "app", "t0").await.unwrap();
     for _ in 0..3 {
         for sqlstate in ["25006", "55000", "08P01", "XX000"] {

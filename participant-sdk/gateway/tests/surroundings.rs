@@ -1,4 +1,5 @@
-//! Servers that are full or slow, and poolers.
+//! Tests the gateway with database servers that accept no new connections or answer slowly, and with a connection
+//! pooler between the gateway and the server.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::stand::{Stand, as_given, server};
 
 const MOMENT: Duration = Duration::from_millis(20);
 
-/// Lets a database refuse all new connections, also those of a superuser.
+/// Makes a database refuse all new connections, even those of a superuser.
 fn refuse_connections(database: &str) {
     server().sql("postgres", &format!("ALTER DATABASE {database} ALLOW_CONNECTIONS false"));
 }
@@ -51,7 +52,8 @@ async fn after_an_idle_time_connected_clients_commit_without_a_new_connection() 
     }
 
     let sales = (0..).zip(clients).map(async |(id, (mut a, mut b))| {
-        // The root does not commit first, so the log's writer has the decision.
+        // The transaction begins on `a` and includes a branch on `b`. So `a` cannot write the decision along with its
+        // own commit, and the coordinator needs its own connection to the decision log.
         a.begin_with(&mut b).await;
         assert_eq!(b.run("SELECT pactum.catch_up('a')").await, "ok");
         for client in [&mut b, &mut a] {
@@ -121,7 +123,8 @@ async fn a_pooler_that_shares_only_the_sessions_of_clients_is_named_and_keeps_no
         client.run(statement).await;
     }
 
-    // Another program takes the session that the client had.
+    // Connect to the pooler directly, to get the server connection that the gateway's client has just used. No prepared
+    // statement may be left on that connection.
     let mut other = postgres::connect(&pooler.url(&stand.shop.stock.name)).await;
     let left =
         sqlx::raw_sql("BEGIN; SELECT count(*) FROM pg_prepared_statements").fetch_all(&mut other).await;

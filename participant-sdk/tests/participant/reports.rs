@@ -1,4 +1,5 @@
-//! What a participant tells operators about its process and about a resource of its own.
+//! Tests what a participant reports to its coordinator for operators to see: the name of its process, that it is
+//! shutting down, and that a custom resource fails its health check.
 
 use pactum::observe::Observer;
 use pactum_proto::v1;

@@ -1,4 +1,8 @@
-//! The test data: a temporary server, and for each test a database with a ledger.
+//! The fixture `Bank` for tests of `PostgresResource`. A *bank* is a new database on a temporary server, together with
+//! a resource for that database. Its only table is `ledger`, and a test's branches *write a key* by inserting a row
+//! there.
+//!
+//! The *turnstile* is a deferred trigger with which a test can block a PREPARE or a COMMIT inside the server.
 
 #![cfg_attr(not(feature = "all-tests"), allow(dead_code, reason = "a part is for tests with other features"))]
 
@@ -18,12 +22,12 @@ use sqlx::{PgConnection, PgPool};
 
 pub(crate) use crate::common::*;
 
-/// A database with an empty ledger, and a resource over it.
+/// A new database with an empty table `ledger`, and a `PostgresResource` for that database.
 pub(crate) struct Bank {
     pub(crate) name: String,
     pub(crate) url: String,
     port: u16,
-    /// A separate pool, which sees only committed data.
+    /// A pool for the test's own queries. The resource does not use it, so it sees only committed data.
     pub(crate) outside: PgPool,
     pub(crate) resource: PostgresResource,
     pub(crate) cluster: Cluster,
@@ -35,7 +39,8 @@ impl Bank {
     }
 
     pub(crate) async fn open_on(server: &PostgresServer) -> Self {
-        // On a slow machine these would run out, and a statement would not be cancelled or a lone commit not be found.
+        // Disable two limits on how long the SDK waits for a spare connection. On a slow machine they could expire, and
+        // the SDK would then fail to cancel a statement, or to notice that the program has committed a branch itself.
         CANCEL_QUEUE_MAX.set(NEVER);
         MANUAL_END_QUEUE.set(NEVER);
 
@@ -45,33 +50,33 @@ impl Bank {
         Self { resource: resource(&url), outside, name, url, port: server.port(), cluster }
     }
 
-    /// The same with the marker tables.
+    /// Like `open`, but also installs the marker tables, in which the SDK records whether a branch has committed.
     pub(crate) async fn open_with_marker() -> Self {
         let bank = Self::open().await;
         PostgresResource::install(&bank.outside).await.unwrap();
         bank
     }
 
-    /// Opens a bank on a server that the test may stop or reconfigure.
+    /// Starts a separate server, which the test may stop or reconfigure, and creates the bank's database there.
     pub(crate) async fn on_own_server(settings: &[(&str, &str)]) -> (PostgresServer, Self) {
         let server = postgres::own(settings);
         let bank = Self::open_on(&server).await;
         (server, bank)
     }
 
-    /// A new resource without memory, as after a restart.
+    /// Returns a new resource for the same database. It knows nothing of earlier branches, as after a process restart.
     pub(crate) fn restarted(&self) -> PostgresResource {
         resource(&self.url)
     }
 
-    /// A new resource whose connections lead through a proxy.
+    /// Starts a proxy that can inject network faults. Returns it with a new resource that connects through it.
     pub(crate) async fn behind_proxy(&self) -> (Proxy, PostgresResource) {
         let proxy = Proxy::for_postgres(self.port).await;
         let resource = resource(&proxy.url(&self.url));
         (proxy, resource)
     }
 
-    /// The URL of the database for another `user:password`.
+    /// Returns the database's URL with other credentials. `login` has the form `user:password`.
     pub(crate) fn url_as(&self, login: &str) -> String {
         format!("postgres://{login}@{}", self.url.split_once('@').unwrap().1)
     }
@@ -88,12 +93,12 @@ impl Bank {
         testing::branch_context(&self.cluster, PATIENCE)
     }
 
-    /// Begins a branch.
+    /// Begins a local transaction for the given branch, and returns its connection.
     pub(crate) async fn begin(&self, branch: &BranchContext) -> PostgresBranch {
         testing::begin(&self.resource, branch, BeginOptions::new()).await.unwrap()
     }
 
-    /// Begins a new branch.
+    /// Creates a new branch and begins it. Returns the branch's context and the connection on which to run statements.
     pub(crate) async fn work(&self) -> (BranchContext, PostgresBranch) {
         self.work_with(BeginOptions::new()).await
     }
@@ -102,7 +107,7 @@ impl Bank {
         self.work_on(&self.resource, options).await
     }
 
-    /// Begins a new branch at another resource over the same database.
+    /// Creates a new branch and begins it on `resource`, which may be another resource for the same database.
     pub(crate) async fn work_on(
         &self,
         resource: &PostgresResource,
@@ -113,7 +118,7 @@ impl Bank {
         (branch, work)
     }
 
-    /// A branch that has written `key` and was handed to the resource.
+    /// Returns a new branch that has written `key` and is ready to be prepared.
     pub(crate) async fn worked(&self, key: i64) -> BranchContext {
         self.worked_on(&self.resource, key).await
     }
@@ -125,7 +130,7 @@ impl Bank {
         branch
     }
 
-    /// A branch that has written `key` and is prepared.
+    /// Returns a new branch that has written `key` and is prepared, and the evidence that came with its yes vote.
     pub(crate) async fn prepared(&self, key: i64) -> (BranchContext, Evidence) {
         self.prepared_on(&self.resource, key).await
     }
@@ -140,12 +145,13 @@ impl Bank {
         (branch, evidence)
     }
 
-    /// Prepares this many branches, which have written the keys from 0 on.
+    /// Prepares `count` branches. The first writes the key 0, the second the key 1, and so on.
     pub(crate) async fn prepared_many(&self, count: i64) -> Vec<(BranchContext, Evidence)> {
         stream::iter(0..count).then(|key| self.prepared(key)).collect().await
     }
 
-    /// Prepares another execution of a branch that has ended.
+    /// Begins a branch that has already ended a second time, under the same name, writes `key`, and prepares the
+    /// branch. Returns the evidence that came with the new yes vote.
     pub(crate) async fn prepared_again(&self, branch: &BranchContext, key: i64) -> Evidence {
         let mut work = self.begin(branch).await;
         write(&mut work, key).await;
@@ -153,7 +159,8 @@ impl Bank {
         yes(self.resource.prepare(branch, None).await)
     }
 
-    /// Runs the statements in a branch of a new resource, up to the vote.
+    /// Runs the statements in a new branch of a new resource, and asks that resource to prepare the branch. Returns the
+    /// resource, the branch and the vote.
     pub(crate) async fn vote(
         &self,
         statements: Vec<Statement>,
@@ -171,7 +178,8 @@ impl Bank {
         assert_eq!(resource.commit(&branch, &evidence, Some(&evidence)).await, COMMITTED);
     }
 
-    /// Makes the foreign table `far`, which is the ledger of that bank.
+    /// Creates the foreign table `far` in this database. Through `postgres_fdw`, it refers to the table `ledger` of
+    /// `other`.
     pub(super) async fn lead_far_to(&self, other: &Self) {
         let database = &other.name;
         let password = other.url.split([':', '@']).nth(2).unwrap();
@@ -190,12 +198,12 @@ impl Bank {
         self.outside.value(&format!("SELECT EXISTS (SELECT FROM ledger WHERE key = {key})")).await
     }
 
-    /// The committed keys of the ledger.
+    /// Returns the keys of all committed rows of `ledger`, in ascending order.
     pub(crate) async fn keys(&self) -> Vec<i64> {
         self.outside.column("SELECT key FROM ledger ORDER BY key").await
     }
 
-    /// Counts the rows of `rows`, which is what follows FROM in a query.
+    /// Runs `SELECT count(*) FROM {rows}`. So `rows` is a table's name, optionally followed by a WHERE clause.
     pub(crate) async fn count(&self, rows: &str) -> i64 {
         self.outside.value(&format!("SELECT count(*) FROM {rows}")).await
     }
@@ -224,12 +232,13 @@ impl Bank {
         self.count("pg_prepared_xacts WHERE database = current_database()").await
     }
 
-    /// Ends a prepared branch by hand, as an operator could.
+    /// Ends a prepared branch with plain SQL, as an operator could. `verb` is `COMMIT` or `ROLLBACK`.
     pub(crate) async fn by_hand(&self, verb: &str, branch: &BranchContext) {
         self.run(&format!("{verb} PREPARED '{}'", branch.name)).await;
     }
 
-    /// Installs a deferred trigger that waits at the end of a transaction until the lock 42 is free.
+    /// Installs the turnstile: a deferred trigger on inserts into `ledger` that takes the advisory lock 42. While
+    /// another session holds that lock, the PREPARE or COMMIT of a transaction with such an insert blocks.
     pub(crate) async fn install_turnstile(&self) {
         self.run(
             "CREATE FUNCTION turnstile() RETURNS trigger LANGUAGE plpgsql AS \
@@ -240,19 +249,20 @@ impl Bank {
         .await;
     }
 
-    /// Takes the trigger's lock until the connection is closed.
+    /// Takes the advisory lock for which the turnstile trigger waits. Closing the returned connection releases the
+    /// lock.
     pub(crate) async fn block_turnstile(&self) -> PgConnection {
         let mut session = postgres::connect(&self.url).await;
         session.run("SELECT pg_advisory_lock(42)").await;
         session
     }
 
-    /// Waits until a server process of this database waits in the trigger. Returns its process id.
+    /// Waits until a server process of this database is blocked in the turnstile trigger. Returns its process id.
     pub(crate) async fn stuck_backend(&self) -> i32 {
         self.until_session("wait_event = 'advisory'").await
     }
 
-    /// Waits until a server process waits in the trigger, and terminates that process.
+    /// Waits until a server process is blocked in the turnstile trigger, and terminates that process.
     pub(crate) async fn kill_stuck_backend(&self) {
         self.run(&format!("SELECT pg_terminate_backend({})", self.stuck_backend().await)).await;
     }
@@ -262,7 +272,7 @@ pub(crate) fn resource(url: &str) -> PostgresResource {
     PostgresResource::new("bank", pool(url, 4)).unwrap()
 }
 
-/// A resource that opens its sessions itself.
+/// Returns a resource that opens up to `sessions` connections itself, instead of borrowing them from a pool.
 pub(crate) fn owned(url: &str, sessions: u32) -> PostgresResource {
     let options = pactum::SessionOptions::new().max_connections(sessions).acquire_timeout(PATIENCE);
     PostgresResource::from_url("bank", url, options).unwrap()
@@ -276,7 +286,7 @@ pub(crate) fn insert(key: i64) -> Statement {
     Statement::new("INSERT INTO ledger (key) VALUES ($1)").bind(key)
 }
 
-/// Returns why a branch has ended.
+/// Checks that a call has failed because its branch had already ended, and returns the reason for that abort.
 #[track_caller]
 pub(crate) fn refused(result: Result<(), BranchError>) -> AbortReason {
     match result {

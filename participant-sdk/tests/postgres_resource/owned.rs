@@ -1,4 +1,8 @@
-//! Sessions that the resource opens itself. The suite of the ways, the SQL mutants and `cost.rs` run on them too.
+//! Tests *owned sessions*: connections that a `PostgresResource` opens itself, instead of borrowing them from the
+//! service's pool. The tests in `tests/src/ways`, in `sql_mutants` and in `cost.rs` also run on such connections.
+//!
+//! Before it prepares a branch, the SDK runs a *check* query, for example to see whether the branch has changed
+//! anything. On an owned session, the check and the PREPARE are normally sent in one message.
 
 use std::time::Duration;
 
@@ -11,9 +15,11 @@ use sqlx::Connection as _;
 use crate::postgres_resource::bank::{Bank, operation, owned, until, write, yes};
 use crate::postgres_resource::shop::Shop;
 
-/// Runs the statements as an operation, whose check travels with its PREPARE. Commits it if it votes yes.
+/// Runs `sql` in a new branch and prepares the branch, with the check and the PREPARE in one message where the SDK
+/// allows it. Commits the branch if it votes yes, and returns the vote.
 async fn run(bank: &Bank, resource: &PostgresResource, sql: &'static str) -> Result<Prepared, AbortReason> {
-    // As at the start of a participant. Until then the role that ends branches is unknown, and each check is separate.
+    // A participant calls `Resource::check` when it starts. The resource learns from it which role commits prepared
+    // branches, and only then does it send a branch's check in one message with the PREPARE.
     resource.check().await.unwrap();
     let resource = resource
         .clone()
@@ -26,7 +32,7 @@ async fn run(bank: &Bank, resource: &PostgresResource, sql: &'static str) -> Res
     Ok(vote)
 }
 
-/// The answer to a query in a new branch.
+/// Runs a query in a new branch, and returns the query's single value. The branch is not committed.
 async fn ask(bank: &Bank, resource: &PostgresResource, query: &'static str) -> String {
     let (_, mut work) = bank.work_on(resource, BeginOptions::new()).await;
     let answer = work.value(query).await;
@@ -182,7 +188,8 @@ async fn a_branch_without_changes_is_not_prepared() {
     let Shop { banks, pactum, resources: [first, second] } = Shop::on_owned_sessions().await;
     for key in 1..=3 {
         let work = async |tx: Context| -> Result<(), BoxError> {
-            // A PREPARE would refuse the NOTIFY.
+            // PostgreSQL cannot prepare a transaction that has run NOTIFY. So the commit succeeds only if this branch
+            // is not prepared.
             first.begin(&tx).await?.try_run("SELECT FROM ledger; NOTIFY changes").await?;
             write(&mut *second.begin(&tx).await?, key).await;
             Ok(())
@@ -197,7 +204,8 @@ async fn no_advisory_lock_outlasts_its_branch() {
     const LOCKS: &str = "SELECT count(*) FROM pg_locks JOIN pg_database ON oid = database \
         WHERE locktype = 'advisory' AND objid = 83 AND datname = current_database()";
     let Shop { banks, pactum, resources: [first, second] } = Shop::on_owned_sessions().await;
-    // The first run's check is sent with its PREPARE. After a branch without changes, the checks are separate.
+    // The runs cover both ways to prepare. The first sends its check in one message with the PREPARE. The third writes
+    // nothing, which makes the SDK send the check separately in the fourth.
     for (key, writes, commits) in [(1, true, true), (2, true, false), (3, false, true), (4, true, true)] {
         let work = async |tx: Context| -> Result<(), BoxError> {
             for resource in [&first, &second] {

@@ -1,4 +1,5 @@
-//! What operators are told of a database without any traffic.
+//! Tests that a participant reports the problems of its PostgreSQL database to operators, even while no transaction
+//! uses that database.
 
 use std::time::Duration;
 
@@ -102,7 +103,8 @@ async fn each_state_in_which_branches_fail_is_reported_until_it_is_cured() {
     server.restart().unwrap();
     attached.until_reported("max_prepared_transactions is 0").await;
 
-    // It cannot attach again, and goes on reporting.
+    // Break the connection to the coordinator. The participant cannot register the database again while it cannot
+    // prepare transactions, but must still report the problem.
     drop(attached.stream);
     let text = attached.coordinator.reported().await.text;
     assert!(text.starts_with(&format!("bank cannot take part at {host}: max_prepared")), "{text}");

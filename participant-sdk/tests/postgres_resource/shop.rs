@@ -1,4 +1,5 @@
-//! A service with two databases and an embedded coordinator.
+//! The fixture `Shop`: a service with an embedded coordinator and two PostgreSQL resources, `orders` and `stock`. Each
+//! resource uses a *bank*, which is a new test database with one table (see `bank.rs`).
 
 use pactum::{Pactum, PostgresResource};
 
@@ -7,12 +8,13 @@ use crate::postgres_resource::bank::{Bank, pool};
 pub(super) struct Shop {
     pub(super) pactum: Pactum,
     pub(super) banks: [Bank; 2],
-    /// `orders` over the first bank, and `stock` over the second one.
+    /// The resource `orders` for the database `banks[0]`, and the resource `stock` for the database `banks[1]`.
     pub(super) resources: [PostgresResource; 2],
 }
 
 impl Shop {
-    /// `log` is the place of the bank that also has the decision log.
+    /// Creates both databases and starts the service. `log` is the index, 0 or 1, of the database that also holds the
+    /// decision log.
     pub(super) async fn open(log: usize, is_strict: bool) -> Self {
         let banks = [Bank::open().await, Bank::open().await];
         let embedded = Pactum::embedded_with(&banks[log].url);
@@ -21,7 +23,8 @@ impl Shop {
         Self { resources: [add("orders", 0).await, add("stock", 1).await], pactum, banks }
     }
 
-    /// The log is in the first bank, which the caller has opened. `options` configures the resource of that bank.
+    /// Starts the service with the existing database `first` for `orders` and for the decision log, and with a new
+    /// database for `stock`. The function `options` configures the resource `orders`.
     pub(super) async fn with(first: Bank, options: impl Fn(PostgresResource) -> PostgresResource) -> Self {
         let (pactum, second) = (Pactum::embedded(&first.url).await.unwrap(), Bank::open().await);
         let orders = options(PostgresResource::new("orders", pool(&first.url, 4)).unwrap());
@@ -30,7 +33,8 @@ impl Shop {
         Self { pactum, banks: [first, second], resources: [orders, stock] }
     }
 
-    /// The README's program: strict mode, sessions that the resources open themselves, and the log in the second bank.
+    /// Starts the service as the README's example does: in strict mode, with resources that open their own connections
+    /// instead of using a pool, and with the decision log in the second database.
     pub(super) async fn on_owned_sessions() -> Self {
         let banks = [Bank::open().await, Bank::open().await];
         let pactum = Pactum::embedded_strict(banks[1].url.as_str()).await.unwrap();

@@ -1,4 +1,6 @@
-//! A store in memory, in which a test can plant a fault. Its disk outlives it, and each of its keys holds a list of numbers.
+//! An in-memory `Store` for tests, which maps each key to a list of numbers. A test can give it a `Fault`, which is a
+//! deliberate bug. The data is in a separate `Disk`, so a test can simulate a restart by opening a new store on that
+//! disk.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,7 +14,8 @@ type Change = (String, u32);
 pub(super) struct Disk {
     pub(super) saved: BTreeMap<String, Vec<Change>>,
     pub(super) values: BTreeMap<String, Vec<u32>>,
-    /// How many commits hang, as in a process that is about to be killed.
+    /// How many calls of `commit` have blocked forever because of a `Fault`. A test waits for such a call, and then
+    /// simulates a crash.
     pub(super) hanging: usize,
     applied: BTreeMap<String, Vec<Change>>,
 }

@@ -1,4 +1,5 @@
-//! A resource that stops its transaction at a chosen step.
+//! `Gate` is a test resource without data. A test adds it to a transaction in order to pause that transaction: the gate
+//! blocks its own vote or its own commit until the test opens it.
 
 use std::sync::{Arc, OnceLock};
 
@@ -15,7 +16,7 @@ pub(super) enum State {
     Open,
     StopsVote,
     StopsCommit,
-    /// A hook waits until the gate is open.
+    /// A call of `prepare` or `commit` has reached the gate, and is blocked until the state is set to `Open`.
     Reached,
 }
 

@@ -1,14 +1,15 @@
-//! What the tests of all crates share. The kit knows neither the SDK nor the coordinator, so their tests can use it.
+//! Helpers that the tests of all crates share. This crate depends on neither the SDK nor the coordinator, so that their
+//! tests can use it without a dependency cycle.
 //!
 //! | To | Use |
 //! |---|---|
 //! | wait for a condition | [`wait`] |
 //! | start a server, get a new database, or look at its sessions | [`postgres`], [`mysql`] |
-//! | run a statement or read a value | the methods of [`Sql`], or of [`Psql`] without a runtime |
+//! | run a statement or read a value | the methods of [`Sql`], or of [`Psql`] in a synchronous test |
 //! | cut, delay or inspect connections | [`Proxy`] |
 //! | write to two databases and check what has committed | [`Shop`] |
 //!
-//! A function of the kit panics when it fails, and so fails its test.
+//! These helpers panic when they fail, which fails the calling test.
 
 #![allow(clippy::missing_panics_doc, reason = "every failure is a panic, as the crate's comment says")]
 
@@ -24,7 +25,8 @@ pub use proxy::{Cut, Proxy};
 pub use shop::Shop;
 pub use sql::{Psql, Sql};
 
-/// Chooses between the size of a test in CI and its size in `tests/full`.
+/// Chooses the size of a test. Returns `full` if the environment has `PACTUM_SCALE=full`, as in the long runs of
+/// `tests/full`, and otherwise `ordinary`.
 pub fn scale<T>(ordinary: T, full: T) -> T {
     if std::env::var("PACTUM_SCALE").is_ok_and(|scale| scale == "full") { full } else { ordinary }
 }

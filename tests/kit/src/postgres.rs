@@ -1,4 +1,4 @@
-//! PostgreSQL servers and databases for tests, and what a test can see of their sessions.
+//! Starts PostgreSQL servers and creates databases for tests. Also lists their sessions and prepared transactions.
 
 use std::ops::Deref;
 use std::sync::LazyLock;
@@ -10,15 +10,16 @@ use sqlx::{Connection as _, PgConnection, PgPool};
 
 use crate::{Sql as _, wait};
 
-/// The condition for sessions that wait for a lock.
+/// An SQL condition on `pg_stat_activity` that matches the sessions that wait for a lock.
 pub const WAITS_FOR_LOCK: &str = "wait_event_type = 'Lock'";
 
-/// The condition for sessions whose commit waits for a synchronous standby.
+/// An SQL condition on `pg_stat_activity` that matches the sessions whose commit waits for a synchronous standby.
 pub const WAITS_FOR_STANDBY: &str = "wait_event = 'SyncRep'";
 
 /// The server that all tests of a process share. A test must not stop it or change its settings.
 pub fn shared() -> &'static PostgresServer {
-    // Statics are not dropped. The server's watchdog stops the server when the process ends.
+    // Rust never drops a static, so no destructor stops this server. Instead, a watchdog that was started with the
+    // server stops it when the test process exits.
     static SHARED: LazyLock<PostgresServer> = LazyLock::new(|| own(&[("max_connections", "600")]));
     &SHARED
 }
@@ -29,7 +30,7 @@ pub fn own(settings: &[(&str, &str)]) -> PostgresServer {
     PostgresServer::start_with(&[&defaults, settings].concat()).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Returns a name for a database that starts with `what`, and that no other test of this process gets.
+/// Returns a database name that is unique within this process. It consists of the prefix `what` and a number.
 pub fn unique_name(what: &str) -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     format!("{}_{}", what.replace('-', "_"), NEXT.fetch_add(1, Ordering::Relaxed))
@@ -40,13 +41,14 @@ pub fn database(server: &PostgresServer, what: &str) -> String {
     server.create_database(&unique_name(what)).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Makes a pool that connects when it is first used, and that waits long enough for a busy machine.
+/// Creates a pool that connects only when it is first used. Its timeout for getting a connection is long enough for a
+/// busy machine.
 pub fn pool(url: &str, connections: u32) -> PgPool {
     let options = PgPoolOptions::new().max_connections(connections).acquire_timeout(wait::SOON);
     options.connect_lazy(url).expect("the URL is valid")
 }
 
-/// Opens a session.
+/// Opens a single connection to the database at `url`.
 pub async fn connect(url: &str) -> PgConnection {
     PgConnection::connect(url).await.expect("the server accepts a session")
 }
@@ -63,7 +65,7 @@ pub async fn sessions(pool: &PgPool, condition: &str) -> Vec<i32> {
     pool.column(&sql).await
 }
 
-/// Waits until exactly `count` of these [`sessions`] exist, and returns their process ids.
+/// Waits until exactly `count` [`sessions`] meet the condition, and returns their process ids.
 pub async fn until_sessions(pool: &PgPool, condition: &str, count: usize) -> Vec<i32> {
     wait::until(&format!("{count} sessions with {condition}"), async || {
         let found = sessions(pool, condition).await;
@@ -72,14 +74,14 @@ pub async fn until_sessions(pool: &PgPool, condition: &str, count: usize) -> Vec
     .await
 }
 
-/// A new database with tables. It dereferences to its pool, so it has the methods of [`Sql`](crate::Sql).
+/// A database that was created for one test. It dereferences to its pool, so it has the methods of [`Sql`](crate::Sql).
 #[derive(Clone, Debug)]
 pub struct Database {
-    /// The name at the server.
+    /// The database's name on the server.
     pub name: String,
-    /// The URL for the superuser.
+    /// The URL with which to connect to the database as the superuser.
     pub url: String,
-    /// The test's own sessions, which see only committed data.
+    /// A pool for the test's own queries, such as checks of what has been committed.
     pub pool: PgPool,
 }
 

@@ -1,24 +1,25 @@
-//! Two databases for a test's transactions.
+//! The fixture `Shop`: two new databases, `orders` and `stock`, for tests of transactions that write to both.
 
 use crate::postgres::{self, Database, PostgresServer};
 use crate::{Sql as _, wait};
 
-/// The databases `orders` and `stock`, both with the tables of [`Shop::TABLES`]. A test adds the resources, the gateway
-/// or the command that it is about.
+/// The databases `orders` and `stock`, both with the tables of [`Shop::TABLES`]. The fixture starts no part of Pactum:
+/// each test adds the resources, the gateway or the command that it tests.
 #[derive(Clone, Debug)]
 pub struct Shop {
-    /// The database that a sale changes first.
+    /// The database that a test's transaction usually writes to first.
     pub orders: Database,
-    /// The database that a sale changes second.
+    /// The database that a test's transaction usually writes to second.
     pub stock: Database,
 }
 
 impl Shop {
-    /// A transaction inserts its number into `items`. A duplicate in `once` fails only when the branch is prepared.
+    /// The schema of both databases. Tests insert ids into `items` to see which transactions have committed. `once` has
+    /// a deferred unique constraint, so a test can insert a duplicate there to make a branch fail when it is prepared.
     pub const TABLES: &str = "CREATE TABLE items (id int PRIMARY KEY); \
         CREATE TABLE once (id int UNIQUE DEFERRABLE INITIALLY DEFERRED); GRANT ALL ON items, once TO PUBLIC";
 
-    /// Creates both databases on the shared server.
+    /// Creates both databases on the PostgreSQL server that all tests of this process share.
     pub async fn open() -> Self {
         Self::open_on(postgres::shared()).await
     }
@@ -35,14 +36,16 @@ impl Shop {
         [&self.orders, &self.stock]
     }
 
-    /// Waits until no branch has a lock on the tables. Then returns the items of `orders` and of `stock`.
+    /// Returns the ids in the table `items` of `orders` and of `stock`. It first waits until no transaction holds a
+    /// write lock on the tables, so that branches that are still committing are not missed.
     pub async fn items(&self) -> [Vec<i32>; 2] {
         [items(&self.orders).await, items(&self.stock).await]
     }
 }
 
 async fn items(database: &Database) -> Vec<i32> {
-    // LOCK needs a transaction, and several statements in one message form one.
+    // PostgreSQL allows LOCK only inside a transaction block. The extra `SELECT 1` provides one, because several
+    // statements in one message run as an implicit block.
     let lock = "SELECT 1; LOCK items, once IN EXCLUSIVE MODE NOWAIT";
     wait::until("the end of all locks", async || database.try_run(lock).await).await;
 

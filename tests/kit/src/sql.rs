@@ -1,4 +1,5 @@
-//! Short forms for statements without parameters. A failure panics with the statement's text.
+//! Helpers with which a test runs SQL without parameters in one call. If a statement fails unexpectedly, the helper
+//! panics and shows the statement's text.
 
 use futures::future::BoxFuture;
 use pactum_postgres_server::PostgresServer;
@@ -6,9 +7,10 @@ use sqlx::{AssertSqlSafe, Database, Executor, FromRow, IntoArguments};
 
 type Row<'c, E> = <<E as Executor<'c>>::Database as Database>::Row;
 
-/// Methods for every pool, connection and transaction of sqlx, with any kind of database.
+/// Adds short query methods to every pool, connection and transaction of sqlx, for any kind of database.
 ///
-/// The futures are boxed, because the compiler cannot prove that a generic future with an executor may be spawned.
+/// The methods return boxed futures, because the compiler cannot prove that an unboxed generic future that holds an
+/// executor is `Send`, which spawning a task requires.
 pub trait Sql<'c>: Executor<'c> + 'c {
     /// Runs one or more statements that must succeed.
     fn run(self, sql: &str) -> BoxFuture<'c, ()> {
@@ -48,12 +50,12 @@ pub trait Sql<'c>: Executor<'c> + 'c {
 
 impl<'c, E: Executor<'c> + 'c> Sql<'c> for E {}
 
-/// Methods for tests without a runtime. Each call starts `psql` as the superuser.
+/// SQL helpers for synchronous tests, which have no async runtime. Each call starts `psql` as the superuser.
 pub trait Psql {
     /// Runs statements that must succeed, and returns their rows as text.
     fn sql(&self, database: &str, sql: &str) -> String;
 
-    /// Counts the rows of `rows`, which is what follows FROM in a query.
+    /// Runs `SELECT count(*) FROM {rows}`. So `rows` is a table's name, optionally followed by a WHERE clause.
     #[track_caller]
     fn count(&self, database: &str, rows: &str) -> i64 {
         self.sql(database, &format!("SELECT count(*) FROM {rows}")).parse().expect("a count is a number")

@@ -1,8 +1,10 @@
-//! Waits for a condition. A wait that runs out of time panics with what was expected and what was last seen.
+//! Helpers that poll a condition until it holds. On a timeout, they panic with what was expected and what was last
+//! seen.
 //!
-//! A condition returns a `bool`, an `Option` or a `Result`. The asynchronous functions follow tokio's clock, so they also
-//! work in simulated time. The compiler cannot prove that an async closure is `Send`, so a spawned task uses
-//! [`eventually`], which takes an ordinary closure.
+//! A condition is a closure that returns a `bool`, an `Option` or a `Result`. It holds when it returns `true`, `Some`
+//! or `Ok`. The asynchronous helpers use tokio's clock, so they also work when a test has paused that clock. In a
+//! spawned task, use [`eventually`], which takes an ordinary closure: the compiler cannot prove that an async closure
+//! is `Send`.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -10,9 +12,9 @@ use std::time::Duration;
 pub use pactum_process::wait::{SOON, eventually};
 use tokio::time::{Instant, sleep, timeout};
 
-/// The result of one check of a condition.
+/// A type that a condition may return: `bool`, `Option` or `Result`.
 pub trait Check {
-    /// What the wait returns.
+    /// The value that the wait returns once the condition holds, such as the `T` of an `Option<T>`.
     type Value;
 
     /// Returns the value if the condition holds.
@@ -46,12 +48,12 @@ impl<T, E: Debug> Check for Result<T, E> {
     }
 }
 
-/// Checks a condition until it holds, and returns its value.
+/// Polls a condition until it holds, and returns its value. Panics after `SOON`, with `what` in the message.
 pub async fn until<C: Check>(what: &str, condition: impl AsyncFnMut() -> C) -> C::Value {
     within(SOON, what, condition).await
 }
 
-/// Reads a value until it equals the expected one.
+/// Calls `read` repeatedly until its result equals `expected`.
 pub async fn until_eq<T: PartialEq<E> + Debug, E>(what: &str, expected: E, mut read: impl AsyncFnMut() -> T) {
     until(what, async || {
         let seen = read().await;
@@ -60,7 +62,7 @@ pub async fn until_eq<T: PartialEq<E> + Debug, E>(what: &str, expected: E, mut r
     .await;
 }
 
-/// Like [`until`], with another time limit. The limit also ends a check that hangs.
+/// Like [`until`], but with the time limit `limit`. The limit also applies if a call of the condition never returns.
 pub async fn within<C: Check>(
     limit: Duration,
     what: &str,
@@ -78,12 +80,12 @@ pub async fn within<C: Check>(
         }
     };
 
-    // The box keeps the futures of the callers small.
+    // Boxing moves the polling loop to the heap, so that its size is not added to the future of every caller.
     let value = timeout(limit, Box::pin(checks)).await;
     value.unwrap_or_else(|_| panic!("waited {limit:?} in vain: {what}\nlast seen: {last_seen}"))
 }
 
-/// Like [`until`], for tests without a runtime.
+/// Like [`until`], but blocks the thread. It is for synchronous tests, which have no async runtime.
 #[track_caller]
 pub fn blocking<C: Check>(what: &str, mut condition: impl FnMut() -> C) -> C::Value {
     let began = std::time::Instant::now();
@@ -98,12 +100,13 @@ pub fn blocking<C: Check>(what: &str, mut condition: impl FnMut() -> C) -> C::Va
     }
 }
 
-/// Awaits a future that must end.
+/// Awaits a future and returns its output. Panics if the future has not completed within `SOON`.
 pub async fn soon<T>(what: &str, future: impl IntoFuture<Output = T>) -> T {
     timeout(SOON, future).await.unwrap_or_else(|_| panic!("waited {SOON:?} in vain: {what}"))
 }
 
-/// The pause between two checks grows, so that a short wait ends soon and a long wait costs little.
+/// Returns how long to sleep before the next poll. The pause grows with the time already waited, so that a short wait
+/// ends promptly and a long wait uses little processor time.
 fn pause(waited: Duration) -> Duration {
     (waited / 10).clamp(Duration::from_millis(1), Duration::from_millis(100))
 }

@@ -1,4 +1,4 @@
-//! The proxy in front of a server that echoes.
+//! Tests the faults that `Proxy` injects. The server behind the proxy sends back whatever it receives.
 
 use std::sync::{Arc, Mutex};
 
@@ -7,7 +7,7 @@ use pactum_test_kit::proxy::{Cut, Proxy, Weather};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// A server that echoes each chunk, and keeps all that it has received.
+/// A TCP server that sends back all data that it receives, and also records that data for the test.
 struct Echo {
     listener: Forwarder,
     received: Arc<Mutex<String>>,
@@ -37,7 +37,7 @@ impl Echo {
     }
 }
 
-/// Sends a text. Returns true if the echo arrives, and false if the connection ends.
+/// Sends `text` on the socket. Returns true if the server's echo arrives, and false if the connection ends first.
 async fn echoes(socket: &mut TcpStream, text: &str) -> bool {
     let mut echo = vec![0; text.len()];
     let has_arrived =
@@ -52,7 +52,8 @@ async fn ask(proxy: &Proxy, text: &str) -> Option<TcpStream> {
     echoes(&mut socket, text).await.then_some(socket)
 }
 
-/// Sends a text in bad weather, which then clears.
+/// Sets a network fault (`weather`) at the proxy, sends a byte, and then ends the fault. Returns whether the server's
+/// echo arrives.
 async fn echoes_after(weather: Weather, proxy: &Proxy, socket: &mut TcpStream) -> bool {
     proxy.set_weather(weather, 100);
     let heal = async {
@@ -135,7 +136,8 @@ async fn a_cut_and_a_half_open_link_end_their_connections() {
     proxy.heal(true);
     assert!(!echoes(&mut socket, "x").await);
 
-    // The server may answer before its side is closed. `echoes` checks that any answer is the echo.
+    // Either result is allowed here, because the echo may get through before the proxy closes its socket to the server.
+    // The call only must not hang, and `echoes` checks that any answer is the correct echo.
     let mut socket = ask(&proxy, "x").await.unwrap();
     echoes_after(Weather::HalfOpen, &proxy, &mut socket).await;
 

@@ -1,4 +1,4 @@
-//! Waits that run out of time.
+//! Tests that a wait that times out panics with what was expected and what was last seen.
 
 use std::time::Duration;
 

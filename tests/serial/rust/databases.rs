@@ -1,4 +1,5 @@
-//! A database and its branch with each driver. Every statement borrows the connection anew, as a user's program does.
+//! Wraps a resource and its branch in enums with one variant for each database driver, so that the same test program
+//! can run on any driver. Each statement borrows the connection from the branch again, as a user's program does.
 
 use anyhow::{Context as _, bail};
 use diesel_async::pooled_connection::AsyncDieselConnectionManager;
@@ -10,7 +11,7 @@ use sqlx::{AssertSqlSafe, MySqlPool, PgPool};
 
 type DieselPool = diesel_async::pooled_connection::deadpool::Pool<AsyncPgConnection>;
 
-/// All pools have the default size of sqlx.
+/// The size of the pools for tokio-postgres and Diesel. It equals the default of sqlx, so all drivers have equal pools.
 const CONNECTIONS: usize = 10;
 
 pub(crate) enum Database {

@@ -1,4 +1,6 @@
-//! Runs the steps of a program in a transaction.
+//! Runs a generated test program inside a transaction. A program is a list of *steps*, such as beginning a branch,
+//! running SQL, or calling another service; `tests/serial/steps.py` generates them. Its *values* are the numbers that
+//! its queries have returned so far, which later statements can use.
 
 use std::collections::HashMap;
 
@@ -12,7 +14,7 @@ use tower::{Layer, ServiceExt, service_fn};
 
 use crate::databases::Database;
 
-/// Steps to run, and the values that the program has read before them.
+/// A part of a program: the steps that are to be run, and the numbers that the program's earlier queries have returned.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Work {
     steps: Vec<Step>,
@@ -39,7 +41,8 @@ pub(crate) struct Interpreter {
 }
 
 impl Interpreter {
-    /// Returns all values that the program has read so far.
+    /// Runs the steps of `work` in the transaction `tx`. Returns `work.values`, followed by the numbers that these
+    /// steps have read.
     pub(crate) fn run(
         &'static self,
         tx: Context,
@@ -94,7 +97,8 @@ impl Interpreter {
     }
 }
 
-/// Makes reqwest a client that the layer can wrap.
+/// Sends a reqwest request with the headers of the enclosing `http::Request`. This adapter lets the SDK's client
+/// middleware, which works on `http` types, add its headers to a reqwest call.
 async fn send(
     request: http::Request<reqwest::RequestBuilder>,
 ) -> reqwest::Result<http::Response<reqwest::Body>> {
@@ -111,7 +115,7 @@ fn parse(options: &[String]) -> anyhow::Result<BeginOptions> {
     })
 }
 
-/// Replaces `{0}` by the first value, and so on.
+/// Replaces the placeholder `{0}` in the SQL by `values[0]`, `{1}` by `values[1]`, and so on.
 fn fill(sql: String, values: &[i64]) -> String {
     values
         .iter()

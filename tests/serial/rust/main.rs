@@ -1,6 +1,8 @@
-//! The Rust service of `tests/serial`, whose `__init__.py` describes the requests and the environment.
+//! An HTTP service that runs the random test programs of `tests/serial` with the Rust SDK. `tests/serial/__init__.py`
+//! describes its requests and its environment variables.
 //!
-//! `tests/serial/build.sh` also builds these files with released SDKs, so they use nothing from `pactum_tests`.
+//! `tests/serial/build.sh` also builds this service with released versions of the SDK, so it must not use
+//! `pactum_tests`.
 
 mod databases;
 mod interpreter;

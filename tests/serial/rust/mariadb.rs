@@ -1,10 +1,12 @@
-//! Lends a temporary MariaDB server to the driver, which has no client for MariaDB.
+//! Runs a temporary MariaDB server for the Python code of `tests/serial`, and executes SQL there on its behalf, because
+//! that code has no client library for MariaDB.
 
 use pactum_postgres_server::{MysqlKind, MysqlServer};
 use sqlx::{AssertSqlSafe, Connection, MySqlConnection, Row};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-/// Prints the URL of a database. Then runs each line of the input there, and prints the first column as JSON.
+/// Starts the server and prints the URL of a database on it. Then runs each line of stdin as SQL in that database, and
+/// prints the first column of the result as a JSON array.
 #[expect(clippy::print_stdout, reason = "the driver reads these lines")]
 pub(crate) async fn serve() -> anyhow::Result<()> {
     let server = MysqlServer::start(MysqlKind::MariaDb)?;

@@ -1,6 +1,8 @@
-//! An HTTP server with a fixed number of workers, on the listening socket that is its standard input.
+//! A minimal HTTP server that handles at most a fixed number of requests at a time. It inherits its listening socket as
+//! standard input.
 //!
-//! `axum::serve` would accept more connections than it has workers, and close the newest ones unanswered at a stop.
+//! `axum::serve` is not used, because it would accept more connections than there are workers, and would close the
+//! newest ones without an answer when it shuts down.
 
 use std::os::fd::AsFd;
 
@@ -13,7 +15,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tower::ServiceExt;
 
-/// Returns after SIGTERM, when all accepted requests are answered.
+/// Serves up to `workers` requests at a time. After SIGTERM, it answers the requests already accepted, and returns.
 pub(super) async fn serve(routes: Router, workers: u32) -> Result<(), BoxError> {
     let listener = std::net::TcpListener::from(std::io::stdin().as_fd().try_clone_to_owned()?);
     listener.set_nonblocking(true)?;
@@ -36,7 +38,8 @@ pub(super) async fn serve(routes: Router, workers: u32) -> Result<(), BoxError> 
     Ok(())
 }
 
-/// Answers one request without a body. After an error, the client sees a closed connection.
+/// Reads one HTTP request, which must have no body, and writes the response. On an error, the connection is just
+/// closed.
 async fn exchange(routes: Router, mut stream: TcpStream) -> Result<(), BoxError> {
     let mut lines = BufReader::new(&mut stream).lines();
     let first = lines.next_line().await?.unwrap_or_default();

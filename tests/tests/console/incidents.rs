@@ -1,4 +1,5 @@
-//! The first page shows each cause once, with its transactions and one action for all.
+//! Browser tests of the start page of the web console. That page groups stuck transactions by their cause into
+//! *incidents*. It shows each incident once, with the affected transactions and with buttons that act on all of them.
 
 use pactum::resource::postgres::outbox;
 use pactum_proto::v1;
@@ -15,8 +16,9 @@ use crate::console::jam::{self, Jam};
 use crate::console::look::assert_fits;
 use crate::console::scene::Scene;
 
-/// Waits until the page has one incident, which contains this text, and returns all of its text. On a busy machine, a late
-/// answer of a participant can be a second incident for a moment.
+/// Waits until the page shows exactly one incident and that incident contains `text`. Returns the incident's whole
+/// text. The wait is needed because on a busy machine, a participant's late answer can briefly show as a second
+/// incident.
 async fn only_incident(browser: &Browser, text: &str) -> String {
     until(&format!("one incident, with {text:?}"), async || {
         let all =
@@ -29,7 +31,7 @@ async fn only_incident(browser: &Browser, text: &str) -> String {
     .await
 }
 
-/// Checks this page in a wide and in a narrow window.
+/// Checks that the current page fits the window of a phone and of a desktop, and saves a screenshot of each.
 async fn look_at(browser: &mut Browser, base: &str, name: &str) {
     for (kind, window) in [(Kind::PHONE, "phone"), (Kind::DESK, "desk")] {
         browser.visit(base, kind).await;
@@ -44,7 +46,7 @@ pub(super) async fn a_dead_database_is_an_incident_with_its_host_until_it_is_bac
     browser.go("/").await;
     browser.says("There is no incident").await;
 
-    // The open page changes by itself.
+    // The page must show the new incident without being reloaded.
     let gid = scene.in_doubt().await;
     browser.says("bank-b: database down").await;
     let incident = only_incident(browser, tail(&gid)).await;
@@ -55,7 +57,7 @@ pub(super) async fn a_dead_database_is_an_incident_with_its_host_until_it_is_bac
     assert!(browser.client.title().await.unwrap().contains("incident"), "the tab's title changes too");
     look_at(browser, &scene.url(), "one").await;
 
-    // The page that once listed the participants.
+    // `/participants` is a path from earlier versions. It redirects to `/cluster`, which lists resources and nodes.
     browser.go("/participants").await;
     let dead = browser.text_of("[data-resource=bank-b]").await;
     assert!(dead.contains("database down") && dead.contains(&host), "{dead}");
@@ -91,7 +93,7 @@ pub(super) async fn eight_transactions_are_one_incident_with_one_audited_action(
     assert!(browser.text().await.contains("pactum problem retry branches_failing:stock"));
     browser.screenshot("plan-all").await;
 
-    // The form has the checks of any other act.
+    // Like the form of any other operator's action, this form must be refused if one of these fields is empty.
     for (field, status) in [("seal", 403), ("plan_hash", 409), ("confirmation", 400), ("reason", 400)] {
         let script = format!(
             "const body = new URLSearchParams(new FormData(document.querySelector('form[data-once]')));
@@ -134,7 +136,8 @@ pub(super) async fn many_transactions_are_folded_and_can_be_searched(browser: &m
     assert_eq!(browser.run("return document.querySelectorAll('details[open] li').length").await, sales);
     assert!(browser.text_of(".affected li").await.contains(tail(oldest)), "the oldest comes first");
 
-    // An update leaves the list as the operator has put it.
+    // When the page updates itself, the list must stay unfolded and keep its scroll position. Adding a database causes
+    // such an update.
     browser.run("document.querySelector('.affected').scrollTop = 50").await;
     browser.run("document.querySelector('main').className = 'old'").await;
     let _new_database = cluster.bank("invoices").await;
@@ -147,7 +150,8 @@ pub(super) async fn many_transactions_are_folded_and_can_be_searched(browser: &m
     browser.says("Risk").await;
     look_at(browser, &url, "many-plan").await;
 
-    // The pages of earlier versions lead to the one list.
+    // `/stuck` and `/in-doubt` are paths from earlier versions. Both redirect to `/transactions`, with a matching
+    // filter.
     browser.go("/stuck").await;
     assert_eq!(browser.text_of(".tabs [aria-current]").await, "Stuck");
     browser.go("/in-doubt?resource=stock").await;

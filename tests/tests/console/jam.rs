@@ -1,4 +1,6 @@
-//! Any number of committed transactions that wait for one store. The stores are in memory, so that hundreds cost little.
+//! The fixture `Jam`, for tests of the web console: any number of transactions, called *sales*, that are decided as
+//! committed but cannot finish, because the store `stock` fails to commit. The stores are in memory, so that hundreds
+//! of sales are cheap.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +12,7 @@ use pactum::Pactum;
 use pactum::resource::Store;
 use pactum_tests::cluster::Cluster;
 
-/// The error of the commit hook. It has markup, which a page must show as text.
+/// The error with which the store's `commit` fails. It contains HTML tags, to test that the console escapes them.
 pub(crate) const ERROR: &str = "the disk is <blink>full</blink>";
 
 #[derive(Clone, Debug, Default)]
@@ -45,10 +47,10 @@ impl Store for Memory {
     }
 }
 
-/// Sales that are committed, while the commit hook of `stock` fails.
+/// Transactions that are decided as committed, but stay unfinished because `commit` fails in the store `stock`.
 #[derive(Debug)]
 pub(crate) struct Jam {
-    /// The oldest first.
+    /// The ids of the transactions, with the oldest first.
     pub(crate) gids: Vec<String>,
     stock: Memory,
     _service: Pactum,
@@ -62,7 +64,8 @@ impl Jam {
         let orders = service.store("orders", Memory::default()).await.unwrap();
         let stock = service.store("stock", memory.clone()).await.unwrap();
 
-        // All work is done before the first commit, because later work would wait for that commit.
+        // Add the changes of all sales before committing any. Once a commit is stuck in `stock`, the SDK would make
+        // later work there wait for that commit.
         let mut open = Vec::new();
         for _ in 0..sales {
             let sale = service.begin().name("sale").timeout(Duration::from_mins(10)).await.unwrap();
@@ -79,7 +82,7 @@ impl Jam {
         Self { gids, stock: memory, _service: service }
     }
 
-    /// Lets the commit hook succeed from now on.
+    /// Makes `commit` succeed in the store `stock` from now on, so that the stuck transactions can finish.
     pub(crate) fn repair(&self) {
         self.stock.is_full.store(false, Ordering::SeqCst);
     }

@@ -1,4 +1,9 @@
-//! The statements that only owned sessions have. `resource.rs` runs its mutants on these sessions too.
+//! Mutation tests for the SQL that the SDK sends only on *owned sessions*, which are connections that a resource opens
+//! itself. A *mutant* is a deliberate change to a statement, made by a proxy, which a test must detect. The mutants in
+//! `resource.rs` run on owned sessions too.
+//!
+//! Before it prepares a branch, the SDK runs a *check* query, for example to see whether the branch has changed
+//! anything.
 
 use pactum::resource::{BeginOptions, BranchContext, Prepared, Resource as _};
 use pactum::testing;
@@ -11,9 +16,10 @@ use pactum_tests::rewrite::Rule;
 use crate::sql_mutants::resource::{Bank, a_yes_vote_keeps_all_of_an_operation};
 use crate::sql_mutants::{Front, Verdict, caught_with};
 
-/// Runs the statements as an operation, whose check travels with its PREPARE.
+/// Runs `sql` in the branch and prepares the branch, with the check and the PREPARE in one message. Returns the vote.
 async fn vote(bank: &Bank, branch: &BranchContext, sql: &'static str) -> Result<Prepared, AbortReason> {
-    // As at the start of a participant. Until then the role that ends branches is unknown, and each check is separate.
+    // A participant calls `Resource::check` when it starts. The resource learns from it which role commits prepared
+    // branches, and only then does it send a branch's check in one message with the PREPARE.
     bank.resource.check().await.unwrap();
     let resource = bank.resource.clone().operation("work", move |session, _| {
         Box::pin(async move { Ok(sqlx::raw_sql(sql).execute(session).await.map(drop)?) })
@@ -91,7 +97,8 @@ async fn writing_to_a_server_that_was_made_read_only_is_caught() {
         };
         assert_eq!(session_is_read_only().await, None);
 
-        // The session must have read the new setting before its next begin.
+        // Wait until the resource's session is idle before changing the server's setting, so that the session loads the
+        // new value before it begins its next branch.
         let others = "select count(*) = 0 from pg_stat_activity where state <> 'idle' and pid <> pg_backend_pid() \
                       and datname = current_database() and backend_type = 'client backend'";
         let are_idle = async || sqlx::query_scalar::<_, bool>(others).fetch_one(&bank.direct).await.unwrap();

@@ -1,4 +1,8 @@
-//! The set-up of most tests: a coordinator, two banks, and an application that moves money between them.
+//! The fixture `Banks`, which most system tests use: a coordinator, two banks, and an application.
+//!
+//! A *bank* is a participant with a PostgreSQL database that has accounts and a *ledger*, a table of all changes. A
+//! *transfer* is a transaction that moves an amount from an account in `bank-a` to the same account in `bank-b`. An
+//! `At` names a point in the protocol at which a process kills or pauses itself.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,50 +16,55 @@ use pactum_tests::cluster::{Cluster, config, new_log};
 use pactum_tests::history::{self, TIMEOUT, Told, Transfer};
 use pactum_tests::process::{At, BankProcess, Role, coordinator};
 
-/// The coordinator and the banks run inside the test (`Banks<Cluster, Bank>`), or as processes that a test can kill
-/// (`Banks<Role, BankProcess>`). The fields are dropped in this order, so the coordinator ends last.
+/// A coordinator, two banks and an application. The coordinator and the banks run either inside the test's process
+/// (`Banks<Cluster, Bank>`), or as child processes that the test can kill (`Banks<Role, BankProcess>`). Rust drops the
+/// fields in the order of their declaration, so the coordinator ends last.
 ///
-/// A test names the parts that it needs: `let banks @ Banks { a, pactum, .. } = &Banks::start().await;`.
+/// A test can bind the whole fixture and some fields at once:
+/// `let banks @ Banks { a, pactum, .. } = &Banks::start().await;`.
 pub(crate) struct Banks<C = Cluster, B = Bank> {
     pub(crate) pactum: Pactum,
-    /// `bank-b`, to which transfers go.
+    /// The bank `bank-b`, which receives the money of each transfer.
     pub(crate) b: B,
-    /// `bank-a`, from which transfers come.
+    /// The bank `bank-a`, which pays the money of each transfer.
     pub(crate) a: B,
     pub(crate) coordinator: C,
 }
 
 impl Banks {
-    /// Starts everything inside the test, with new databases on the shared server.
+    /// Starts the coordinator and both banks inside the test's process, with new databases on the shared PostgreSQL
+    /// server.
     pub(crate) async fn start() -> Self {
         Self::on_log(&new_log()).await
     }
 
-    /// Like [`Self::start`], with this log.
+    /// Like [`Self::start`], but the coordinator uses the decision log at `log_url`.
     pub(crate) async fn on_log(log_url: &str) -> Self {
         let cluster = Cluster::start_on(log_url, config()).await;
         Self::of(cluster.bank("bank-a").await, cluster.bank("bank-b").await, cluster).await
     }
 
-    /// Adds an application to banks that the test has started.
+    /// Builds the fixture from two banks and a coordinator that are already running, and connects an application.
     pub(crate) async fn of(a: Bank, b: Bank, coordinator: Cluster) -> Self {
         Self { pactum: coordinator.application().await, b, a, coordinator }
     }
 }
 
 impl Banks<Role, BankProcess> {
-    /// Starts three processes. The coordinator kills or stops itself at the step.
+    /// Starts the coordinator and both banks as child processes. If `at` is given, the coordinator kills or pauses
+    /// itself at that point of the protocol.
     pub(crate) async fn in_processes(at: Option<At>) -> Self {
         Self::around(coordinator(&new_log(), at).await, None).await
     }
 
-    /// Starts the processes of the banks for this coordinator. `bank-b` kills or stops itself at the step.
+    /// Starts both banks as child processes, connected to a running coordinator. If `b_at` is given, `bank-b` kills or
+    /// pauses itself at that point of the protocol.
     pub(crate) async fn around(coordinator: Role, b_at: Option<At>) -> Self {
         let b = BankProcess::start("bank-b", &[&coordinator], b_at).await;
         Self::with_bank_b(b, coordinator).await
     }
 
-    /// Like [`Self::in_processes`], with the database of `bank-b` on this server.
+    /// Like [`Self::in_processes`], but creates the database of `bank-b` on the PostgreSQL server `server`.
     pub(crate) async fn with_bank_b_on(server: &PostgresServer, at: At) -> Self {
         let (url, coordinator) =
             (bank::database(server, "bank-b").await, coordinator(&new_log(), Some(at)).await);
@@ -63,14 +72,15 @@ impl Banks<Role, BankProcess> {
         Self::with_bank_b(b, coordinator).await
     }
 
-    /// Adds `bank-a` and an application to a bank that the test has started.
+    /// Builds the fixture from a coordinator and a `bank-b` that are already running. Starts `bank-a` and an
+    /// application.
     pub(crate) async fn with_bank_b(b: BankProcess, coordinator: Role) -> Self {
         let a = BankProcess::start("bank-a", &[&coordinator], None).await;
         Self { pactum: Pactum::connect(coordinator.url()).await.unwrap(), b, a, coordinator }
     }
 
-    /// Like [`Self::in_processes`], and returns a second coordinator on the same log. The banks know both. The application
-    /// begins all transactions at the first.
+    /// Like [`Self::in_processes`], but also starts and returns a second coordinator with the same decision log. The
+    /// banks connect to both coordinators. The application begins all its transactions at the first one.
     pub(crate) async fn with_second_coordinator(at: At) -> (Self, Role) {
         let owner = coordinator(&new_log(), Some(at)).await;
         let other = coordinator(owner.log_url(), None).await;
@@ -80,7 +90,8 @@ impl Banks<Role, BankProcess> {
         (Self { pactum, b, a, coordinator: owner }, other)
     }
 
-    /// Transfers 5 in account 1. When the coordinator has stopped itself, `meanwhile` runs and the coordinator continues.
+    /// Transfers the amount 5 in account "1". The coordinator must have been started with `At::Pause`. Once it has
+    /// paused, this method runs `meanwhile` and then resumes the coordinator.
     pub(crate) async fn transfer_with_pause(&self, meanwhile: impl Future<Output = ()>) -> Transfer {
         self.transfer_while(async {
             self.coordinator.paused().await;
@@ -90,7 +101,8 @@ impl Banks<Role, BankProcess> {
         .await
     }
 
-    /// Begins a transfer whose application disappears, without even a request to abort, when `event` happens.
+    /// Starts a transfer, and simulates a crash of the application when `event` completes: the transfer's future is
+    /// leaked, so it does not even ask for an abort. Panics if the transfer ends before that.
     pub(crate) async fn abandon_transfer(&self, account: &str, amount: i64, event: impl Future<Output = ()>) {
         match select(Box::pin(self.transfer(account, amount)), Box::pin(event)).await {
             Either::Left((done, _)) => panic!("the application was answered: {done:?}"),
@@ -112,7 +124,7 @@ impl<C, B: Teller> Banks<C, B> {
         Box::pin(history::transfer_within(timeout, &self.pactum, &self.a, &self.b, account, amount)).await
     }
 
-    /// Transfers 5 in account 1, while `meanwhile` runs too.
+    /// Transfers the amount 5 in account "1", and runs `meanwhile` concurrently.
     pub(crate) async fn transfer_while(&self, meanwhile: impl Future<Output = ()>) -> Transfer {
         futures::join!(self.transfer("1", 5), meanwhile).0
     }
@@ -124,7 +136,7 @@ impl<C, B: Teller> Banks<C, B> {
         until("a transfer that commits", attempt).await
     }
 
-    /// Makes transfers, four at a time, until `meanwhile` has ended.
+    /// Keeps four concurrent transfers running until `meanwhile` has completed. Returns all transfers that were made.
     pub(crate) async fn under_load(
         &self,
         timeout: Duration,
@@ -153,7 +165,8 @@ impl<C, B: Teller> Banks<C, B> {
         until("more commits", async || ledger().await.is_ok_and(|entries| entries.len() >= target)).await;
     }
 
-    /// Begins a transaction and does the work of a transfer in it. The outcome of the returned transfer is unknown.
+    /// Begins a transaction and makes a transfer's changes in both banks, but does not commit. Returns the open
+    /// transaction, and a record of the transfer with the outcome `Told::Unknown`.
     pub(crate) async fn begin(
         &self,
         timeout: Duration,
@@ -169,10 +182,11 @@ impl<C, B: Teller> Banks<C, B> {
         (tx, Transfer { id, branches, told: Told::Unknown, ..transfer })
     }
 
-    /// Like [`Self::begin`] in account 1, for a test that ends the transaction with requests of its own.
+    /// Like [`Self::begin`] for account "1", but leaves the transaction open and returns only the record of the
+    /// transfer. It is for tests that send the gRPC request to commit or abort themselves.
     pub(crate) async fn leave_open(&self, amount: i64) -> Transfer {
         let (tx, transfer) = self.begin(TIMEOUT, "1", amount).await;
-        // Dropping the transaction would ask for an abort.
+        // Leak the transaction to keep it open. Dropping it would ask the coordinator to abort it.
         std::mem::forget(tx);
         transfer
     }
@@ -191,7 +205,8 @@ impl<C, B: Teller> Banks<C, B> {
         }
     }
 
-    /// Checks all invariants, as [`history::check`] does. Returns how many transfers committed and how many aborted.
+    /// Checks with [`history::check`] that the data in both banks agrees with the outcomes of these transfers. Returns
+    /// how many transfers have committed and how many have aborted.
     pub(crate) async fn check(&self, transfers: impl Into<Vec<Transfer>>) -> (usize, usize) {
         history::check(&self.pactum, &self.books(), transfers.into()).await
     }

@@ -1,4 +1,5 @@
-//! A resource in memory, whose hooks are slow or fail as a test chooses.
+//! An in-memory resource for tests. A test can make its *hooks*, the methods `prepare`, `commit`, `abort` and
+//! `recover`, slow or failing.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,17 +13,18 @@ use pactum::resource::{
 use pactum::{AbortKind, AbortReason, BranchId, Cluster, ResourceName};
 use tokio::time::sleep;
 
-/// Clones share the branches and the record of calls.
+/// A resource that only remembers the names of its prepared branches. Clones share these names and the record of calls,
+/// so they act like several instances of a service with one database.
 #[derive(Clone, Debug)]
 pub(crate) struct Memory {
     pub(crate) name: ResourceName,
-    /// How long the hooks for commit and abort take.
+    /// How long each call of `commit` or `abort` takes.
     pub(crate) end_time: Duration,
-    /// How old the list of prepared branches is when `recover` returns it.
+    /// How long `recover` sleeps after it has listed the prepared branches, so that it returns an outdated list.
     pub(crate) list_age: Duration,
-    /// The branch that votes no.
+    /// The id of a branch for which `prepare` votes no, if any.
     pub(crate) refused: Option<BranchId>,
-    /// While this is set, the commit hook fails and panics in turn.
+    /// While this flag is set, calls of `commit` alternate between returning an error and panicking.
     pub(crate) is_broken: Arc<AtomicBool>,
     pub(crate) prepared: Arc<Mutex<BTreeSet<PreparedName>>>,
     pub(crate) ends: Arc<Mutex<Vec<(u64, BranchOutcome)>>>,
@@ -45,7 +47,7 @@ impl Memory {
         self.prepared.lock().unwrap().is_empty()
     }
 
-    /// The branch's number and the requested outcome, for each call of the hooks for commit and abort.
+    /// Returns one entry for each call of `commit` or `abort` so far: the branch's number, and the requested outcome.
     pub(crate) fn ends(&self) -> Vec<(u64, BranchOutcome)> {
         self.ends.lock().unwrap().clone()
     }

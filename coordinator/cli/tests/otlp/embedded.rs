@@ -1,4 +1,5 @@
-//! A Rust program with an embedded coordinator, which has set up `tracing-opentelemetry` and nothing else.
+//! Tests the traces of a Rust program with an embedded coordinator. The program sets up only `tracing-opentelemetry`,
+//! and Pactum's spans must then appear in its traces without further configuration.
 
 use std::sync::{Arc, Mutex};
 
@@ -13,7 +14,7 @@ use sqlx::PgPool;
 use tracing::Instrument as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 
-/// Stores the spans that have ended.
+/// A span exporter that stores all finished spans in memory, for the test to inspect.
 #[derive(Clone, Debug, Default)]
 struct Kept(Arc<Mutex<Vec<SpanData>>>);
 
@@ -25,7 +26,8 @@ impl SpanExporter for Kept {
 }
 
 impl Kept {
-    /// Records the spans of this thread, on which all tasks of the test run.
+    /// Records the spans of the current thread until the returned guard is dropped. All tasks of the test run on this
+    /// thread.
     fn record(&self, activates_context: bool) -> tracing::subscriber::DefaultGuard {
         let provider = SdkTracerProvider::builder().with_simple_exporter(self.clone()).build();
         let layer = tracing_opentelemetry::layer()
@@ -34,8 +36,8 @@ impl Kept {
         tracing::subscriber::set_default(tracing_subscriber::registry().with(layer))
     }
 
-    /// Waits for the span of the request and that of the coordinator. Returns the request's trace, as sorted lines
-    /// "parent > child: outcome", and forgets all spans.
+    /// Waits until the spans `request` and `pactum transaction` have ended. Returns the spans of the request's trace as
+    /// sorted lines "parent > child: resource or outcome", and clears the stored spans.
     async fn take_trace(&self) -> Vec<String> {
         let find = |name| self.0.lock().unwrap().iter().find(|span| span.name == name).cloned();
         let request =
@@ -57,7 +59,8 @@ impl Kept {
     }
 }
 
-/// Inserts a number into both databases, and then fails if `is_refused`. Returns whether it has committed.
+/// Inserts a number into all databases in one transaction. If `is_refused`, the closure then returns an error, which
+/// aborts the transaction. Returns whether the transaction has committed.
 async fn insert(pactum: &Pactum, databases: &[PostgresResource], number: i32, is_refused: bool) -> bool {
     let inserted = pactum.atomic(async |tx| -> Result<_, BoxError> {
         for database in databases {

@@ -1,4 +1,5 @@
-//! Problems of single branches, at coordinators that share a log in memory.
+//! Tests the problems that single branches cause, such as a failing commit hook or a heuristic outcome. The
+//! coordinators run inside the test and share an in-memory decision log.
 
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
@@ -75,7 +76,8 @@ async fn a_heuristic_outcome_outlasts_its_coordinator_and_stays_until_it_is_forg
     let second = node(&log).await;
     assert_eq!(listed(&second), before);
 
-    // Before it forgets an outcome, the coordinator asks the database whether the branch has ended.
+    // Connect the database to the second coordinator. Before `problem forget` deletes a heuristic outcome, the
+    // coordinator asks the database whether the branch has ended.
     let _attached = bank.also_at(&second).await;
     let admin = second.coordinator.admin_url();
     block_in_place(|| {

@@ -1,4 +1,7 @@
-//! A database fails behind two gateways. Each has a coordinator inside, and no setting for its peer.
+//! Tests the problems that are listed when a database fails behind two gateways. Each gateway has an embedded
+//! coordinator. The two share a decision log, but neither is configured with the other's address.
+//!
+//! A *sale* is a transaction that inserts one row into each of the databases `orders` and `stock`.
 
 use pactum_postgres_server::PostgresServer;
 use pactum_test_kit::Psql as _;
@@ -9,7 +12,8 @@ use tokio::runtime::Runtime;
 use super::{gateway, only_problem, problems_when, until_no_problem};
 use crate::support::{Running, ask_at, column, document_at, find, server_with, until};
 
-/// Two servers, of which `orders` has the log.
+/// Two gateways in front of the databases `orders` and `stock`. Each database has a server of its own, and `orders`
+/// also holds the decision log.
 struct Shop {
     gateways: [Running; 2],
     orders: PostgresServer,
@@ -44,7 +48,8 @@ impl Shop {
         format!("127.0.0.1:{}", self.stock.port())
     }
 
-    /// Does all of a sale through one gateway, except for the COMMIT in `orders`. Returns the session that can send it.
+    /// Runs a sale through the gateway with this index, but leaves out the final COMMIT in `orders`. Returns the
+    /// connection to `orders`, on which the caller can send that COMMIT.
     fn begin(&self, gateway: usize) -> Result<PgConnection, sqlx::Error> {
         let urls = [self.orders.url("orders"), self.stock.url("stock")]
             .map(|url| self.gateways[gateway].through(&url));
@@ -66,7 +71,8 @@ fn a_database_that_is_down_is_one_problem_at_both_gateways_and_one_action_frees_
     let [one, two] = shop.admins();
     let begun: Vec<_> = (0..8).map(|number| until("a sale begins", || shop.begin(number % 2).ok())).collect();
 
-    // An outage aborts undecided transactions. So stock first only holds up their commits, by waiting for a standby.
+    // The sales must be decided before `stock` is killed, because an outage aborts undecided transactions. So first
+    // make `stock` wait for a standby that does not exist, which only blocks the commits of its branches.
     shop.stock.set("synchronous_standby_names", "absent").unwrap();
     for root in begun {
         shop.commit(root).unwrap();
@@ -97,7 +103,8 @@ fn a_database_that_is_down_is_one_problem_at_both_gateways_and_one_action_frees_
     let audit = document_at(two, &["audit", "list"]);
     assert_eq!(column(&audit["entries"], "kind"), ["done", "begun"]);
 
-    // The commits out of order may have lost updates, so that problem outlasts the outage.
+    // `unblock` has committed `orders` before `stock`, against the commit order, which may have lost updates. The
+    // problem `rows_suspect` warns of that, and stays listed after `stock` is back.
     shop.stock.restart().unwrap();
     shop.stock.set("synchronous_standby_names", "").unwrap();
     until("stock has committed", || shop.stock.count("stock", "sales") == 8);
@@ -122,7 +129,7 @@ fn check_and_status_name_a_database_that_cannot_prepare_until_it_can_again() {
     };
     restart_with("0");
 
-    // Only the first gateway has clients.
+    // All sales go through the first gateway, but both gateways must list the problem.
     let names_it = |problem: &Value| {
         problem["part"] == "stock" && problem["cause"].as_str().unwrap().contains("max_prepared_transactions")
     };

@@ -1,4 +1,5 @@
-//! What the commands print and send, with a coordinator whose answers are fixed.
+//! Tests what the commands for problems print, and which requests they send. The coordinator is a mock with fixed
+//! answers.
 
 use serde_json::{Value, json};
 
@@ -6,7 +7,8 @@ use crate::support::samples::GID;
 use crate::support::scripted::Server;
 use crate::support::{Run as _, column, document_at, pactum};
 
-/// The samples began in January 2026. With these limits they count as young.
+/// Options that raise the age limits of `pactum check`. The mock's problems date from January 2026, and with these
+/// options they never count as too old.
 const PATIENT: [&str; 4] = ["--warn-age", "9000years", "--max-age", "9000years"];
 
 fn database_down() -> Value {

@@ -1,4 +1,5 @@
-//! Processes that end, with and without a stop.
+//! Tests that a coordinator or gateway that was killed is listed as a *vanished* process, and that one that was shut
+//! down cleanly is not.
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -14,7 +15,7 @@ fn is_named(name: &Value, process: &Running) -> bool {
     name.as_str().unwrap().ends_with(&format!("/{}", process.child.id()))
 }
 
-/// Waits until a coordinator lists the process among its nodes.
+/// Waits until `pactum status` at the coordinator `at` lists `process` as a node of the cluster.
 fn until_known(at: &Running, process: &Running) {
     until("the process is a node", || {
         let status = document_at(at.admin(), &["status"]);
@@ -22,7 +23,7 @@ fn until_known(at: &Running, process: &Running) {
     });
 }
 
-/// Waits until the only problem is that this process has vanished.
+/// Waits until the coordinator `at` lists exactly one problem, namely that `process` has vanished. Returns the problem.
 #[track_caller]
 fn vanished(at: &Running, process: &Running) -> Value {
     only_problem(at.admin(), |problem| {
@@ -47,7 +48,8 @@ fn a_killed_participant_is_listed_until_it_is_replaced_and_a_stopped_one_is_not(
     until_known(&first, &stopped);
     until_known(&first, &killed);
 
-    // The stopped one ends first. If it counted as vanished, the killed one would never be the only problem.
+    // Shut down one gateway cleanly before killing the other. If a clean shutdown wrongly counted as vanishing, two
+    // problems would be listed, and the wait for exactly one would fail.
     stopped.stop(Signal::TERM);
     killed.child.kill().unwrap();
     let problem = vanished(&first, &killed);
@@ -75,7 +77,7 @@ fn a_killed_coordinator_is_listed_until_it_is_dismissed_and_a_stopped_one_is_not
     let page = ask_at(first.admin(), &["status"]).stdout;
     assert!(page.contains("1 coordinator, 1 vanished coordinator"), "{page}");
 
-    // A restart is no replacement: one coordinator is still missing.
+    // Restarting the surviving coordinator does not replace the killed one, so the problem must stay listed.
     first.stop(Signal::TERM);
     let second = coordinator(&log, "127.0.0.1:0");
     assert_eq!(vanished(&second, &killed), problem);

@@ -1,4 +1,5 @@
-//! The statements and logins of a service with the Rust SDK fail, so that no branch is asked for its vote.
+//! Tests that a database is listed as a problem when the statements or logins of a service with the Rust SDK fail
+//! there. Such transactions fail before any branch votes, so the coordinator cannot learn of the problem from a vote.
 
 use pactum::context::WithTransaction as _;
 use pactum::{BoxError, Context, Pactum};
@@ -29,7 +30,8 @@ async fn errors_that_describe_a_server_are_a_problem_of_its_database_alone() {
     let stock = pactum.postgres("stock", pools[1].clone()).await.unwrap();
     let admin = format!("http://{address}");
 
-    // The database that fails is neither the first nor the last one that begins.
+    // The statement `sql` runs in `stock`, between two begins in `orders`. So the SDK would name the wrong database if
+    // it simply blamed the first or the last one that was begun.
     let work = async |tx: Context, sql: &'static str| -> Result<(), BoxError> {
         drop(orders.begin(&tx).await?);
         let mut shelf = stock.begin(&tx).await?;
@@ -47,7 +49,8 @@ async fn errors_that_describe_a_server_are_a_problem_of_its_database_alone() {
         block_in_place(|| until_no_problem(&admin));
     };
 
-    // Neither a mistake counts, nor the error of a connection outside of the transaction.
+    // Two kinds of errors must not be listed as a problem: an error in the program's own SQL, and an error on a
+    // connection that is not part of the transaction.
     for _ in 0..3 {
         sell(MISTAKE).await.unwrap_err();
         let outside = pactum.atomic_once(async |tx| -> Result<_, BoxError> {
@@ -67,7 +70,8 @@ async fn errors_that_describe_a_server_are_a_problem_of_its_database_alone() {
     until_listed("53100");
     cure().await;
 
-    // A called service hides the error from its caller.
+    // The statement now fails in a called service, which does not pass the database's error on to its caller. The
+    // problem must be listed all the same.
     for _ in 0..3 {
         let call = pactum.atomic_once(async |tx| -> Result<(), BoxError> {
             let called = Context::parse(&tx.header_value())?;
@@ -79,7 +83,7 @@ async fn errors_that_describe_a_server_are_a_problem_of_its_database_alone() {
     until_listed("53100");
     cure().await;
 
-    // The pool needs a new connection, and has a wrong password.
+    // Make logins to `stock` fail: give its pool a wrong password, and close all of the pool's open connections.
     pools[1].set_connect_options(PgConnectOptions::clone(&pools[1].connect_options()).password("wrong"));
     while let Ok(connection) = pools[1].acquire().await {
         drop(connection.detach());

@@ -1,4 +1,4 @@
-//! Files of the repository, and files that tests give to the command.
+//! Helpers for tests of the `pactum` command: paths in the repository, and temporary files to pass to the command.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,8 @@ pub(crate) static PYTHON_PROGRAMS: LazyLock<PathBuf> = LazyLock::new(|| {
     Command::new(in_repository("tests/python/environment")).run().exits(0).stdout.trim().into()
 });
 
-/// Python in this directory of the repository. The variable `PACTUM` names the command under test.
+/// Builds a command that runs Python in this directory of the repository. The environment variable `PACTUM` is set to
+/// the path of the `pactum` binary under test.
 pub(crate) fn python(directory: &str) -> Command {
     let mut python = Command::new(PYTHON_PROGRAMS.join("python"));
     python.current_dir(in_repository(directory));
@@ -26,17 +27,17 @@ pub(crate) fn in_repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().join(path)
 }
 
-/// The text of a file of the repository.
+/// Returns the text of a file, whose path is relative to the repository's root.
 pub(crate) fn read(path: &str) -> String {
     std::fs::read_to_string(in_repository(path)).unwrap()
 }
 
-/// The directory of the command under test, and of the programs of the examples.
+/// Returns the directory that contains the built `pactum` binary and the built example programs.
 pub(crate) fn programs() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_pactum")).parent().unwrap()
 }
 
-/// A value for `PATH` in which these directories come first.
+/// Returns the current value of `PATH` with these directories put in front.
 pub(crate) fn path_with(directories: &[&Path]) -> String {
     let first = directories.iter().map(|directory| directory.display().to_string());
     first.chain(std::env::var("PATH")).collect::<Vec<_>>().join(":")
@@ -46,7 +47,7 @@ pub(crate) fn chmod(path: impl AsRef<Path>, mode: u32) {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
 }
 
-/// A temporary directory. Its paths are strings, because most of them become arguments.
+/// A temporary directory. Its methods return file paths as strings, because most paths become command-line arguments.
 pub(crate) struct Folder(TempDir);
 
 impl Folder {
@@ -54,7 +55,7 @@ impl Folder {
         Self(tempfile::tempdir().unwrap())
     }
 
-    /// A folder with copies of the files in `original`.
+    /// Creates a temporary directory with copies of the files in the directory `original`.
     pub(crate) fn copy_of(original: impl AsRef<Path>) -> Self {
         let folder = Self::new();
         for file in std::fs::read_dir(original).unwrap().map(Result::unwrap) {
@@ -72,7 +73,7 @@ impl Folder {
         self.path().join(name).display().to_string()
     }
 
-    /// The URL of a decision log in this folder.
+    /// Returns the URL of an SQLite decision log in this folder.
     pub(crate) fn log(&self) -> String {
         format!("sqlite:{}", self.file("log.db"))
     }
@@ -87,7 +88,7 @@ impl Folder {
         self.file(name)
     }
 
-    /// Like [`Self::write`], for a script or a secret, which need these permissions.
+    /// Like [`Self::write`], but also sets the file's permissions to `mode`, for example to make a script executable.
     pub(crate) fn write_with(&self, mode: u32, name: &str, content: impl AsRef<[u8]>) -> String {
         chmod(self.write(name, content), mode);
         self.file(name)

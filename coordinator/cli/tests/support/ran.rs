@@ -5,7 +5,7 @@ use std::process::{Child, Command, ExitStatus, Output};
 
 use serde_json::Value;
 
-/// Runs a command until it ends.
+/// Adds the method `run` to `Command`. The method waits until the command has ended, and captures its output.
 pub(crate) trait Run {
     fn run(&mut self) -> Ran;
 }
@@ -18,9 +18,9 @@ impl Run for Command {
     }
 }
 
-/// A command that has ended. A failed check panics with the command line and all of its output.
+/// The exit status and output of a command that has ended. A failed check panics with the command line and all output.
 ///
-/// Each check returns the value, so that checks can be chained: `run(&["tx", "shwo"]).exits(2).says("show")`.
+/// Each check returns `self`, so that checks can be chained: `run(&["tx", "shwo"]).exits(2).says("show")`.
 pub(crate) struct Ran {
     line: String,
     pub(crate) status: ExitStatus,
@@ -34,7 +34,7 @@ impl Ran {
         Self { line, status: output.status, stdout, stderr }
     }
 
-    /// Waits for the end of a command that was spawned.
+    /// Waits until a child process has ended, and captures its output.
     pub(crate) fn wait_for(child: Child) -> Self {
         Self::new(format!("process {}", child.id()), child.wait_with_output().unwrap())
     }
@@ -52,14 +52,14 @@ impl Ran {
         self
     }
 
-    /// Checks that stdout, which has the command's data, contains these words.
+    /// Checks that stdout, where the command prints its results, contains `words`.
     #[track_caller]
     pub(crate) fn prints(self, words: &str) -> Self {
         assert!(self.stdout.contains(words), "stdout lacks {words:?}: {self:?}");
         self
     }
 
-    /// Checks that stderr, which has the command's errors and notes, contains these words.
+    /// Checks that stderr, where the command prints errors and notes, contains `words`.
     #[track_caller]
     pub(crate) fn says(self, words: &str) -> Self {
         assert!(self.stderr.contains(words), "stderr lacks {words:?}: {self:?}");
@@ -73,7 +73,7 @@ impl Ran {
         self
     }
 
-    /// Both outputs: first stdout, then stderr.
+    /// Returns the text of stdout, followed by the text of stderr.
     pub(crate) fn text(&self) -> String {
         self.stdout.clone() + &self.stderr
     }

@@ -1,4 +1,5 @@
-//! A mock of the coordinator's service for problems. It always has the same problems, and records the actions.
+//! A mock of the coordinator's gRPC service `ProblemsService`. The mock always lists the same problems, and records the
+//! actions that the command under test asks it to perform.
 
 use std::sync::{Arc, Mutex};
 

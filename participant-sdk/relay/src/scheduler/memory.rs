@@ -1,7 +1,14 @@
-//! The messages in memory, and when to read more. All amounts are [weights](Due::weight).
+//! Keeps the messages that the relay has read from the outbox table, and decides when to read more. Messages with the
+//! same *key* are sent in order. Amounts are [weights](Due::weight): 1 for each message, plus 1 for each 8 KiB. There
+//! are two *sources*: *new* messages, and *held* ones, which are postponed in the outbox, usually after a failure.
 //!
-//! The relay reads a backlog in its order until half of the memory is full. If the sink does not take these messages, others may
-//! wait behind them. A read then becomes a *search*, which leaves out the keys and topics that have their share of memory.
+//! Normally the relay reads the oldest messages, and reads on while less than half of the memory is used. If the sink
+//! does not take these messages, deliverable ones may be stuck behind them in the outbox. So a read at half-full memory
+//! is a *search*: it skips the topics and keys that already fill their *share* of memory. For example, if 10 000
+//! messages of one topic keep failing, a search skips that topic and finds the messages of the others.
+//!
+//! An *exchange* is one round of writes and a read at the database. A *lane* is a queue of keys of one topic
+//! (`turns.rs`).
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -11,14 +18,16 @@ use super::turns::{Kind, Turns};
 use super::{RECENT, Time};
 use crate::sink::Outgoing;
 
-/// The memory for new and for held messages, about 64 MiB together. Each has its own, so that neither keeps the other out.
+/// The most weight in memory for new messages and for held messages, about 64 MiB together. The limits are separate, so
+/// that a backlog from one source cannot keep out the messages of the other.
 pub(super) const WEIGHT_MAX: [usize; 2] = [7000, 1000];
 
-/// The pause between two reads without a backlog. NOTIFY cannot wake the relay, since a transaction that uses it cannot be
-/// prepared.
+/// The shortest interval at which the relay polls the outbox when it has no backlog. The relay must poll, because
+/// PostgreSQL cannot prepare a transaction that has used NOTIFY.
 pub(super) const POLL: Duration = Duration::from_millis(100);
 
-/// Messages that wait in memory are read again after this time, since an operator may have dropped them.
+/// At this interval, most waiting messages are dropped from memory and read again, because an operator may have deleted
+/// them from the outbox in the meantime.
 const REFRESH: Duration = Duration::from_secs(30);
 
 pub(super) struct Entry {
@@ -26,11 +35,11 @@ pub(super) struct Entry {
     pub(super) source: Source,
     pub(super) attempts: u32,
     weight: usize,
-    /// `None` while the sink has the message.
+    /// The message itself. It is `None` while the message is being sent, because the call to the sink owns it then.
     pub(super) message: Option<Outgoing>,
 }
 
-/// The state of the reads of one [`Source`].
+/// How much memory the messages of one [`Source`] use, and when that source is to be read next.
 #[derive(Default)]
 struct Reading {
     weight: usize,
@@ -43,9 +52,11 @@ struct Reading {
 #[derive(Default)]
 pub(super) struct Memory {
     keys: HashMap<u64, VecDeque<Entry>, Hasher>,
-    /// The keys that leave memory with the next exchange. It writes their holds, so no later message can overtake.
+    /// The keys whose messages are dropped from memory when the next exchange begins. That exchange marks a failed
+    /// message as held before it reads, so the read cannot return later messages of the same key out of order.
     leaving: Vec<u64>,
-    /// The keys that have had a delivery, by the last 16 bits of their hash. A newer key displaces an older one.
+    /// The *known* keys, which have had a message delivered and so are likely to succeed again. The map is indexed by
+    /// the top 16 bits of the key's hash, which limits its size: a key replaces an older one with the same bits.
     known: HashMap<u64, u64, Hasher>,
     readings: [Reading; 2],
 }
@@ -69,7 +80,8 @@ impl Memory {
         }
     }
 
-    /// Lets the first message of a key wait for its turn.
+    /// Queues the key in `turns`, so that its first message will be sent. Does nothing if the key has no message in
+    /// memory, or if its first message is being sent.
     pub(super) fn line_up(&mut self, key: u64, turns: &mut Turns, is_recent: bool) {
         let is_known = self.known.get(&slot(key)) == Some(&key);
         if let Some(Entry { message: Some(message), source, attempts, .. }) = self.first(key) {
@@ -78,7 +90,8 @@ impl Memory {
         }
     }
 
-    /// The first message of this key was delivered.
+    /// Removes the first message of this key after it was delivered, and remembers the key as one that has had a
+    /// delivery.
     pub(super) fn remove_first(&mut self, key: u64) {
         let Some(entries) = self.keys.get_mut(&key) else { return };
         let Some(first) = entries.pop_front() else { return };
@@ -89,9 +102,11 @@ impl Memory {
         }
     }
 
-    /// The first message of this key has failed. Returns whether it stays in memory, which it should if it `is_promising`.
+    /// Decides whether a key stays in memory after its first message has failed. Returns true if a retry is likely to
+    /// succeed (`is_promising`) and there is room. Otherwise the key is dropped from memory at the next exchange.
     pub(super) fn keeps_failed(&mut self, key: u64, is_promising: bool) -> bool {
-        // Without room, a known key can stay once.
+        // There is room while memory has fewer keys than a third of the limit for new messages. Beyond that, a key that
+        // has had a delivery may still stay, but only once, because this check removes it from `known`.
         let has_room = self.keys.len() < WEIGHT_MAX[0] / 3 || self.known.remove(&slot(key)) == Some(key);
         if !(is_promising && has_room) {
             self.leaving.push(key);
@@ -119,7 +134,8 @@ impl Memory {
         due.min_by_key(|source| self.readings[*source as usize].read_at)
     }
 
-    /// Makes room for a read. Returns `None` if the memory stays full.
+    /// Plans the next read of this source, and may drop waiting messages from memory to make room for it. Returns
+    /// `None` if there is still no room.
     pub(super) fn begin_read(&mut self, source: Source, turns: &mut Turns, now: Time) -> Option<Read> {
         let (reading, weight_max) = (&mut self.readings[source as usize], WEIGHT_MAX[source as usize]);
         let (refreshes, mut read) = (now >= reading.refresh_at, Read { source, ..Read::default() });
@@ -131,7 +147,8 @@ impl Memory {
             self.share_out(&mut read, turns, weight_max);
         }
 
-        // Only a search may use the last fifth, so that a plain backlog never makes memory tight.
+        // An ordinary read fills memory to at most four fifths. The last fifth is reserved for searches, so that an
+        // ordinary backlog never forces a search to drop messages in order to make room.
         let Reading { weight, is_search, .. } = self.readings[source as usize];
         let room = if is_search { weight_max } else { weight_max * 4 / 5 }.saturating_sub(weight);
         read.rows_max = ROWS.min(room.try_into().ok().filter(|room| *room > 0)?);
@@ -140,8 +157,11 @@ impl Memory {
         Some(read)
     }
 
-    /// Leaves out of the read each lane and each key that has its share of this weight. If memory is tight, the messages beyond
-    /// the share leave it. The lanes get a third together, and so do the keys, which leaves room for a read.
+    /// Makes `read` skip each topic and each key that already fills its share of the memory limit `weight`. If memory
+    /// is more than four fifths full, also drops the messages beyond each share. They are read again later.
+    ///
+    /// The lanes divide one third of `weight` equally, and the keys with several messages divide another third. The
+    /// last third stays free for the read. For example, with a limit of 7000 and four lanes, each lane's share is 583.
     fn share_out(&mut self, read: &mut Read, turns: &mut Turns, weight: usize) {
         let is_tight = self.readings[read.source as usize].weight > weight * 4 / 5;
         let share = |among: usize| weight / 3 / among.max(2);
@@ -170,23 +190,28 @@ impl Memory {
         }
     }
 
-    /// The read `has_found` messages that could be sent or held.
+    /// Schedules the next read of a source after a read has returned `rows`. `has_found` is true if the read has made
+    /// progress, by finding a message that can be sent or that must be marked as held.
     pub(super) fn end_read(&mut self, rows: &Rows, has_found: bool, now: Time) {
         let reading = &mut self.readings[rows.source as usize];
         reading.may_have_more = reading.is_search || rows.is_full && has_found;
 
-        // A search may pass the whole backlog. Searches in vain get a twentieth of the connection's time, and other polls a fifth.
+        // Pause in proportion to the time that the read took, to limit the load on the database. A search may scan the
+        // whole backlog, so after one that found nothing the pause is 20 times that time. After other reads it is 5
+        // times.
         let factor = if reading.is_search && !has_found { 20 } else { 5 };
         reading.read_at = now + (rows.took * factor).clamp(POLL, POLL * 50);
     }
 }
 
-/// A key's place among the known keys. A map needs varied bits at both ends.
+/// Returns the index of a key in the map `Memory::known`, which is made of the top 16 bits of the key's hash. These
+/// bits are copied to both ends of the result, because the map does not hash again, and uses both high and low bits.
 fn slot(key: u64) -> u64 {
     (key >> 48) * 0x0001_0000_0000_0001
 }
 
-/// How many of these messages it takes to reach the share, and at least two.
+/// Returns the smallest number of messages, counted from the front and at least two, whose weights add up to `share` or
+/// more. Returns `None` if there is no such number.
 fn reaching<'a>(share: usize, entries: impl Iterator<Item = &'a Entry>) -> Option<usize> {
     let mut sum = 0;
     (1..).zip(entries).find_map(|(count, entry)| {

@@ -1,34 +1,41 @@
-//! How many messages the receiver gets at once.
+//! Limits how many messages are *in flight*, that is, sent to the receiver and not yet answered. As in TCP, the limit
+//! is called the *window*. A *call* hands a batch of messages to the sink, and a *delivery* is a successful answer.
 //!
-//! The window grows by one with each delivery that is in time, and shrinks by one with each that is late. A delivery is *late* if it
-//! has used a quarter of the time that the timeout leaves for a queue, because the queue can double before the relay sees that.
-//! The time that the receiver needs without a queue does not count, so a slow receiver with many workers gets a full window.
+//! The window grows by one with each message that is delivered in time, and shrinks by one with each that is *late*. A
+//! delivery is late if its wait in the receiver's queue took over a quarter of the time that the timeout leaves for
+//! waiting. For example, with a timeout of 10 s and a receiver that needs 2 s without a queue, a delivery is late after
+//! 4 s. Messages that hang must not block all others. So after a time without a delivery, one extra message, called a
+//! *probe*, is sent even though the window is full.
 //!
-//! Messages that hang must not keep the window shut. After a silence, one *probe* is therefore sent beyond it, as in TCP.
+//! The threshold is only a quarter because the queue can double before the relay notices that it has grown. The time
+//! that the receiver needs without a queue does not count, so a slow receiver with many workers still gets a full
+//! window.
 
 use std::time::Duration;
 
 use super::Time;
 use crate::sink::Limits;
 
-/// How many messages are sent before anything is known.
+/// The initial size of the window, which is also the initial credit of each pool in `turns.rs`.
 pub(super) const START: usize = 2;
 
-/// The shortest silence before a probe. It doubles with each probe, so a receiver with one slow worker gets only a few.
+/// The shortest time without a call or a delivery after which a probe is sent. The time doubles with each probe, so
+/// that a receiver with one slow worker gets only a few extra messages.
 const SILENCE: Duration = Duration::from_millis(200);
 
-/// After a timeout, the window risks no other for so many times as long.
+/// After a call has timed out, the window grows cautiously for this many times the timeout: only to a size that a
+/// receiver with a single worker could handle.
 const CAUTION: u32 = 60;
 
-/// After several refusals, the window does not grow for this time.
+/// After the receiver has refused several calls in a row, the window does not grow for at least this time.
 const CALM: Duration = Duration::from_millis(1500);
 
-/// A call that waits for its answer.
+/// The record of a call that is in flight: its sequence number, when it was sent, and the load at that time.
 #[derive(Clone, Copy)]
 pub(super) struct Flight {
     pub(super) number: u64,
     pub(super) sent_at: Time,
-    /// The messages in flight when the call was sent, with its own.
+    /// How many messages were in flight just after this call was sent, including the call's own messages.
     load: usize,
 }
 
@@ -38,21 +45,29 @@ pub(super) struct Window {
     pub(super) size_max: usize,
     size: usize,
     pub(super) in_flight: usize,
-    /// The numbers of the latest call, and of the latest call that was delivered.
+    /// The sequence number of the newest call.
     pub(super) sent: u64,
+    /// The highest sequence number of a call that was delivered.
     pub(super) delivered: u64,
-    /// The time that this delivery took, and the longest time of a delivery that has waited in no queue.
+    /// How long the call with the number `delivered` took.
     latest: Duration,
+    /// The longest time that the delivery of a single message took without waiting in a queue. It estimates the time
+    /// that the receiver needs for the work itself.
     longest_alone: Duration,
-    /// A call that was sent since this time has waited for no other. After a timeout, that is not known.
+    /// The time of the latest delivery. If the next delivered call was sent after this time, no other call was served
+    /// before it, so it has not waited in a queue. A timeout sets the field to `Time::MAX`, because the receiver may
+    /// still be working on the abandoned call.
     idle_since: Time,
-    /// When the latest call was sent or the latest of them delivered, and the probes since that delivery.
+    /// When the newest call was sent, or when `delivered` last advanced, whichever is later. The wait for the next
+    /// probe starts at this time.
     active_at: Time,
+    /// How many probes were sent since `delivered` last advanced. Each one doubles the wait for the next probe.
     pub(super) probes: u32,
-    /// The ends of [`CALM`] and [`CAUTION`].
+    /// The window does not grow before this time, because the receiver has refused calls. See [`CALM`].
     calm_until: Time,
+    /// The window grows only cautiously before this time, because a call has timed out. See [`CAUTION`].
     cautious_until: Time,
-    /// Until this time the receiver may still work on calls that have timed out.
+    /// Nothing is sent before this time, because the receiver may still be working on calls that have timed out.
     busy_until: Time,
 }
 
@@ -65,7 +80,9 @@ impl Window {
         self.in_flight >= self.size
     }
 
-    /// How many messages the next call may have. A receiver that hangs gets a probe at least every two thirds of the timeout.
+    /// Returns how many messages the next call may contain. If the window is full, that is 0, or 1 when a probe is due.
+    /// The wait for a probe is capped at two thirds of the timeout, but is never less than twice the latest delivery's
+    /// time.
     pub(super) fn room(&self, now: Time) -> usize {
         let silence = (SILENCE * (1 << self.probes.min(16))).min(self.timeout * 2 / 3).max(self.latest * 2);
         let size = self.size.max(self.in_flight + usize::from(now >= self.active_at + silence));
@@ -80,7 +97,8 @@ impl Window {
         Flight { number: self.sent, sent_at: now, load: self.in_flight }
     }
 
-    /// A call with so many messages has ended. Returns whether it has timed out.
+    /// Records the end of a call with `count` messages, of which `delivered` were delivered, and adjusts the window's
+    /// size. Returns whether the call has timed out.
     pub(super) fn leave(&mut self, flight: Flight, count: usize, delivered: usize, now: Time) -> bool {
         let took = now.saturating_sub(flight.sent_at);
         self.in_flight -= count;
@@ -95,7 +113,9 @@ impl Window {
             self.resize(flight, delivered, now);
         }
 
-        // A sink's own timer may end a call a little early. If a later call was delivered, this one has waited in no queue.
+        // A failure after 90 % of the timeout counts as a timeout, because the sink's own timer may fire a little
+        // early. A timeout halves the window, unless a later call was delivered, which shows that a long queue was not
+        // the cause.
         let is_timeout = delivered == 0 && took >= self.timeout * 9 / 10;
         if is_timeout && flight.number > self.delivered {
             (self.size, self.idle_since) = ((self.size / 2).max(1), Time::MAX);
@@ -107,27 +127,34 @@ impl Window {
     }
 
     fn resize(&mut self, Flight { number, sent_at, load }: Flight, delivered: usize, now: Time) {
-        // A call that a later one has overtaken is probably slow by itself, so it may take twice as much.
+        // If a later call was delivered before this one, this call was probably slow by itself, and not because of a
+        // queue. So allow it twice as much waiting time before it counts as late.
         let quarters = if number < self.delivered { 2 } else { 1 };
         let late = self.longest_alone + self.timeout.saturating_sub(self.longest_alone) * quarters / 4;
         let took = now.saturating_sub(sent_at);
         if took > late {
             self.size = self.size.saturating_sub(delivered).max(1);
         } else if now >= self.calm_until {
-            // Even at a single worker, so many messages would be only a little late. One more shows whether there are others.
+            // Estimate how many messages a receiver with a single worker could deliver in 1.5 times `late`. For
+            // example, if 4 messages in flight took 1 s and `late` is 4 s, that is 24. Unless a call has timed out
+            // recently, allow one message more, to find out whether the receiver has more workers.
             let for_one_worker = late.as_micros() * load as u128 * 3 / 2 / (took.as_micros() + 1);
             let one_more = usize::from(now >= self.cautious_until);
             let bearable = usize::try_from(for_one_worker).unwrap_or(load) + one_more;
 
-            // Room that was never used would let a burst hit a receiver that has become slow.
+            // Grow to at most about twice the load that this call has seen. A window that grew without being used would
+            // let a sudden burst overwhelm a receiver that has become slow in the meantime.
             let bound = self.size_max.min(2 * load + START).min(bearable);
-            // Calls that hang may exceed the window. A delivery beside them shows that the receiver bears them.
+            // Probes that hang can put more messages in flight than the window's size. This delivery shows that the
+            // receiver copes with that many, so grow from that number.
             let grown = self.size.max(load.min(self.in_flight + 1)) + delivered;
             self.size = self.size.max(grown.min(bound));
         }
     }
 
-    /// The receiver has refused several calls in a row. It may have no room for more than it works on, or limit their rate.
+    /// Shrinks the window, and stops its growth for a while, after the receiver has refused several calls in a row. If
+    /// the receiver has asked for a `pause`, it probably limits the rate, and the window shrinks to 4. Otherwise it
+    /// probably has no queue, and the window shrinks to the number of messages that are still in flight.
     pub(super) fn overloaded(&mut self, pause: Duration, now: Time) {
         if self.in_flight > 0 {
             self.size = self.size.min(if pause.is_zero() { self.in_flight } else { 2 * START });

@@ -1,4 +1,5 @@
-//! Closures whose first run shows that the SDK must begin their work in another way.
+//! Tests transaction closures that the SDK may have to run again with other settings, because only the first run shows
+//! what they need. For example, a closure begins a read-only branch and later writes to the same database.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
@@ -18,7 +19,8 @@ impl Shop {
         Ok(())
     }
 
-    /// Commits the work as a closure of the application, and then as one of a called service.
+    /// Runs `work` in two transactions, which must both commit: first directly in the application that begins the
+    /// transaction, and then in a service that the application calls.
     async fn here_and_called(&self, work: impl AsyncFn(Context) -> Done) {
         self.pactum.atomic(|tx| work(tx)).await.unwrap();
         self.pactum.atomic(|_| self.call(500, self.pactum.participate(|tx| work(tx)))).await.unwrap();

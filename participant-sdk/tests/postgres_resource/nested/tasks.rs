@@ -1,4 +1,5 @@
-//! A task that gets a clone of the transaction, without `with`, commits all of its work or none.
+//! Tests spawned tasks that get a clone of the transaction's `Context`, instead of being wrapped by
+//! `WithTransaction::with`. The transaction must commit either all of such a task's work or none of it.
 
 use std::sync::Arc;
 
@@ -8,7 +9,8 @@ use tokio::task::JoinHandle;
 
 use super::*;
 
-/// Returns when the task has done its first half. It does the second one after `pause`.
+/// Spawns a task that inserts a row into the first database, awaits `pause`, and then inserts a row into the second
+/// database. Returns as soon as the first insert is done.
 async fn start(
     shop: &Arc<Shop>,
     tx: &Context,

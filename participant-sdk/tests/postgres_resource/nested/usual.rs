@@ -1,4 +1,5 @@
-//! Handlers as people usually write them.
+//! Tests common patterns of application code inside a transaction: a function that expects an sqlx transaction, a
+//! spawned task, and one pool that is registered as two resources.
 
 use std::sync::Arc;
 use std::time::Duration;

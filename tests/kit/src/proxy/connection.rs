@@ -1,4 +1,9 @@
-//! One connection through the proxy. Its two directions are forwarded independently of each other.
+//! Forwards one connection through the test proxy, and applies the faults that the test has set. The two directions are
+//! forwarded independently of each other.
+//!
+//! A *chunk* is the data that one read from a socket returns. A *cut* closes the connection, and is *armed* if it waits
+//! for a client to send certain bytes. The *weather* is the simulated state of the network, such as a delay. An
+//! *inspector* is a test's callback that sees each chunk.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,13 +19,13 @@ const CHUNK_BYTES_MAX: usize = 64 * 1024;
 
 type Injections = broadcast::Receiver<&'static [u8]>;
 
-/// What happens to the next data of the server.
+/// What the proxy does with the next data that the server sends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Answer {
     Forward,
-    /// One chunk is dropped, because it answers an injected message.
+    /// Discard one chunk, because it answers a message that the proxy has injected and the client has not sent.
     Skip,
-    /// The whole answer is dropped, and then this cut happens.
+    /// Discard the server's whole answer, and then carry out this cut.
     Lose(Cut),
 }
 
@@ -31,14 +36,15 @@ struct Connection<I> {
     answer: watch::Sender<Answer>,
 }
 
-/// Numbers a new connection, and returns the future that serves it.
+/// Gives a new connection the next sequence number, and returns the future that forwards its data.
 pub(super) fn accept<I: Inspector>(
     client: TcpStream,
     state: watch::Sender<State>,
     injections: Injections,
     inspector: I,
 ) -> impl Future<Output = ()> {
-    // The number and the target are taken in one step. So an outage either refuses this connection or cuts it.
+    // Take the connection's number and read the target address under one lock. Otherwise an outage that starts in
+    // between could miss this connection, by neither refusing nor closing it.
     let (mut number, mut target) = (0, None);
     state.send_if_modified(|state| {
         (number, target) = (state.connections, state.target.filter(|_| !state.is_refusing));
@@ -53,14 +59,15 @@ pub(super) fn accept<I: Inspector>(
         tokio::select! {
             biased;
             () = connection.until(|state| number < state.cut_below) => {}
-            // After an error, both sides see that the connection has ended.
+            // An I/O error can be ignored: it closes both sockets, so client and server see the connection end.
             _ = connection.serve(client, target, injections) => {}
         }
     }
 }
 
 impl<I: Inspector> Connection<I> {
-    /// Forwards both directions until one of them ends.
+    /// Connects to the server, and forwards data in both directions until one side closes or a fault ends the
+    /// connection.
     async fn serve(
         &self,
         mut client: TcpStream,
@@ -79,7 +86,8 @@ impl<I: Inspector> Connection<I> {
             ended = self.downstream(from_server, to_client) => return ended,
         }
 
-        // The connection is half open: the client's side stays, and nothing is read from it or written to it.
+        // Simulate a half-open connection: close the socket to the server, but leave the socket to the client open and
+        // unused until the weather changes.
         drop(server);
         self.until(|state| self.weather(state) != Weather::HalfOpen).await;
         Ok(())
@@ -117,7 +125,8 @@ impl<I: Inspector> Connection<I> {
             server.write_all(&chunk).await?;
         }
 
-        // The server must be able to carry out a statement whose answer will be lost, even if the client has left.
+        // The client has disconnected. If the proxy is still waiting to discard an answer, keep the connection to the
+        // server open, so that the server can finish the statement.
         if matches!(*self.answer.borrow(), Answer::Forward | Answer::Skip) {
             return Ok(());
         }
@@ -152,7 +161,8 @@ impl<I: Inspector> Connection<I> {
         }
     }
 
-    /// Holds a chunk as long as the weather demands, and shows it to the inspector. Returns the cut at this chunk, if any.
+    /// Delays a chunk for as long as the weather demands, and then shows it to the inspector. Returns the cut that this
+    /// chunk triggers, if any.
     async fn admit(&self, direction: Direction, chunk: &mut Vec<u8>) -> Option<Cut> {
         let weather = self.weather(&self.state.borrow());
         if let Weather::Delay(time) = weather {
@@ -176,7 +186,8 @@ impl<I: Inspector> Connection<I> {
         cut
     }
 
-    /// Does all that belongs to a cut, except closing this connection.
+    /// Counts a cut, forwards the chunk for `Cut::During`, and starts an outage if the cut asks for one. The caller
+    /// then closes this connection by returning.
     async fn cut(&self, cut: Cut, chunk: &[u8], receiver: &mut WriteHalf<'_>) -> io::Result<()> {
         let sent = if cut == Cut::During { receiver.write_all(chunk).await } else { Ok(()) };
         self.state.send_modify(|state| {
@@ -190,7 +201,8 @@ impl<I: Inspector> Connection<I> {
     }
 
     fn weather(&self, state: &State) -> Weather {
-        // The factor spreads consecutive numbers evenly over 0 to 99.
+        // Multiplying by 61 spreads consecutive connection numbers evenly over 0 to 99. So the weather affects about
+        // the right percentage even of a few connections.
         if self.number.wrapping_mul(61) % 100 < state.percent { state.weather } else { Weather::Clear }
     }
 
@@ -203,14 +215,14 @@ impl<I: Inspector> Connection<I> {
     }
 }
 
-/// Replaces the chunk by the next one. Returns false when the connection has ended.
+/// Reads the next data from the socket into `chunk`, replacing its content. Returns false if the connection has ended.
 async fn read(from: &mut ReadHalf<'_>, chunk: &mut Vec<u8>) -> bool {
     chunk.clear();
     chunk.reserve(CHUNK_BYTES_MAX);
     matches!(from.read_buf(chunk).await, Ok(1..))
 }
 
-/// Returns the armed cut if this chunk of a client triggers it.
+/// If this chunk from a client triggers the armed cut, disarms the cut and returns it.
 fn take_armed_cut(state: &mut State, chunk: &[u8]) -> Option<Cut> {
     let armed = state.armed.as_mut().filter(|armed| contains(chunk, &armed.pattern))?;
     if armed.spare > 0 {
