@@ -18,8 +18,8 @@ use tonic::Response;
 
 const TICK: Duration = Duration::from_millis(100);
 
-/// The limit on stored reports, and on resources without a participant. Beyond it, no further outage is declared, so
-/// requests keep waiting.
+/// The limit on stored outage reports, and on tracked resources without a participant. Beyond this limit, no further
+/// outage is declared, so requests keep waiting.
 const ENTRIES_MAX: usize = 4096;
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ struct Troubles {
     reports: BTreeMap<(ResourceName, InstanceId), Trouble>,
     /// The resources that every one of their attached participants has reported as unreachable.
     unreachable: BTreeSet<ResourceName>,
-    /// For how long each of these resources has had no participant.
+    /// For each resource that has no participant, how long it has been without one.
     absences: BTreeMap<ResourceName, Duration>,
 }
 
@@ -73,8 +73,8 @@ impl OutageDetector {
         outages.ok().and_then(|outages| outages.of_log().cloned()).unwrap_or_default()
     }
 
-    /// Wraps a stream in a response whose header tells the client the patience, so that one setting applies to all
-    /// processes.
+    /// Wraps a stream in a gRPC response whose header tells the client the patience. So the coordinator's setting
+    /// applies to all processes.
     pub(crate) fn with_patience<T>(&self, stream: T) -> Response<T> {
         let mut response = Response::new(stream);
         let millis = u64::try_from(self.patience.as_millis()).unwrap_or(u64::MAX);
@@ -104,8 +104,8 @@ impl OutageDetector {
         self.patience
     }
 
-    /// Notes a participant's report that it cannot reach its resource. A report without a `problem` means that it can
-    /// again.
+    /// Records a participant's report that it cannot reach its resource. If `problem` is `None`, the participant can
+    /// reach the resource again.
     pub(crate) fn reported(&self, resource: ResourceName, instance: InstanceId, problem: Option<&str>) {
         let key = (resource, instance);
         if let (Some(problem), Some(repeated)) = (problem, self.troubles().reports.get_mut(&key)) {
@@ -131,8 +131,8 @@ impl OutageDetector {
         all
     }
 
-    /// Notes that a participant of the resource has left or cannot attach. The next tick checks whether any other is
-    /// attached.
+    /// Records that a participant of the resource has left or cannot connect. The next tick checks whether the resource
+    /// has another participant.
     pub(crate) fn may_be_absent(&self, resource: &ResourceName) {
         let absences = &mut self.troubles().absences;
         if absences.len() < ENTRIES_MAX {
@@ -147,8 +147,8 @@ impl OutageDetector {
         });
     }
 
-    /// Ages all troubles by one tick at a time, for as long as the coordinator runs. `attached` lists the participants
-    /// of a resource.
+    /// Adds one tick at a time to the age of each trouble, for as long as the coordinator runs. `attached` lists the
+    /// connected participants of a resource.
     pub(crate) async fn run(&self, attached: impl Fn(&ResourceName) -> Vec<InstanceId>) {
         loop {
             sleep(TICK).await;

@@ -1,5 +1,5 @@
 //! Finds the transactions that cannot end because of an [outage](pactum_core::outage). These are called *stalled*. Also
-//! aborts other transactions that wait for their locks.
+//! aborts other transactions that wait for a lock of a stalled transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,9 +52,10 @@ impl Stalls {
     /// waiting for.
     async fn of_other_owners(&self, gids: Vec<Gid>, outages: &Outages) -> Vec<(Gid, Arc<str>)> {
         if let Some(outage) = outages.of_log() {
-            // The log is down, so we go by age. A transaction that began after the outage was declared cannot have been
-            // prepared. Other coordinators may have declared the outage later than we did, so the patience is allowed
-            // twice.
+            // The log is down, so judge by each transaction's age. A transaction that began after the outage was
+            // declared cannot have been prepared, so only older ones are stalled. An outage is declared after a delay
+            // (the patience). Subtract that delay twice, because other coordinators may have declared the outage later
+            // than we did.
             let detector = &self.lifecycle.outages;
             let age_min = detector.log_away_for().saturating_sub(detector.patience().saturating_mul(2));
             let now = self.lifecycle.standing().clock.now_millis();
@@ -88,7 +89,8 @@ impl Stalls {
             };
             let text = pactum_core::outage::describe_lock(&resource, *holder, outage);
             let reason = AbortReason::caused_by(AbortCause::Outage, &text);
-            // Report the wait as a deadlock, because it would not end by itself either.
+            // Abort the waiting transaction as if it were in a deadlock. Like a deadlock, this wait would not end by
+            // itself.
             self.shards.tell(wait.gid, Event::DeadlockFound { gid: wait.gid, branch: wait.branch, reason });
         }
     }

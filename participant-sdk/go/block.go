@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// block is one level of a transaction: a call of Atomic or Join, or a Tx that was begun inside such a call. A nested
-// block has a savepoint in each database that it has used.
+// block is one level of a transaction: a call of Atomic or Join, or a Tx that the application has begun inside such a
+// call. A nested block has a savepoint in each database that it has used.
 type block struct {
 	transaction *transaction
 	parent      *block
@@ -19,9 +19,9 @@ type block struct {
 	hasEnlisted bool
 	unfinished  int // How many statements, calls and nested blocks are still running in this block.
 
-	// A step is a statement, a call to a service, or an added hook. steps counts those of this block and its nested
-	// blocks, and stepsBefore those of the transaction when this block began. If the transaction has more steps than
-	// their sum, other code has worked in it during this block.
+	// A step is a statement, a call to a service, or a call of AfterCommit. steps counts the steps of this block and
+	// its nested blocks. stepsBefore is the number of steps that the transaction had when this block began. If the
+	// transaction has more steps than the sum of both, other code has worked in the transaction during this block.
 	steps, stepsBefore int
 }
 
@@ -49,7 +49,8 @@ func (b *block) nest(isolation sql.IsolationLevel) (*block, error) {
 	return &block{transaction: t, parent: b, savepoint: name, stepsBefore: t.outermost.steps}, nil
 }
 
-// refusal returns the error for new work if this block or an enclosing one has ended or failed, and otherwise nil.
+// refusal returns the error with which new work is refused, if this block or an enclosing block has ended or failed.
+// Otherwise it returns nil.
 func (b *block) refusal() error {
 	for ; b != nil; b = b.parent {
 		if b.hasEnded {
@@ -84,8 +85,8 @@ func (b *block) isWithin(outer *block) bool {
 	return b != nil && (b == outer || b.parent.isWithin(outer))
 }
 
-// end commits the block, or releases its savepoints, if err is nil and nothing has failed. Otherwise it rolls the block
-// back and returns the reason.
+// end ends the block. If err is nil and nothing has failed, the outermost block commits, and a nested block releases
+// its savepoints. Otherwise end rolls the block back and returns the reason.
 func (b *block) end(err error) error {
 	t := b.transaction
 	t.mu.Lock()
@@ -124,7 +125,8 @@ func (b *block) end(err error) error {
 	return cmp.Or(err, b.parent.refusal())
 }
 
-// cancel implements Rollback for a Tx. If the work cannot be undone, the enclosing block fails and reports the error.
+// cancel rolls back the nested block behind an application's Tx. If the block's work cannot be undone, the enclosing
+// block fails and reports the error.
 func (b *block) cancel() error {
 	if err := b.end(errRollback); err != errRollback {
 		return err

@@ -70,9 +70,9 @@ type hook struct {
 	run   func(context.Context) error
 }
 
-// AfterCommit runs a function once the context's transaction has committed. The function gets a [Local] context, and
-// its error or panic is logged with slog. In a called service, which never learns the outcome, AfterCommit fails the
-// transaction.
+// AfterCommit runs a function once the transaction in ctx has committed. The function gets a [Local] context, and its
+// error or panic is logged with slog. A service that has joined its caller's transaction never learns the outcome, so
+// there AfterCommit aborts the transaction.
 func AfterCommit(ctx context.Context, run func(context.Context) error) error {
 	b := blockOf(ctx)
 	if b == nil {

@@ -34,7 +34,8 @@ type connection interface {
 	discard()
 }
 
-// connect returns a connection on which start has succeeded. It skips connections that turn out to be closed.
+// connect takes a connection from the pool, runs start on it, and returns the connection if start succeeds. If the
+// connection turns out to be closed, connect tries another one.
 func connect(ctx context.Context, p pool, start func(connection) error) (connection, error) {
 	for spare := p.size() + 1; ; spare-- {
 		conn, err := p.acquire(ctx)

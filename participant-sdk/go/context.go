@@ -11,7 +11,8 @@ type contextKey struct{}
 
 type local struct{ openBlocks atomic.Int32 }
 
-// Local returns a context for work outside of any block. With it, a handle passes statements straight to its pool.
+// Local returns a context for work outside of any block (a call of Atomic or Join). With this context, a database
+// handle passes statements straight to its pool.
 //
 // While a block that was started from this context is running, statements that use this context are refused. Such a
 // statement probably comes from inside the block, which has used the outer ctx variable by mistake. So call Local
@@ -20,7 +21,7 @@ func Local(ctx context.Context) context.Context {
 	return context.WithValue(ctx, contextKey{}, new(local))
 }
 
-// InBlock reports whether the context comes from a block.
+// InBlock reports whether ctx belongs to a block, which is a function that Atomic or Join runs in a transaction.
 func InBlock(ctx context.Context) bool { return blockOf(ctx) != nil }
 
 func blockOf(ctx context.Context) *block {
@@ -28,14 +29,15 @@ func blockOf(ctx context.Context) *block {
 	return b
 }
 
-// binding records whether statements go through a Tx. For a Tx that began inside a block, block is its nested block.
-// For a Tx that began outside of any block, isLocalTx is true.
+// binding records whether statements go through a Tx of the application. A Tx that began inside Atomic or Join runs as
+// a nested block, which the field block holds. For a Tx that began elsewhere, isLocalTx is true.
 type binding struct {
 	block     *block
 	isLocalTx bool
 }
 
-// route returns the block that a statement belongs to, or nil if it may run outside of any block.
+// route returns the block (the call of Atomic or Join, or the Tx inside it) that a statement belongs to. It returns nil
+// if the statement may run outside of any block.
 func (bound binding) route(ctx context.Context) (*block, error) {
 	current := blockOf(ctx)
 	if bound.isLocalTx || bound.block != nil {

@@ -7,10 +7,10 @@ import (
 )
 
 var (
-	// ErrNoBlock is returned for work whose context comes from neither a block nor Local. Such work would commit by
-	// itself, probably by mistake.
+	// ErrNoBlock is returned for work whose context comes neither from a block (a call of Atomic or Join) nor from
+	// Local. Such work would commit by itself, probably by mistake.
 	ErrNoBlock = errors.New("pactum: pass the block's context, or pactum.Local(ctx) to work outside of a block")
-	// ErrBlockEnded is returned for work that starts after its block has ended.
+	// ErrBlockEnded is returned for work that starts after its block (a call of Atomic or Join) has ended.
 	ErrBlockEnded = errors.New("pactum: the block has ended")
 	// ErrInvalidContext is returned in a called service if the request has no valid pactum-context header.
 	ErrInvalidContext = errors.New("pactum: the header pactum-context is missing or invalid")
@@ -39,7 +39,7 @@ var (
 // errRollback is used internally to roll back a block that has no error to report.
 var errRollback = errors.New("pactum: rolled back")
 
-// AbortedError means that the block cannot commit, even if it ignores this error.
+// AbortedError means that the block (a call of Atomic or Join) cannot commit, even if its code ignores this error.
 type AbortedError struct {
 	Cause error
 	// Conflict is true after a deadlock or a similar conflict, so that a retry may succeed.

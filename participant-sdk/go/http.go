@@ -9,8 +9,8 @@ import (
 	"net/http"
 )
 
-// Transport is an http.RoundTripper that lets the called service join the transaction in the request's context. Like a
-// database handle, it needs the context of a block or one from [Local].
+// Transport is an http.RoundTripper that lets the called service join the transaction in the request's context. The
+// request's context must come from Atomic, Join or [Local].
 type Transport struct {
 	// Base sends the requests. The default is http.DefaultTransport.
 	Base http.RoundTripper
@@ -51,7 +51,8 @@ func (t Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 }
 
 // Middleware runs a handler in its caller's transaction, and answers 400 to a request that names no transaction. It
-// holds the response back until the work is prepared. If the handler's status is 400 or more, the work is rolled back.
+// holds the response back until the handler's database work is prepared for the commit. If the handler's status is 400
+// or more, the work is rolled back.
 func (c *Client) Middleware(options ...Option) func(http.Handler) http.Handler {
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -99,8 +100,8 @@ func (h *heldResponse) Write(data []byte) (int, error) {
 }
 
 func (h *heldResponse) sendTo(w http.ResponseWriter) {
-	// Drop the handler's own pactum-enlisted header, which a proxying handler may have copied from another service's
-	// response. It would overwrite ours.
+	// Drop any pactum-enlisted header that the handler has set, for example by copying another service's response. That
+	// header lists a service's branches, and would overwrite the list that Join has set.
 	h.header.Del(enlistedHeader)
 	maps.Copy(w.Header(), h.header)
 	w.WriteHeader(cmp.Or(h.status, http.StatusOK))

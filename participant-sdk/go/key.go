@@ -17,7 +17,8 @@ type Key struct {
 	Request string
 	// Keep is the time until the key expires. Zero means the database's default.
 	Keep time.Duration
-	// Database is the handle, a *sql.DB or *Pool, that stores the keys. The default is the client's first handle.
+	// Database is the handle, from [Client.SQL] or [Client.Pool], of the database that stores the keys. The default is
+	// the client's first handle.
 	Database any
 }
 

@@ -16,20 +16,20 @@ type settings struct {
 	name, traceparent string
 }
 
-// WithTimeout sets the time limit for each attempt of the block. The default is set by the gateway, and is usually 30
-// seconds.
+// WithTimeout sets the time limit for each attempt to run the transaction. The default is set by the gateway, and is
+// usually 30 seconds.
 func WithTimeout(timeout time.Duration) Option { return func(s *settings) { s.timeout = timeout } }
 
 // WithName sets the name under which operators see the transaction, such as "checkout".
 func WithName(name string) Option { return func(s *settings) { s.name = name } }
 
-// WithRetries sets how often the block may run again after a conflict. The default is 10.
+// WithRetries sets how often Atomic may run its function again after a conflict, such as a deadlock. The default is 10.
 func WithRetries(retries int) Option { return func(s *settings) { s.retries = retries } }
 
 // WithIsolation sets the isolation level in all databases.
 func WithIsolation(level sql.IsolationLevel) Option { return func(s *settings) { s.isolation = level } }
 
-// WithTraceparent sets the span under which the commit appears in a trace.
+// WithTraceparent sets the parent span of the commit in a trace. span is a W3C traceparent.
 func WithTraceparent(span string) Option { return func(s *settings) { s.traceparent = span } }
 
 func (c *Client) settings(ctx context.Context, options []Option) settings {

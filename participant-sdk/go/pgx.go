@@ -8,18 +8,20 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// Pool is the handle for a pgxpool.Pool. It has the methods that sqlc's DBTX and pgx.BeginFunc need.
+// Pool wraps a pgxpool.Pool, and runs each statement in the transaction of the statement's context. It has the methods
+// that sqlc's DBTX and pgx.BeginFunc need.
 type Pool struct{ pgxRouter }
 
-// Pool returns a handle for a pool that connects to the gateway.
+// Pool wraps a pool that connects to the gateway. Statements on the returned handle run in the transaction of their
+// context.
 func (c *Client) Pool(pool *pgxpool.Pool) *Pool {
 	handle := &Pool{pgxRouter{pool: pgxPool{pool}, outside: pool}}
 	c.pools, c.handles = append(c.pools, handle.pool), append(c.handles, handle)
 	return handle
 }
 
-// BeginTx is like Begin, with options. In a block, the Tx is only a savepoint, so BeginTx refuses options that a
-// savepoint cannot provide, such as a stricter isolation level.
+// BeginTx is like Begin, with options. Inside Atomic or Join, the Tx is only a savepoint, so BeginTx refuses options
+// that a savepoint cannot provide, such as a stricter isolation level.
 func (p *Pool) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
 	return p.begin(ctx, options, func(ctx context.Context) (pgx.Tx, error) { return p.pool.BeginTx(ctx, options) })
 }

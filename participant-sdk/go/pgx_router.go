@@ -8,7 +8,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// pgxRouter sends the statements of a Pool, or of its Tx, to their block's branch.
+// pgxRouter routes the statements of a Pool or of its Tx. Inside Atomic or Join, it sends them to the transaction's
+// connection to this database. Other statements go to the field outside.
 type pgxRouter struct {
 	binding
 	pool    pgxPool
@@ -46,7 +47,8 @@ func (r *pgxRouter) Exec(ctx context.Context, query string, args ...any) (pgconn
 	return tag, s.end(err)
 }
 
-// Query runs a query. The block's next statement in this database waits until the rows are read or closed.
+// Query runs a query. Inside a transaction, the next statement in this database waits until the rows are read or
+// closed.
 func (r *pgxRouter) Query(ctx context.Context, query string, args ...any) (pgx.Rows, error) {
 	ctx, target, s, err := r.start(ctx)
 	if err != nil {
@@ -59,7 +61,8 @@ func (r *pgxRouter) Query(ctx context.Context, query string, args ...any) (pgx.R
 	return pgxRows{rows, s}, nil
 }
 
-// QueryRow runs a query. The statement counts as running until Scan is called on the row.
+// QueryRow runs a query. Inside a transaction, the next statement in this database waits until Scan is called on the
+// row.
 func (r *pgxRouter) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
 	ctx, target, s, err := r.start(ctx)
 	if err != nil {
@@ -68,7 +71,8 @@ func (r *pgxRouter) QueryRow(ctx context.Context, query string, args ...any) pgx
 	return pgxRow{target.QueryRow(ctx, query, args...), s}
 }
 
-// SendBatch sends a batch. The batch counts as running until its results are closed.
+// SendBatch sends a batch. Inside a transaction, the next statement in this database waits until the batch's results
+// are closed.
 func (r *pgxRouter) SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchResults {
 	ctx, target, s, err := r.start(ctx)
 	if err != nil {
@@ -89,7 +93,7 @@ func (r *pgxRouter) CopyFrom(
 	return count, s.end(err)
 }
 
-// Begin begins a transaction in this database. In a block, it sets a savepoint instead.
+// Begin begins a transaction in this database. Inside Atomic or Join, it sets a savepoint instead.
 func (r *pgxRouter) Begin(ctx context.Context) (pgx.Tx, error) {
 	return r.begin(ctx, pgx.TxOptions{}, r.outside.Begin)
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 )
 
-// pgxRows, pgxRow and pgxBatch wrap the results of pgx. Each marks its statement as ended once pgx no longer needs the
-// connection.
+// pgxRows, pgxRow and pgxBatch wrap the results of pgx. Each calls statement.end once pgx no longer needs the
+// connection, which frees the connection for the transaction's next statement.
 type pgxRows struct {
 	pgx.Rows
 	statement *statement
@@ -47,8 +47,9 @@ func (b *pgxBatch) Close() error {
 	return b.err
 }
 
-// refusedRows and refusedBatch are empty results that return an error from their methods, where users of pgx look for
-// it. They embed pgx's interfaces so that this package still compiles when a minor release of pgx adds a method.
+// refusedRows and refusedBatch are the empty results of a statement that this package has refused to run. Their methods
+// return the error, because users of pgx look for it there. They embed pgx's interfaces so that this package still
+// compiles when a minor release of pgx adds a method.
 type refusedRows struct {
 	pgx.Rows
 	err error

@@ -22,8 +22,9 @@ type Reply struct {
 	Refused bool
 }
 
-// Call lets a service take part in the context's block, for transports other than [Transport]. It adds Pactum's headers
-// to request, and then runs send. The function send must return an error only if no response has arrived.
+// Call lets a called service take part in the transaction in ctx. Use it for transports other than [Transport]. It adds
+// Pactum's headers to request, and then runs send. The function send must return an error only if no response has
+// arrived.
 func Call(ctx context.Context, request http.Header, send func() (Reply, error)) error {
 	b := blockOf(ctx)
 	if b == nil {

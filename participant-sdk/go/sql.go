@@ -9,15 +9,17 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// SQL returns a handle for a pool that connects to the gateway. The handle has no connections of its own, so
-// set limits and read statistics on the pool. Closing the handle closes the pool.
+// SQL wraps a pool that connects to the gateway. Statements on the returned handle run in the transaction of their
+// context. The handle has no connections of its own, so set limits and read statistics on the pool. Closing the handle
+// closes the pool.
 func (c *Client) SQL(pool *sql.DB) *sql.DB {
 	handle := sql.OpenDB(sqlPool{pool})
 	c.pools, c.handles = append(c.pools, sqlPool{pool}), append(c.handles, handle)
 	return handle
 }
 
-// sqlPool wraps the application's *sql.DB. It also serves as the driver.Connector of that pool's handle.
+// sqlPool wraps the application's *sql.DB. It is also the driver.Connector behind the second *sql.DB, which Client.SQL
+// returns for that pool.
 type sqlPool struct{ *sql.DB }
 
 func (p sqlPool) Connect(context.Context) (driver.Conn, error) { return &sqlRouter{pool: p}, nil }

@@ -7,9 +7,10 @@ import (
 	"errors"
 )
 
-// sqlRouter is the driver.Conn of a handle. It sends each statement to its block's branch, or to the pool if there is
-// no block. Routing at the driver's level lets the handle be a real *sql.DB, as libraries expect, and keeps an sql.Stmt
-// or sql.Tx from bypassing the block.
+// sqlRouter is the driver.Conn behind the *sql.DB that Client.SQL returns. Inside Atomic or Join, it sends each
+// statement to the transaction's connection to this database, and otherwise to the application's pool. Routing in the
+// driver lets the application use a real *sql.DB, as libraries expect, and keeps an sql.Stmt or sql.Tx from bypassing
+// the transaction.
 type sqlRouter struct {
 	binding
 	pool     sqlPool
@@ -43,8 +44,8 @@ func (r *sqlRouter) Close() error {
 	return r.borrowed.Close()
 }
 
-// borrow runs use on a connection of the pool, for work outside of blocks. The router keeps that connection until it is
-// closed, so that all statements of an sql.Conn run in the same session.
+// borrow runs use on a connection of the pool, for work outside of Atomic and Join. The router keeps that connection
+// until it is closed, so that all statements of an sql.Conn run in the same session.
 func (r *sqlRouter) borrow(ctx context.Context, use func() error) (err error) {
 	if r.borrowed != nil {
 		return use()

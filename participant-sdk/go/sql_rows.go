@@ -8,8 +8,8 @@ import (
 	"reflect"
 )
 
-// sqlRows adapts the rows from the application's pool to the handle's driver interface. Closing the rows marks their
-// statement as ended.
+// sqlRows adapts the rows from the application's pool to the interface driver.Rows. Closing the rows frees the
+// connection for the transaction's next statement.
 type sqlRows struct {
 	rows      *sql.Rows
 	types     []*sql.ColumnType

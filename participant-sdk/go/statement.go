@@ -24,7 +24,8 @@ type statement struct {
 	ended  chan struct{}
 }
 
-// start opens the pool's branch if necessary, and reserves its connection for one of the application's statements.
+// start reserves the transaction's connection to the pool's database for one statement of the application. If the
+// transaction has not used that database yet, start first opens a connection and a local transaction there.
 func (b *block) start(ctx context.Context, p pool) (*statement, error) {
 	t := b.transaction
 	t.mu.Lock()
@@ -74,9 +75,10 @@ func (s *statement) prepare() error {
 		return errBranchEnded
 	}
 
-	// pactum.turn() waits until this database shows all commits that the transaction may have seen elsewhere. Also call
-	// it while another database has open rows, since reading them can take new locks. And call it if the driver does
-	// not report its status, since only the gateway can then tell whether the application has rolled the branch back.
+	// pactum.turn() waits until this database shows all commits that the transaction may have seen elsewhere. Call it
+	// after work in another database or service (needsTurn). Also call it while another database has open rows, since
+	// reading them can take new locks. And call it if the driver does not report the transaction status, since only the
+	// gateway can then tell whether the application has rolled the branch back.
 	othersRun := slices.ContainsFunc(t.branches, func(other *branch) bool { return other.running != nil })
 	if br.needsTurn || othersRun || status == statusUnknown {
 		if _, err := br.conn.text(s.ctx, "SELECT pactum.turn()"); err != nil {

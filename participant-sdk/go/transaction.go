@@ -14,14 +14,15 @@ import (
 	"time"
 )
 
-// firstWait is the time limit for waits in a block that has no timeout of its own. It applies only until the gateway
-// has reported its default timeout.
+// firstWait is the time limit for waits in a transaction for which no timeout was set. It applies only until the
+// gateway has reported its default timeout.
 const firstWait = 30 * time.Second
 
-// contextForm matches a Pactum context, and captures the transaction's id and the milliseconds until its deadline.
+// contextForm matches the text by which services pass on a transaction (the header pactum-context). It captures the
+// transaction's id and the milliseconds until its deadline.
 var contextForm = regexp.MustCompile(`^([0-9a-f]{32}-[0-9a-f]{32})-([0-9]{1,7})$`)
 
-// transaction is one attempt to run an outermost block.
+// transaction is one attempt to run an outermost call of Atomic or Join. Each retry gets a new transaction.
 type transaction struct {
 	settings
 	client   *Client
@@ -71,8 +72,8 @@ func (t *transaction) lockAndFail(cause error) error {
 	return t.fail(cause)
 }
 
-// hadConflict reports whether the transaction has failed because of a conflict, even if the block has returned a
-// different error.
+// hadConflict reports whether the transaction has failed because of a conflict, even if the application's function has
+// returned a different error.
 func (t *transaction) hadConflict(err error) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -107,7 +108,8 @@ func (t *transaction) enterOptions() string {
 	return options.Encode()
 }
 
-// branchIn returns the pool's branch, and opens it at the first use.
+// branchIn returns the transaction's branch (its connection and local transaction) in the pool's database, and opens
+// that branch at the first use.
 func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 	for _, open := range t.branches {
 		if open.pool == p {

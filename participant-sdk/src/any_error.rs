@@ -40,7 +40,7 @@ pub enum PactumError {
     #[cfg(feature = "outbox")]
     #[error("{0}")]
     Key(#[from] KeyError),
-    /// A reservation was refused, or has failed.
+    /// A reservation in a remote system, such as a payment provider, was refused or has failed.
     #[cfg(feature = "journal")]
     #[error("{0}")]
     Reserve(#[from] ReserveError),

@@ -28,7 +28,8 @@ use tokio::time::Instant;
 pub(crate) type Abort = Box<dyn FnOnce() + Send>;
 
 struct Table {
-    /// The latest report of each resource, as pairs of a waiter and a lock holder. The key is the number in the resource's [`Waits`].
+    /// The lock waits that each resource has last reported, as pairs of a waiting transaction and the lock's holder.
+    /// The key is the random number in the resource's [`Waits`].
     waits: BTreeMap<u64, Vec<(Gid, Gid)>>,
     runs: BTreeMap<Gid, Entry>,
 }
@@ -43,7 +44,7 @@ struct Entry {
 enum State {
     Repeatable {
         abort: Abort,
-        /// After this moment, the call's total timeout leaves too little time for another run.
+        /// After this moment, the total timeout for all runs of the closure leaves too little time for another run.
         until: Option<Instant>,
     },
     Protected,
@@ -51,7 +52,8 @@ enum State {
 }
 
 impl State {
-    /// The run is behind a loser. Returns the function that aborts the run, if the run gives way.
+    /// Call this for a run that waits for the loser of a deadlock. If the run may still be aborted and repeated, marks
+    /// it as aborted, and returns the function that aborts it.
     fn give_way(&mut self, now: Instant) -> Option<Abort> {
         match std::mem::replace(self, Self::Aborted) {
             Self::Repeatable { abort, until } if until.is_none_or(|until| now < until) => Some(abort),
@@ -76,7 +78,8 @@ impl Waits {
         Self(rand::random())
     }
 
-    /// Replaces the earlier report. Waits for sessions that belong to no global transaction are left out.
+    /// Replaces the resource's reported lock waits. A wait is left out if the lock's holder is not one of Pactum's
+    /// transactions.
     pub(crate) fn set(&self, waits: &[LockWait]) {
         let pair = |wait: &LockWait| match wait.holder {
             LockHolder::Transaction(holder) => Some((wait.gid, holder)),
@@ -97,7 +100,8 @@ impl Drop for Waits {
 pub(crate) fn note_abort(gid: Gid) {
     let Table { waits, runs } = &mut *table();
 
-    // A run that has given way is no loser, and takes no further runs with it.
+    // Skip a run that was aborted only to give way. It has not lost a deadlock itself, so the runs that wait for it are
+    // not aborted.
     if let Some(run) = runs.get_mut(&gid).filter(|run| !matches!(run.state, State::Aborted)) {
         run.behind.get_or_insert_with(|| younger_behind(gid, waits.values().flatten().copied()));
     }
@@ -120,7 +124,8 @@ fn younger_behind(loser: Gid, waits: impl Iterator<Item = (Gid, Gid)> + Clone) -
         next.extend(waiters_of.remove(&gid).unwrap_or_default());
     }
 
-    // Gids are ordered by the time of their begin.
+    // Transaction ids are ordered by the time at which the transactions began, so a greater id is a younger
+    // transaction.
     behind.into_iter().filter(|gid| *gid > loser && !is_pool(*gid)).collect()
 }
 
@@ -128,14 +133,16 @@ fn younger_behind(loser: Gid, waits: impl Iterator<Item = (Gid, Gid)> + Clone) -
 pub(crate) struct Run(Gid);
 
 impl Run {
-    /// Adds a run that may give way `until` this moment. A run without `abort` never gives way.
+    /// Adds a run to the table. Up to the moment `until`, the run may be made to give way by a call of `abort`. A run
+    /// without `abort` never gives way.
     pub(crate) fn new(gid: Gid, abort: Option<Abort>, until: Option<Instant>) -> Self {
         let state = abort.map_or(State::Protected, |abort| State::Repeatable { abort, until });
         table().runs.insert(gid, Entry { state, behind: None });
         Self(gid)
     }
 
-    /// Call this when the closure has returned. Returns whether the run has given way. If it has not, it no longer will.
+    /// Call this when the closure has returned. Returns whether the run was aborted to give way. If it was not, it is
+    /// protected from now on.
     pub(crate) fn finish(&self) -> bool {
         let before = table().runs.get_mut(&self.0).map(|run| {
             let next = if matches!(run.state, State::Aborted) { State::Aborted } else { State::Protected };
@@ -144,7 +151,8 @@ impl Run {
         matches!(before, Some(State::Aborted))
     }
 
-    /// Call this if the run has lost a deadlock. Aborts the runs that give way with it.
+    /// Call this if the run has lost a deadlock. Aborts the younger runs that were waiting for it, if they can be
+    /// repeated.
     pub(crate) fn abort_those_behind(&self) {
         let aborts: Vec<Abort> = {
             let (runs, now) = (&mut table().runs, Instant::now());
@@ -160,7 +168,8 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        // The entry is dropped outside of the lock, because its `Abort` may hold the last reference to the application.
+        // Drop the entry after the table's lock is released, because the entry's `Abort` function may hold the last
+        // reference to the application.
         let entry = table().runs.remove(&self.0);
         drop(entry);
     }

@@ -3,8 +3,9 @@
 //! Both sides queue their messages in this form. A stream over the network encodes them into [frames](crate::frames).
 //! If participant and coordinator are in the same process, the values are passed on without encoding.
 //!
-//! The messages of an ordinary commit use the types of the core, and are valid by construction, so they need no checks.
-//! All other messages use the generated protobuf types, and the receiver checks them as if they came from the network.
+//! The messages of an ordinary commit use the types of `pactum_core`, and are valid by construction, so they need no
+//! checks. All other messages use the generated protobuf types, and the receiver checks them as if they came from the
+//! network.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use crate::frames::{Frame, write};
 use crate::v1;
 use crate::v1::{coordinator_message, participant_message};
 
-/// An upper bound, in bytes, for the ids, numbers and framing of one of the common messages.
+/// An upper bound, in bytes, for the ids, numbers and framing in one encoded message of an ordinary commit.
 const FIXED_BYTES_MAX: usize = 128;
 
 /// The messages that arrive together on a stream.
@@ -30,31 +31,31 @@ pub enum Batch<M> {
     Values(Vec<M>),
 }
 
-/// A message from a participant to a coordinator. Create it with the functions of this type. They put invalid data into
-/// the variant `Other`, which the receiver checks.
+/// A message from a participant to a coordinator. Create it with the functions of this type. Given invalid data, they
+/// build the variant `Other`, so that the receiver's checks reject the message.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ParticipantMessage {
     /// Adds a branch to a transaction.
     Enlist {
         /// The number by which the answer refers to this call.
         call_id: u64,
-        /// The transaction.
+        /// The transaction that the branch joins.
         id: TransactionId,
-        /// The branch.
+        /// The branch that is added.
         branch: Branch,
         /// The time until the transaction's deadline.
         time_left: Duration,
     },
-    /// A vote to commit.
+    /// A branch's vote to commit, with the evidence from which its outcome can be found later.
     VoteCommit(TransactionId, Branch, Evidence),
-    /// How a branch has ended.
+    /// A report of how a branch has ended.
     Finished(TransactionId, Branch, BranchOutcome),
     /// Any other message.
     Other(Box<v1::ParticipantMessage>),
 }
 
 impl ParticipantMessage {
-    /// Adds a branch to a transaction.
+    /// Creates the message that adds a branch to a transaction.
     pub fn enlist(call_id: u64, id: TransactionId, branch: Branch, time_left: Duration) -> Self {
         if id.gid.is_nil() {
             return generated_enlist(call_id, id, branch, time_left).into();
@@ -62,7 +63,7 @@ impl ParticipantMessage {
         Self::Enlist { call_id, id, branch, time_left }
     }
 
-    /// A branch's vote.
+    /// Creates the message with a branch's vote.
     pub fn vote(id: TransactionId, branch: Branch, vote: Vote) -> Self {
         match vote {
             Vote::Commit(evidence) if !id.gid.is_nil() && is_valid(&evidence) => {
@@ -76,7 +77,7 @@ impl ParticipantMessage {
         }
     }
 
-    /// How a branch has ended.
+    /// Creates the message that reports how a branch has ended.
     pub fn finished(id: TransactionId, branch: Branch, outcome: BranchOutcome) -> Self {
         if id.gid.is_nil() {
             let (id, branch) = (Some(id.into()), Some(branch.into()));
@@ -86,7 +87,7 @@ impl ParticipantMessage {
         Self::Finished(id, branch, outcome)
     }
 
-    /// The message as an encoded `ParticipantMessage`.
+    /// Encodes the message as the protobuf type `ParticipantMessage`.
     pub fn encode(&self) -> Vec<u8> {
         match self {
             Self::Enlist { call_id, id, branch, time_left } => {
@@ -124,16 +125,16 @@ impl From<participant_message::Message> for ParticipantMessage {
 /// A message of a coordinator to a participant.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CoordinatorMessage {
-    /// The answer that the branch was enlisted. It has the `call_id` of the request.
+    /// The answer that a branch was added to its transaction. It has the `call_id` of the `Enlist` request.
     Enlisted(u64),
-    /// A Prepare, a Commit or an Abort.
+    /// An order to prepare, commit or abort a branch.
     Order(ToParticipant),
     /// Any other message.
     Other(Box<v1::CoordinatorMessage>),
 }
 
 impl CoordinatorMessage {
-    /// The message as an encoded `CoordinatorMessage`.
+    /// Encodes the message as the protobuf type `CoordinatorMessage`.
     pub fn encode(&self) -> Vec<u8> {
         match self {
             Self::Enlisted(call_id) => {
@@ -205,8 +206,8 @@ fn generated_enlist(
     })
 }
 
-/// Whether this evidence would pass the coordinator's checks if it came from the network. A custom resource may return
-/// invalid evidence.
+/// Whether the evidence in a branch's vote would pass the checks that the coordinator applies to messages from the
+/// network. A custom resource may return invalid evidence.
 fn is_valid(evidence: &Evidence) -> bool {
     let is_text = |text: &str| text.len() <= Evidence::BYTES_MAX && !text.contains('\0');
     !evidence.execution.is_empty() && is_text(&evidence.execution) && is_text(&evidence.anchor)

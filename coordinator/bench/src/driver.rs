@@ -1,7 +1,7 @@
-//! What all benches share: the order in which their cases are measured, and how a result is printed.
+//! What all benchmarks share: the order in which their cases are measured, and how a result is printed.
 //!
-//! A bench measures each of its *cases* once in every *round*, and reports medians over the rounds. The warm-up and the
-//! latencies of a single measurement are in `load/worker.rs`.
+//! A benchmark measures each of its *cases* (the variants that it compares) once in every *round*, and reports medians
+//! over the rounds. The warm-up and the latencies of a single measurement are in `load/worker.rs`.
 
 use pactum_terminal::table::{self, render};
 use pactum_terminal::{Exit, Failure, Output};
@@ -34,7 +34,7 @@ pub(crate) fn turns(
     })
 }
 
-/// The result of a bench. Its JSON is that of `Serialize`.
+/// The result of a benchmark. Its JSON output comes from its `Serialize` implementation.
 pub(crate) trait Figures: Serialize + Sized {
     /// The figures as text for people.
     fn text(&self) -> String;

@@ -1,8 +1,8 @@
 //! Exports trace spans to an OpenTelemetry collector (OTLP over gRPC).
 //!
-//! Only with the feature `otlp`. Without it the option does not exist, and no OpenTelemetry crate is linked. The
-//! exporter sends spans in batches from its own thread. If the collector is unavailable or slow, spans are dropped and
-//! nothing waits.
+//! The export needs the Cargo feature `otlp`. Without that feature, the option `--otlp-endpoint` does not exist, and no
+//! OpenTelemetry crate is linked. The exporter sends spans in batches from its own thread. If the collector is
+//! unavailable or slow, spans are dropped and nothing waits.
 
 #[cfg(not(feature = "otlp"))]
 mod absent;
@@ -31,8 +31,8 @@ pub(crate) struct Otlp {
 }
 
 impl Otlp {
-    /// Goes on without spans if the settings cannot be used. A gateway often shares the variables of its application, which
-    /// may be meant for another exporter.
+    /// Starts the export of spans. If the settings cannot be used, logs a warning and exports nothing. A gateway often
+    /// shares the environment variables of its application, and these may be meant for another exporter.
     pub(crate) fn start_or_warn(&self) -> Spans {
         self.start().inspect_err(|error| tracing::warn!(%error, "no spans will be sent")).unwrap_or_default()
     }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::sqlstate::Step;
 
-/// The number of failures in a series from which it is a problem. Fewer can be bad luck, such as a quick restart of the
+/// A series counts as a problem once it has this many failures. Fewer can be bad luck, such as a quick restart of the
 /// server.
 const FAILURES_MIN: u64 = 3;
 

@@ -23,8 +23,8 @@ impl Step {
     ///
     /// Before the vote, fewer codes count, because an application can cause the others: 25006 by writing in a read-only
     /// transaction, 55000 by calling `currval` before `nextval`, 58P01 by naming a missing file, and XX000 by passing
-    /// bad input to an extension. Lost connections do not count there either, because the pings detect them. The Python
-    /// SDK has the same codes in `_series.py`.
+    /// bad input to an extension. Lost connections do not count before the vote either, because the participant's
+    /// regular pings of the database detect them. The Python SDK has the same codes in `_series.py`.
     pub fn blames_server(self, sqlstate: &str) -> bool {
         let is_exhausted_or_damaged =
             matches!(sqlstate, "53000" | "53100" | "53200" | "53300" | "58000" | "58030" | "XX001" | "XX002");

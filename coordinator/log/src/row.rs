@@ -29,7 +29,8 @@ pub(crate) type Records = BTreeMap<Gid, Option<DecisionRecord>>;
 pub(crate) trait Value<DB: sqlx::Database>: for<'r> Decode<'r, DB> + Type<DB> {}
 impl<DB: sqlx::Database, T: for<'r> Decode<'r, DB> + Type<DB>> Value<DB> for T {}
 
-/// The log's second database. Without the feature `sqlite` there is none, and PostgreSQL fills its place in bounds.
+/// The other database type that the log supports besides PostgreSQL. Without the feature `sqlite` there is none, so
+/// this alias repeats PostgreSQL to keep the trait bounds valid.
 #[cfg(feature = "sqlite")]
 type Second = sqlx::Sqlite;
 #[cfg(not(feature = "sqlite"))]
@@ -99,7 +100,7 @@ pub(crate) trait Row {
         }
     }
 
-    /// Reads a row of `decisions` for a listing.
+    /// Reads a row of `decisions` as an entry for a list of transactions.
     fn decided(&self) -> Result<StoredTransaction> {
         let (id, record) = (self.transaction()?, self.decision()?);
         let state = StoredState::Decided {
@@ -110,7 +111,7 @@ pub(crate) trait Row {
         Ok(StoredTransaction { id, state, heuristics: Vec::new() })
     }
 
-    /// Reads a row of `undecided` for a listing.
+    /// Reads a row of `undecided` as an entry for a list of transactions.
     fn undecided(&self) -> Result<StoredTransaction> {
         let id = self.transaction()?;
         let corrupt = |problem: String| codec::corrupt(id.gid, problem);
@@ -204,7 +205,8 @@ pub(crate) fn records(rows: &[impl Row]) -> Result<Records> {
     Ok(records)
 }
 
-/// Answers a look-up of `gid`. At or below the floor the answer is *forgotten*, even if the row is not deleted yet.
+/// Looks up the decision of the transaction `gid` in `records`. The log may delete all records with ids up to `floor`,
+/// so the answer for these ids is *forgotten*, even if the row still exists.
 pub(crate) fn look_up(records: &Records, floor: Gid, gid: Gid) -> LookUpResult {
     match records.get(&gid) {
         _ if gid <= floor => LookUpResult::Forgotten,
@@ -214,8 +216,8 @@ pub(crate) fn look_up(records: &Records, floor: Gid, gid: Gid) -> LookUpResult {
     }
 }
 
-/// Reads the log's status from the row of `log_state`, and from `rows` that may each have an incarnation. The caller adds
-/// the events, the server and the replication.
+/// Builds the log's status. `state` is the row of the table `log_state`. Each of `rows` describes one incarnation (a
+/// run of a coordinator), unless its id is NULL. The caller adds the events, the server and the replication.
 pub(crate) fn status<R: Row>(
     kind: &'static str,
     cluster: Cluster,

@@ -18,14 +18,16 @@ use super::shards::label;
 const PERIOD: Duration = Duration::from_mins(5);
 const RECENT: Duration = Duration::from_hours(1);
 
-/// The limit on the number of groups. An abort that would need a further group is counted only in the metrics.
+/// The limit on the number of groups of aborts with the same reason. An abort that would need a further group is
+/// counted only in the metrics.
 const GROUPS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Aborts {
     /// The recent aborts, grouped by reason, resource and SQLSTATE.
     groups: Mutex<BTreeMap<GroupKey, Group>>,
-    /// The series of failures at each resource. The map is bounded, because the number of resources with a meter is.
+    /// The current series of failures at each resource. The map cannot grow without limit, because only a limited
+    /// number of resources get metrics (a `ResourceMeter`).
     failures: Mutex<BTreeMap<Arc<str>, Failures>>,
 }
 

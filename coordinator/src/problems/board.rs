@@ -13,10 +13,12 @@ use crate::decision_log::{DecisionLog, DecisionLogError};
 #[derive(Debug)]
 pub(crate) struct Board {
     log: Arc<dyn DecisionLog>,
-    /// The name of this coordinator's own note. It does not change when the coordinator gets a new incarnation.
+    /// The name of this coordinator's own note. It does not change when the coordinator registers in the log under a
+    /// new id (incarnation).
     pub(crate) own_name: String,
     known: Mutex<Known>,
-    /// Held during each read or write of the log, so that a slow read cannot overwrite a newer write in `known`.
+    /// This lock is held during each read or write of the notes in the log, so that a slow read cannot overwrite a
+    /// newer write in `known`.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -55,7 +57,8 @@ impl Board {
     }
 
     /// Reads the notes from the log. If our own note is missing there, the log has lost its notes, and we write the
-    /// cached ones back. The notes of coordinators are left out, because each running coordinator rewrites its own.
+    /// cached ones back. We skip the notes that describe a coordinator, because each running coordinator rewrites its
+    /// own.
     pub(crate) async fn read(&self) -> Result<(), DecisionLogError> {
         let _turn = self.turn.lock().await;
         let stored = self.log.notes().await?;

@@ -7,7 +7,7 @@ use pactum_proto::v1::{self, Concern};
 /// The value of a problem's `part` if the problem concerns the decision log.
 pub(crate) const LOG: &str = "log";
 
-/// The maximum length of the name of a part or a host.
+/// The maximum length of a name in a problem, such as that of the affected resource, process or host.
 const NAME_BYTES_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,7 +92,8 @@ pub(crate) const PROCESS_VANISHED: Kind = warning(
 );
 
 impl Kind {
-    /// Creates a problem of this kind at `part`. It begins now, and has no affected transactions yet.
+    /// Creates a problem of this kind. `part` names what it concerns: the log, a resource or a process. The problem
+    /// begins now, and has no affected transactions yet.
     pub(crate) fn at(self, part: &str, cause: &str) -> v1::Problem {
         let id = self.id(part);
         v1::Problem {

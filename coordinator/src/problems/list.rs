@@ -19,8 +19,8 @@ const TRANSACTIONS_MAX: usize = 1000;
 /// If more than this many databases of one server are down, they are merged into a single problem of that server.
 const DATABASES_APART_MAX: usize = 3;
 
-/// The kinds of problem that can keep a resource from taking part, in order of priority. One cause often shows up as
-/// several of them, so only the first that applies is listed.
+/// The kinds of problem that can keep a resource from taking part in transactions, in order of priority. One cause
+/// often shows up as several kinds, so only the first kind that applies is listed.
 const OF_RESOURCE: [Kind; 6] = [
     kind::DATABASE_DOWN,
     kind::DATABASE_UNFIT,
@@ -52,14 +52,15 @@ const ALSO_OF_RESOURCE: [Kind; 6] = [
 /// What this coordinator has found by asking the log and the participants.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    /// Everything that is waiting, such as transactions and outbox messages. Each entry comes with its transaction's
-    /// name, if any.
+    /// Everything that is waiting, such as transactions and outbox messages. Each entry is paired with its
+    /// transaction's name, which may be empty.
     pub(crate) waiting: Vec<(v1::Waiting, String)>,
-    /// The transactions in doubt, by gid.
+    /// The transactions that are in doubt (their prepared branches wait for the decision), by transaction id.
     pub(crate) transactions: BTreeMap<Vec<u8>, v1::Transaction>,
-    /// The transactions in doubt that an operator can unblock.
+    /// The committed transactions whose branches wait for their turn to commit. An operator can unblock them, which
+    /// commits those branches out of order.
     pub(crate) blocked: BTreeSet<Gid>,
-    /// Further problems, which come neither from `waiting` nor from a note.
+    /// Further problems, which come neither from `waiting` nor from a coordinator's note in the log.
     pub(crate) problems: Vec<v1::Problem>,
     pub(crate) log_host: String,
 }
@@ -76,8 +77,8 @@ pub(crate) struct List {
 struct Problems(BTreeMap<String, v1::Problem>);
 
 impl Problems {
-    /// Adds a problem. If its id is already listed, the existing entry keeps its texts, and takes the higher concern,
-    /// the earlier start, and the transactions of both.
+    /// Adds a problem. If its id is already listed, the existing entry keeps its texts, and takes the higher severity
+    /// (`concern`), the earlier start, and the transactions of both.
     fn add(&mut self, problem: v1::Problem) -> &mut v1::Problem {
         let empty = || v1::Problem { transactions_affected: 0, transactions: Vec::new(), ..problem.clone() };
         let known = self.0.entry(problem.id.clone()).or_insert_with(empty);
@@ -88,13 +89,13 @@ impl Problems {
         known
     }
 
-    /// Returns the id of the first problem among `kinds` that is listed for `part`.
+    /// Returns the id of the first problem among `kinds` that is listed for `part` (a resource or the log).
     fn first(&self, kinds: &[Kind], part: &str) -> Option<String> {
         kinds.iter().map(|kind| kind.id(part)).find(|id| self.0.contains_key(id))
     }
 
-    /// Of the problems of these kinds at `part`, keeps only the first. That problem takes over the transactions of the
-    /// others.
+    /// Among the problems of these kinds that concern `part` (a resource or the log), keeps only the first. That
+    /// problem takes over the transactions of the others.
     fn keep_first(&mut self, kinds: &[Kind], part: &str) {
         let mut found = kinds.iter().filter_map(|kind| self.0.remove(&kind.id(part)));
         let Some(mut first) = found.next() else { return };
@@ -180,8 +181,8 @@ fn add_transaction(problems: &mut Problems, one: &v1::Waiting, name: &str) {
     }
 }
 
-/// Adds a problem for each vanished process. If one of its resources already has the problem that no participant is
-/// attached, the process is mentioned in that problem instead.
+/// Adds a problem for each process that has vanished (disappeared without a clean shutdown). If one of its resources
+/// already has the problem that no participant is attached, the process is mentioned in that problem instead.
 fn add_vanished(problems: &mut Problems, cluster: &Cluster) {
     for note in vanished::listed(cluster) {
         let mut is_named = false;

@@ -25,7 +25,8 @@ pub(crate) const MARK: &str = "mark/";
 pub(crate) struct NodeNote {
     #[prost(message, required, tag = "1")]
     pub(crate) node: v1::Node,
-    /// The coordinator's incarnation. The note is valid for as long as this incarnation is running.
+    /// The id of this run of the coordinator (its incarnation). The note is valid for as long as that incarnation is
+    /// running.
     #[prost(bytes = "vec", tag = "2")]
     pub(crate) incarnation: Vec<u8>,
     /// How many coordinators are running, including this one.
@@ -41,7 +42,8 @@ pub(crate) struct NodeNote {
     pub(crate) listed: Vec<v1::Problem>,
     #[prost(message, repeated, tag = "7")]
     pub(crate) aborts: Vec<v1::AbortGroup>,
-    /// The oldest in-doubt transactions that the coordinator is working on.
+    /// The coordinator's oldest transactions that are in doubt, which means that their prepared branches wait for the
+    /// decision.
     #[prost(message, repeated, tag = "8")]
     pub(crate) driven: Vec<Driven>,
 }
@@ -55,7 +57,7 @@ pub(crate) struct Driven {
     pub(crate) in_doubt_seconds: u64,
 }
 
-/// One resource of an attached participant.
+/// One resource of a participant that is connected to the coordinator.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Attached {
     #[prost(bytes = "vec", tag = "1")]
@@ -76,14 +78,16 @@ pub(crate) struct Vanished {
     pub(crate) node: v1::Node,
     #[prost(message, optional, tag = "2")]
     pub(crate) since: Option<prost_types::Timestamp>,
-    /// How many coordinators were running before the process vanished, including its own. 0 if the process had no
-    /// coordinator.
+    /// How many coordinators were running before the process vanished, including the one in that process. 0 if the
+    /// process contained no coordinator.
     #[prost(uint64, tag = "3")]
     pub(crate) coordinators: u64,
-    /// For each resource of the process, how many participants were attached before it vanished, including its own.
+    /// For each resource of the process, how many participants were connected before it vanished, including the one in
+    /// that process.
     #[prost(btree_map = "string, uint64", tag = "4")]
     pub(crate) participants: BTreeMap<String, u64>,
-    /// The database host of each of those resources. It is kept here because no participant may be left to report it.
+    /// The database host of each resource of the process. It is stored here because no participant may be left to
+    /// report it.
     #[prost(btree_map = "string, string", tag = "5")]
     pub(crate) database_hosts: BTreeMap<String, String>,
 }
@@ -119,7 +123,8 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// `is_live` tells whether an incarnation is running.
+    /// Builds the state of the cluster from `notes`. The notes of coordinators that no longer run are left out:
+    /// `is_live` tells by a coordinator's incarnation id whether it is running.
     pub(crate) fn new(own: NodeNote, own_name: &str, notes: &Notes, is_live: impl Fn(&[u8]) -> bool) -> Self {
         let others = read::<NodeNote>(notes, NODE).into_iter();
         let others = others.filter(|note| note.name != own_name && is_live(&note.content.incarnation));
@@ -147,8 +152,8 @@ impl Cluster {
         all
     }
 
-    /// Returns the database host of each resource. A participant whose database is broken at its start cannot attach to
-    /// report the host, so hosts are also taken from earlier problems and from vanished processes.
+    /// Returns the database host of each resource. If a database is broken when its participant starts, the participant
+    /// cannot register and report the host, so hosts are also taken from earlier problems and from vanished processes.
     pub(crate) fn database_hosts(&self) -> BTreeMap<&str, &str> {
         let former = self.vanished.iter().flat_map(|note| &note.content.database_hosts);
         let attached = self.nodes().into_iter().flat_map(|note| &note.attached);
@@ -156,7 +161,7 @@ impl Cluster {
         let listed =
             listed.filter(|problem| DATABASE_DOWN.includes(problem) || DATABASE_UNFIT.includes(problem));
 
-        // Later entries overwrite earlier ones, so an attached participant's value has priority.
+        // Later entries overwrite earlier ones, so the host that a connected participant reports has priority.
         let all = listed
             .map(|problem| (&problem.part, &problem.host))
             .chain(former)

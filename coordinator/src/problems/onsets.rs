@@ -14,12 +14,13 @@ use super::note::Cluster;
 /// scrapes of the metrics.
 pub(crate) const LIST_VALID: Duration = Duration::from_secs(90);
 
-/// After this time, an unanswered question becomes critical. A single missing answer may be bad luck, but a lasting
-/// silence is an outage, for example of a server that has no free connection.
+/// If the log or a participant has not answered the coordinator's status queries for this long, the problem becomes
+/// critical. A single missing answer may be bad luck, but a lasting silence is an outage, for example of a server that
+/// has no free connection.
 const UNANSWERED_MAX: Duration = Duration::from_secs(30);
 
-/// Sets each problem's start to the earliest known one, in whole seconds. Also raises the concern of old unanswered
-/// questions, and sorts the list by concern and age.
+/// Sets each problem's start to the earliest known one, in whole seconds. Also makes old problems of the kind
+/// `unanswered` critical, and sorts the list by severity and age.
 pub(crate) fn set_starts(problems: &mut [v1::Problem], cluster: &Cluster) {
     let mut earliest: BTreeMap<&str, SystemTime> = BTreeMap::new();
     for listed in cluster.nodes().into_iter().flat_map(|note| &note.listed) {

@@ -1,5 +1,5 @@
-//! Builds the overview of the cluster's processes, resources and aborts from the coordinators' notes. This module does
-//! no I/O.
+//! Builds the overview of the cluster's processes, resources and aborts from the status notes that the coordinators
+//! write to the log. This module does no I/O.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

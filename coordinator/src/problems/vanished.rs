@@ -48,8 +48,8 @@ pub(crate) fn problem(vanished: &Vanished) -> v1::Problem {
     v1::Problem { host: host.clone(), since: vanished.since, ..PROCESS_VANISHED.at(name, &cause) }
 }
 
-/// Computes the changes that bring the notes about vanished processes up to date. `ended` has the notes of coordinators
-/// whose incarnation is no longer running. `departed` has the participants whose streams to this coordinator have
+/// Computes the changes that bring the log's notes about vanished processes up to date. `ended` has the status notes of
+/// coordinators that are no longer running. `departed` has the participants whose streams to this coordinator have
 /// broken.
 ///
 /// A note younger than [`VANISHED_AFTER`] is left alone, because our view of the other coordinators may be older than
@@ -81,7 +81,8 @@ pub(crate) fn update(
         }
     }
 
-    // One process can contain a coordinator and several participants. They are merged into a single note.
+    // One process can contain a coordinator and several participants. Merge their entries, so that the log has a single
+    // note for the process.
     for mut vanished in new {
         let name = format!("{VANISHED}{}", vanished.node.name);
         if let Some(earlier) = present.remove(&name) {

@@ -18,14 +18,15 @@ const DEPARTURES_MAX: usize = 4096;
 pub(crate) struct Departures(Mutex<BTreeMap<InstanceId, Vanished>>);
 
 impl Departures {
-    /// Records the end of a session, unless it was a clean shutdown. `remaining` returns how many participants a
-    /// resource still has.
+    /// Records the end of a participant's session, unless it was a clean shutdown. `remaining` returns how many
+    /// participants a resource still has.
     pub(crate) fn ended(&self, session: &Session, remaining: impl Fn(&ResourceName) -> usize) {
-        // Only a participant that has sent its process name promises to announce its shutdown. For any other, a clean
-        // shutdown looks like a crash.
+        // Only a participant that has sent its process name promises to announce its shutdown. For any other
+        // participant, a clean shutdown looks like a crash.
         let is_named =
             session.resources.values().any(|registration| registration.settings.contains_key(PROCESS));
-        // Ignore the demo's banks. The demo kills them on purpose, and they would be listed as vanished afterwards.
+        // Ignore the participants of `pactum demo`. The demo kills them on purpose, and they would be listed as
+        // vanished afterwards.
         let is_of_demo = session.resources.keys().all(|resource| resource.as_str().starts_with(DEMO_PREFIX));
         if session.is_draining() || !is_named || is_of_demo {
             return;
@@ -49,8 +50,8 @@ impl Departures {
         self.lock().clone()
     }
 
-    /// Removes the departures that have been written to the log. If the same instance has departed again since, the new
-    /// entry stays.
+    /// Removes the departures that have been written to the log. If the same participant has departed again since, the
+    /// new entry stays.
     pub(crate) fn noted(&self, noted: &BTreeMap<InstanceId, Vanished>) {
         self.lock().retain(|instance, vanished| noted.get(instance) != Some(vanished));
     }

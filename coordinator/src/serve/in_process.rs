@@ -49,8 +49,8 @@ impl InProcess {
         Ok(response.map(|drain| drain.map_ok(Batch::Values).err_into().boxed()))
     }
 
-    /// Opens an application's stream, like the gRPC call `Pipeline`. The application must tell a stopping coordinator
-    /// when its transactions have ended.
+    /// Opens an application's stream, like the gRPC call `Pipeline`. If the coordinator is stopping, the application
+    /// must tell it when the application's open transactions have ended.
     ///
     /// # Errors
     /// The coordinator is not accepting calls.

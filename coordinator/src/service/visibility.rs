@@ -1,5 +1,6 @@
-//! Tells a program that follows the [waiting rule](pactum_core::catch_up) which parts of a committed transaction it may
-//! have seen. The program cannot find that out by itself, because other services work in its transaction too, and only
+//! Tells a program which parts of a committed transaction it may have seen. The program needs this for the
+//! [waiting rule](pactum_core::catch_up): once it has seen one part of a transaction, it must wait until the other
+//! parts are visible. It cannot find out by itself, because other services work in its own transaction too, and only
 //! those services can reach their databases.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,8 +28,8 @@ pub(crate) struct Visibility {
     pub(crate) examiner: Examiner,
 }
 
-/// The id that a caller sends if it could not read a transaction's record. It means whichever branch of the transaction
-/// is at the resource.
+/// The branch id that a caller sends if it could not read a transaction's record, and so does not know the real id.
+/// This id matches any branch that the transaction has at the resource.
 const ANY_BRANCH: BranchId = BranchId::new(0);
 
 type Asked = (TransactionId, Branch);
@@ -60,8 +61,8 @@ impl VisibilityService for Visibility {
         let id = read_id(request.into_inner().id)?;
         let views = self.shards.inspect(|reply| Inspect::Transactions(Selection::One(id.gid), reply)).await?;
 
-        // Answer only for an undecided transaction that this coordinator owns, because only that is sure to list all
-        // branches.
+        // Answer only for a transaction that began at this coordinator and is still undecided. Only then is our list of
+        // its branches sure to be complete.
         let is_open =
             |view: &TransactionView| view.id == id && matches!(view.phase, Phase::Active | Phase::Preparing);
         let Some(view) = views.into_iter().flatten().find(is_open) else {
@@ -86,7 +87,8 @@ impl Visibility {
             }
         }
 
-        // Stop before the caller's own timeout, so that one slow resource does not cost it the answers of the others.
+        // Stop before the caller's own timeout, so that the caller gets the answers of the other resources even if one
+        // resource is slow.
         let limit = CATCH_UP_ANSWER.get() * 3 / 4;
         let asking: Vec<_> = questions
             .into_iter()

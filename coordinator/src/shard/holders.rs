@@ -1,12 +1,13 @@
-//! Reserves a decided branch for one process, its *holder*, so that the instances of a service do not all run its
-//! commit or abort hook.
+//! Reserves a decided branch for one process, its *holder*, so that the instances of a service do not all try to commit
+//! or roll back the branch.
 //!
-//! Any instance of a resource may finish a branch. An instance learns the decision either when the coordinator resends
-//! its order, or when the instance finds the branch in a scan and asks. The coordinator withholds both from other
-//! instances until the holder has disconnected, has failed, or has used up its time (case C5 in `docs/failures.md`).
+//! Any instance of a resource may finish a branch. An instance learns the decision in two ways: the coordinator sends
+//! it an *order* to commit or abort, or the instance finds the prepared branch in its database and asks. The
+//! coordinator withholds both from other instances until the holder has disconnected, has failed, or has used up its
+//! time (case C5 in `docs/failures.md`).
 //!
-//! This only chooses which instance does the work. To the core, a withheld order or answer looks like a lost message,
-//! so no outcome depends on this module (law 6).
+//! This only chooses which instance does the work. To the protocol's state machine, a withheld order or answer looks
+//! like a lost message, which it tolerates. So no outcome depends on this module (law 6 of the protocol).
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -23,8 +24,8 @@ use crate::registry::Sessions;
 /// How often old entries are dropped.
 const TIDY_EVERY: Duration = Duration::from_secs(1);
 
-/// For how long an entry of `asked` is kept after its wait has ended. A participant repeats its question much more
-/// often than that, so the wait does not start over.
+/// For how long an entry of `Holders::asked` is kept after the commit is no longer withheld. A participant repeats its
+/// question much more often than that, so it gets its answer before the entry is dropped and the delay starts over.
 const ASKED_KEPT: Duration = Duration::from_mins(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,19 +48,19 @@ struct Holder {
 #[derive(Debug, Default)]
 pub(crate) struct Holders {
     by_branch: HashMap<(Gid, BranchId), Holder, RandomState>,
-    /// For branches of transactions that another running coordinator owns: when we first withheld the commit from an
-    /// instance that asked.
+    /// The time at which we first withheld a branch's commit from an instance that asked. This is recorded only for
+    /// transactions that another running coordinator owns.
     asked: HashMap<(Gid, BranchId), Timestamp, RandomState>,
     tidy_at: Timestamp,
 }
 
 impl Holders {
-    /// Returns the instance that must get this order, or `None` if the usual choice applies.
+    /// Returns the instance that must get this order, or `None` if the coordinator may choose the instance as usual.
     pub(super) fn choose(&self, order: &Order, sessions: &Sessions, now: Timestamp) -> Option<InstanceId> {
         let holder = self.by_branch.get(&order.key())?;
         let branch = &order.branch;
-        // An abort goes to the instance that enlisted the branch while that is connected, because only it can roll back
-        // work that is not prepared.
+        // An abort goes to the instance that added the branch to the transaction, as long as that instance is
+        // connected. Only that instance can roll back work that is not prepared yet.
         if order.commit.is_none() && sessions.of_instance(branch.instance, &branch.resource).is_some() {
             return None;
         }
@@ -82,7 +83,8 @@ impl Holders {
         }
     }
 
-    /// Notes that an instance could not finish a branch. If it was the holder, other instances may now try.
+    /// Records that an instance could not commit or roll back a branch. If that instance was the holder, other
+    /// instances may now try.
     pub(super) fn failed(&mut self, gid: Gid, branch: BranchId, from: InstanceId, now: Timestamp) {
         if let Some(holder) = self.by_branch.get_mut(&(gid, branch)).filter(|it| it.instance == from) {
             (holder.progress, holder.until) = (Progress::Failed, now);
@@ -90,7 +92,7 @@ impl Holders {
     }
 
     /// Notes that a branch has ended. If its resource has several instances (`has_copies`), the entry is kept briefly,
-    /// because another instance may have listed the branch just before and be about to ask.
+    /// because another instance may have just seen the branch as prepared, and be about to ask for the decision.
     pub(super) fn ended(&mut self, gid: Gid, branch: BranchId, has_copies: bool, now: Timestamp) {
         if !has_copies {
             self.by_branch.remove(&(gid, branch));
@@ -99,8 +101,8 @@ impl Holders {
         }
     }
 
-    /// Whether the decision must be withheld from an instance that has found the branch in a scan, because the branch
-    /// has a holder.
+    /// Whether the decision must be withheld from an instance that has found the branch in its database, because the
+    /// branch has a holder.
     pub(super) fn is_held(&self, gid: Gid, branch: BranchId, sessions: &Sessions, now: Timestamp) -> bool {
         self.by_branch.get(&(gid, branch)).is_some_and(|holder| {
             now < holder.until
@@ -108,9 +110,9 @@ impl Holders {
         })
     }
 
-    /// Like `is_held`, for a commit that another running coordinator owns. Only that coordinator knows the holder, so
-    /// we withhold the commit for a fixed time. The time is limited because that coordinator may be unable to reach any
-    /// instance.
+    /// Like `is_held`, for a committed transaction that another running coordinator owns. Only that coordinator knows
+    /// the holder, so we withhold the commit for a fixed time. The time is limited because that coordinator may be
+    /// unable to reach any instance.
     pub(super) fn is_held_elsewhere(
         &mut self,
         id: TransactionId,
@@ -128,8 +130,8 @@ impl Holders {
         now < *self.asked.entry((id.gid, branch)).or_insert(now) + patience.get()
     }
 
-    /// Drops entries that are no longer needed. A holder is kept until its time is over even if its transaction is
-    /// closed, because an abort hook may still be running then.
+    /// Drops entries that are no longer needed. A holder is kept until its time is over, even if the coordinator is
+    /// done with the transaction, because the holder may still be rolling the branch back.
     pub(super) fn tidy(&mut self, is_open: impl Fn(Gid) -> bool, now: Timestamp) {
         if now >= self.tidy_at {
             self.tidy_at = now + TIDY_EVERY;

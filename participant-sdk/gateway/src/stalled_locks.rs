@@ -1,8 +1,8 @@
 //! Cancels statements that wait for a lock of a *stalled* transaction, which cannot end until a database or the log is
 //! back.
 //!
-//! Coordinators end such waits for branches. But most statements of a gateway's clients belong to no branch, and their
-//! waits would still tie up all of the clients' workers.
+//! If a branch waits for such a lock, the coordinators end its wait. But most statements of a gateway's clients belong
+//! to no branch, and their waits would still tie up all of the clients' workers.
 
 use std::sync::Arc;
 

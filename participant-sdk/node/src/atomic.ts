@@ -7,9 +7,12 @@ import { activeTraceparent } from "./trace";
 import { Transaction, type TransactionOptions } from "./transaction";
 
 export interface AtomicOptions extends TransactionOptions {
-  /** How often the block is retried after a conflict. The default is 10. */
+  /** How often `atomic` runs the work again after a conflict, such as a deadlock. The default is 10. */
   retries?: number | undefined;
-  /** With a key, a repeated request does not run the block. It gets the first request's result, parsed from JSON. */
+  /**
+   * An idempotency key. A repeated request with the same key does not run the work again. It gets the first request's
+   * result, parsed from JSON.
+   */
   idempotency?: IdempotencyKey | undefined;
 }
 
@@ -33,7 +36,8 @@ export async function atomic<T>(work: Work<T>, options: AtomicOptions = {}): Pro
       result = await block.run(idempotency ? () => runOnce(block, idempotency, work) : work);
       await transaction.commit();
     } catch (error) {
-      // Check the recorded failure first, because the application may have caught or wrapped a conflict.
+      // Prefer the failure that the transaction has recorded to the thrown error, because the application may have
+      // caught or wrapped a conflict.
       const mayRepeat = run < retries && isConflict(transaction.failure ?? error);
       await transaction.close();
       if (!mayRepeat) throw error;
@@ -50,7 +54,7 @@ export async function atomic<T>(work: Work<T>, options: AtomicOptions = {}): Pro
   }
 }
 
-/** Runs the hook once, after the surrounding block has committed. */
+/** Registers a function that runs once, after the transaction of the surrounding `atomic()` has committed. */
 export function afterCommit(hook: Work<unknown>): void {
   const block = currentBlock();
   if (!block) throw new UsageError("afterCommit() needs a block of atomic()");

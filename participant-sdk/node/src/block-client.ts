@@ -9,8 +9,8 @@ type Callback = (error: unknown, result?: QueryResult) => void;
 type Statement = string | (QueryConfig & { callback?: Callback; submit?: unknown });
 
 /**
- * The stand-in for a connection that the application gets inside a block. A real connection is never handed out,
- * because the application could keep it and use it after the block has ended.
+ * The stand-in for a connection that the application gets inside a block (a call of `atomic` or `join`). A real
+ * connection is never handed out, because the application could keep it and use it after the block has ended.
  */
 export class BlockClient extends EventEmitter {
   readonly escapeIdentifier = escapeIdentifier;
@@ -25,8 +25,8 @@ export class BlockClient extends EventEmitter {
   }
 
   /**
-   * The block that this client's statements belong to. That is the current block if it is nested in the block that took
-   * the client. Otherwise it is the block that took the client.
+   * The block (call of `atomic` or `join`) that this client's statements belong to. Usually that is the block that took
+   * the client from the pool. But if the running code is in a block nested inside that one, it is the nested block.
    */
   get block(): Block {
     const current = currentBlock();

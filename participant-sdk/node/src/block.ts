@@ -17,7 +17,9 @@ export class Block {
   #state: "open" | "succeeded" | "failed" = "open";
   /** How many statements, calls and nested blocks are still running in this block and in those nested in it. */
   #running = 0;
-  /** The branches on which this block's savepoint is set. It is set just before the block's first statement there. */
+  /**
+   * The connections on which this block's savepoint is set. It is set just before the block's first statement on each.
+   */
   readonly #saved = new Set<Connection>();
   /** Set if a rollback to this block's savepoint would undo too little or too much. The text gives the reason. */
   #irreversible: string | undefined;
@@ -100,7 +102,10 @@ export class Block {
     }
   }
 
-  /** Adds the branches of a called service to the transaction. A savepoint cannot undo that service's work. */
+  /**
+   * Records the branches (local transactions) of a called service as a part of the transaction. A savepoint cannot undo
+   * that service's work.
+   */
   enlist(branches: string): void {
     if (this.#isRolledBack) {
       throw this.transaction.doom(new TransactionAborted("a service has worked for a block that was rolled back"));
@@ -134,7 +139,8 @@ export class Block {
       this.hooks.push(...child.hooks);
       return result;
     } finally {
-      // Skip this if an outer block has failed, because its rollback removes the child's savepoints too.
+      // Release or roll back the nested block's savepoints. That is not needed if an outer block has failed, because
+      // the outer rollback removes these savepoints too.
       if (!this.#isRolledBack) await this.transaction.enqueue(() => child.#endSavepoints());
       this.#child = undefined;
     }

@@ -1,4 +1,4 @@
-// The caller's side of a call between services.
+// Calls other services from inside a block (a call of atomic() or join()), so that their work joins the transaction.
 
 import type { Block } from "./block";
 import { firstDatabase } from "./database";
@@ -23,11 +23,12 @@ export async function fetchInTransaction(input: string | URL | Request, init?: R
     const headers = new Headers(init?.headers ?? (input instanceof Request ? input.headers : undefined));
     for (const [name, value] of Object.entries(ours)) headers.set(name, value);
 
-    // Leave the header out if OpenTelemetry is active. Its instrumentation of fetch appends one later, and a header
-    // with two values is invalid.
+    // Leave the traceparent header out if OpenTelemetry is active. Its instrumentation of fetch appends one later, and
+    // a header with two values is invalid.
     if (traceparent && !headers.has("traceparent") && !activeTraceparent()) headers.set("traceparent", traceparent);
 
-    // Following a redirect would lose the branches of the first response, and give the context to another address.
+    // Do not follow redirects. That would lose the first response's header, which lists the service's branches, and
+    // would send the transaction's context to another address.
     return outside(() => fetch(input, { ...init, headers, redirect: "manual" }));
   });
 }

@@ -71,7 +71,8 @@ export class Connection {
 
   /**
    * Rolls back any open transaction, and returns the connection to its pool. If a statement is still running, the
-   * connection is closed instead, because that statement may be waiting for a lock.
+   * connection is closed instead, because that statement may be waiting for a lock, and a ROLLBACK would queue behind
+   * it.
    */
   async release(): Promise<void> {
     const lease = this.#lease;
@@ -102,8 +103,8 @@ export function listenForErrors(client: ClientBase): void {
  */
 export async function connect<T>(database: Database, deadline: number, firstUse: (taken: Connection) => Promise<T>) {
   for (let skipped = 0; ; skipped++) {
-    // Connect outside of the block. A new socket remembers the async scope in which it was created, and would pass that
-    // scope to the callbacks of its later users.
+    // Connect outside of the async scope of the current transaction. A new socket remembers the async scope in which it
+    // was created, and would pass that scope to the callbacks of its later users.
     const request = outside(database);
     const lease = await waitUntil(deadline, "a connection from the pool", request).catch((error) => {
       outside(async () => (await request).release(false)).catch(ignore);

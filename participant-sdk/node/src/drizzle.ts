@@ -10,7 +10,10 @@ interface Drizzle {
   transaction<T>(work: (tx: Drizzle) => Promise<T>, config?: { isolationLevel?: Isolation }): Promise<T>;
 }
 
-/** Makes `db.transaction()` a nested block when it is called in a block. `db` must use a pool of `wrapPool`. */
+/**
+ * Wraps `db`, so that `db.transaction()` inside `atomic()` runs as a nested `atomic()`, with savepoints. `db` must use
+ * a pool from `wrapPool`.
+ */
 export function wrapDrizzle<D extends Drizzle>(db: D): D {
   // This throws if `db` uses an unwrapped pool, whose statements would commit outside the transaction.
   databaseOf(db);

@@ -4,8 +4,8 @@ import { ignore } from "./errors";
 const SENDING_METHODS = ["writeHead", "flushHeaders", "write", "end"] as const;
 
 /**
- * Holds an HTTP response in memory until the work is prepared. Node has no event before a response is sent, so this
- * class replaces the response's sending methods.
+ * Holds an HTTP response in memory until the handler's database work is prepared for the commit. Node has no event
+ * before a response is sent, so this class replaces the response's sending methods.
  */
 export class HeldResponse {
   /** Resolves with the status when the handler ends the response. */
@@ -29,7 +29,7 @@ export class HeldResponse {
       for (const method of SENDING_METHODS) this.#hold(method, resolve);
       response.once("close", () => reject(new Error("the connection was closed before the response")));
     });
-    // Avoid an unhandled rejection: if the block fails to begin, nothing else awaits this promise.
+    // Avoid an unhandled rejection: if the transaction cannot be joined, nothing else awaits this promise.
     this.ended.catch(ignore);
   }
 

@@ -8,17 +8,23 @@ import { Transaction, type TransactionOptions } from "./transaction";
 
 export type JoinOptions = Pick<TransactionOptions, "isolation" | "traceparent">;
 
-/** The result of `join`. The response must carry `headers`, whether or not the work has succeeded. */
+/** The result of `join`. The service must add `headers` to its response, whether or not the work has succeeded. */
 export type Joined<T> = { headers: Record<string, string> } & ({ ok: true; value: T } | { ok: false; error: unknown });
 
 const REASON_LENGTH_MAX = 300;
 
-/** Whether the text has the form of a Pactum context. The gateway validates its fields. */
+/**
+ * Whether the text has the form of the header `pactum-context`, which names a transaction. The gateway validates its
+ * fields.
+ */
 export function isContext(text: unknown): text is string {
   return typeof text === "string" && /^[0-9a-f]+-[0-9a-f]+-\d{1,9}$/.test(text);
 }
 
-/** Runs the work in the caller's transaction, and prepares it. `context` is the request's `pactum-context`. */
+/**
+ * Runs the work in the caller's transaction, and prepares it for the commit. `context` is the value of the request's
+ * header `pactum-context`.
+ */
 export async function join<T>(context: unknown, work: Work<T>, options: JoinOptions = {}): Promise<Joined<T>> {
   if (!isContext(context)) {
     return { ok: false, error: new UsageError("the request needs a valid pactum-context"), headers: {} };
@@ -27,8 +33,8 @@ export async function join<T>(context: unknown, work: Work<T>, options: JoinOpti
   const transaction = new Transaction(options, context);
   try {
     const value = await new Block(transaction).run(work);
-    // Open a branch even if there was no work. Otherwise the caller could not tell this service from one that has
-    // ignored the context.
+    // Begin a local transaction (a branch) even if there was no work, so that the response lists one. Otherwise the
+    // caller could not tell this service from one that has ignored the context.
     if (transaction.isEmpty) await transaction.enter(firstDatabase());
 
     const enlisted = await transaction.commit();

@@ -1,4 +1,5 @@
-// A Knex dialect for Pactum. Like every dialect, it consists of a subclass of Client and a subclass of Transaction.
+// A Knex dialect that runs queries in the surrounding block (a call of atomic() or join()). Like every dialect, it
+// consists of a subclass of Client and a subclass of Transaction.
 
 import type { Knex } from "knex";
 import { BlockClient } from "./block-client";
@@ -49,7 +50,10 @@ class NestedTransaction extends BaseTransaction {
     return this.#ended;
   }
 
-  /** Knex calls this only to begin and end the transaction. The nested block does that, so the SQL is not sent. */
+  /**
+   * Knex calls this method only to begin and end its transaction. The nested block does both with savepoints, so Knex's
+   * own SQL is not sent.
+   */
   override async query(connection: unknown, sql: string, status?: number, value?: unknown) {
     this.#status ??= status;
     await runIn({ isMuted: true }, () => super.query(connection, sql, status, value));
@@ -61,7 +65,8 @@ class NestedTransaction extends BaseTransaction {
 
 /** Give Knex this class as its `client`, instead of "pg". Its queries then belong to the surrounding block. */
 export class PactumClient extends PostgresClient {
-  // Knex copies its clients without calling their constructor, and such a copy would lack a private #field.
+  // This field is not a #private one, because Knex copies its clients without calling their constructor, and such a
+  // copy would lack a #private field.
   private readonly source: Database = async () => {
     const client = await super.acquireConnection();
     const release = async (mustClose: boolean) => {

@@ -3,12 +3,12 @@ import { HeldResponse } from "./held-response";
 import { isContext, type JoinOptions, join } from "./join";
 import { currentBlock, runIn, scopes } from "./scope";
 
-/** Thrown to roll the block back when the handler has responded with a status of 400 or more. */
+/** Thrown to roll back the handler's database work when the handler has responded with a status of 400 or more. */
 const REFUSAL = Symbol();
 
 /**
- * Returns middleware for Express or node:http, which runs `next` in the caller's transaction.
- * The block lasts until the handler ends its response, which is sent once the work is prepared.
+ * Returns middleware for Express or node:http, which runs `next` in the calling service's transaction. The handler can
+ * work in that transaction until it ends its response. The response is sent once the work is prepared for the commit.
  */
 export function joinCaller(options: Pick<JoinOptions, "isolation"> = {}) {
   return (request: IncomingMessage, response: ServerResponse, next: () => unknown): void => {
@@ -20,14 +20,14 @@ export function joinCaller(options: Pick<JoinOptions, "isolation"> = {}) {
 
     const held = new HeldResponse(response);
     const handle = async () => {
-      // Run the request's event listeners inside the block. They would otherwise run in the async scope of the socket,
-      // and their statements would commit outside the transaction.
+      // Run the request's event listeners in the async scope of the transaction. They would otherwise run in the async
+      // scope of the socket, and their statements would commit outside the transaction.
       const block = currentBlock();
       const { emit } = request;
       request.emit = (...event: unknown[]) => scopes.run({ block }, () => Reflect.apply(emit, request, event));
 
-      // The block ends when the response ends, or when the handler fails. Do not wait for the handler to return,
-      // because it may itself be waiting for its response to be sent.
+      // The handler's part of the transaction ends when the response ends, or when the handler fails. Do not wait for
+      // the handler to return, because it may itself be waiting for its response to be sent.
       const handled = runIn({ block }, next).then(
         () => held.ended,
         (error) => Promise.reject(block?.transaction.doom(error)),

@@ -5,10 +5,16 @@ import { ignore } from "./errors";
 import { overlay } from "./overlay";
 import { currentBlock, refuseInBlock } from "./scope";
 
-/** The wrapper of each pool. A pool is wrapped only once, as two wrappers would open two branches in one database. */
+/**
+ * The wrapper of each pool. A pool is wrapped only once, as two wrappers would open two local transactions in one
+ * database.
+ */
 const wrappers = new WeakMap<Pool, Pool>();
 
-/** Returns a pool whose statements belong to the surrounding block. Outside of a block, they run as before. */
+/**
+ * Wraps a pool, so that its statements inside `atomic()` or `join()` run in that transaction. Other statements run as
+ * before.
+ */
 export function wrapPool(pool: Pool): Pool {
   const known = wrappers.get(pool);
   if (known) return known;

@@ -1,4 +1,5 @@
-// The async scope, which tells the running code which block it belongs to. The scope follows promises and timers.
+// The async scope, which tells the running code which block (call of atomic() or join()) it belongs to. The scope
+// follows promises and timers.
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { Block } from "./block";

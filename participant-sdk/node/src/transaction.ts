@@ -1,4 +1,5 @@
-// One attempt at a transaction: its branches, the order of its statements, and its commit.
+// One attempt at a transaction: its branches (one local transaction in each database), the order of its statements, and
+// its commit.
 
 import { type Connection, connect, type Database } from "./database";
 import { ignore, isConflict, sqlState, TransactionAborted, UsageError } from "./errors";
@@ -18,7 +19,9 @@ export interface TransactionOptions {
   name?: string | undefined;
   /** The isolation level in each database. */
   isolation?: Isolation | undefined;
-  /** The span under which the commit appears. The default is the active span of OpenTelemetry. */
+  /**
+   * The parent span of the commit in a trace, as a W3C traceparent. The default is the active span of OpenTelemetry.
+   */
   traceparent?: string | undefined;
 }
 
@@ -26,7 +29,7 @@ export class Transaction {
   readonly options: TransactionOptions;
   /** Whether a calling service has begun the transaction, and will commit it. */
   readonly isJoined: boolean;
-  /** The branches of called services. */
+  /** The branches that called services have reported in their `pactum-enlisted` headers. */
   readonly enlisted: string[] = [];
   context: string | undefined;
   deadline: number;
@@ -34,8 +37,9 @@ export class Transaction {
   failure: unknown;
   wasAbortedByService = false;
   /**
-   * The branch that has caught up, if any: no work in another database or service has ended since its last wait began.
-   * Every other branch must call `pactum.turn()` before its next statement.
+   * The branch, if any, whose database is known to show all commits that the transaction may have seen elsewhere. That
+   * holds until work in another database or service ends. Every other branch must wait for such commits with
+   * `pactum.turn()` before its next statement.
    */
   upToDate: Connection | undefined;
 
@@ -63,7 +67,7 @@ export class Transaction {
     return this.#branches.size === 0 && this.enlisted.length === 0;
   }
 
-  /** Prevents the commit, and returns the error. */
+  /** Records the error as the reason why the transaction cannot commit, and returns the error. */
   doom(error: unknown): unknown {
     this.failure ??= error;
     return error;
@@ -80,7 +84,8 @@ export class Transaction {
   }
 
   /**
-   * Runs steps one at a time, so that no other statement runs between a statement and the wait or savepoint before it.
+   * Runs the given functions one at a time. So no other statement can run between a statement and the `pactum.turn()`
+   * or SAVEPOINT that precedes it.
    */
   enqueue<T>(step: () => Promise<T>): Promise<T> {
     const result = this.#queue.then(step);
@@ -88,7 +93,10 @@ export class Transaction {
     return result;
   }
 
-  /** Runs statements in the database's branch, after that branch has caught up. Call this only through `enqueue`. */
+  /**
+   * Runs statements in the database's branch. It first waits, if necessary, until that database shows all commits that
+   * the transaction may have seen elsewhere. Call this only through `enqueue`.
+   */
   async use<T>(database: Database, statements: (branch: Connection) => Promise<T>): Promise<T> {
     const branch = this.#branches.get(database) ?? (await this.enter(database));
     const hadFailed = branch.status === "E";
@@ -149,7 +157,10 @@ export class Transaction {
     return query.toString();
   }
 
-  /** Commits, and returns the receipt. A called service only prepares, and returns its list of branches. */
+  /**
+   * Commits the transaction, and returns the receipt with which its outcome can be asked. A service that has joined its
+   * caller's transaction only prepares its branches, and returns their list.
+   */
   async commit(): Promise<string> {
     const branches = [...this.#branches.values()];
     const root = this.isJoined ? undefined : branches[0];
@@ -179,7 +190,10 @@ export class Transaction {
   }
 }
 
-/** Returns the deadline of a context, whose last field is the number of milliseconds left. */
+/**
+ * Returns the deadline of a transaction, given its `pactum-context`. The last field of that text is the number of
+ * milliseconds left.
+ */
 function deadlineOf(context: string): number {
   return performance.now() + Number(context.split("-").at(-1));
 }

@@ -1,7 +1,10 @@
-//! The shell of the state machine in `access.rs`. It keeps one machine for each transaction at a resource.
+//! Runs the state machine of `access.rs`, which decides who may use a *branch* (a transaction's local transaction at
+//! one resource). There is one machine for each transaction at a resource.
 //!
-//! The program's side is made of two guards: [`InUse`] for a branch, and [`Request`] for a turn. Each reports its own drop to the
-//! machine, so a cancelled future or a panic leaves no state behind.
+//! The program holds two kinds of guard: [`InUse`] for a branch, and [`Request`] for its *turn*, the right to use the
+//! branch before other code of the same transaction. Each guard reports its own drop to the machine, so a cancelled
+//! future or a panic leaves no state behind. A *hook* is a call such as `prepare` or `abort` that the SDK makes on the
+//! resource when the coordinator asks. The first hook removes the branch from the machine.
 //!
 //! Dropping a local transaction can run code of a driver. So the methods here never drop one while they hold the lock.
 
@@ -30,16 +33,18 @@ struct Records<L> {
     last_request: u64,
 }
 
-/// The machine of one transaction, and the handles that a pure machine cannot hold.
+/// The state machine of one transaction, together with the wakers and channels that the machine itself does not hold.
 struct Record<L> {
     access: Access<L, Caller>,
-    /// The wakers of the queued requests.
+    /// The wakers of the tasks that wait for their turn.
     wakers: Vec<(RequestId, Waker)>,
-    /// The watches of the branches that a `COMMIT` by the program could commit alone.
+    /// For each branch that the program could commit by sending its own `COMMIT`, a handle that shows whether it has
+    /// done so.
     watches: Vec<(BranchId, Watch)>,
 }
 
-/// A task that works with one context. A called service has another context for each call.
+/// Identifies the code that asks for a turn, by its task and its `Context`. A called service has a separate context for
+/// each call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Caller {
     task: Option<task::Id>,
@@ -47,14 +52,15 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// The code that runs now, with this context.
+    /// Identifies the current task, working with this context.
     pub(crate) fn current(context: &Context) -> Self {
         Self { task: task::try_id(), context: context.identity() }
     }
 }
 
 impl Asker<Caller> {
-    /// An asker to which neither exception of the machine applies, so that it never shares the turn.
+    /// Describes a caller that never shares its turn with another request. The exceptions in `access.rs`, for readers
+    /// and for code outside a closure, do not apply to it.
     pub(crate) fn exclusive(caller: Caller) -> Self {
         Self { caller, is_reader: false, is_outside_closure: false }
     }
@@ -67,7 +73,8 @@ impl<L> Registry<L> {
         InUse { registry: Arc::clone(self), id, branch, is_returned: false }
     }
 
-    /// Gives the program the oldest idle branch of a transaction whose local transaction `fits`.
+    /// Lets the program continue an idle branch of the transaction: the oldest one for whose local transaction `fits`
+    /// returns true.
     pub(crate) fn resume(
         self: &Arc<Self>,
         id: TransactionId,
@@ -105,14 +112,16 @@ impl<L> Registry<L> {
         drop(self.with(id, |record| record.access.handle(branch, Event::Abandon)));
     }
 
-    /// Returns the watch of a branch that could commit alone.
+    /// Returns the handle that shows whether the program has committed this branch by itself. `None` if the branch has
+    /// no such handle.
     pub(crate) fn watch(&self, id: TransactionId, branch: BranchId) -> Option<Watch> {
         self.with(id, |record| {
             record.watches.iter().find(|(watched, _)| *watched == branch).map(|(_, watch)| watch.clone())
         })
     }
 
-    /// Removes a branch for its first hook. If the program still uses the branch, it can no longer hand its work back.
+    /// Removes a branch from the machine, so that its first hook can prepare or abort it. If the program still uses the
+    /// branch, it can no longer hand its work back.
     pub(crate) fn take(&self, id: TransactionId, branch: BranchId) -> Option<State<L>> {
         self.with(id, |record| {
             record.watches.retain(|(watched, _)| *watched != branch);
@@ -120,7 +129,7 @@ impl<L> Registry<L> {
         })
     }
 
-    /// Whether the branch was begun here, and has had no hook yet.
+    /// Whether this process has begun the branch, and no hook has removed it yet to prepare or abort it.
     pub(crate) fn contains(&self, id: TransactionId, branch: BranchId) -> bool {
         self.with(id, |record| record.access.contains(branch))
     }
@@ -150,19 +159,21 @@ impl<L> Registry<L> {
         }
     }
 
-    /// A poisoned lock is used as it is, because each step of the machine leaves it in a valid state.
+    /// Locks the records and ignores poisoning. That is safe because each step of the machine leaves it in a valid
+    /// state.
     fn lock(&self) -> MutexGuard<'_, Records<L>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A branch that the program is using. Dropping this guard is the event [`Event::Drop`].
+/// A guard for a branch that the program is using. Dropping the guard reports [`Event::Drop`] to the state machine.
 #[must_use = "dropped, the branch may vote no"]
 pub(crate) struct InUse<L> {
     registry: Arc<Registry<L>>,
     id: TransactionId,
     branch: BranchId,
-    /// Set when the program has given the branch up. Other code may be using the branch by the time of the drop.
+    /// Set once `hand_back`, `leave`, `fail` or `forget` has ended this use of the branch. Dropping the guard must then
+    /// report nothing, because other code may already be using the branch.
     is_returned: bool,
 }
 
@@ -185,25 +196,26 @@ impl<L> InUse<L> {
         self.registry.with(self.id, |record| record.access.open(Some(self.branch)))
     }
 
-    /// Whether a hook has taken the branch meanwhile.
+    /// Whether a hook has removed the branch from the registry meanwhile, to prepare or abort it.
     pub(crate) fn has_ended(&self) -> bool {
         !self.registry.contains(self.id, self.branch)
     }
 
-    /// Keeps the watch of a branch that could commit alone.
+    /// Stores the handle that shows whether the program has committed this branch by sending its own `COMMIT`.
     pub(crate) fn watch(&self, watch: Watch) {
         self.registry.with(self.id, |record| record.watches.push((self.branch, watch)));
     }
 
-    /// Makes the finished work a part of the transaction.
+    /// Hands the local transaction back to the registry, so that its work commits with the transaction.
     ///
     /// # Errors
-    /// A hook has taken the branch meanwhile. The caller gets its local transaction back, and must roll it back.
+    /// A hook has removed the branch meanwhile. The caller gets its local transaction back, and must roll it back.
     pub(crate) fn hand_back(mut self, local: L) -> Result<(), L> {
         self.give_up(Event::Return(local)).map_or(Ok(()), Err)
     }
 
-    /// Takes the branch out, so that the transaction may commit without it.
+    /// Records that the program has rolled the branch back on purpose. The transaction may then commit without that
+    /// branch.
     pub(crate) fn leave(mut self) {
         self.give_up(Event::Leave);
     }
@@ -213,7 +225,8 @@ impl<L> InUse<L> {
         self.give_up(Event::Fail(reason));
     }
 
-    /// Removes a branch that no coordinator knows, and for which no hook will come.
+    /// Removes the branch from the registry. Use this if no coordinator knows the branch, so that no hook would ever
+    /// remove it.
     pub(crate) fn forget(mut self) {
         self.is_returned = true;
         self.registry.take(self.id, self.branch);
@@ -237,7 +250,8 @@ impl<L> Drop for InUse<L> {
     }
 }
 
-/// A place in the queue of a transaction at a resource, and then the turn. Dropping it releases either.
+/// A request for the turn to use a transaction's branch at a resource. It first waits in the queue, and then holds the
+/// turn. Dropping it leaves the queue, or passes the turn on.
 pub(crate) struct Request<L> {
     registry: Arc<Registry<L>>,
     id: TransactionId,
@@ -245,14 +259,15 @@ pub(crate) struct Request<L> {
     was_queued: bool,
 }
 
-/// The transaction's deadline has come before the turn.
+/// The error for a request that did not get its turn before the transaction's deadline.
 #[derive(Debug)]
 pub(crate) struct TooLate;
 
 impl<L> Request<L> {
     /// Waits for the turn, at most until the deadline of the context.
     pub(crate) async fn wait(&self, context: &Context) -> Result<(), TooLate> {
-        // Most requests are not queued. The box keeps the timer out of their futures.
+        // Most requests get their turn at once. Box the waiting future, so that its timer does not enlarge the futures
+        // of those requests.
         if self.was_queued { Box::pin(self.wait_in_queue(context)).await } else { Ok(()) }
     }
 
@@ -292,7 +307,7 @@ impl<L> Request<L> {
         .await;
     }
 
-    /// Call this when the `begin` returns the connection to the program.
+    /// Records that the resource's `begin` has finished, and has given the connection to the program.
     pub(crate) fn has_begun(&self) {
         self.registry.with(self.id, |record| record.access.has_begun(self.number));
     }
@@ -312,8 +327,9 @@ impl<L> Drop for Request<L> {
     }
 }
 
-/// Tells a programmer why the program hangs, long before the error at the deadline does. A slow helper in a `join!` looks the
-/// same and is no mistake, so the process warns only once.
+/// Warns that a `begin` waits for a branch that its own task holds. This tells a programmer why the program hangs, long
+/// before the error at the deadline does. A slow helper in a `join!` looks the same and is no mistake, so the process
+/// warns only once.
 fn warn_of_wait_for_own_task(id: TransactionId) {
     static WARNING: Once = Once::new();
     WARNING.call_once(|| {

@@ -1,5 +1,5 @@
-//! Lets the waiting rule use an application's connections to its coordinators. The rule asks them whether the
-//! transactions of other processes are decided.
+//! Gives an application's coordinator connections to the code that *catches up*, which waits until other transactions'
+//! commits are visible in a database. That code asks the coordinators whether those transactions are decided.
 
 use std::time::Duration;
 

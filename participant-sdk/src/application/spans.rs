@@ -1,7 +1,7 @@
 //! The spans that an application records for its commits and aborts, with the feature `opentelemetry`.
 //!
 //! These spans also show what no coordinator can trace: a commit request that never arrived, and an abort before any
-//! branch has enlisted.
+//! branch was registered with the coordinator.
 
 #[cfg(not(feature = "opentelemetry"))]
 mod absent;
@@ -22,15 +22,15 @@ use crate::outcome::Outcome;
 
 const HEURISTIC: &str = "a branch has ended against the decision, or its end cannot be proved";
 
-/// Makes the transaction a part of the current trace, unless the application has named one.
+/// Makes the transaction a part of the current trace, unless the application has set a `traceparent` itself.
 pub(super) fn join_current_trace(details: &mut Details) {
     if details.traceparent.is_none() {
         details.traceparent = current_traceparent();
     }
 }
 
-/// The span of a commit or an abort, or nothing if the transaction is not traced. A span that is dropped early ends
-/// without an outcome.
+/// The span of a commit or an abort. It is empty if the transaction is not traced. If it is dropped before the result
+/// is known, the span ends without the attribute `pactum.outcome`.
 pub(super) struct CallSpan(Option<Box<Span>>);
 
 impl CallSpan {
@@ -46,7 +46,8 @@ impl CallSpan {
         Self(traceparent.and_then(|traceparent| Span::beneath(traceparent, name)).map(Box::new))
     }
 
-    /// Ends the span of a commit. Any other result than a clean commit is an error. `id` is `None` if it is not known.
+    /// Ends the span of a commit. Any result other than a clean commit marks the span as an error. `id` is `None` if
+    /// the transaction's id is not known.
     pub(super) fn end_commit(self, id: Option<TransactionId>, result: Result<&Outcome, &CommitError>) {
         match result {
             Ok(outcome) if outcome.heuristic().is_some() => self.end(id, "heuristic", Some(&HEURISTIC), true),
@@ -59,7 +60,8 @@ impl CallSpan {
         }
     }
 
-    /// Ends the span of an abort for which the application gave this `message`. `outcome` is the answer, if there is one.
+    /// Ends the span of an abort for which the application gave this `message`. `outcome` is the coordinator's answer,
+    /// if there is one.
     pub(super) fn end_abort(self, id: TransactionId, message: &str, outcome: Option<&Outcome>) {
         if outcome.is_some_and(|outcome| outcome.heuristic().is_some()) {
             return self.end(Some(id), "heuristic", Some(&HEURISTIC), true);

@@ -1,4 +1,4 @@
-//! Drops a transaction's closure if it holds a connection to a database that is down.
+//! Drops the future of a transaction's closure if that closure holds a connection to a database that is down.
 //!
 //! A server that has stopped answering would keep the closure's statement waiting. The statement would occupy a worker,
 //! and the transaction would keep its locks in other databases. Dropping the future is the only way to end that wait
@@ -18,7 +18,8 @@ pub(super) struct Interruption {
 }
 
 impl Context {
-    /// Reports an outage. The transaction can then only abort, and its closures in this process are dropped.
+    /// Interrupts the transaction because of an outage. The transaction can then only abort, and the futures of its
+    /// closures in this process are dropped.
     pub(crate) fn interrupt(&self, outage: &str) {
         self.interrupt_for(AbortReason::caused_by(AbortCause::Outage, outage));
     }

@@ -11,15 +11,16 @@ const HEADER: HeaderName = HeaderName::from_static("pactum-lessons");
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lesson {
     /// The program sends `SET TRANSACTION` in a read-only branch. The SDK usually makes such a branch read-only inside
-    /// a savepoint, where PostgreSQL refuses that command. So the next run begins readers without the savepoint, and
-    /// checks afterwards that they have not written.
+    /// a savepoint, where PostgreSQL refuses that command. So the next run begins read-only branches without the
+    /// savepoint, and checks afterwards that they have not written.
     ReaderSetsTransaction,
-    /// The program calls another service with a header that it has set by hand. The SDK cannot delay such a call until
-    /// the waiting statements of `at_commit` have run. So the next run executes those statements at once.
+    /// The program calls another service, and sets the transaction's header by hand. Statements that were declared with
+    /// `at_commit` must run before such a call, but the SDK cannot delay the call for them. So the next run executes
+    /// each such statement as soon as it is declared.
     CallsByHand,
-    /// A writer has continued a reader's local transaction above READ COMMITTED. At that level, the writer fails
-    /// whenever another transaction has changed the same row. So further runs of such closures go one at a time, and do
-    /// not count against the limit of runs.
+    /// Work that writes has continued a local transaction that was begun read-only, at an isolation level above READ
+    /// COMMITTED. At that level, a write fails whenever another transaction has changed the same row. So the retries of
+    /// such closures run one at a time, and do not count against the limit on retries.
     WriterInheritsLevel,
 }
 
@@ -42,7 +43,8 @@ impl Lessons {
         self.0 |= 1 << lesson as u8;
     }
 
-    /// Whether a run with these lessons begins its work in another way than one with the `earlier` ones.
+    /// Whether these lessons make the next run begin its work differently from a run that had only the `earlier`
+    /// lessons.
     pub(crate) fn change_work(self, earlier: Self) -> bool {
         let is_new = |lesson| self.has(lesson) && !earlier.has(lesson);
         is_new(Lesson::ReaderSetsTransaction) || is_new(Lesson::CallsByHand)

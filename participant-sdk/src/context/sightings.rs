@@ -24,25 +24,27 @@ use super::{Context, Enlisted};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Used {
     pub(crate) databases: BTreeSet<ResourceName>,
-    /// Set if other services have worked in this transaction. Its coordinator knows their databases.
+    /// The transaction's id, if other services have worked in the transaction. With this id, its coordinator can be
+    /// asked which databases those services have used.
     pub(crate) services: Option<TransactionId>,
 }
 
 /// The kinds of place in a program at which the SDK can insert a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitPoint {
-    /// A `begin`, or the return of a call. Each other branch that the program still holds counts as used just now,
-    /// since a statement may have been running on it.
+    /// The program awaits a `begin`, or the return of a call to a service. Each branch that the program still holds in
+    /// another database counts as used just now, since a statement may have been running on it.
     Await,
-    /// The program borrows a connection, as it does before nearly every statement. Waits must be rare here, so only a
-    /// use of another database since the last wait causes one.
+    /// The program borrows a connection, as it does before nearly every statement. Waits must be rare here, so the
+    /// program waits only if it has used another database or a service since its last wait.
     Borrow,
 }
 
 /// A database in which the program holds a branch.
 pub(crate) trait HeldDatabase: Send + Sync {
-    /// Catches up in this database if the rule asks for it. If the wait fails, the transaction is made to abort,
-    /// because the program already has the connection and would read old rows.
+    /// Catches up in this database, if the transaction has used another database or a service since it last did so. If
+    /// the wait fails, the transaction is made to abort, because the program already has the connection and would read
+    /// old rows.
     fn catch_up_or_abort(self: Arc<Self>, context: Context) -> BoxFuture<'static, ()>;
 }
 
@@ -63,13 +65,14 @@ struct DatabaseUse {
     name: ResourceName,
     used_at: u64,
     caught_up_at: u64,
-    /// When a wait was last sent ahead of a statement. The SDK does not learn when such a wait has ended, so it counts
-    /// only for later statements on the same connection.
+    /// When a catch-up wait was last sent to the server, ahead of a statement of the program. The SDK does not learn
+    /// when such a wait has ended, so the wait counts only for later statements on the same connection.
     wait_sent_at: u64,
 }
 
 struct LoanState {
-    /// When the loan began. No two loans have the same value, so it also identifies the loan.
+    /// When the program got this branch from its `begin`. No two held branches have the same value, so it also
+    /// identifies the entry.
     since: u64,
     name: ResourceName,
     database: Arc<dyn HeldDatabase>,
@@ -103,7 +106,8 @@ impl Sightings {
         &mut self.databases[place]
     }
 
-    /// The last borrow of each connection to another database that the program still has.
+    /// For each branch that the program holds in a database other than `name`, the poll in which it last borrowed the
+    /// connection.
     fn borrows_beside(&self, name: &ResourceName) -> impl Iterator<Item = PollId> {
         self.loans.iter().filter(move |loan| loan.name != *name).filter_map(|loan| loan.last_borrow)
     }
@@ -123,8 +127,8 @@ impl Sightings {
 
 impl Enlisted {
     fn is_wait_due(&mut self, name: &ResourceName, point: WaitPoint) -> bool {
-        // A call without a recorded response counts as a use of another service, since the program may know the result
-        // already.
+        // A call to a service whose response the SDK has not recorded counts as a use of that service, since the
+        // program may know the result already.
         self.unanswered > 0 && point == WaitPoint::Await || self.sightings.is_wait_due(name, point)
     }
 }
@@ -135,8 +139,8 @@ impl Context {
         self.lock().is_wait_due(name, WaitPoint::Await)
     }
 
-    /// Returns what else the transaction has used, if it must catch up in this database now. Returns `None` if no wait
-    /// is due.
+    /// Returns the other databases and services that the transaction has used, if it must catch up in this database
+    /// now. Returns `None` if it need not wait.
     pub(crate) fn unseen(&self, name: &ResourceName, point: WaitPoint) -> Option<Used> {
         let mut enlisted = self.lock();
         if !enlisted.is_wait_due(name, point) {
@@ -151,8 +155,8 @@ impl Context {
         })
     }
 
-    /// The current time of the counter. Read it before a wait, and pass it to [`Self::caught_up`] afterwards. Uses of
-    /// other databases during the wait then still count as later.
+    /// The current value of the counter that orders uses and waits. Read it before a wait, and pass it to
+    /// [`Self::caught_up`] afterwards. A use of another database during the wait then still causes a new wait.
     pub(crate) fn sightings_clock(&self) -> u64 {
         self.lock().sightings.clock
     }
@@ -161,7 +165,8 @@ impl Context {
         self.lock().sightings.database(name).caught_up_at = clock;
     }
 
-    /// Begins to catch up in each database where the program holds a branch. `None` if there is none.
+    /// Starts a task that catches up in each database where the program holds a branch. Returns `None` if it holds no
+    /// branch.
     pub(super) fn catch_up_where_held(&self) -> Option<JoinHandle<Vec<()>>> {
         let held: Vec<_> =
             self.lock().sightings.loans.iter().map(|loan| Arc::clone(&loan.database)).collect();
@@ -185,8 +190,9 @@ impl Loan {
         Self { context: context.clone(), since }
     }
 
-    /// Call this when the program borrows the connection. If a wait is due, `send_wait` must put it ahead of the next
-    /// statement. It returns false if the driver cannot do that, and the wait then stays due.
+    /// Call this when the program borrows the connection. If the transaction must catch up, `send_wait` is called to
+    /// send the wait to the server ahead of the next statement. `send_wait` returns false if the driver cannot do that,
+    /// and the wait is then tried again at the next borrow.
     pub(crate) fn borrow(&self, name: &ResourceName, send_wait: impl FnOnce(&Context, Used) -> bool) {
         let clock = self.note_use(name);
         if self.context.unseen(name, WaitPoint::Borrow).is_some_and(|used| send_wait(&self.context, used)) {
@@ -194,7 +200,8 @@ impl Loan {
         }
     }
 
-    /// Records that a statement is about to run on the connection. Returns the new time of the counter.
+    /// Records that a statement is about to run on the connection. Returns the new value of the counter that orders
+    /// uses and waits.
     pub(crate) fn note_use(&self, name: &ResourceName) -> u64 {
         let now = PollId::current();
         let sightings = &mut self.context.lock().sightings;
@@ -215,8 +222,8 @@ impl Drop for Loan {
         if let Some(loan) = loan.as_ref().filter(|loan| loan.last_borrow.is_some()) {
             enlisted.sightings.note_use(&loan.name);
         }
-        // Release the lock before the loan is dropped. The loan may have the last reference to its database, and
-        // dropping that database's branches takes the same lock.
+        // Release the lock before `loan` is dropped. `loan` may have the last reference to its database, and dropping
+        // that database's branches takes the same lock.
         drop(enlisted);
     }
 }

@@ -1,10 +1,12 @@
-//! Detects a task that has begun work with a clone of a closure's context, and still runs when the closure returns.
+//! Detects a task that has begun work with a clone of the `Context` of a transaction's closure, and still runs when the
+//! closure returns.
 //!
 //! That happens, for example, if the closure stops waiting for the task at a timeout. In strict mode, the first half of
 //! the task's work must then not commit.
 //!
-//! If a task is wrapped in `with`, `running.rs` sees when it ends. The SDK cannot see the end of any other task, only
-//! the drop of the task's clone of the context. So such a task counts as running for as long as its clone exists.
+//! If a task is wrapped in `with(context)`, `running.rs` sees when it ends. The SDK cannot see the end of any other
+//! task, only the drop of the task's clone of the context. So such a task counts as running for as long as its clone
+//! exists.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,14 +26,14 @@ impl Exists {
     }
 }
 
-/// The identity of one clone of a closure's context.
+/// Tracks whether one clone of a closure's context still exists, and whether the clones from which it was made do.
 pub(super) struct Lineage {
     own: Exists,
     /// The flags of the clones from which this clone was made. A task may pass a short-lived clone to each helper, and
     /// only the task's own clone shows that it still runs.
     ///
-    /// This is `None` in the closure's argument. The argument is never listed as a source, because a closure may return
-    /// it.
+    /// This is `None` in the original context, which the closure gets as its argument. The original is never listed
+    /// here, because a closure may return it.
     sources: Option<Vec<Exists>>,
 }
 

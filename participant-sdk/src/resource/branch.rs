@@ -1,10 +1,13 @@
-//! A branch of a database while the service works on it, from `begin` until it is enlisted or dropped.
+//! A *branch* is a transaction's local transaction in one database. This file handles a branch while the service works
+//! on it: from `begin` until the service hands it back with `enlist`, or drops it.
 //!
-//! A transaction has one local transaction in each database, so that its statements see each other's changes. A second `begin`
-//! therefore continues the local transaction of the first, once that is idle. The work of each `begin` is called a *part*. A later
-//! part starts with a savepoint, so that it can be rolled back alone, or be read-only.
+//! A transaction has one local transaction in each database, so that its statements see each other's changes. A second
+//! `begin` therefore continues the local transaction of the first, once that is idle. The work of each `begin` is
+//! called a *part*. A later part starts with a savepoint, so that it can be rolled back alone, or be read-only. A
+//! *reader* is a part that was begun read-only, and a *writer* is any other part.
 //!
-//! `access.rs` says when a branch is idle, and who gets it next. This file does the steps in the database.
+//! `access.rs` says when a branch is idle, and who gets it next. Its *registry* keeps the branches until the
+//! coordinator asks for their vote. This file does the steps in the database.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -33,27 +36,32 @@ use crate::session::resource::BranchContext;
 
 /// A branch that its service works on. It derefs to the connection.
 pub(super) struct Branch<D: Database> {
-    /// `None` after enlist or leave.
+    /// The open local transaction. `None` once a method that consumes the branch, such as `enlist` or `leave`, has
+    /// taken it.
     work: Option<Work<D>>,
     database: Arc<D>,
-    /// `None` if a contract test began the branch without a coordinator.
+    /// The branch's transaction, and the handle through which the branch is registered with the coordinator. `None` if
+    /// a test of the resource began the branch without a coordinator.
     global: Option<(Context, Enlister)>,
     /// Lets an outage of the database interrupt the transaction's closure.
     interruptible: Option<availability::InUse>,
-    /// Tells the waiting rule each time the service borrows the connection.
+    /// Records each time the service borrows the connection, so that the SDK knows when to wait for other transactions'
+    /// commits.
     loan: Option<Loan>,
-    /// `None` without strict mode. This field is dropped last, so that the next `begin` finds the branch idle.
+    /// The right to use the branch, for which other work of the transaction waits. `None` without strict mode. This
+    /// field is dropped last, so that the next `begin` finds the branch idle.
     turn: Option<Turn<D>>,
 }
 
 /// A local transaction that the service is using.
 struct Work<D: Database> {
     local: D::Local,
-    /// The branch's place in the registry.
+    /// The guard for the branch's entry in the registry.
     place: InUse<Finished<D>>,
-    /// The options of this part, if it continues earlier work.
+    /// The options with which this part was begun. `None` for the first part of the local transaction.
     part: Option<BeginOptions>,
-    /// Whether all earlier parts are [optional](Finished::is_optional).
+    /// Whether all earlier parts are [optional](Finished::is_optional): they have only read, so the transaction can
+    /// commit even if they fail.
     was_optional: bool,
 }
 
@@ -68,7 +76,8 @@ impl<D: Database> Branch<D> {
         Self::begin_for(Purpose::Work, database, &context.untracked(), options).await
     }
 
-    /// Begins or continues a branch for any purpose. Fails as soon as the database counts as down.
+    /// Begins or continues a branch, for the program's work or for the SDK's own statements, as `purpose` says. Fails
+    /// as soon as the database counts as down.
     pub(super) async fn begin_for(
         purpose: Purpose,
         database: &Arc<D>,
@@ -99,14 +108,15 @@ impl<D: Database> Branch<D> {
         let cluster = enlister.cluster_by(context.deadline()).await.ok_or(BranchError::DeadlinePassed)?;
         let (begun, id) = (database.begun(), context.id());
 
-        // Without strict mode there are no turns. A `begin` that finds the branch in use then opens a second local transaction.
+        // Only in strict mode does a `begin` wait for its turn. Otherwise a `begin` that finds the branch in use opens
+        // a second local transaction.
         let mut turn = None;
         if enlister.is_strict() {
             turn =
                 Some(Turn::wait(&**database, context, purpose, options).await.map_err(BranchError::Ended)?);
 
-            // After a failure, a new local transaction would lack the earlier rows. The work might then fail because of those
-            // rows, and hide the true cause.
+            // Refuse to begin if earlier work in this database has failed. A new local transaction would lack that
+            // work's rows, so the new work might fail too, and hide the true cause.
             if let Some(reason) = begun.failure(id) {
                 return Err(BranchError::Ended(reason));
             }
@@ -137,7 +147,7 @@ impl<D: Database> Branch<D> {
         Ok(Self::new(local, place, Arc::clone(database), Some((context.clone(), enlister)), turn))
     }
 
-    /// Begins a branch that no coordinator knows, for a contract test.
+    /// Begins a branch without a coordinator, for the test suite that checks a resource's hooks.
     pub(super) async fn open(
         database: &Arc<D>,
         branch: &BranchContext,
@@ -153,7 +163,7 @@ impl<D: Database> Branch<D> {
         }
     }
 
-    /// Makes the branch of a local transaction that has just begun.
+    /// Wraps a local transaction that has just begun in a `Branch`.
     fn new(
         mut local: D::Local,
         place: InUse<Finished<D>>,
@@ -167,7 +177,8 @@ impl<D: Database> Branch<D> {
             turn.held.note_begin(local.name().branch, local.has_early_snapshot());
         }
 
-        // If the service can commit the local transaction by hand, both the vote and the application must be able to find that out.
+        // If the service could commit the local transaction with its own `COMMIT`, give the registry and the context a
+        // handle that shows whether it has. The vote and the application both need to know.
         if let Some(reporter) = local.reporter() {
             place.watch(reporter.watch());
             global.as_ref().inspect(|(context, _)| context.watch(reporter.watch()));
@@ -185,12 +196,13 @@ impl<D: Database> Branch<D> {
         Self { work: Some(work), database, global, interruptible: None, loan: None, turn }
     }
 
-    /// Takes the work from the service.
+    /// Moves the local transaction out of `self`, and reports that the service has stopped using it.
     fn take_work(&mut self) -> Option<Work<D>> {
         self.work.take().inspect(|work| work.local.report(State::Unchecked))
     }
 
-    /// Tells strict mode that the service borrows the connection, so that it can check the order of the program's statements.
+    /// In strict mode, records that the service borrows the connection, so that the SDK can check the order of the
+    /// program's statements.
     fn note_use(&self) {
         if let (Some(turn), Some(work)) = (&self.turn, &self.work) {
             turn.held.note_use(self.database.name(), work.local.name().branch);
@@ -202,8 +214,8 @@ impl<D: Database> Branch<D> {
         &mut self.work.as_mut().expect(HELD).local
     }
 
-    /// The local transaction, for statements that the SDK runs on behalf of the service. Call this right after the begin, which
-    /// has already waited for the commits under way in this database.
+    /// The local transaction, for statements that the SDK runs on behalf of the service. Call this only right after
+    /// `begin`, which has already waited for other transactions' commits in this database.
     pub(super) fn local_for_statements(&mut self) -> &mut D::Local {
         if let Some(loan) = &self.loan {
             loan.note_use(self.database.name());
@@ -211,8 +223,8 @@ impl<D: Database> Branch<D> {
         self.local()
     }
 
-    /// The local transaction, for a statement at any later time. If the program has used another database meanwhile, the next
-    /// statement first waits for the commits under way in this one (`waiting.rs`).
+    /// The local transaction, for a statement that may run long after `begin`. If the program has used another database
+    /// meanwhile, the next statement first waits for other transactions' commits in this one (`waiting.rs`).
     pub(super) fn turn_to(&mut self) -> &mut D::Local {
         let local = &mut self.work.as_mut().expect(HELD).local;
         if let Some(loan) = &self.loan {
@@ -225,7 +237,8 @@ impl<D: Database> Branch<D> {
     pub(super) async fn enlist(mut self) -> Result<(), BranchError> {
         let Some(work) = self.take_work() else { return Ok(()) };
         let enlister = self.global.as_ref().map(|(_, enlister)| enlister.clone());
-        // The check runs in a task, so that a cancelled caller leaves no session in the middle of a message.
+        // Check the work and hand it back in a separate task, so that a cancelled caller cannot leave the connection in
+        // the middle of a protocol message.
         let handing_over = tokio::spawn(async move {
             let result = work.hand_over(Arc::clone(&self.database), enlister).await;
             drop(self);
@@ -237,14 +250,15 @@ impl<D: Database> Branch<D> {
         }
     }
 
-    /// Rolls the work back and takes it out of the global transaction.
+    /// Rolls back the work of this part. The global transaction may still commit without that work.
     pub(super) async fn leave(mut self) {
         let Some(mut work) = self.take_work() else { return };
         if work.part.is_none() {
             work.place.leave();
             return work.local.roll_back().await;
         }
-        // The first attempt may only receive the error of a statement that the service has stopped waiting for.
+        // Try the rollback to the part's savepoint twice. The first attempt may only receive the error of an earlier
+        // statement, which the service has stopped waiting for.
         let undone = match work.local.undo_part().await {
             Err(_) => work.local.undo_part().await,
             Ok(()) => Ok(()),
@@ -260,24 +274,27 @@ impl<D: Database> Branch<D> {
         self.work.as_ref().is_some_and(|work| work.part.is_some())
     }
 
-    /// Hands the work back without a round trip. The work is checked at its vote.
+    /// Hands the local transaction back to the registry, without a round trip. Whether it can be prepared is checked
+    /// later, at its vote.
     pub(super) fn keep(mut self) {
         if let Some(work) = self.take_work() {
             work.keep();
         }
     }
 
-    /// Rolls all work back. The branch votes no.
+    /// Rolls back the whole local transaction, with all of its parts. The branch then votes no.
     pub(super) async fn fail(mut self, reason: AbortReason) {
         if let Some(work) = self.take_work() {
             work.fail(reason).await;
         }
     }
 
-    /// Hands the work back as if it had passed its check with this result.
+    /// For tests: hands the local transaction back to the registry without checking it. `checked` is stored in place of
+    /// the check's result.
     pub(super) fn hold_unseen(mut self, checked: D::Checked) {
         if let Some(Work { local, place, .. }) = self.take_work() {
-            // The branch is asked to vote only after this call, so the work cannot come too late.
+            // Ignore the result. Handing back fails only after a request to vote or abort, and the vote is requested
+            // only after this call.
             drop(place.hand_back(Finished { local, checked: Some(checked), is_optional: false }));
         }
     }
@@ -285,12 +302,13 @@ impl<D: Database> Branch<D> {
 
 const HELD: &str = "the work is taken only by the calls that consume the branch";
 
-/// The role with which a branch begins. In strict mode, a read-only branch then becomes a reader.
+/// The role with which a branch is added to the registry. In strict mode, `begin_new` then changes the role of a
+/// read-only branch to `Role::Reader`.
 fn first_role(options: BeginOptions) -> Role {
     if options.is_shared_writer() { Role::Writer } else { Role::Separate }
 }
 
-/// Enlists a new branch, and begins its local transaction at the same time.
+/// Registers a new branch with the coordinator, and begins its local transaction at the same time.
 async fn begin_new<D: Database>(
     database: &Arc<D>,
     context: &Context,
@@ -303,8 +321,8 @@ async fn begin_new<D: Database>(
         options = options.or(preferred);
     }
 
-    // A placeholder only keeps a connection for the statements of `at_commit`. These must see the new work, so they will run on
-    // the new connection instead.
+    // Roll back a placeholder: an empty branch that only keeps a connection for the statements that were declared with
+    // `at_commit`. Those statements must see the new work, so they will run on the new connection instead.
     if options.is_shared_writer()
         && let Some((place, unused)) = begun.resume(id, |earlier| earlier.local.is_placeholder())
     {
@@ -319,7 +337,8 @@ async fn begin_new<D: Database>(
         options.is_checked_later = context.lessons().has(Lesson::ReaderSetsTransaction);
     }
 
-    // A second local transaction splits the work if either of the two would miss changes of the other.
+    // Check whether the transaction has another local transaction in this database, such that one of the two would miss
+    // the other's changes. Strict mode refuses such split work.
     if !options.separate
         && (place.others().has_writer || !options.read_only && splits_from_reader(begun, &place, id))
         && let Err(reason) = allow_split(context, database.name())
@@ -328,11 +347,13 @@ async fn begin_new<D: Database>(
         return Err(BranchError::Ended(reason));
     }
 
-    // If the application of this process gives the transaction up, the work is rolled back without waiting for a coordinator.
+    // If the application in this process stops waiting for the transaction, roll the branch back without waiting for a
+    // coordinator.
     let registry = Arc::clone(begun);
     context.at_end(move || registry.abandon(id, branch));
 
-    // No hook will come for a branch that the coordinator has refused, so such a branch is removed here.
+    // If the branch cannot be registered with the coordinator, remove it from the registry here, because no request to
+    // prepare or abort it will come.
     let registry = Arc::clone(begun);
     let enlisting = enlister.add_in_task(context, database.name(), branch, move |has_failed| {
         if has_failed {
@@ -340,19 +361,22 @@ async fn begin_new<D: Database>(
         }
     });
 
-    // The begin is polled first, so that an Abort already finds it waiting for the pool. A failed begin still waits for the
-    // enlistment, since the commit must name each branch that the coordinator knows.
+    // Poll the database's begin first, so that it already waits for the pool when an Abort of the coordinator can
+    // arrive. If the begin fails, still wait for the branch's registration, since the commit request must name each
+    // branch that the coordinator knows.
     let beginning = async { Ok(begin_caught_up(database, context, name, options).await) };
     let (local, ()) = tokio::try_join!(beginning, enlisting).map_err(BranchError::NotEnlisted)?;
     let local = local?;
 
-    // An Abort that arrived during the BEGIN found no session to mark. Without the mark, nothing would cancel the lock waits of the
-    // branch, and a deadlock in which it takes part would last until the deadline.
+    // If the coordinator's Abort arrived during the BEGIN, there was no session yet to record as aborted, so record
+    // that now. Otherwise nothing would cancel the branch's lock waits, and a deadlock in which it takes part would
+    // last until the deadline.
     if place.has_ended() {
         database.ages().abort(local.name());
     }
 
-    // Only now is the isolation level known. Two readers above READ COMMITTED would have two snapshots.
+    // The isolation level is known only after the BEGIN. Above READ COMMITTED, two readers in separate local
+    // transactions would have different snapshots, so that counts as split work too.
     if options.read_only && options.may_write_later {
         if local.keeps_snapshot() {
             place.set_role(Role::SnapshotReader);
@@ -375,7 +399,8 @@ fn allow_split(context: &Context, resource: &ResourceName) -> Result<(), AbortRe
         .map_or(Ok(()), |problem| Err(AbortReason::new(AbortKind::LocalFailure, &problem)))
 }
 
-/// Begins a local transaction. Meanwhile, if the waiting rule asks for it, waits for the commits under way in the database.
+/// Begins a local transaction. If the program has used another database or a service, this also waits for the commits
+/// of other transactions that are under way in this database.
 async fn begin_caught_up<D: Database>(
     database: &Arc<D>,
     context: &Context,
@@ -386,11 +411,13 @@ async fn begin_caught_up<D: Database>(
         database.availability().failures.note(Step::Begin, &error.reason(AbortKind::LocalFailure));
     };
 
-    // The pool's queue prefers transactions that have other branches, and looks these up in the current context.
+    // Run the begin with the transaction's context as the current one. The pool's queue prefers transactions that
+    // already have other branches, and finds these through the current context.
     let begin =
         |options| database.begin(name.clone(), context.deadline(), options).with(context).inspect_err(note);
 
-    // If nothing is prepared in the database, there is nothing to wait for. The begin can find that out on its way.
+    // If no branch is prepared in the database, there are no commits to wait for. Where possible, let the message that
+    // begins the local transaction check that, which saves a round trip.
     let clock = context.sightings_clock();
     let is_due = context.is_wait_due(database.name());
     if !is_due || database.can_look_at_begin() && database.backlog().was_empty() && !options.may_raise_level()
@@ -412,7 +439,8 @@ async fn begin_caught_up<D: Database>(
             return Ok(local);
         }
 
-        // This driver takes the snapshot at the begin, and so before the wait had ended. A new local transaction gets a later one.
+        // This driver took the snapshot at the BEGIN, before the wait for other commits had ended. So begin again, to
+        // get a snapshot that includes those commits.
         local.roll_back().await;
         Box::pin(begin(options)).await
     })
@@ -434,8 +462,9 @@ fn splits_from_reader<D: Database>(
         || begun.find_idle(id, |other| has_snapshot(&other.local).then_some(())).is_some()
 }
 
-/// Warns that a writer without an isolation level continues a reader's snapshot. The SDK cannot know whether that is meant: the
-/// writer may want to write what was read, or it may want to see newer rows after taking a lock.
+/// Warns that a writer without an isolation level continues a reader's local transaction, and so keeps its old
+/// snapshot. The SDK cannot know whether that is intended: the writer may want to write what was read, or it may want
+/// to see newer rows after taking a lock.
 fn warn_of_inherited_snapshot(resource: &ResourceName) {
     static WARNING: Once = Once::new();
     WARNING.call_once(|| {
@@ -447,8 +476,8 @@ fn warn_of_inherited_snapshot(resource: &ResourceName) {
     });
 }
 
-/// Finds out whether a statement has failed in this database. It is called only for a transaction that must abort anyway, to
-/// learn whether another run could succeed.
+/// Finds out whether a statement has failed in this database. It is called only for a transaction that must abort
+/// anyway, to learn whether a retry could succeed.
 async fn post_mortem<D: Database>(begun: Arc<Registry<Finished<D>>>, id: TransactionId) -> bool {
     let Some((place, mut work)) = begun.resume(id, |_| true) else { return begun.failure(id).is_some() };
     place.may_lose_work();
@@ -494,10 +523,12 @@ impl<D: Database> Work<D> {
         let mut work = Self::new(earlier.local, place, Some(options));
         work.was_optional = earlier.is_optional;
         if work.local.options().may_write_later {
-            // Even a reader has something to lose if this future is dropped: its snapshot and its locks.
+            // Make the branch vote no if this future is dropped. Even a reader has something to lose: its snapshot and
+            // its locks.
             work.place.may_lose_work();
 
-            // An older reader would not see what another branch has written since.
+            // Do not continue a read-only branch if the transaction has another branch here that writes, because it
+            // would not see those changes.
             if work.local.is_read_only() && work.place.others().has_writer {
                 work.keep_as(earlier.is_optional);
                 return Ok(None);
@@ -507,7 +538,8 @@ impl<D: Database> Work<D> {
         match work.begin_part(database, context, options).await {
             Ok(true) => return Ok(Some(work)),
             Ok(false) => work.keep_as(earlier.is_optional),
-            // The transaction does not need the failed reader, so the new part gets a new branch.
+            // The earlier branch has failed, but it has only read, and the transaction does not need it. Roll it back,
+            // so that the new part gets a new branch.
             Err(_) if earlier.is_optional && !context.is_rollback_only() => {
                 work.place.leave();
                 work.local.roll_back().await;
@@ -517,7 +549,8 @@ impl<D: Database> Work<D> {
         Ok(None)
     }
 
-    /// Starts a further part in the local transaction. Returns false if that has another isolation level, or cannot write.
+    /// Starts a further part in the local transaction. Returns false if the local transaction does not fit: it has
+    /// another isolation level, or the part needs to write and cannot.
     async fn begin_part(
         &mut self,
         database: &D,
@@ -530,7 +563,7 @@ impl<D: Database> Work<D> {
             return Ok(false);
         }
 
-        // A writer continues a reader.
+        // The new part may write, but the local transaction has been read-only so far.
         if self.local.is_read_only() && !options.read_only {
             if !self.local.takes_writer().await? {
                 return Ok(false);
@@ -553,14 +586,17 @@ impl<D: Database> Work<D> {
         Ok(true)
     }
 
-    /// Hands the work back without a round trip. The work is checked at its vote.
+    /// Hands the local transaction back to the registry, without a round trip. Whether it can be prepared is checked
+    /// later, at its vote.
     fn keep(self) {
         self.keep_as(false);
     }
 
-    /// Hands the work back unchecked, and says whether it is [optional](Finished::is_optional).
+    /// Hands the local transaction back to the registry unchecked. If the work is [optional](Finished::is_optional),
+    /// the transaction can commit even if that work turns out to have failed.
     fn keep_as(self, is_optional: bool) {
-        // If a hook has taken the branch, the local transaction comes back, and dropping it rolls the work back.
+        // If the coordinator has already asked to prepare or abort the branch, `hand_back` returns the local
+        // transaction, and dropping it rolls the work back.
         drop(self.place.hand_back(Finished { local: self.local, checked: None, is_optional }));
     }
 
@@ -570,7 +606,7 @@ impl<D: Database> Work<D> {
         BranchError::Ended(refuse(self.local, reason).await)
     }
 
-    /// Checks that the work can be prepared, and hands it back.
+    /// Checks that the local transaction can be prepared, and hands it back to the registry.
     async fn hand_over(mut self, database: Arc<D>, enlister: Option<Enlister>) -> Result<(), BranchError> {
         match database.check(&mut self.local).await {
             Ok(checked) => {
@@ -592,7 +628,8 @@ impl<D: Database> Drop for Branch<D> {
         let Some(mut work) = self.take_work() else { return };
 
         match &self.global {
-            // A task was aborted in the middle of a statement, so only a part of its work was done.
+            // A Tokio task was aborted in the middle of a statement, so only some of its work was done. The transaction
+            // must not commit that.
             Some((context, _))
                 if self.turn.is_some()
                     && context.is_in_bare_task()
@@ -603,18 +640,21 @@ impl<D: Database> Drop for Branch<D> {
                     "a task that was given the transaction was aborted during a statement",
                 );
             }
-            // In a closure, dropping the branch is the usual way to hand the work back.
+            // Inside a transaction's closure, dropping the branch is the usual way to finish the work, so keep the work
+            // for the commit.
             Some((context, enlister)) if context.enlists_dropped() && !std::thread::panicking() => {
                 enlister.work_done(work.local.name());
                 work.keep();
             }
-            // A part that only reads has nothing to lose. The snapshot, the locks and all earlier parts are kept for later work.
+            // Dropping a part that has only read loses no changes. Keep its local transaction, so that later work gets
+            // the same snapshot, the locks and all earlier parts.
             Some(_) if work.local.is_read_only() && work.local.options().may_write_later => {
                 let is_optional = work.was_optional && work.local.refuses_writes();
                 work.keep_as(is_optional);
             }
             Some(_) if work.part.is_some_and(|part| part.read_only) => work.keep(),
-            // Dropping `work` is the event `Drop` of the state machine.
+            // Just drop `work`. Its guard reports the drop to the registry, and the branch votes no if it may have made
+            // changes.
             Some(_) => {}
             None => work.place.forget(),
         }

@@ -3,9 +3,9 @@
 //! Implement [`Store`], add it with [`Pactum::store`](crate::Pactum::store), and call [`StoreResource::add`] in a transaction.
 //! Test the hooks with [`check_store`](crate::testing::check_store). `docs/stores.md` is the guide.
 //!
-//! You promise that only these hooks finish a branch. Pactum therefore counts a branch that the store no longer lists
-//! as finished, and does not notice if somebody has deleted it by hand. If your store can prove how a branch has ended,
-//! you may implement [`Resource`](super::Resource) instead.
+//! You promise that only these hooks commit or remove a *branch*, which is one transaction's saved changes. Pactum
+//! therefore counts a branch that the store no longer lists as finished, and does not notice if somebody has deleted it
+//! by hand. If your store can prove how a branch has ended, you may implement [`Resource`](super::Resource) instead.
 
 mod hooks;
 pub(crate) mod ids;
@@ -38,8 +38,8 @@ pub trait Store: Send + Sync + 'static {
     /// Saves the changes under `id`, durably and without applying them. The changes are in the order in which they were
     /// added. Return an error here for any change that `commit` could not apply.
     ///
-    /// Save the id even if the list is empty. The SDK prepares one empty entry and never finishes it. Its id is the
-    /// store's *label*, by which the SDK tells this store from others.
+    /// Save the id even if the list is empty. The SDK prepares one empty entry and never commits or aborts it. Its id
+    /// is the store's *label*, by which the SDK tells this store from others.
     ///
     /// # Errors
     /// The transaction aborts, and `abort` is called for whatever was saved.
@@ -90,11 +90,11 @@ struct Inner<S: Store> {
 
 struct State<Change> {
     enlister: Option<Enlister>,
-    /// The changes of the branches that have not voted.
+    /// The changes that were added to each branch that has not voted yet. They exist only in memory.
     added: HashMap<(TransactionId, BranchId), Vec<Change>>,
     /// What the hook `recover` returned last.
     listed: Arc<Contents>,
-    /// See [`StoreResource::replaces`].
+    /// The labels of earlier stores that the user has declared lost. See [`StoreResource::replaces`].
     replaced: BTreeSet<String>,
 }
 
@@ -122,8 +122,9 @@ impl<S: Store> StoreResource<S> {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Declares that the earlier store with this label is permanently lost. Branches that were to commit there then end
-    /// with a heuristic outcome, instead of waiting for that store to come back.
+    /// Declares that the earlier store with this label (the random id that identifies a store) is permanently lost.
+    /// Branches that were to commit there are then reported to operators with an unknown (heuristic) outcome, instead
+    /// of waiting for that store to come back.
     #[must_use]
     pub fn replaces(self, label: impl Into<String>) -> Self {
         self.inner.state().replaced.insert(label.into());

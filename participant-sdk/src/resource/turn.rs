@@ -1,4 +1,5 @@
-//! How a `begin` on a database gets its turn in strict mode. `access.rs` has the rules.
+//! Makes a `begin` on a database wait for its *turn*: in strict mode, only one piece of code at a time may use a
+//! transaction's branch in that database. `access.rs` has the rules.
 
 use pactum_core::vote::{AbortKind, AbortReason};
 
@@ -8,21 +9,25 @@ use crate::access::Asker;
 use crate::access::registry::{Caller, Request, TooLate};
 use crate::context::{Context, Held};
 
-/// What a branch is begun for.
+/// The reason why a branch is begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// Work of the program. Statements of `at_commit` that still wait are run first, since the work may need their rows.
+    /// The program's own work. Statements that were declared with `at_commit` and have not run yet are run first, since
+    /// the work may need their rows.
     Work,
-    /// The statements of `at_commit` that have waited.
+    /// Running the statements that were declared with `at_commit`, and have been postponed until now.
     WaitingStatements,
-    /// The row of an idempotency key. It depends on no other rows, so it waits neither for statements nor for other commits.
+    /// Writing the row of an idempotency key. That row depends on no other rows, so the `begin` waits neither for
+    /// postponed `at_commit` statements nor for the commits of other transactions.
     KeyRow,
 }
 
-/// What a strict program holds together with a branch of a database.
+/// The right to use a transaction's branch in one database. In strict mode, a program holds it for as long as it holds
+/// the branch.
 pub(super) struct Turn<D: Database> {
     pub(super) held: Held,
-    /// `None` for a separate branch, which shares its local transaction with no other work and so needs no turn.
+    /// The request that holds the turn. `None` for a branch that was begun with `BeginOptions::separate`, which shares
+    /// its local transaction with no other work and so needs no turn.
     request: Option<Request<Finished<D>>>,
 }
 

@@ -36,14 +36,14 @@ pub enum CatchUpError {
     /// is 10 s, or the coordinators' `unknown_bound` if that is longer.
     #[error("{resource} is behind: the branch {branch} is still prepared, and {problem}. See `pactum tx show {}`", branch.id.gid)]
     Behind {
-        /// The database.
+        /// The name of the database that has the prepared branch.
         resource: ResourceName,
         /// The name under which the branch is prepared.
         branch: Box<PreparedName>,
         /// A message that says why the branch's transaction has not finished.
         problem: String,
     },
-    /// The database is down, or did not list its prepared branches within the same time limit.
+    /// The database is down, or did not list its prepared branches within the time limit of the wait.
     #[error("{resource} may be behind, and does not list its prepared branches: {problem}")]
     Database {
         /// The database's name.
@@ -73,8 +73,8 @@ impl Wait<'_> {
         let (mut waited, mut next_review) = (Duration::ZERO, began);
 
         loop {
-            // Only review branches that have been prepared for a while. Most commits finish faster than a review, which
-            // has to ask the coordinators.
+            // A review asks the coordinators whether the program really must wait for each branch. Do that only once a
+            // branch has been prepared for a while, because most commits finish faster than a review.
             if Instant::now() >= next_review && awaited.values().any(lingers) {
                 Box::pin(self.review(&mut awaited, began)).await?;
                 next_review = Instant::now() + CATCH_UP_LINGERS.get();
@@ -83,7 +83,8 @@ impl Wait<'_> {
                 return Ok(waited);
             }
 
-            // Keep only those branches of the first listing that are still prepared. Later ones do not concern us.
+            // List the prepared branches again, and keep only the awaited ones that are still there. Branches that were
+            // prepared after the wait began do not concern this program.
             pause(began).await;
             let entries = self.look(began).await?;
             awaited = awaited
@@ -104,8 +105,8 @@ impl Wait<'_> {
         let oldest = awaited.iter().filter(|(_, entry)| lingers(entry)).min_by_key(|(_, entry)| entry.since);
         let Some((name, entry)) = oldest else { return Ok(()) };
 
-        // The limit counts from when this process first saw the branch, if that was before this wait began. Otherwise
-        // each new request would occupy a worker for the whole limit.
+        // The time limit counts from when this process first saw the branch, if that was before this wait began.
+        // Otherwise each new request would wait for the whole limit again, and occupy one of the service's workers.
         let problem = if entry.since.min(began).elapsed() >= self.limit() {
             Some(entry.decided.describe())
         } else {
@@ -120,7 +121,7 @@ impl Wait<'_> {
     }
 
     /// Returns the other databases that the program has used, directly or through services. `None` if the coordinator
-    /// does not tell, in which case the program may have used any database.
+    /// does not name the databases of those services, in which case the program may have used any database.
     async fn databases_of(&self, used: &Used) -> Option<BTreeSet<ResourceName>> {
         let mut databases = used.databases.clone();
         if let Some(id) = used.services {
@@ -186,8 +187,8 @@ impl Wait<'_> {
         CATCH_UP.get().max(self.coordinators.patience())
     }
 
-    /// Lists the database's prepared branches. Branches of other clusters are left out, because our log knows nothing
-    /// about them.
+    /// Lists the database's prepared branches. Branches of other Pactum clusters are left out, because their decisions
+    /// are not in our log.
     async fn prepared(&self) -> Result<Vec<PreparedName>, HookError> {
         let mut prepared = self.database.prepared().await?;
         if let Some(cluster) = self.coordinators.cluster() {
@@ -213,8 +214,9 @@ fn branches_of(entry: &Entry, used: Option<&BTreeSet<ResourceName>>) -> Option<V
     Some(used?.iter().map(any).collect())
 }
 
-/// Whether a branch has been prepared for long enough to be reviewed. A commit whose other branches are not known yet
-/// gets more time, because they may show that the program need not wait for it.
+/// Whether a branch has been prepared for so long that the coordinators should be asked about it. A committed
+/// transaction whose list of branches is not known yet gets more time, because that list may show that the program need
+/// not wait for it.
 fn lingers(entry: &Entry) -> bool {
     match entry.decided {
         Decided::Commit(None) => entry.since.elapsed() >= CATCH_UP_ANSWER.get().min(CATCH_UP.get()),

@@ -1,8 +1,8 @@
 //! Tracks the coordinators to which a participant has lost its stream.
 //!
-//! A branch can enlist only with the coordinator that owns its transaction. An enlistment waits for a lost owner until
-//! the *patience* is over, which is the time for which requests wait out a short interruption. After that, enlistments
-//! with that owner fail at once.
+//! A branch can *enlist* (join its transaction) only at the coordinator that owns the transaction. If the stream to
+//! that coordinator is lost, an enlistment waits until the *patience* is over, which is the time for which requests
+//! wait out a short interruption. After that, enlistments at that coordinator fail at once.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -37,7 +37,7 @@ impl AbsentOwners {
         self.awaited.values().min().copied()
     }
 
-    /// Moves one coordinator whose wait has ended to the list of those that are down, and returns it.
+    /// Finds one lost coordinator for which enlistments have waited long enough, records it as down, and returns it.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<Incarnation> {
         let (owner, _) = self.awaited.extract_if(.., |_, due| *due <= now).next()?;
         self.down.push_front(owner);

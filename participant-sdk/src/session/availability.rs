@@ -73,7 +73,7 @@ impl Availability {
         outage.map_or(Ok(()), Err)
     }
 
-    /// Returns the outage, once there is one.
+    /// Waits until the resource is down, and returns the outage's message.
     pub(crate) async fn outage(&self) -> Arc<str> {
         let mut changes = self.state.subscribe();
         loop {
@@ -95,7 +95,8 @@ impl Availability {
         }
     }
 
-    /// Until the guard is dropped, an outage [interrupts](Context::interrupt) this transaction.
+    /// Registers the transaction as a user of the resource. Until the returned guard is dropped, an outage of the
+    /// resource [interrupts](Context::interrupt) the transaction.
     pub(crate) fn used_by(self: &Arc<Self>, context: &Context) -> InUse {
         let user = self.last_user.fetch_add(1, Ordering::Relaxed);
         self.users().insert(user, context.clone());
@@ -109,13 +110,14 @@ impl Availability {
         }
     }
 
-    /// A poisoned lock is used as it is, since no code that holds the lock can panic.
+    /// Locks the map of users and ignores poisoning, since no code that holds the lock can panic.
     fn users(&self) -> MutexGuard<'_, BTreeMap<u64, Context>> {
         self.users.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Made by [`Availability::used_by`].
+/// A guard that keeps a transaction registered as a user of the resource, so that an outage interrupts it. Made by
+/// [`Availability::used_by`].
 #[derive(Debug)]
 pub(crate) struct InUse {
     availability: Arc<Availability>,

@@ -26,7 +26,7 @@ pub(super) struct Fitness {
 
 struct Check {
     problem: Option<String>,
-    /// `None` while the next check runs.
+    /// When the latest check ended. `None` while a new check is running.
     ended: Option<Instant>,
     /// How many pings had failed when the check began. If that count has grown since, the server may have restarted,
     /// and the result is trusted for a shorter time.
@@ -39,7 +39,8 @@ impl Fitness {
         Self { resource, shared, tasks, last: watch::Sender::new(at_start) }
     }
 
-    /// Why the resource cannot take part, according to the newest check or the failures of its branches.
+    /// Returns why the resource cannot take part in transactions, according to the newest check or the failures of its
+    /// branches. Starts a new check if one is due.
     pub(super) async fn problem(&self) -> Option<String> {
         if self.claim_check() {
             let (fitness, stop) = (self.clone(), self.shared.stop.clone());

@@ -4,8 +4,8 @@
 //! A periodic sweep asks the resource to list its evidence, so the evidence of earlier processes is found too.
 //!
 //! The log does not force the end of a transaction to disk, so after a crash a coordinator may repeat a recent commit.
-//! Evidence is therefore deleted only if two sweeps in a row have found it unneeded. If a commit is repeated even
-//! later, its outcome is reported as unprovable, and no row changes.
+//! Evidence is therefore deleted only if two sweeps in a row have found it unneeded. If a commit is repeated after its
+//! evidence was deleted, its outcome is reported as unprovable, and no row changes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
 }
 
 /// Returns the branches whose evidence no attached coordinator needs. Every coordinator is asked, because an undecided
-/// transaction is known only to its owner.
+/// transaction is known only to the coordinator at which it began.
 async fn needless(resource: &dyn DynResource, shared: &Shared) -> Result<BTreeSet<PreparedName>, BoxError> {
     let coordinators: Vec<_> = shared.connections.lock().values().cloned().collect();
     let Some(cluster) = shared.cluster().filter(|_| !coordinators.is_empty()) else {
@@ -61,8 +61,8 @@ async fn needless(resource: &dyn DynResource, shared: &Shared) -> Result<BTreeSe
         return Ok(BTreeSet::new());
     }
 
-    // Keep the evidence of transactions that still have a prepared branch here. Such a branch may be half finished, and
-    // its evidence then says how to finish it.
+    // Keep the evidence of transactions that still have a prepared branch here. Such a branch may be half committed or
+    // half rolled back, and its evidence then says which of the two to complete.
     let mut needed: BTreeSet<_> =
         scan::list(resource, &cluster).await?.iter().map(|prepared| prepared.name.id).collect();
     for connection in coordinators {

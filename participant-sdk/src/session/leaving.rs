@@ -1,5 +1,5 @@
-//! The first step of a participant's shutdown: transactions and calls that have begun may finish, and new ones are
-//! refused.
+//! The first step of a participant's shutdown: transactions and incoming calls from other services that have already
+//! begun may finish, and new ones are refused.
 
 use pactum_timers::sdk::LEAVING_HEARD;
 use tokio::sync::watch;
@@ -23,8 +23,8 @@ impl Origin {
 /// Which part of the SDK refuses the transactions that this process begins during its shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gate {
-    /// The application refuses them. It still lets a closure run again after a conflict, so the participant must accept
-    /// the branches of that new run.
+    /// The application's handle (`Pactum`) refuses new transactions. It still retries a closure after a conflict, so
+    /// the participant must accept the branches of such a retry.
     Application,
     Participant,
 }
@@ -38,20 +38,20 @@ pub(crate) struct Leaving {
 }
 
 impl Leaving {
-    /// Starts the shutdown. The receiver shows true while the participant has no work left to wait for.
+    /// Starts the shutdown. The returned receiver holds true while the participant has no work left to wait for.
     pub(crate) fn new(gate: Gate) -> (Self, watch::Receiver<bool>) {
         let (is_done, receiver) = watch::channel(false);
         (Self { since: Instant::now(), gate, is_done }, receiver)
     }
 
-    /// Whether this transaction or call may still add branches. It may if it began before the shutdown, or if the
-    /// application has let it begin.
+    /// Whether this transaction or incoming call may still add branches. It may if it began before the shutdown. With
+    /// `Gate::Application`, any transaction that this process has begun may too.
     pub(super) fn admits(&self, origin: Origin) -> bool {
         origin.since <= self.since || origin.is_own && self.gate == Gate::Application
     }
 
-    /// The time by which the coordinators should have heard of the shutdown. From then on, they send one-shot
-    /// operations to other instances.
+    /// The time by which the coordinators should have heard of the shutdown. From then on, they send the operations of
+    /// submitted transactions to other instances of the service.
     pub(super) fn heard_at(&self) -> Instant {
         self.since + LEAVING_HEARD.get()
     }

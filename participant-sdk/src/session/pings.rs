@@ -40,7 +40,7 @@ struct Pinger<'a> {
 /// Runs until the participant stops.
 pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
     shared.stop.run_until_cancelled(watch_over(&*resource, &shared)).await;
-    // Clear a declared outage, because no further ping would ever end it.
+    // The participant has stopped. Clear any declared outage, because no further ping would ever end it.
     shared.availabilities.of(resource.name()).state.send_modify(|state| state.outage = None);
 }
 
@@ -71,7 +71,8 @@ impl Pinger<'_> {
                 None => ping.await,
             };
             problem.send_replace(match answer {
-                // A hook that panics says nothing about the resource.
+                // The resource has answered, or the ping's own code has panicked. A panic does not show that the
+                // resource is down.
                 Ok(Ok(Ok(())) | Err(_)) => return,
                 Ok(Ok(Err(error))) => error.to_string(),
                 Err(_elapsed) => String::from(NO_ANSWER),
@@ -106,7 +107,7 @@ impl Pinger<'_> {
     async fn end_outage(&self) {
         let state = &self.availability.state;
         if state.borrow().outage.is_some() {
-            // Hold new requests back until the coordinators know that the resource is back. A coordinator that still
+            // Keep new requests waiting until the coordinators know that the resource is back. A coordinator that still
             // thinks it is down would abort their branches.
             state.send_modify(|state| state.is_silent = false);
             self.report("").await;
@@ -115,8 +116,8 @@ impl Pinger<'_> {
         }
     }
 
-    /// Tells all coordinators of the problem. An empty text means that the outage is over. A lost report does no harm:
-    /// that coordinator keeps waiting for the resource, or forgets the outage when the reminders stop.
+    /// Tells all coordinators why the resource is down. An empty `problem` means that the outage is over. A lost report
+    /// does no harm: that coordinator keeps waiting for the resource, or forgets the outage when the reminders stop.
     async fn report(&self, problem: &str) {
         let request = v1::ReportOutageRequest {
             instance: self.shared.instance.as_uuid().as_bytes().to_vec(),
@@ -129,8 +130,8 @@ impl Pinger<'_> {
             let sending = async move { OutagesServiceClient::new(connection).report_outage(request).await };
             tokio::spawn(timeout(REPORT_ANSWER.get(), sending))
         });
-        // Requests are held back during this call, so wait only briefly. The report to a slow coordinator goes on in
-        // its task.
+        // Wait only briefly for the answers, because the service's requests may be waiting for this report. The report
+        // to a slow coordinator goes on in its own task.
         timeout(PING_USUAL.get(), join_all(reports)).await.ok();
     }
 }

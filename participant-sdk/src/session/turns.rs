@@ -1,7 +1,8 @@
-//! Turns at a resource of the user's own. They give such a resource what a database has: one branch for each transaction, which
-//! only one piece of code uses at a time. `access.rs` has the rules.
+//! Lets code take *turns* at a custom resource, one that the user has implemented. As in a database, each transaction
+//! then has one branch there, and only the code that has the turn may use it. `access.rs` has the rules.
 //!
-//! The resource keeps its work itself, so the local transaction that the state machine passes around is `()` here.
+//! A custom resource stores its work itself. So where the state machine of `access.rs` holds a database's local
+//! transaction, it holds `()` here.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,13 +14,15 @@ use crate::access::registry::{Caller, InUse, Registry, Request, TooLate};
 use crate::access::{Asker, Role};
 use crate::context::{Context, Held};
 
-/// The registries of the resources that have used [`Enlister::begin`]. Clones share them.
+/// For each custom resource that has used [`Enlister::begin`], the registry of its open branches. Clones share the
+/// registries.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OwnResources(Arc<Mutex<BTreeMap<ResourceName, Arc<Registry<()>>>>>);
 
 impl OwnResources {
-    /// Call this before each hook. It waits until the program has dropped its [`Turn`] for this branch, and makes sure that no later
-    /// turn gets the branch. So a hook never runs while the program adds work.
+    /// Call this before each hook of the resource, such as `prepare` or `abort`. It waits until the program has dropped
+    /// its [`Turn`] for this branch, and makes sure that no later turn gets the branch. So a hook never runs while the
+    /// program adds work.
     pub(crate) async fn close(&self, resource: &ResourceName, name: &PreparedName) {
         let registry = self.lock().get(resource).cloned();
         let Some(registry) = registry.filter(|registry| registry.contains(name.id, name.branch)) else {
@@ -42,7 +45,8 @@ impl OwnResources {
 #[must_use = "keep it until the work is added to the branch"]
 pub struct Turn {
     branch: BranchId,
-    /// `None` once the branch was handed back or forgotten.
+    /// The guard that records this use of the branch in the registry. `None` once the use has ended, or the branch was
+    /// removed.
     in_use: Option<InUse<()>>,
     _request: Request<()>,
     held: Held,
@@ -54,7 +58,8 @@ impl Turn {
         self.branch
     }
 
-    /// Removes the branch if its enlistment has failed, so that the next turn does not continue it.
+    /// Removes the branch from the registry if it could not be registered with the coordinator, so that the next turn
+    /// does not continue it.
     fn after_enlistment(mut self, has_failed: bool) -> Self {
         if let Some(in_use) = self.in_use.take_if(|_| has_failed) {
             in_use.forget();
@@ -64,7 +69,8 @@ impl Turn {
 }
 
 impl Drop for Turn {
-    /// Hands the branch back before the request is released, so that the next turn finds the branch idle.
+    /// Marks the branch as idle before `_request` is dropped, which passes the turn on. The next turn can then continue
+    /// the branch.
     fn drop(&mut self) {
         if let Some(in_use) = self.in_use.take() {
             in_use.hand_back(()).ok();
@@ -90,7 +96,8 @@ impl Enlister {
         let request = registry.ask(context.id(), Asker::exclusive(Caller::current(context)));
         request.wait(context).await.map_err(|TooLate| EnlistError::TurnHeld)?;
 
-        // After commit or abort was called, the work gets a new branch, which the coordinator refuses.
+        // Once the transaction's commit or abort was requested, do not continue its earlier branch. The work gets a new
+        // branch instead, which the coordinator refuses.
         let earlier = if context.is_closed() { None } else { registry.resume(context.id(), |()| true) };
         let is_new = earlier.is_none();
         let in_use = match earlier {
@@ -101,7 +108,8 @@ impl Enlister {
         let mut turn = Turn { branch, in_use: Some(in_use), _request: request, held };
 
         if is_new {
-            // The enlisting task owns the turn meanwhile. If this future is dropped, other work still waits for the result.
+            // Move the turn into the task that registers the branch with the coordinator. If this future is dropped,
+            // other work of the transaction then still waits until that registration has ended.
             let give_back = move |has_failed| turn.after_enlistment(has_failed);
             turn = self.add_in_task(context, resource, branch, give_back).await?;
         } else {

@@ -19,7 +19,7 @@ use crate::error::BoxError;
 use crate::resource::Store;
 use crate::resource::store::ids::id_of;
 
-/// The test interrupts a commit at each of its first this many await points.
+/// The test interrupts a commit at each of its await points in turn, up to this many.
 const STEPS_MAX: usize = 24;
 
 /// How many times two threads commit the same id at once. This finds races in hooks that never await, and so cannot be
@@ -93,7 +93,8 @@ struct Test<Open, Change, Read, V> {
     /// The expected values of a key: before any commit, after committing the number 1, and after committing 1 and then
     /// 2.
     readings: Vec<V>,
-    /// All ids that were prepared.
+    /// The ids of all branches that the test has tried to prepare. They are aborted if the test fails, to clean up the
+    /// store.
     ids: Mutex<Vec<String>>,
 }
 
@@ -212,7 +213,8 @@ where
                 continue;
             }
 
-            // Either commit may fail because of the other. That is allowed, because the SDK repeats a failed commit.
+            // The paused commit and this second commit may make each other fail. That is allowed, because the SDK
+            // repeats a failed commit.
             let mut overtaking = pin!(async {
                 other.commit(&branch.id).await.ok()?;
                 self.transact(&other, &branch.keys, &[2]).await.ok()

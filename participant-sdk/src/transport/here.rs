@@ -1,8 +1,8 @@
 //! Calls to a coordinator that runs in this process.
 //!
-//! The participant's stream and the application's stream pass Rust [values](pactum_proto::values) without encoding
-//! them. Both sides handle these with the same code as messages from the network. All other calls are rare, so they are
-//! encoded as usual and skip only HTTP/2.
+//! The two streams to the coordinator, that of the participant and that of the application, pass Rust
+//! [values](pactum_proto::values) without encoding them. Both sides handle these with the same code as messages from
+//! the network. All other calls are rare, so they are encoded as usual and skip only HTTP/2.
 
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};

@@ -46,14 +46,15 @@ impl Outages {
         self.log.as_ref()
     }
 
-    /// Returns the outage that keeps a branch from being finished: either the branch's own instance cannot reach the
-    /// resource, or no instance can. If only one instance of a service is cut off, the branches of the other instances
-    /// are not affected.
+    /// Returns the outage that keeps a branch from being committed or rolled back: either the process that began the
+    /// branch cannot reach the resource, or no process can. If only one instance of a service is cut off, the branches
+    /// of the other instances are not affected.
     pub fn of_branch(&self, branch: &Branch) -> Option<&Arc<str>> {
         self.of_instance(branch).or_else(|| self.resources.get(&branch.resource)?.get(&InstanceId::NIL))
     }
 
-    /// Returns the outage of the instance that enlisted the branch. Only that instance can prepare it.
+    /// Returns the outage, if the process (instance) that began the branch cannot reach the resource. Only that process
+    /// can prepare the branch.
     pub(crate) fn of_instance(&self, branch: &Branch) -> Option<&Arc<str>> {
         self.resources.get(&branch.resource)?.get(&branch.instance)
     }
@@ -64,7 +65,8 @@ pub fn describe(resource: &ResourceName, problem: &str) -> Arc<str> {
     format!("{resource} is down: {problem}").into()
 }
 
-/// Builds the error message for a statement that was waiting for a lock of a stalled transaction.
+/// Builds the error message for a statement that was waiting for a lock of a stalled transaction, which cannot end
+/// until the outage is over.
 pub fn describe_lock(resource: &ResourceName, holder: Gid, outage: &str) -> String {
     format!("transaction {holder} keeps a lock in {resource} while {outage}")
 }

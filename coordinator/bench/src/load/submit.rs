@@ -1,5 +1,5 @@
-//! Loads that submit transactions: with the SDK, or with unary calls as any language can make them. For comparison,
-//! there is also a load of unary calls that do nothing.
+//! Load generators that submit transactions, either with the SDK or with plain unary gRPC calls, as a client in any
+//! language could. For comparison, there is also a generator of unary calls that do nothing.
 
 use pactum::{BoxError, CommitError, Outcome, Pactum};
 use pactum_proto::v1;
@@ -17,7 +17,7 @@ use crate::participant::bank::{MOVE, Transfers};
 use crate::participant::{READ, REFUSE};
 
 const NO_CONNECTION: &str = "cannot connect to the coordinator";
-/// Connections for unary calls. A single one would be served by one core.
+/// How many connections the unary calls are spread over. A single connection would be served by only one core.
 const CONNECTIONS: usize = 2;
 
 /// An application that submits transactions whose branches do nothing. Its clones share one connection.
@@ -149,7 +149,8 @@ impl Worker for UnarySubmitter {
     }
 }
 
-/// Callers of the coordinator's health check. They show what a unary call costs if it does nothing.
+/// Creates callers of the coordinator's health check. The check does no work, so they measure the bare cost of a unary
+/// call.
 pub(crate) async fn nothing(
     coordinator: &str,
     in_flight: usize,
@@ -176,7 +177,7 @@ pub(crate) async fn channel(coordinator: &str) -> Result<Channel, Failure> {
     channel_as(None, coordinator).await
 }
 
-/// As [`channel`], with the client's certificate if `identity` is given.
+/// Connects like [`channel`], and presents a TLS client certificate if `identity` is given.
 pub(crate) async fn channel_as(identity: Option<&Identity>, coordinator: &str) -> Result<Channel, Failure> {
     let mut endpoint = Endpoint::from_shared(coordinator.to_owned()).context(NO_CONNECTION)?;
     if let Some(identity) = identity {

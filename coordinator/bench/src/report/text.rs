@@ -52,7 +52,8 @@ impl Figures for Report {
 }
 
 impl Report {
-    /// The ratios and costs of transfers, and the figures that only some options add.
+    /// Renders the table of throughput ratios and processor time for `bench transfer`. Lines about conflicts, memory
+    /// and round-trip time follow, if these were measured.
     fn transfers(&self) -> String {
         let rows = table(self.rows().map(|row| {
             let ratio = row.compared.as_ref();

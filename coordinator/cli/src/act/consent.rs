@@ -15,8 +15,8 @@ pub(crate) enum Consent {
 }
 
 impl Consent {
-    /// Whether the command may go on without asking the operator. `PACTUM_YES` may have been set for another command, so the
-    /// variable does not confirm a risky act.
+    /// Whether the command may go on without asking the operator. `PACTUM_YES` may have been set for another command,
+    /// so the variable does not confirm a risky action.
     pub(crate) fn confirms(self, is_risky: bool) -> bool {
         self == Self::ByOption || self == Self::ByVariable && !is_risky
     }

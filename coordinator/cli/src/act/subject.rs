@@ -10,7 +10,7 @@ use crate::failure::Failure;
 /// An operator's act, together with its target.
 #[derive(Clone, Debug)]
 pub(crate) enum Subject {
-    /// An act on one transaction, incarnation or participant.
+    /// An act on one transaction, one participant, or one incarnation (a run of a coordinator process).
     Single(v1::act::Act),
     /// An action on all transactions that the problem `id` affects.
     Problem { id: String, action: &'static str },
@@ -61,7 +61,8 @@ impl Subject {
         let (plan_hash, who) = (planned.hash, who());
         match self.clone() {
             Self::Single(act) => {
-                // Send the act from the plan. There the coordinator has replaced abbreviated ids by complete ones.
+                // Send the act as the plan states it, because the coordinator has replaced abbreviated ids in the plan
+                // by complete ones.
                 let act = Some(planned.act.unwrap_or(v1::Act { act: Some(act) }));
                 let request = v1::PerformActRequest { act, plan_hash, reason, who };
                 admin.call(Effect::Change, admin.client.clone().perform_act(request)).await

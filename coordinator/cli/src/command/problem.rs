@@ -135,8 +135,8 @@ impl Which {
         Ok(Exit::Ok)
     }
 
-    /// Finds the problem that the operator has named, by its whole id (`kind:part`) or by its part alone. A part may contain
-    /// colons, so the text is compared whole and never split.
+    /// Finds the problem that the operator has named, by its whole id (such as `database_down:stock`) or by the part
+    /// after the kind (`stock`). That part may contain colons, so the operator's text is never split.
     fn among<'a>(&self, problems: &'a [ProblemView]) -> Result<&'a ProblemView, Failure> {
         if let Some(exact) = problems.iter().find(|problem| problem.id == self.id) {
             return Ok(exact);

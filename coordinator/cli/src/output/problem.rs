@@ -35,7 +35,8 @@ pub(crate) fn paragraph(level: &str, problem: &ProblemView, times: Times) -> Str
     )
 }
 
-/// The output of `pactum problem show`: the problem's paragraph, and a table of the transactions that the coordinator listed.
+/// The output of `pactum problem show`: the problem's description, and a table of the affected transactions that the
+/// coordinator has listed.
 pub(crate) fn page(problem: &ProblemView, times: Times) -> String {
     let paragraph = paragraph(level(problem), problem, times);
     if problem.transactions.is_empty() {

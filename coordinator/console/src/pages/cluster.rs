@@ -1,5 +1,5 @@
-//! The page *Cluster*. It lists the databases and nodes with their incidents, and the participants that are attached to
-//! this coordinator.
+//! The console's page *Cluster*. It lists the databases and nodes (processes) with their incidents (problems), and the
+//! participants that are connected to this coordinator.
 
 use askama::Template;
 use axum::Extension;

@@ -1,4 +1,4 @@
-//! The first page: the incidents, and then what the cluster has done lately.
+//! The console's start page. It shows the incidents (the cluster's problems), and then the cluster's recent activity.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -23,7 +23,7 @@ use crate::{charts, text};
 struct Page {
     frame: Frame,
     overview: Result<Overview, Problem>,
-    /// What waits, in one sentence. It is shown if no incident is.
+    /// One sentence about the transactions that are waiting. The page shows it only if there is no incident.
     summary: String,
     charts: Vec<Chart>,
     ticks: Vec<charts::Tick>,
@@ -36,7 +36,8 @@ struct Overview {
     outboxes: Vec<Outbox>,
 }
 
-/// A number, with a link to what it counts. It has no tone, because only incidents say what is wrong.
+/// A tile with a number, and a link to the items that it counts. A tile has no warning colour, because only incidents
+/// say what is wrong.
 struct Card {
     title: &'static str,
     href: &'static str,
@@ -44,7 +45,7 @@ struct Card {
     more: String,
 }
 
-/// Aborts with the same reason.
+/// A group of recent aborts that have the same reason.
 struct Aborts {
     reason: String,
     resource: String,
@@ -55,7 +56,7 @@ struct Aborts {
     message: String,
 }
 
-/// The messages that wait for one destination.
+/// The outbox messages that are waiting to be sent to one destination.
 struct Outbox {
     resource: String,
     severity: Option<Word>,

@@ -1,4 +1,5 @@
-//! A bank in MySQL or MariaDB. It runs ordinary SQL on an ordinary connection, like the one in PostgreSQL.
+//! One of the demo's banks, with its accounts in MySQL or MariaDB. It runs ordinary SQL on an ordinary connection, like
+//! the bank in PostgreSQL.
 
 use pactum::Context;
 use pactum::resource::MysqlResource;

@@ -1,4 +1,5 @@
-//! A bank in PostgreSQL. It runs ordinary SQL on an ordinary connection. The SDK prepares and ends the branches.
+//! One of the demo's banks, with its accounts in PostgreSQL. It runs ordinary SQL on an ordinary connection. The SDK
+//! prepares and ends the branches.
 
 use pactum::Context;
 use pactum::resource::PostgresResource;

@@ -1,8 +1,8 @@
-//! The writer of a log on one server. The writer owns no connection: for each batch and each health check, it borrows one
-//! from the pool whose commits are durable (`connections/control.rs`).
+//! Writes decisions to a log that is on a single PostgreSQL server. The writer owns no connection: for each batch and
+//! each health check, it borrows one from the pool whose commits are durable (`connections/control.rs`).
 //!
-//! So an idle coordinator needs only one such connection. If the server accepts no more connections, the writers and recovery
-//! take turns on those that are open.
+//! So an idle coordinator needs only one such connection. If the server accepts no more connections, the writers and
+//! the recovery task take turns on those that are open.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -13,10 +13,10 @@ const TABLE: &str = crate::schema::migration!("sqlite/notes.sql");
 
 const HAS_TABLE: &str = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'notes')";
 
-/// Reads all notes with their age in milliseconds. `?1` the current time.
+/// Reads all notes with their age in milliseconds. `?1` is the current time.
 const READ: &str = "SELECT name, content, max(?1 - written_at, 0) FROM notes";
 
-/// Writes one note. `?1` its name, `?2` its content, `?3` the current time.
+/// Writes one note. `?1` is its name, `?2` its content, and `?3` the current time.
 const WRITE: &str = "INSERT OR REPLACE INTO notes VALUES (?1, ?2, ?3)";
 
 /// Deletes the rows of notes that were removed before the time `?1`.

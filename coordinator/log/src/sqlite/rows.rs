@@ -49,7 +49,7 @@ impl Row for SqliteRow {
     }
 }
 
-/// Converts milliseconds since 1970.
+/// Converts milliseconds since 1970 to a `SystemTime`.
 pub(super) fn at(millis: i64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }

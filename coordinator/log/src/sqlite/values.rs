@@ -1,4 +1,4 @@
-//! Times, lists and errors in the forms that the statements of this log need.
+//! Converts times, lists and errors to the forms that the SQLite log uses.
 
 use std::time::{Duration, SystemTime};
 
@@ -13,7 +13,7 @@ pub(super) fn database(error: sqlx::Error) -> DecisionLogError {
     DecisionLogError::Database(Box::new(error))
 }
 
-/// The time in milliseconds since 1970, for people and retention.
+/// The current time in milliseconds since 1970. Stored times are used for display, and to delete old records.
 pub(super) fn now() -> i64 {
     millis(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
 }
@@ -28,7 +28,8 @@ pub(super) fn gids_text<'a>(gids: impl IntoIterator<Item = &'a Gid>) -> String {
     json(&texts)
 }
 
-/// Heuristic outcomes as a JSON array, for `json_each`.
+/// Encodes heuristic outcomes (of branches that ended without the decision) as a JSON array, for the SQL function
+/// `json_each`.
 pub(super) fn heuristics_text(heuristics: &[HeuristicRecord]) -> String {
     let row = |record: &HeuristicRecord| {
         (
@@ -44,7 +45,7 @@ pub(super) fn heuristics_text(heuristics: &[HeuristicRecord]) -> String {
     json(&heuristics.iter().map(row).collect::<Vec<_>>())
 }
 
-/// Prepare records as a JSON array, for `json_each`.
+/// Encodes the records of undecided transactions as a JSON array, for the SQL function `json_each`.
 pub(super) fn undecided_text(records: &[UndecidedRecord]) -> String {
     let row = |record: &UndecidedRecord| {
         (

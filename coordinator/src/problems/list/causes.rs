@@ -9,13 +9,13 @@ use super::Findings;
 use crate::problems::kind::{self, Kind, LOG};
 use crate::problems::note::{Cluster, NodeNote};
 
-/// The kinds of problem that a coordinator can find only by asking a participant of the resource, which must be
-/// attached to it.
+/// The kinds of problem that a coordinator can find only by asking a participant of the resource. So it finds them only
+/// for resources whose participants are connected to it.
 const FOUND_BY_ASKING: [Kind; 5] =
     [kind::DATABASE_UNFIT, kind::MESSAGES_WAITING, kind::OTHER_CLUSTER, kind::QUARANTINED, kind::UNANSWERED];
 
-/// Collects the causes from three sources: this coordinator's findings, the notes of all coordinators, and the marks in
-/// the log.
+/// Collects the causes from three sources: what this coordinator has found, the status notes that all coordinators
+/// write to the log, and the marks (one-time events that stay in the log until an operator dismisses them).
 pub(super) fn all(findings: &Findings, cluster: &Cluster) -> Vec<v1::Problem> {
     let mut all = findings.problems.clone();
     all.extend(findings.waiting.iter().filter_map(|(one, _)| of_waiting(one)));
@@ -28,8 +28,9 @@ pub(super) fn all(findings: &Findings, cluster: &Cluster) -> Vec<v1::Problem> {
     let observed = cluster.nodes().into_iter().flat_map(|note| &note.observed);
     all.extend(observed.filter(|problem| !is_back(problem)).cloned());
 
-    // Take another coordinator's findings only for resources that are not attached here. Those that are attached here
-    // were just asked, which is more recent than any note.
+    // Take over another coordinator's problems only for resources that have no participant connected to this
+    // coordinator. The connected participants were just asked, so their answers are newer than the other coordinator's
+    // note.
     let mut asked = resources(&cluster.own);
     for note in &cluster.others {
         let only_there: BTreeSet<&str> = resources(note).difference(&asked).copied().collect();
@@ -38,7 +39,8 @@ pub(super) fn all(findings: &Findings, cluster: &Cluster) -> Vec<v1::Problem> {
                 && FOUND_BY_ASKING.iter().any(|kind| kind.includes(problem))
         };
         all.extend(note.listed.iter().filter(is_only_there).map(|problem| v1::Problem {
-            // Reset the count, because this coordinator counts the waiting transactions itself.
+            // Reset the number of affected transactions, because this coordinator counts the waiting transactions
+            // itself.
             transactions_affected: 0,
             ..problem.clone()
         }));
@@ -53,8 +55,8 @@ fn resources(note: &NodeNote) -> BTreeSet<&str> {
     note.attached.iter().map(|attached| attached.resource.as_str()).collect()
 }
 
-/// Converts a waiting entry into a problem. Returns `None` for an entry that is no cause for concern, for a
-/// transaction, and for kinds that are reported from elsewhere.
+/// Converts an entry of the list of waiting things, such as outbox messages, into a problem. Returns `None` if the
+/// entry is harmless, if it is a transaction, or if its kind is reported by other code.
 fn of_waiting(one: &v1::Waiting) -> Option<v1::Problem> {
     let resource = one.resources.first().map(String::as_str);
     let (kind, part) = match (one.kind(), ReportKind::try_from(one.kind)) {
@@ -70,7 +72,7 @@ fn of_waiting(one: &v1::Waiting) -> Option<v1::Problem> {
     (one.concern() > Concern::None).then(|| told(kind, part, one))
 }
 
-/// Creates a problem that takes its texts, its concern and its age from a waiting entry.
+/// Creates a problem that takes its texts, its severity and its age from `one`, an entry of the list of waiting things.
 pub(crate) fn told(kind: Kind, part: &str, one: &v1::Waiting) -> v1::Problem {
     let problem = kind.at(part, &one.text);
     v1::Problem {
@@ -82,7 +84,7 @@ pub(crate) fn told(kind: Kind, part: &str, one: &v1::Waiting) -> v1::Problem {
 }
 
 /// Finds the causes that only a waiting transaction reveals: a branch's resource has no participant at any coordinator,
-/// or the hook that finishes the branch keeps failing.
+/// or the participant keeps failing to commit or roll back the branch.
 pub(super) fn of_transaction(
     one: &v1::Waiting,
     findings: &Findings,
@@ -115,7 +117,7 @@ pub(crate) fn absent(resource: &str) -> v1::Problem {
         .at(resource, &format!("{resource} has unfinished branches, and no participant is attached for it"))
 }
 
-/// Returns when an entry began to wait, or the current time if that is unknown.
+/// Returns when a transaction or other entry began to wait, or the current time if that is unknown.
 pub(crate) fn began(one: &v1::Waiting) -> SystemTime {
     let age = one.age.and_then(|age| Duration::try_from(age).ok()).unwrap_or_default();
     SystemTime::now().checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH)

@@ -1,5 +1,6 @@
-//! Exchanges notes with the other coordinators through the log, so that each can show the state of the whole cluster.
-//! See [`crate::problems`].
+//! Exchanges *notes* (small status records in the log) with the other coordinators, so that each can show the state of
+//! the whole cluster. See [`crate::problems`]. A *mark* is a note about a one-time event, such as a protocol violation.
+//! It is listed as a problem until an operator dismisses it.
 //!
 //! A note is written only when it has changed, so an idle cluster costs the log one read a minute.
 
@@ -44,7 +45,8 @@ pub(crate) struct NoteKeeper {
 /// What this coordinator remembers from its last exchange of notes.
 #[derive(Debug, Default)]
 struct Exchanged {
-    /// How many protocol violations this coordinator had counted, and so has already marked.
+    /// This coordinator's count of protocol violations at the last exchange. If the count has risen since, the new
+    /// violations must be reported in the log.
     violations: u64,
     /// Whether a note about a vanished process was too recent to act on, so that the next exchange must read the notes
     /// again.
@@ -52,7 +54,7 @@ struct Exchanged {
 }
 
 impl NoteKeeper {
-    /// `role` and `address` are as in [`v1::Node`].
+    /// `role` says what kind of process this is, and `address` is where it can be reached. See [`v1::Node`].
     pub(crate) fn new(log: Arc<dyn DecisionLog>, role: &str, address: String) -> Self {
         let name = plain_name(&pactum_guards::process::name());
         let node = v1::Node {
@@ -71,8 +73,8 @@ impl NoteKeeper {
 impl Admin {
     /// Keeps the notes up to date for as long as the coordinator runs.
     pub(crate) async fn keep_notes(self) {
-        // Start with an offset. With the default timers, exchanges then fall between two heartbeats, so that both can
-        // use the same connection.
+        // Delay the first exchange by a quarter of the period. With the default timers, exchanges then fall between two
+        // of the coordinator's heartbeats to the log, so that both can use the same connection.
         sleep(NOTES_PERIOD.get() / 4).await;
         loop {
             self.exchange_notes(READ_EVERY).await;
@@ -80,14 +82,15 @@ impl Admin {
         }
     }
 
-    /// Removes this coordinator's note, so that the others do not mistake its shutdown for a crash. Call this while the
-    /// coordinator drains.
+    /// Removes this coordinator's note, so that the others do not mistake its shutdown for a crash. Call this only
+    /// while the coordinator drains (finishes its open work before it stops).
     pub(crate) async fn remove_own_note(&self) {
         self.exchange_notes(Duration::MAX).await;
     }
 
-    /// Writes the notes that have changed, and returns the state of the cluster. The other coordinators' notes were
-    /// read at most `age_max` ago. If that was not possible, the result contains a problem that says why.
+    /// Writes the notes that have changed, and returns the state of the cluster. The other coordinators' notes are read
+    /// again if the cached ones are older than `age_max`. If the exchange fails, the result contains a problem that
+    /// says why.
     pub(super) async fn exchange_notes(&self, age_max: Duration) -> Cluster {
         if !self.lifecycle.is_log_available() {
             return self.cluster(self.own_note().await);
@@ -153,7 +156,7 @@ impl Admin {
     }
 
     /// Returns the notes of other coordinators that are no longer running. Returns none while this coordinator is
-    /// draining or has no incarnation, because it cannot tell then which others are running.
+    /// shutting down or is not registered in the log, because it cannot tell then which others are running.
     fn ended_nodes(&self) -> Vec<note::Read<NodeNote>> {
         let board = &self.notes.board;
         let can_tell = self.lifecycle.own().is_some() && !self.lifecycle.is_draining();
@@ -176,7 +179,8 @@ impl Admin {
         (content != stored).then_some(content)
     }
 
-    /// Creates a mark for new protocol violations, unless this process already has one that was not dismissed.
+    /// Creates a mark that reports new protocol violations. Returns `None` if the log already has such a mark for this
+    /// process, and no operator has dismissed it.
     fn violation(&self, cluster: &Cluster, count: u64) -> Option<(String, v1::Problem)> {
         let v1::Node { name, host, .. } = &self.notes.node;
         let cause =
@@ -187,7 +191,7 @@ impl Admin {
     }
 
     /// Selects the marks that are not in the log yet. The same event can be reported repeatedly, and to several
-    /// coordinators. It is marked only once, so that a dismissed mark does not come back.
+    /// coordinators. Its mark is written only once, so that a dismissed mark does not come back.
     fn new_marks(&self, cluster: &Cluster, marks: BTreeMap<String, v1::Problem>) -> NoteChanges {
         let known = self.notes.board.notes();
         let new = marks.into_iter().filter(|(name, _)| !known.contains_key(name));

@@ -1,8 +1,9 @@
-//! The tracing spans of open transactions.
+//! Records the tracing spans of open transactions in the coordinator.
 //!
-//! An application sends its `traceparent` with a begin, a commit, a submit or a description of the transaction. The
-//! spans always start later, with the first message to a branch, so that they cover the same work however the
-//! application began the transaction.
+//! An application names its own span in a W3C `traceparent`. It sends that when it begins, commits or submits a
+//! transaction, or when it sends the transaction's details, such as its name. The coordinator's spans always start
+//! later, with the first message to a branch, so that they cover the same work however the application began the
+//! transaction.
 
 use std::time::SystemTime;
 
@@ -26,7 +27,8 @@ impl TransactionProgress {
         }
     }
 
-    /// Starts tracing a committed transaction that was recovered from the log. `traceparent` is the one in its record.
+    /// Starts tracing a committed transaction that was recovered from the log. `traceparent` comes from the
+    /// transaction's record in the log.
     pub(super) fn trace_recovered(&mut self, gid: Gid, traceparent: &str) {
         if self.spans.tracer.is_on()
             && let Some(original) = SpanRef::sampled(traceparent)
@@ -35,15 +37,16 @@ impl TransactionProgress {
         }
     }
 
-    /// Forgets the `traceparent` of each request that has not opened a transaction. Call this only after all of the
-    /// core's commands were recorded, since that is what marks a transaction as open.
+    /// Forgets the `traceparent` of each request that did not lead to an open transaction. Call this only after all
+    /// commands of the protocol's state machine were recorded, because recording them is what adds a transaction to
+    /// `self.open`.
     pub(in crate::shard) fn forget_unused_traces(&mut self) {
         for gid in self.newly_traced.drain(..).filter(|gid| !self.open.contains_key(gid)) {
             self.traced.remove(&gid);
         }
     }
 
-    /// Calls `tell` if the transaction is traced.
+    /// If the transaction is traced, calls `tell` with the transaction's spans.
     pub(super) fn trace(&mut self, gid: Gid, tell: impl FnOnce(&mut Traced, &Spans)) {
         if let Some(traced) = self.traced.get_mut(&gid) {
             tell(traced, &self.spans);
@@ -60,19 +63,20 @@ impl TransactionProgress {
         }
     }
 
-    /// If the transaction is traced, returns the `traceparent` of this branch's prepare span. It is sent with the
-    /// Prepare instead of the application's.
+    /// If the transaction is traced, returns the `traceparent` of this branch's prepare span. The Prepare message
+    /// carries it instead of the application's `traceparent`.
     pub(in crate::shard) fn traceparent(&self, gid: Gid, branch: BranchId) -> Option<String> {
         let traced = self.traced.get(&gid)?;
         Some(traced.children[traced.place("prepare", Some(branch))?].1.span.id.traceparent())
     }
 }
 
-/// Starts and ends spans, and converts the shards' timestamps into time of day for them.
+/// Starts and ends spans. It also converts the coordinator's internal timestamps into the time of day, which spans
+/// need.
 #[derive(Debug)]
 pub(super) struct Spans {
     tracer: Tracer,
-    /// The time of day that corresponds to the shards' timestamp zero.
+    /// The time of day at which the coordinator's internal timestamps are zero.
     origin: SystemTime,
 }
 
@@ -84,7 +88,7 @@ struct OpenSpan {
 }
 
 impl Spans {
-    /// `now` is the current time as a timestamp of the shards.
+    /// `now` is the current time as an internal timestamp. It ties these timestamps to the time of day.
     pub(super) fn new(tracer: Tracer, now: Timestamp) -> Self {
         let today = SystemTime::now();
         Self { tracer, origin: today.checked_sub(now.since_origin()).unwrap_or(today) }
@@ -148,7 +152,7 @@ impl Traced {
         Self { gid, origin, own: None, children: Vec::new() }
     }
 
-    /// Takes the transaction's own span, and starts it if necessary.
+    /// Moves the span of the whole transaction out of `self`, or starts that span if there is none yet.
     fn take_own(&mut self, spans: &Spans, now: Timestamp) -> OpenSpan {
         self.own.take().unwrap_or_else(|| {
             let span = match self.origin {
@@ -165,8 +169,8 @@ impl Traced {
         })
     }
 
-    /// Begins a child span, unless an earlier attempt has already begun it. A branch that only stands for a call to a
-    /// service gets no span.
+    /// Begins a child span, unless an earlier attempt has already begun it. A branch that is only a placeholder for a
+    /// call to another service gets no span.
     pub(super) fn begin(
         &mut self,
         name: &'static str,

@@ -8,13 +8,14 @@ import threading
 
 logger = logging.getLogger("pactum_django")
 
-#: The prefixes of the ids of branches at a gateway, and of branches in a remote system, which has no local
-#: transactions. See docs/protocol.md.
+#: The id of a branch starts with the first prefix if the branch runs at a gateway. It starts with the second if the
+#: branch is in a remote system, such as a payment provider, which has no local transactions. See docs/protocol.md.
 _AT_GATEWAY, _REMOTE = "6a7e3a", "7e407eca11"
 _REMEMBERED_MAX = 1000
 
 _lock = threading.Lock()
-#: Maps each recent transaction and database to the id and the participant of its first branch there.
+#: For each recent pair of transaction and database: the id of the first branch in that database, and the participant
+#: that runs the branch.
 _first: dict[tuple[str, str], tuple[str, str]] = {}
 #: The databases about which this process has already warned.
 _warned: set[str] = set()

@@ -18,7 +18,10 @@ def _api_if_sampled() -> Any:
 
 
 def comment() -> str:
-    """Returns an SQL comment for `pactum.begin` that tells the gateway the current span. Old gateways ignore it."""
+    """Returns an SQL comment that passes the current span to the gateway in the statement `pactum.begin`.
+
+    Old gateways ignore the comment.
+    """
     if not (api := _api_if_sampled()):
         return ""
     span = api.get_current_span().get_span_context()
@@ -28,7 +31,7 @@ def comment() -> str:
 class EndSpan:
     """The span that covers the commit or abort of a transaction.
 
-    It records nothing if there is no trace, or no `context` because the transaction never began at the gateway.
+    It records nothing if there is no trace, or if `context` is None because the transaction never began at the gateway.
     Exceptions of span processors are ignored, so that they cannot hide or change the transaction's result.
     """
 

@@ -48,7 +48,8 @@ pub(super) async fn greet(
                 Report::read(body).field(Field::Sqlstate).as_deref() == Some("57P03")
             }
             Ok(_) => false,
-            // TLS reports a refused certificate as invalid data.
+            // The TLS library reports a rejected certificate as `InvalidData`. The server is then running, so retrying
+            // would not help.
             Err(error) => error.kind() != io::ErrorKind::InvalidData,
         };
         if chosen.watch.note_login(is_away).is_none_or(|away_for| away_for >= patience) {

@@ -1,8 +1,10 @@
-//! The three calls for client libraries: `enter`, `turn` and `finish`. `docs/clients.md` says how a library uses them.
+//! The three SQL functions that the gateway offers to client libraries: `enter`, `turn` and `finish`. `docs/clients.md`
+//! says how a library uses them.
 //!
 //! These calls do the work of the lower-level calls `begin`, `join`, `catch_up` and `include`, and add the checks that
 //! each library would otherwise have to implement. A branch that `enter` has opened is called *managed*, and
-//! `protocol/block.rs` checks its statements.
+//! `protocol/block.rs` checks its statements. The first branch of a transaction is its *root*, whose COMMIT commits all
+//! branches. The other branches have *joined* the transaction.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,8 +37,8 @@ impl Session {
         Ok(self.open_branch()?.context_text())
     }
 
-    /// Catches up in this database. The client calls this when it comes back from another database, or from a call to a
-    /// service.
+    /// Waits until this database shows all commits that the transaction may have seen elsewhere. The client calls this
+    /// when it comes back from another database, or from a call to a service.
     pub(super) async fn turn(&mut self) -> Result<String, Report> {
         self.link.proxy.turned();
         self.catch_up_with_transaction().await
@@ -51,7 +53,8 @@ impl Session {
     }
 
     /// Ends the branch's work and permits its COMMIT. `others` lists the transaction's other branches. A joined branch
-    /// returns that list with itself added, and a root returns the receipt.
+    /// returns that list with itself added, and a root returns the receipt, with which the client can later ask for the
+    /// outcome.
     pub(super) async fn finish(&mut self, others: Option<&str>) -> Result<String, Report> {
         self.receive_pending_answers().await?;
         let mut enlisted = match others {
@@ -75,11 +78,11 @@ impl Session {
 }
 
 /// Finds a database in which the transaction has two separate local transactions, which would not see each other's
-/// changes. The lock that `enter` takes prevents this only among managed branches.
+/// changes. The lock that `enter` takes in the database prevents this only among managed branches.
 ///
 /// Two branch ids do not always mean two local transactions. One process of an SDK continues its earlier local
-/// transaction under a new id. At a gateway, whose branch ids are marked as withdrawable, each id is a separate local
-/// transaction. A remote system, such as a payment provider, has no local transactions.
+/// transaction under a new id. At a gateway, each id is a separate local transaction, and `is_withdrawable` recognises
+/// such ids. A remote system, such as a payment provider, has no local transactions.
 fn split_database(branches: &[Branch]) -> Option<&ResourceName> {
     let mut first_branches = BTreeMap::new();
     branches.iter().filter(|branch| !branch.id.is_remote()).find_map(|branch| {

@@ -19,7 +19,7 @@ import psycopg
 
 from ._series import Series
 
-#: How long a ping may take before the database counts as silent.
+#: How many seconds a ping may take before the database counts as not answering (see `is_silent`).
 PING_USUAL = 0.5
 _LOOK_AGAIN = 0.01
 
@@ -41,8 +41,8 @@ class Availability:
         self.is_silent = False
         self.failed_pings = 0
         self.failures = Series()
-        #: True from an outage until the service's pool hands out a connection again. That can take long, because the
-        #: pool's pauses between attempts to reconnect grow during the outage.
+        #: True from the start of an outage until the service's connection pool hands out a connection again. That can
+        #: be long after the outage, because the pool pauses longer and longer between its attempts to reconnect.
         self.is_pool_away = False
         self.waiting_for_pool = threading.Lock()
         self.ping_wanted = threading.Event()
@@ -66,7 +66,7 @@ class Availability:
                 time.sleep(_LOOK_AGAIN)
 
     def use(self, connection: psycopg.BaseConnection[Any]) -> Use:
-        """Registers a connection as in use. Until the use ends, an outage interrupts this connection."""
+        """Registers a connection as in use, so that an outage interrupts it until `Use.end` is called."""
         use = Use(connection)
         with self._lock:
             self._uses.add(use)
@@ -82,7 +82,7 @@ class Use:
 
     def __init__(self, connection: psycopg.BaseConnection[Any]) -> None:
         self.since = time.monotonic()
-        #: The outage because of which this use was interrupted, or an empty string.
+        #: The message of the outage that has interrupted this use of the connection. It is empty if there was none.
         self.outage = ""
         #: The pid of the server process, and a function that cancels its statement. This is set only if the connection
         #: can wait for a lock.
@@ -111,7 +111,7 @@ class Use:
         waiter[1](outage)
 
     def explain(self, error: BaseException) -> None:
-        """Adds the outage to the message of an error that the interruption has caused."""
+        """Adds the outage's message to an error that was raised because the outage interrupted this connection."""
         with self._lock:
             name_outage(error, self.outage)
 

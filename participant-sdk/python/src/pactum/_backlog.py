@@ -1,8 +1,8 @@
 """Lists the prepared branches of one database whose transactions have committed, or may have.
 
-A program that catches up waits for these branches. One thread lists them, on the SDK's own connections to the database.
-So a listing does not touch the program's local transaction or its pool, and the program can stop waiting if the server
-hangs.
+A program that *catches up* waits until these branches have ended, so that it does not read old rows. One thread lists
+the branches, on the SDK's own connections to the database. So a listing does not touch the program's local transaction
+or its pool, and the program can stop waiting if the server hangs.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from .v1.types_pb2 import TransactionId
 if TYPE_CHECKING:
     from ._participant import Participant, Resource
 
-#: The seconds within which a decided branch usually ends. Only for an older branch do we ask the coordinators the
-#: expensive questions, such as which other branches its transaction has.
+#: A branch usually ends within this many seconds after its transaction's decision. Only for an older branch do we ask
+#: the coordinators expensive questions, such as which other branches its transaction has.
 LINGERS = 0.05
 
 
@@ -31,7 +31,8 @@ class Entry(NamedTuple):
 
     id: TransactionId
     decided: Decided
-    #: When this process first saw the branch in its present state, which is either "committed" or "unclear".
+    #: When this process first saw the branch in its present state: either known to be committed, or with an unclear
+    #: decision.
     since: float
 
     @property
@@ -48,16 +49,16 @@ class Entry(NamedTuple):
 
     @property
     def lacks_record(self) -> bool:
-        """Whether the log is reachable, but will probably never tell which branches the transaction has."""
+        """Whether the decision log answers, but will probably never tell which branches the transaction has."""
         return self.decided.may_be_lost or (self.lacks_branches and self.age >= ANSWER_WAIT)
 
 
-#: Maps the prepared name of each branch to its entry.
+#: Maps the name under which each branch is prepared in the database to the branch's entry.
 Entries = Mapping[str, Entry]
 
 
 class Backlog:
-    """Shares the listings of one database, and what is known about each commit, among the callers in a process."""
+    """Lists the prepared branches of one database. All callers in a process share the listings and their results."""
 
     def __init__(self, participant: Participant, database: Resource) -> None:
         self._participant, self._database = participant, database
@@ -97,14 +98,14 @@ class Backlog:
         return self._entries
 
     def _list(self) -> list[str]:
-        """Lists the prepared branches, except those of other clusters, about which our log knows nothing."""
+        """Lists the prepared branches, except those of other Pactum clusters, whose decisions are not in our log."""
         names = self._database.prepared_names()
         prefix = self._participant._prefix() if self._participant.cluster else ""
         return [name for name in names if name.startswith(prefix) and _NAME.fullmatch(name)]
 
 
 def _renew(id: TransactionId, last: Entry | None, answer: Decided | None) -> Entry | None:
-    """Updates an entry with a new answer. Once a branch is known to have committed, no answer changes that."""
+    """Updates an entry with a coordinator's new answer. A branch that is known to have committed stays committed."""
     if last is not None and not last.decided.doubt:
         return last._replace(decided=answer) if answer is not None and answer.branches else last
     if answer is None:

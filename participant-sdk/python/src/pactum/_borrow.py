@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 
 _LOOK_AGAIN = 0.1
 
-#: Keeps the tasks that return late connections alive, because an event loop holds only weak references to tasks.
+#: Keeps references to the tasks that give back a connection which arrived after its request had stopped waiting. An
+#: event loop holds only weak references to tasks.
 _returning: set[asyncio.Future[Any]] = set()
 
 
@@ -83,8 +84,8 @@ def _noting_refusal(availability: Availability, failed_in_pool: Callable[[], int
 def _after_outage(database: Postgres) -> Iterator[dict[str, float]]:
     """Yields the options for `getconn` after an outage.
 
-    The pool may reconnect long after the outage has ended. Only one request waits for that, and the others get a short
-    timeout.
+    The pool may reconnect long after the outage has ended. Only one request waits for the pool to reconnect. The other
+    requests get a short timeout.
     """
     from psycopg_pool import PoolTimeout
 

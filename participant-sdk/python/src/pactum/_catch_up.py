@@ -1,10 +1,10 @@
 """The waiting rule: a program that has seen any part of a transaction sees all of it in its later statements.
 
-Before the program turns to another database, it lists the prepared branches there. It waits for a branch if it may have
-seen a row, or a released lock, of the same transaction. One listing is enough, because a transaction shows nothing
-before its decision, and by then all of its branches are prepared. The wait cannot deadlock, because a decided branch
-needs no further lock. The timers here only decide when to ask a coordinator and when to give up, so they never affect
-correctness. docs/order.md explains the rule.
+Before the program switches to another database, it *catches up* there: it lists the prepared branches of that database.
+It waits for a branch if it may have seen a row, or a released lock, of the same transaction. One listing is enough,
+because a transaction shows nothing before its decision, and by then all of its branches are prepared. The wait cannot
+deadlock, because a decided branch needs no further lock. The timers here only decide when to ask a coordinator and when
+to give up, so they never affect correctness. docs/order.md explains the rule.
 """
 
 from __future__ import annotations
@@ -34,7 +34,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-#: How many seconds to wait before failing, unless the patience is longer or a known outage ends the wait earlier.
+#: How many seconds a catch-up waits before it fails. If the coordinators' setting for waiting out outages (the
+#: patience) is longer, that applies instead. A known outage ends the wait earlier.
 LIMIT = 10.0
 _PAUSE_MIN, _PAUSE_MAX = 0.001, 0.1
 
@@ -46,8 +47,8 @@ class DatabaseUnlisted(DatabaseBehind, psycopg.OperationalError):
 class CatchUp:
     """One attempt to catch up in one database.
 
-    It comes before a statement or the vote of `work`. Outside a transaction, `work` is None. Without `in_loop`, the
-    coroutines block their thread instead of suspending.
+    `work` is the transaction's work in that database, whose next statement or vote waits for this attempt. Outside a
+    transaction, `work` is None. Without `in_loop`, the coroutines block their thread instead of suspending.
     """
 
     def __init__(self, database: Resource, used: Used, work: Work[Any] | None, *, in_loop: bool) -> None:
@@ -117,7 +118,7 @@ class CatchUp:
     def _limit(self) -> float:
         return max(LIMIT, self._participant.patience())
 
-    # ---- for branches that stay prepared longer than usual; these methods block ----------------
+    # The methods below handle branches that stay prepared for longer than usual. They block the calling thread.
 
     def _judge(self, lingering: Entries) -> set[str]:
         """Returns the branches that the program need not wait for.
@@ -127,15 +128,16 @@ class CatchUp:
         unseen = self._unseen(lingering)
         needed = {name: entry for name, entry in lingering.items() if name not in unseen}
 
-        # Do not fail yet over a commit whose branches are unknown. They may show that this program need not wait.
+        # Ask whether an outage holds up these transactions, which fails the wait. Skip a recent commit whose list of
+        # branches is still unknown, because that list may show that this program need not wait for it.
         gids = [entry.id.gid for entry in needed.values() if not entry.lacks_branches or entry.age >= ANSWER_WAIT]
         outages = (self._participant.stalled(gids) or {}) if gids else {}
 
         for name, entry in needed.items():
             if outage := outages.get(entry.id.gid):
                 raise self._behind(name, entry, outage)
-            # The limit counts from when this process first saw the branch. Otherwise each new request would occupy a
-            # worker for the whole limit.
+            # The time limit counts from when this process first saw the branch. Otherwise each new request would wait
+            # for the whole limit again, and occupy one of the service's workers.
             if max(entry.age, self._waited()) >= self._limit():
                 raise self._behind(name, entry, entry.decided.doubt or "its transaction has committed")
         return unseen
@@ -152,8 +154,9 @@ class CatchUp:
                 in_used = [branch for branch in branches if used.has_unnamed or branch.resource in used.databases]
                 commits[name] = DecidedTransaction(id=entry.id, branches=in_used)
             elif entry.lacks_record and not used.has_unnamed:
-                # The record is lost, so assume a branch in each used database. A coordinator reads a branch without an
-                # id as "whichever branch of the transaction is prepared there".
+                # The log's record of the transaction is lost, so assume that it has a branch in each database that the
+                # program has used. A coordinator reads a branch without an id as "whichever branch of the transaction
+                # is prepared there".
                 commits[name] = DecidedTransaction(id=entry.id, branches=[{"resource": it} for it in used.databases])
 
         hidden = self._participant.decisions.hidden([commit for commit in commits.values() if commit.branches])
@@ -164,13 +167,13 @@ class CatchUp:
         }
 
     def _name_used(self) -> Used:
-        """Returns what the program has used. If it has called services, asks the coordinator for their databases."""
+        """Returns the databases that the program has used. The coordinator is asked for those of called services."""
         if self._used.has_unnamed and self._work is not None:
             if (enlisted := self._participant.decisions.enlisted(self._work.id)) is not None:
                 self._used = Used((self._used.databases | enlisted) - {self._database.name}, has_unnamed=False)
         return self._used
 
-    # ---- errors --------------------------------------------------------------------------------
+    # The methods below build the errors of a failed wait.
 
     def _behind(self, name: str, entry: Entry, problem: str) -> DatabaseBehind:
         return DatabaseBehind(
@@ -187,7 +190,7 @@ def _resource(database: Postgres | Store[Any], *, blocks: bool) -> Resource:
 
 
 def _used(after: Iterable[Postgres | Store[Any] | str]) -> Used:
-    # A single name must not be iterated, because its letters would match no database.
+    # Wrap a single name in a list. Iterating over the string would give its letters, which match no database.
     given = [after] if isinstance(after, str) else after
     names = frozenset(used if isinstance(used, str) else used.name for used in given)
     return Used(names, has_unnamed=not names)

@@ -16,10 +16,11 @@ from .v1.types_pb2 import TransactionId
 #: How many seconds to wait for a coordinator before the next one is asked. The wait doubles after each round through
 #: all coordinators, up to the second value.
 _FIRST_WAIT, _LONGEST_WAIT = 0.5, 5.0
-#: How many seconds a process without databases lets pass before it asks again for the list of coordinators.
+#: How many seconds pass before the list of coordinators is refreshed. This applies only to a process without databases,
+#: because other processes get the list from their participant.
 _LEARN_INTERVAL = 10.0
 #: For how many seconds requests wait out an outage (the patience), until a coordinator sends its own value. Two
-#: failures that are further apart than this count as separate outages.
+#: failures to begin a transaction that are further apart than this count as separate outages.
 _UNTOLD_PATIENCE = 15.0
 _PAUSE_MAX = 0.2
 
@@ -36,16 +37,16 @@ class Coordinators:
         self._learn_at = 0.0
         #: The coordinator that answered last.
         self._last = given[0]
-        #: When the current run of failed begins started, or None. The next line has the time and the message of the
-        #: latest failure.
+        #: `_away_since` is the time since which all attempts to begin a transaction have failed, or None. `_failed_at`
+        #: and `_problem` are the time and the message of the latest failure.
         self._away_since: float | None = None
         self._failed_at, self._problem = 0.0, ""
-        #: Whether the latest attempt hung, as opposed to being refused. During such an outage, only the request that
-        #: holds `_trying` tries again, and the others fail at once.
+        #: `_is_silent` says whether the latest attempt to begin a transaction hung, as opposed to being refused. During
+        #: such an outage, only the request that holds the lock `_trying` tries again, and the others fail at once.
         self._is_silent, self._trying = False, threading.Lock()
 
     def all(self) -> list[Target]:
-        """Lists the coordinators in the order to ask: the last that answered, the configured, the discovered."""
+        """Lists the coordinators in the order to try: the last that answered, then configured and discovered ones."""
         named = self._attached() if self._attached else self._named
         return list(dict.fromkeys([self._last, *self._given, *named]))
 
@@ -79,7 +80,7 @@ class Coordinators:
         return max(target.patience for target in self.all()) or _UNTOLD_PATIENCE
 
     def _are_down(self) -> bool:
-        """Whether begins have been failing for longer than the patience, counted from the first failure."""
+        """Whether no transaction could be begun for longer than requests wait out an outage (the patience)."""
         since = self._away_since
         return since is not None and time.monotonic() - since >= self._patience()
 
@@ -115,7 +116,8 @@ class Coordinators:
     def _learn(self, target: Target) -> None:
         """Refreshes the list of coordinators, if that is due.
 
-        This opens a pipeline without calls. The coordinator answers with a Welcome, which has the list.
+        This opens the gRPC stream `Pipeline`, and sends no calls on it. The coordinator's first message, `Welcome`, has
+        the list.
         """
         if self._attached or time.monotonic() < self._learn_at:
             return

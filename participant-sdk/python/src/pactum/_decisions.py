@@ -1,6 +1,7 @@
 """The questions that a program asks the coordinators while it catches up.
 
-If no coordinator answers, the program keeps waiting or fails. It never concludes that it has caught up.
+To *catch up* is to wait until a database shows the commits that the program may have seen in other databases. If no
+coordinator answers, the program keeps waiting or fails. It never concludes that it has caught up.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ class Decisions:
         self._last: Target | None = None
 
     def decided(self, ids: Sequence[TransactionId], *, with_branches: bool) -> dict[bytes, Decided]:
-        """Returns what is known for each gid. Transactions that certainly have not committed are left out."""
+        """Returns what is known of each transaction, by gid. Those that certainly have not committed are left out."""
         found: dict[bytes, Decided] = {}
         for batch in _batches(ids):
             request = d.GetDecidedRequest(ids=batch, with_branches=with_branches)
@@ -63,7 +64,10 @@ class Decisions:
         return found
 
     def hidden(self, commits: Sequence[d.DecidedTransaction]) -> set[tuple[bytes, str, int]]:
-        """Returns the gid, resource and id of each of these branches that still hides its rows and holds its locks."""
+        """Asks which branches of these commits are still prepared, so that their rows are hidden and locked.
+
+        Returns the transaction's gid, the resource and the branch id of each such branch.
+        """
         found: set[tuple[bytes, str, int]] = set()
         for batch in _batches(commits):
             request = d.GetHiddenRequest(transactions=batch)

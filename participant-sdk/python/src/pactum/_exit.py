@@ -36,9 +36,9 @@ def has_ended() -> bool:
 
 @contextlib.contextmanager
 def request() -> Iterator[None]:
-    """Marks a caller's request, or the begin of a transaction, as running.
+    """Records that a request from a calling service, or the begin of a transaction, is running.
 
-    A stopping process waits for it, even if it has no branch yet.
+    A stopping process waits until the `with` block ends, even if the request has no branch yet.
     """
     key = object()
     _requests[key] = time.monotonic()
@@ -54,7 +54,7 @@ def has_request_from_before(moment: float) -> bool:
 
 
 def finish_at_exit(participant: Finishing) -> None:
-    """Makes the end of the process wait for this participant."""
+    """Makes this process wait at its exit until the branches of this participant have ended."""
     _participants.add(participant)
 
     # Handle SIGTERM only if the program does not. A program with its own handler exits normally, which runs atexit.
@@ -62,7 +62,7 @@ def finish_at_exit(participant: Finishing) -> None:
         with contextlib.suppress(ValueError):  # Only the main interpreter has signals.
             signal.signal(signal.SIGTERM, _terminated)
 
-    # The workers of multiprocessing skip atexit.
+    # The workers of multiprocessing skip atexit handlers, so register a finalizer of multiprocessing as well.
     if (util := sys.modules.get("multiprocessing.util")) and sys.modules["multiprocessing"].parent_process():
         util.Finalize(None, _exiting, exitpriority=0)
 
@@ -91,9 +91,11 @@ def _terminated(*_: object) -> None:
         finally:
             os.kill(os.getpid(), signal.SIGTERM)
 
-    # If the program has installed its own handler since and calls this one from it, the program decides when to exit.
+    # The program may have installed its own SIGTERM handler later, and call ours from there. Then do nothing, because
+    # the program decides when to exit.
     if _remove_handler():
-        # Wait in another thread, because the main thread may be working on a branch and must be able to finish it.
+        # Wait in another thread, because the main thread may be working on a branch and must be able to complete that
+        # work.
         threading.Thread(target=finish_and_die, name="pactum-exit").start()
 
 

@@ -1,8 +1,9 @@
-"""Checks whether an attached database can still take part in transactions.
+"""Checks whether a database that this process has registered can still take part in transactions.
 
-A restart or a new setting may have broken the database since it was attached. A check runs only when an operator asks
-for the status. It uses a new connection, because an open one keeps working after its login was revoked, and does not
-pick up changed defaults of its role. It runs in another thread, so that a slow login does not delay the answer.
+A restart or a new setting may have broken the database since it was registered with the coordinators. A check runs only
+when an operator asks for the status. It uses a new connection, because an open one keeps working after its login was
+revoked, and does not pick up changed defaults of its role. It runs in another thread, so that a slow login does not
+delay the answer.
 """
 
 from __future__ import annotations
@@ -44,7 +45,8 @@ class Fitness:
         self._problem = ""
         self._checking: Future[None] | None = None
         self._checked_at = time.monotonic()
-        #: Identifies the server that the connections reached at the last check. It changes when the server restarts.
+        #: Identifies the database server that the SDK's connections reached at the last check. The value changes when
+        #: the server restarts.
         self._place = database.own.place
 
     def problem(self) -> str:
@@ -69,7 +71,8 @@ class Fitness:
         try:
             self._apply_rules()
             if self._problem:
-                # The problem is fixed. It caused the recorded failures, so these must not be reported any longer.
+                # The problem is fixed. Forget the failures of branches that it has caused, so that they are no longer
+                # reported.
                 self._database._availability.failures.clear()
             self._problem = ""
         except psycopg.OperationalError as error:
@@ -80,9 +83,10 @@ class Fitness:
             self._checked_at, self._place = time.monotonic(), self._database.own.place
 
     def _apply_rules(self) -> None:
-        """Repeats the checks of the attach, and also checks the marker tables and the slots for prepared transactions.
+        """Repeats the checks of the database's registration, and makes two more.
 
-        The additional checks must not fail an attach, because the database could then not finish its prepared branches.
+        These are that the tables for one-phase commit are usable, and that a slot for prepared transactions is free.
+        The registration omits them, because a database that cannot register cannot finish its prepared branches.
         """
         with contextlib.closing(self._database.own.try_login()) as connection:
             self._database.apply_rules(connection)

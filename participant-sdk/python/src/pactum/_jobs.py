@@ -37,7 +37,7 @@ class Job(NamedTuple):
 
 
 def current_job(runner: asyncio.Task[Any] | threading.Thread, context: object, *, inherits: bool) -> Job | None:
-    """Returns the outermost running function that was given the context.
+    """Returns the job: the outermost running function that was given the transaction's `context`.
 
     A worker's loop that takes contexts from a queue was not given one, and so does not count as a job.
     """

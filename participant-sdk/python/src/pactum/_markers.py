@@ -48,18 +48,18 @@ INSERT INTO pactum_participant.marker_floor (floor)
 VALUES ('00000000-0000-0000-0000-000000000000')
 ON CONFLICT DO NOTHING;"""
 
-#: The advisory lock that every installation of the tables takes, also in the Rust SDK. Without it, concurrent
+#: The advisory lock that this SDK and the Rust SDK take before they create the marker tables. Without it, concurrent
 #: installations could fail on a unique index of the system catalogue.
 _INSTALL_LOCK = 0x7061_6374_756D_0001
 #: The SQLSTATE with which publications.sql refuses tables that would stop logical replication.
 _PUBLISHED = "55PUB"
 #: The lock timeouts for waiting for a running commit, and for raising the floor. The second is shorter, because new
-#: commits may queue behind it.
+#: commits may queue behind the statement that raises the floor.
 _LOCK_WAIT, _RAISE_WAIT = "2s", "1s"
 _DELETE_BATCH = 1000
 
-# Returns how many of the two tables exist, and the roles that lack a privilege on them. The query reads the catalogue,
-# because naming a missing or forbidden table would be an error.
+# Returns how many of the two marker tables exist, and the roles that lack a privilege on them. The query reads the
+# catalogue, because naming a missing or forbidden table would be an error.
 _RIGHTS: LiteralString = """
 SELECT count(DISTINCT c.oid), string_agg(DISTINCT quote_ident(r.rolname), ', ') FILTER (WHERE NOT (
            has_schema_privilege(r.oid, n.oid, 'USAGE') AND has_table_privilege(r.oid, c.oid, 'SELECT')
@@ -116,13 +116,15 @@ class Markers:
         self._database, self._own, self._role = database, own, role
         self._is_wanted = is_wanted
         #: Whether branches may commit in one phase. It is `None` until `look` has run, and then does not change while
-        #: the process is connected, because a coordinator refuses a branch that contradicts the registration.
+        #: the process is connected, because the process reports this value when it registers, and a coordinator refuses
+        #: a branch that contradicts it.
         self.are_usable: bool | None = None
 
     def look(self, connection: psycopg.Connection[Any], *, for_any_login: bool) -> None:
-        """Checks the tables and the privileges, and sets `are_usable`.
+        """Checks the marker tables and the privileges on them, and sets `are_usable`.
 
-        With `for_any_login`, every role that can log in and whose branches we would accept needs the privileges.
+        With `for_any_login`, the privileges are also required of every role that can log in, and of which the SDK's own
+        login is a member.
         """
         if self.are_usable is not None or not self._is_wanted:
             return
@@ -161,7 +163,8 @@ class Markers:
                 "inside `with connection.transaction()`"
             )
 
-        # Repeat the checks, because the service could have used the connection between the two messages.
+        # The second message repeats the SQL `checks`, because the service could have used the connection since the
+        # first.
         as_login = f"SET LOCAL SESSION AUTHORIZATION DEFAULT; SET LOCAL ROLE {self._role}; "
         mark = "" if is_read_only else f"{as_login}{_about(name, _MARK)}; "
         with Warnings(session.connection) as warnings:

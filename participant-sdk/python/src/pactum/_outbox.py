@@ -1,4 +1,8 @@
-"""Reports to operators which messages are waiting in a database's outbox. The Rust SDK has the same rules."""
+"""Reports to operators which messages are waiting in a database's outbox.
+
+A *relay* is the process that sends the messages for a destination. It holds a lease in the database while it runs. The
+Rust SDK reports by the same rules.
+"""
 
 from __future__ import annotations
 

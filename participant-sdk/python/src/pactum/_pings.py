@@ -2,7 +2,7 @@
 
 The outage begins once pings have failed for the patience, which is the time for which requests wait. Requests and all
 coordinators are then told. A server that has no free connection, or refuses our login, has answered and is not down. An
-idle connection may be dead while the server is healthy, so only a failed new connection counts.
+idle connection may be dead while the server is healthy, so a ping counts as failed only if a new connection fails too.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ if TYPE_CHECKING:
 _INTERVAL, _AFTER_REFUSAL = 0.5, 5.0
 #: The shortest pause after a failed ping, so that many waiting requests cannot flood a server that is starting.
 _RETRY_MIN = 0.02
-#: The patience is counted in steps of this many seconds. A pause of this process then counts as only one step, and is
-#: not mistaken for an outage of the database.
+#: The length of a step in seconds. The time until an outage is declared is counted in steps, so a pause of this process
+#: counts as only one step, and is not mistaken for an outage of the database.
 _STEP = 0.1
-#: During an outage, the report to the coordinators is repeated after this many steps.
+#: During an outage, the report to the coordinators is repeated after this many steps of `_STEP` seconds.
 _REPORT_STEPS = 10
 #: How many seconds a login may take. This is the smallest timeout that psycopg allows.
 _LOGIN_WAIT = 2
@@ -74,8 +74,8 @@ class Pinger(ABC):
                 self._declare()
                 report_at = steps + _REPORT_STEPS
 
-        # Tell the coordinators before letting requests through. A coordinator that still believes in the outage would
-        # abort the requests' branches.
+        # Tell the coordinators that the outage is over before letting requests through. A coordinator that still
+        # believes in the outage would abort the requests' branches.
         state.is_silent = False
         if state.outage:
             self._report("")
@@ -97,7 +97,8 @@ class Pinger(ABC):
     def _report(self, problem: str) -> None:
         """Tells all coordinators of an outage, or of its end if `problem` is empty.
 
-        Lost reports do no harm. The coordinator then keeps waiting for the database, or lets the outage expire.
+        Lost reports do no harm. If the start of an outage is lost, the coordinator keeps waiting for the database. If
+        its end is lost, the outage expires there.
         """
         participant = self._participant
         request = ReportOutageRequest(instance=participant.instance, resource=self._database.name, problem=problem)
@@ -126,7 +127,7 @@ class Pinger(ABC):
             state.failures.clear()
 
     def _kept_answers(self, seconds: float) -> bool:
-        """Whether an idle connection answers within `seconds`. If it does, no probe is needed."""
+        """Whether an idle connection answers a ping within `seconds`. If it does, no new connection is tried."""
         return False
 
     @abstractmethod

@@ -27,9 +27,9 @@ def problem_of(
 
 
 def cannot_take_part(database: Resource, why: object) -> Waiting:
-    """Builds the report for a database that cannot attach.
+    """Builds the report for a database that cannot be registered with the coordinators.
 
-    The text names the host, because coordinators have no registration of this database that would show it.
+    The text names the database's host, because without a registration the coordinators do not know it.
     """
     name = database.name
     at = f" at {database.own.hosts}" if isinstance(database, Postgres) and database.own.hosts else ""
@@ -40,7 +40,10 @@ def cannot_take_part(database: Resource, why: object) -> Waiting:
 
 
 def report(target: Target, instance: bytes, problems: list[Waiting]) -> None:
-    """Sends the problems to one coordinator. Failures are ignored, since the next question or check reports again."""
+    """Sends the problems to one coordinator.
+
+    Failures are ignored, because a lasting problem is reported again, for example at the next status request.
+    """
     request = ReportRequest(instance=instance, problems=problems)
     try:
         target.call("Report", request, ReportResponse, _ANSWER_WAIT, "ReportsService")

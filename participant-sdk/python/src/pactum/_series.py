@@ -13,8 +13,8 @@ import psycopg
 
 from ._channel import short
 
-#: For how many seconds after its last failure a series is remembered: `CURED` if a branch has succeeded since, and
-#: otherwise `KEPT`.
+#: For how many seconds after its last failure a series of failures is remembered: `CURED` if a branch has succeeded
+#: since, and otherwise `KEPT`.
 CURED, KEPT = 20.0, 900.0
 _FAILURES_MIN = 3
 

@@ -22,8 +22,8 @@ from .v1.outages_pb2 import GetStalledRequest, GetStalledResponse
 if TYPE_CHECKING:
     from ._participant import Participant
 
-#: The seconds between two checks: normally, and during an outage. A connection that has been in use for less than this
-#: time is not checked.
+#: The seconds between two checks for lock waits: `_INTERVAL` normally, and `_HASTY` during an outage. A check is
+#: skipped unless a connection has been in use for longer than this time.
 _INTERVAL, _HASTY = 0.25, 0.05
 _ANSWER_WAIT = 1.0
 #: How many gids a coordinator accepts in one request.

@@ -1,4 +1,4 @@
-"""The class through which an application uses a custom store. docs/stores.md has the rules."""
+"""`Store`, through which an application adds its own storage to transactions. docs/stores.md has the rules."""
 
 from __future__ import annotations
 
@@ -27,11 +27,12 @@ class Store(Generic[Change]):
     :func:`pactum.testing.check_store`. Async hooks run on the event loop that calls :func:`connect`. If no loop is
     running then, they run on the loop that created this object.
 
-    You promise that only these hooks finish a branch. Pactum does not notice if somebody deletes a branch by hand.
+    You promise that only these hooks commit or remove prepared changes. Pactum does not notice if somebody deletes them
+    by hand.
 
     ``replaces`` lists the labels of earlier stores that are permanently lost. A label is the random id by which the SDK
-    identifies a store. Commits that were unfinished in such a store are then reported with the heuristic outcome
-    *hazard*.
+    identifies a store. Commits that were unfinished in such a store are then reported with the outcome *hazard*, which
+    means that nobody knows whether they were applied.
     """
 
     def __init__(self, name: str, hooks: StoreHooks[Change], *, replaces: Iterable[str] | str = ()) -> None:

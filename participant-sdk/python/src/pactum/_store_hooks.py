@@ -17,8 +17,8 @@ from .errors import Refused
 Change = TypeVar("Change")
 
 _HOOKS = ("prepare", "commit", "abort", "recover")
-#: The most threads that run hooks. This is more than the participant uses to prepare and finish branches, so a thread
-#: is always free for `recover`.
+#: The maximum number of threads that run hooks. It is more than the SDK uses to prepare, commit and abort branches, so
+#: a thread is always free for `recover`.
 _THREADS_MAX = 64
 _LOOK_AGAIN = 0.05
 
@@ -115,8 +115,8 @@ class HookCaller:
     def call(self, hook: str, *arguments: object, seconds: float = math.inf) -> list[str]:
         """Calls a hook, and waits for its result.
 
-        Hooks for a branch get no time limit. After a timeout, the next hook for the same id would overlap with the one
-        that is still running.
+        Calls that prepare, commit or abort a branch get no time limit. After a timeout, the next hook for the same id
+        would overlap with the one that is still running.
         """
         until = time.monotonic() + seconds
         self._ensure_running()

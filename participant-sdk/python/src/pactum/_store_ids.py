@@ -1,4 +1,4 @@
-"""The ids that a store saves: those of branches, and the labels that identify the store.
+"""The ids that a store saves: those of prepared branches, and *labels*, which are random ids that identify the store.
 
 Their format is persistent and shared with the Rust SDK, so it must not change.
 """
@@ -22,7 +22,7 @@ class Contents(NamedTuple):
     #: The store's labels, oldest first. There are several if instances of a service started on an empty store at the
     #: same time.
     labels: list[str]
-    #: The prepared names of the branches of all clusters.
+    #: The names of the prepared branches, including those of other Pactum clusters.
     branches: list[str]
 
     @classmethod
@@ -31,12 +31,12 @@ class Contents(NamedTuple):
 
 
 def id_of(name: str) -> str:
-    """Returns a branch's id: its prepared name with hyphens instead of colons, which some file systems refuse."""
+    """Returns the id under which a store saves a branch. Hyphens replace colons, which some file systems refuse."""
     return name.replace(":", "-")
 
 
 def _name_of(id: str) -> str | None:
-    """Parses an id into a prepared name. It splits from the right, since the cluster's name may contain hyphens."""
+    """Converts a saved id back to its branch's name. It splits from the right, as a cluster's name may have hyphens."""
     name = ":".join(id.replace("-", ":", 1).rsplit("-", 3))
     return name if _NAME.fullmatch(name) and id_of(name) == id else None
 
@@ -44,7 +44,8 @@ def _name_of(id: str) -> str | None:
 def new_label() -> str:
     """Returns a new label, which ends with a UUIDv7.
 
-    Labels therefore sort by age. The oldest is the store's identity, so adding a label does not change that.
+    Labels therefore sort by age. The oldest label identifies the store, so adding a label does not change the store's
+    identity.
     """
     milliseconds = time.time_ns() // 1_000_000
     return f"pactum_store_{milliseconds:012x}7{secrets.randbits(12):03x}{1 << 63 | secrets.randbits(62):016x}"

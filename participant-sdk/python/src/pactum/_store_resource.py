@@ -1,4 +1,4 @@
-"""Prepares and finishes the branches of a store, by calling the user's hooks.
+"""Prepares, commits and aborts the branches of a store, by calling the user's hooks.
 
 A store keeps no evidence of finished branches, so a branch that it no longer lists counts as committed. That is safe
 only in the store that prepared the branch, and another instance of the service may have a different disk. So each store
@@ -33,22 +33,22 @@ _EXECUTION = "store"
 
 
 class StoreResource:
-    """A store for the duration of one connection to the coordinators. All methods block the calling thread."""
+    """The SDK's state for one store, which lasts until the program disconnects. All methods block their thread."""
 
     def __init__(self, name: str, hooks: HookCaller, replaces: Sequence[str]) -> None:
         self.name, self.hooks, self._replaces = name, hooks, replaces
         self._participant: Participant | None = None
         self._availability = Availability()
         self._is_strict = False
-        #: The labels that the last check found. The first is the store's identity.
+        #: The store's labels as `check` last read them. The first and oldest label identifies the store.
         self.labels: list[str] = []
-        #: This lock is held during a check, so that this process writes only one label.
+        #: This lock is held during `check`, so that this process writes only one label to an empty store.
         self._checking = threading.Lock()
         #: When this process first saw each branch. This stands in for the branch's age, which a store does not report.
         self._seen: dict[str, float] = {}
 
     def forget(self) -> None:
-        """Detaches the store in a forked child, whose parent goes on finishing the branches."""
+        """Disconnects the store in a forked child process. The parent goes on committing and aborting its branches."""
         self._participant = None
 
     def close(self) -> None:
@@ -89,7 +89,8 @@ class StoreResource:
 
     def registration(self) -> Registration:
         self.check()
-        # Another instance of the service may have registered with a later label, so this registration replaces those.
+        # Register with the oldest label. Another instance of the service may have registered with a later label, so
+        # declare that this registration replaces the later labels.
         label, *later = self.labels
         replaces = [*self._replaces, *later][:_REPLACES_MAX]
         return Registration(resource=self.name, identity=label, settings={"commits": "oldest-first"}, replaces=replaces)
@@ -120,8 +121,8 @@ class StoreResource:
         if name in contents.branches:
             self.hooks.call("commit", id_of(name))
         elif decided.anchor in contents.labels:
-            # The branch is gone, but run the hook again: an earlier attempt may have crashed before its effect was
-            # durable.
+            # The branch is gone, but run the `commit` hook again: an earlier attempt may have crashed before its effect
+            # was durable.
             with contextlib.suppress(HookError):
                 self.hooks.call("commit", id_of(name))
         elif decided.anchor in self._replaces:

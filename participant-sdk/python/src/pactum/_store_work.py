@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class Addition:
-    """A running call of `add`. The transaction cannot commit during it, as during an open `begin()` block."""
+    """Stands for a running call of `add`. The transaction cannot commit until that call has returned."""
 
     def __init__(self, database: StoreResource) -> None:
         self.database = database
@@ -38,11 +38,15 @@ class StoreWork(Work[list[object]]):
         self._changes: list[object] = []
         self._adding: set[Addition] = set()
         self._enlisting = threading.Lock()
-        #: The store's label when the branch was enlisted.
+        #: The label (the random id that identifies the store) that the store had when the branch joined the
+        #: transaction.
         self._label = ""
 
     async def add(self, change: object, context: Context, *, in_loop: bool) -> None:
-        """Adds a change, and enlists the branch if necessary. Without `in_loop`, this blocks the thread."""
+        """Adds a change. The first change also registers the store's branch with the coordinator.
+
+        Without `in_loop`, this blocks the thread.
+        """
         addition = Addition(self.database)
         context._enter(addition, self)
         try:

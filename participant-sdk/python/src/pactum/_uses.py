@@ -1,6 +1,7 @@
 """Records which databases and services a transaction has used, to decide when it must catch up.
 
-A transaction must catch up in a database if it has used anything else since it last caught up there.
+To *catch up* is to wait until a database shows the commits that the transaction may have seen elsewhere. A transaction
+must catch up in a database if it has used another database or a service since it last caught up there.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from typing import NamedTuple
 
 
 class Used(NamedTuple):
-    """The places in which a program may have seen a part of another transaction."""
+    """The databases that a program has used, and in which it may have seen a part of another transaction."""
 
     databases: frozenset[str]
     #: Whether the program may also have used databases whose names we do not know, for example through a service.
@@ -18,7 +19,7 @@ class Used(NamedTuple):
 
 
 class Uses:
-    """The uses of one context. Any thread may record a use.
+    """Records each use of a database or a service by one `Context` of a transaction. Any thread may record a use.
 
     Time is logical here: a *moment* is the number of uses that have been recorded so far.
     """
@@ -36,7 +37,7 @@ class Uses:
         self._caught_up: dict[str, int] = {}
 
     def note_database(self, database: str) -> None:
-        """Notes that a statement begins or ends."""
+        """Records a use of the database. This is called when a statement begins, and when it ends."""
         with self._lock:
             self.moment += 1
             self._databases[database] = self.moment

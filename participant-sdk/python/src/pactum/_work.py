@@ -17,7 +17,7 @@ from .v1.types_pb2 import Evidence
 if TYPE_CHECKING:
     from ._participant import Resource
 
-#: What the resource needs to prepare the work.
+#: The type of the data that a resource needs to prepare its work, such as a store's list of changes.
 T = TypeVar("T")
 
 
@@ -28,14 +28,14 @@ class Work(ABC, Generic[T]):
         self.database, self._deadline = database, context._deadline
         self.id = context._id
         self._lock = threading.Lock()
-        #: The tasks that were started by requests which worked here in strict mode. The vote checks them, because they
-        #: may outlive their requests.
+        #: The tasks that were started by the requests that did this work, recorded only in strict mode. They are
+        #: checked before the vote, because a task may still be running after its request has ended.
         self._tasks: set[Tasks] = set()
-        #: The contexts that have worked here.
+        #: The `Context` objects through which the program has done this work.
         self._users: set[ref[Context]] = set()
         #: The name under which the work's branch is prepared.
         self.name = ""
-        #: Whether the coordinator has confirmed that the branch is enlisted under that name.
+        #: Whether the coordinator has confirmed that the branch `name` is a part of the transaction.
         self.is_enlisted = False
         #: Why no more work is accepted, or None while the branch is open.
         self.failure: Failure | None = None
@@ -63,13 +63,13 @@ class Work(ABC, Generic[T]):
 
     @abstractmethod
     def prepare(self) -> Evidence | Failure:
-        """Prepares the work, and returns the evidence for the vote.
+        """Prepares the work, and returns the evidence for the yes vote, which later shows how the branch has ended.
 
         Returns a failure if the work itself has failed. Raises if it is not certain that the branch is prepared.
         """
 
     def _note_user(self, context: Context) -> None:
-        """Records that this context works here. The caller must hold the lock."""
+        """Records that this context has contributed to the work. The caller must hold the lock."""
         self._users.add(ref(context))
         if context._is_strict and not context._is_origin:
             self._tasks.add(context._tasks)

@@ -1,4 +1,4 @@
-"""Refuses ORM objects of another open session as arguments of a block.
+"""Refuses ORM objects of another open session as arguments of a block (a function that runs in one transaction).
 
 A FastAPI dependency that loads an object with its own session would pass such an object.
 """

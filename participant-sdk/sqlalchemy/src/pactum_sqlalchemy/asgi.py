@@ -48,8 +48,8 @@ class JoinMiddleware:
         offload = transaction.databases.offload
         has_responded = False
 
-        # Call the ASGI server outside the block's context, so that the connection's next request cannot inherit the
-        # transaction.
+        # Call the ASGI server with the current transaction unset, so that the connection's next request cannot inherit
+        # the transaction.
         async def receive_outside() -> Message:
             with inside(None):
                 return await receive()
@@ -72,7 +72,8 @@ class JoinMiddleware:
         except Exception:
             if has_responded or not (reply := await offload(roll_back_service, transaction)):
                 raise
-            # Send the error response here, because the framework's own error page would lack Pactum's headers.
+            # Send the error response here, because the framework's own error page would lack the headers that tell the
+            # caller to abort.
             logger.info("the caller's transaction has aborted", exc_info=True)
             await respond(send, 500, "the transaction has aborted", reply)
         finally:

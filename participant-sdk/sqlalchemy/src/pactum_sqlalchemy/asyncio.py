@@ -42,7 +42,7 @@ class AsyncPactum:
     def atomic(
         self, **options: Unpack[BlockOptions]
     ) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Coroutine[Any, Any, T]]]:
-        """Returns a decorator that runs each call of a function as a block, in one transaction across all databases."""
+        """Returns a decorator that runs each call of a function in one transaction across all databases."""
 
         def decorate(function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
             if inspect.isasyncgenfunction(function) or inspect.isgeneratorfunction(function):
@@ -60,15 +60,15 @@ class AsyncPactum:
     async def run(
         self, work: Callable[[], Awaitable[T]], *, key: Key | None = None, **options: Unpack[BlockOptions]
     ) -> T:
-        """Runs the function as a block, and retries it after a conflict. Returns its result after the commit."""
+        """Runs the function in one transaction, retries it after a conflict, and returns its committed result."""
         return await greenlet_spawn(lambda: blocks.run(self.databases, blocking(work), Options(**options), key))
 
     def session(self, maker: async_sessionmaker[S]) -> S:
-        """Returns the current block's session of this sessionmaker."""
+        """Returns the session that this sessionmaker has in the current transaction."""
         return cast(S, blocks.require_block().session(maker))
 
     def on_commit(self, hook: Callable[[], object]) -> None:
-        """Runs the function, which may be a coroutine function, after the commit in all databases."""
+        """Registers a function, or a coroutine function, that runs after the current transaction has committed."""
 
         async def run_hook() -> None:
             if inspect.iscoroutine(result := hook()):
@@ -128,7 +128,8 @@ class AsyncDatabases(Databases):
     def can_wait(self) -> bool:
         """Whether the current code runs in a greenlet, and so can wait for a database.
 
-        This is false in methods that are not awaited, such as `AsyncSession.get_bind`. These cannot open a branch.
+        This is false in methods that are not awaited, such as `AsyncSession.get_bind`. Such methods cannot open a
+        connection.
         """
         return getcurrent().parent is not None
 

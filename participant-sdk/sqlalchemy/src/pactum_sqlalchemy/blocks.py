@@ -69,7 +69,7 @@ class Pactum:
         return cast(S, require_block().session(maker))
 
     def on_commit(self, hook: Callable[[], object]) -> None:
-        """Runs the function after the current block has committed in all databases."""
+        """Registers a function that runs after the current block has committed in all databases."""
         check_blocking(hook)
         on_commit(partial(completed, hook))
 
@@ -78,7 +78,7 @@ class Pactum:
         return self.databases.outcome(receipt)
 
     def call(self) -> Call:
-        """Returns a context manager for one request to another service."""
+        """Returns a context manager for one request to another service, which then joins the current transaction."""
         return Call(require_block())
 
     def join(
@@ -139,8 +139,8 @@ def run(databases: Databases, work: Callable[[], T], options: Options, key: Key 
         except OutcomeUnknown:
             transaction.is_over = True
 
-            # Close without a session rollback, which would wrongly tell the after_rollback listeners that nothing has
-            # committed.
+            # Close the connections and sessions without a session rollback. A rollback would tell the after_rollback
+            # listeners that nothing has committed, which may be wrong.
             ending.close_branches(transaction)
             ending.close_sessions(transaction)
             raise

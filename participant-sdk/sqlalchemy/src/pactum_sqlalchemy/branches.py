@@ -13,8 +13,8 @@ TURN = text("SELECT pactum.turn()")
 FINISH = text("SELECT pactum.finish(:branches)")
 OUTCOME = text("SELECT pactum.outcome(:receipt)")
 
-#: The execution option that stores a connection's transaction. Pactum's own statements set it to `None`, so that the
-#: listeners in `statements.py` ignore them.
+#: The name of the SQLAlchemy execution option that links a connection to its `Transaction`. Pactum's own statements set
+#: the option to `None`, so that the listeners in `statements.py` ignore them.
 OWNER = "pactum_transaction"
 UNWATCHED = {OWNER: None}
 
@@ -56,7 +56,7 @@ class Branch:
 
 
 def enter(engine: Engine, isolation: str | None, options: dict[str, object]) -> tuple[Branch, str]:
-    """Opens a branch, and returns it with the transaction's context."""
+    """Opens a branch. Returns it with the transaction's context, the text by which others join the transaction."""
     if engine.driver not in ("psycopg", "psycopg2", "asyncpg"):
         raise Refused(f"Pactum needs the driver psycopg, psycopg2 or asyncpg, but the engine has {engine.driver}")
 

@@ -33,7 +33,7 @@ class Call:
             self._transaction.refuse("pass the service's response to call.accept()")
 
     def accept(self, status: int, headers: Mapping[str, str]) -> None:
-        """Adds the service's work to the transaction, or raises `Aborted`."""
+        """Adds the work that the service's response reports to the transaction, or raises `Aborted`."""
         transaction, self._has_response = self._transaction, True
         transaction.note_work(None)
         headers = {name.lower(): value for name, value in headers.items()}

@@ -23,8 +23,8 @@ T = TypeVar("T")
 
 OUTCOME_SECONDS = 10
 
-# A large pool of our own. Flushes that wait for a lock could fill asyncio's small default pool, and the holder of that
-# lock would then get no thread to finish in.
+# The package's own large thread pool. Flushes that wait for a database lock could fill asyncio's small default pool,
+# and the transaction that holds the lock would then get no thread in which to commit.
 threads = ThreadPoolExecutor(max_workers=4096, thread_name_prefix="pactum")
 
 
@@ -37,7 +37,7 @@ def engines_of(maker: Maker) -> list[Engine]:
 
 
 class Databases:
-    """The application's sessionmakers, and the ways in which the package waits.
+    """Holds the application's sessionmakers, and the methods with which this package sleeps and takes locks.
 
     The package's logic is blocking code. `asyncio.py` runs it in a greenlet, and overrides the methods that wait.
     """
@@ -67,7 +67,7 @@ class Databases:
             self.sleep(0.1)
 
     def new_session(self, maker: Maker) -> tuple[Any, BlockSession]:
-        """Returns the session for the application, and the blocking session behind it."""
+        """Creates a session. Returns the object for the application and its blocking `Session`, which here are one."""
         session = new_session(maker)
         return session, session
 

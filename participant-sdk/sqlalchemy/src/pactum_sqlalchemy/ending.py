@@ -33,8 +33,8 @@ class Commit:
             for hook in self.transaction.hooks:
                 self._call(hook)
         except CancelledError as error:
-            # The transaction may have committed, so do not let the cancellation through. `asyncio.timeout` would turn
-            # it into a TimeoutError, which looks like a rollback.
+            # The transaction may have committed, so raise OutcomeUnknown instead of the cancellation. `asyncio.timeout`
+            # would turn the cancellation into a TimeoutError, which looks like a rollback.
             if self.receipt:
                 raise OutcomeUnknown(self.receipt) from error
             raise
@@ -54,7 +54,7 @@ class Commit:
                 event.listen(session, "before_commit", lambda _: self._commit_sessions())
                 return self._call(Session.commit, session)
 
-        # Flushing can open further sessions, whose listeners must run too.
+        # Flushing can open further sessions, whose before_commit listeners must run too.
         count = len(self.transaction.sessions)
         self.transaction.flush()
         if len(self.transaction.sessions) > count:
@@ -85,7 +85,8 @@ class Commit:
         try:
             root.connection.commit()
         except Exception as error:
-            # Only these errors, such as a lost connection, leave the outcome open. Any other error means an abort.
+            # Only these errors, such as a lost connection or a cancelled statement, leave the outcome of the COMMIT
+            # unknown. Any other error means that the transaction has aborted.
             state = sqlstate(error)
             if state[:2] not in ("", "08", "57", "HY"):
                 raise
@@ -126,7 +127,7 @@ def prepare(branches: list[Branch], enlisted: list[str]) -> str:
 
 
 def prepare_service(transaction: Transaction) -> dict[str, str]:
-    """Ends the work of a called service, and returns the headers for its response."""
+    """Prepares a called service's work for the caller's commit, and returns the headers for its response."""
     for session in transaction.sessions:
         session.dispatch.before_commit(session)
     transaction.flush()

@@ -14,7 +14,7 @@ class Refused(PactumError):
 
 
 class Aborted(PactumError):
-    """The block's work was rolled back. If `is_conflict` is true, a retry can succeed."""
+    """The transaction or nested block was rolled back. If `is_conflict` is true, a retry can succeed."""
 
     def __init__(self, reason: str, is_conflict: bool = False) -> None:
         super().__init__(reason)

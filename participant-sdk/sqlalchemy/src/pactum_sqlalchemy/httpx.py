@@ -1,4 +1,4 @@
-"""Transports for HTTPX that pass the current transaction on. Outside of a block they change nothing."""
+"""HTTPX transports that pass the current transaction to the called service. Without one, they change nothing."""
 
 import httpx
 

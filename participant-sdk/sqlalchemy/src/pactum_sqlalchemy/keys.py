@@ -1,4 +1,4 @@
-"""Idempotency keys."""
+"""Idempotency keys, with which a repeated request returns the first result instead of running again."""
 
 import json
 from dataclasses import dataclass
@@ -17,9 +17,9 @@ STORE = text("SELECT pactum_participant.store_result(:scope, :key, :result)")
 
 @dataclass(frozen=True)
 class Key:
-    """An idempotency key, which makes a block commit at most once however often it is called.
+    """An idempotency key, which makes a function's transaction commit at most once however often it is called.
 
-    The request and the block's result must be values that `json.dumps` accepts.
+    The request and the function's result must be values that `json.dumps` accepts.
     """
 
     scope: str
@@ -31,7 +31,7 @@ class Key:
 
 
 def claim(transaction: Transaction, key: Key) -> str | None:
-    """Claims the key in the transaction's first branch. Returns the stored result if the key has already committed."""
+    """Claims the idempotency key in its database. Returns the stored result if an earlier call has committed."""
     root = transaction.branch(engines_of(key.database or transaction.databases.makers[0])[0])
     request = key.request if isinstance(key.request, str) else json.dumps(key.request, sort_keys=True)
     try:

@@ -1,4 +1,4 @@
-"""The options of a block."""
+"""The options of a block, which is a function that runs in one transaction."""
 
 from dataclasses import dataclass
 from typing import Literal, TypedDict

@@ -1,4 +1,4 @@
-"""Keeps the objects that a block returns usable after its sessions have closed."""
+"""Keeps the ORM objects that a transaction's function returns usable after its sessions have closed."""
 
 from sqlalchemy import inspect
 from sqlalchemy.orm import InstanceState

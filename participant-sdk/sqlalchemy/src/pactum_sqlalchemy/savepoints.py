@@ -1,4 +1,4 @@
-"""Nested blocks, which are savepoints in all databases of the transaction."""
+"""Nested blocks: parts of a transaction that can roll back alone, by a savepoint in each database."""
 
 from __future__ import annotations
 

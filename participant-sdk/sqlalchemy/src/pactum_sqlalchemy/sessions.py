@@ -1,4 +1,7 @@
-"""The sessions of a block. They use the connections of the block's branches, and cannot commit or roll back."""
+"""The sessions of a *block*, which is a function that runs in one transaction.
+
+The sessions use the transaction's connection to each database, and cannot commit or roll back by themselves.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +77,8 @@ class Levels:
 
     def roll_back(self) -> None:
         level = self.stack[-1]
-        # Avoid SQLAlchemy's rollback if a connection has already left its transaction, because that gives a warning.
+        # Do not call SQLAlchemy's rollback if one of the connections is no longer in its transaction, because
+        # SQLAlchemy would then emit a warning.
         has_ended = level.native.is_active and not all(each.in_transaction() for each in self.connections)
         level.needs_restoring |= has_ended
 
@@ -95,7 +99,7 @@ class Levels:
             self.transaction.has_outside_changes = True
 
     def restore_objects(self) -> None:
-        """Resets the inserted and deleted objects of the innermost level, as a rollback does.
+        """Resets the inserted and deleted objects of the innermost savepoint or transaction, as a rollback does.
 
         SQLAlchemy cannot do this itself for objects of a savepoint that we ended with `close()`, since it forgets them.
         """
@@ -163,7 +167,8 @@ def block_class(base: type[Session]) -> type[BlockSession]:
     event.listen(mixed, "pending_to_persistent", lambda session, row: session.pactum.stack[-1].inserted.append(row))
     event.listen(mixed, "persistent_to_deleted", lambda session, row: session.pactum.stack[-1].deleted.append(row))
     event.listen(mixed, "detached_to_persistent", lambda session, row: session.pactum.note_attached(row))
-    # After a failed flush, SQLAlchemy rolls back by itself, without calling `Levels.roll_back`.
+    # After a failed flush, SQLAlchemy rolls back by itself, without calling `Levels.roll_back`. So restore the
+    # session's objects from this event too.
     event.listen(mixed, "after_rollback", lambda session: session.pactum.restore_objects())
     return mixed
 

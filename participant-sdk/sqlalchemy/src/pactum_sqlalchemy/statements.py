@@ -1,7 +1,7 @@
 """Event listeners that run around each statement.
 
-They catch up when the block turns to another database (the waiting rule), and refuse work that would bypass the current
-block.
+When a transaction switches to another database, they wait until that database shows the commits that the transaction
+may have seen elsewhere. They also refuse work that would bypass the current transaction.
 """
 
 from contextlib import suppress
@@ -65,8 +65,8 @@ def before_statement(connection: Connection, _cursor: Any, _sql: str, _values: A
         if not any(session.pactum.is_setting_savepoint for session in transaction.sessions):
             transaction.refuse("connection.begin_nested() covers only one database: use session.begin_nested()")
 
-    # Mark the statement as running before checking the transaction. A thread that ends the block concurrently then
-    # either sees the mark, or makes the check fail.
+    # Set `branch.running` before checking the transaction. Another thread that ends the transaction at the same time
+    # then either sees the running statement, or makes the check fail.
     branch.running = context
     try:
         if not isinstance(clause, RollbackToSavepointClause):

@@ -1,4 +1,4 @@
-"""The state of a transaction. Each attempt to run a block has a new one."""
+"""The state of a transaction. Each attempt to run a block (the application's function) has a new transaction."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from .savepoints import Savepoint, innermost
 from .sessions import BlockSession, Levels
 from .traces import current_traceparent
 
-#: How often to flush while listeners keep adding objects. SQLAlchemy has the same limit.
+#: The maximum number of flushes in a row while listeners keep adding objects. SQLAlchemy has the same limit.
 FLUSHES_MAX = 100
 
 current: ContextVar[Transaction | None] = ContextVar("pactum_transaction", default=None)
@@ -39,8 +39,8 @@ class Transaction:
         self.is_joined = context is not None
         self.traceparent = options.traceparent or current_traceparent()
 
-        #: The first branch is the root, whose COMMIT commits all others. A joined transaction has its root in the
-        #: caller.
+        #: The local transaction (branch) in each database. The first is the root, whose COMMIT commits all others. If
+        #: this service has joined its caller's transaction, the root is in the caller.
         self.branches: dict[Engine, Branch] = {}
         self.opening = databases.new_lock()
         self.sessions: list[BlockSession] = []
@@ -48,8 +48,8 @@ class Transaction:
         self.savepoints: list[Savepoint] = []
         self.hooks: list[Callable[[], object]] = []
 
-        #: The branches that called services have reported. `service_abort` is the first `pactum-aborted` header
-        #: received.
+        #: `enlisted` has the branches that called services have reported. `service_abort` is the first `pactum-aborted`
+        #: header that a called service has sent.
         self.enlisted: list[str] = []
         self.service_abort: str | None = None
         #: The calls to services that are running, and the engines for which a branch is being opened.
@@ -57,7 +57,7 @@ class Transaction:
         #: How many statements and calls have ended. This shows whether other work ran while a branch was being opened.
         self.ended = 0
         #: Whether a server-side cursor was opened. Its later fetches can take locks without any event, so from then on
-        #: we catch up before every statement.
+        #: every statement first waits for commits that the transaction may have seen in another database.
         self.has_cursor = False
         #: Whether a detached object with unsaved changes was added to a session. A rollback erases those changes, so
         #: the block cannot be retried.
@@ -149,7 +149,8 @@ class Transaction:
     def note_work(self, place: Branch | None) -> None:
         """Notes that a statement in the branch `place` has ended, or a call to a service if `place` is None.
 
-        All other branches must then catch up before their next statement.
+        All other branches must then call `pactum.turn()` before their next statement. It waits for the commits that the
+        transaction may have seen meanwhile.
         """
         self.ended += 1
         for branch in self.branches.values():

@@ -1,7 +1,7 @@
 //! Makes a coordinator that is shutting down wait for the transactions which this process has begun with it.
 //!
-//! Beginning a transaction sends no request, so the coordinator may not know of these transactions. Each one therefore
-//! keeps a *hold*, and the process tells the coordinator when the last hold is dropped.
+//! Beginning a transaction sends no request, so the coordinator may not know of these transactions. Each transaction
+//! therefore keeps a *hold*, and the process tells the coordinator when the last hold is dropped.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -9,7 +9,8 @@ use std::future::pending;
 use tokio::sync::mpsc;
 
 /// A hold is a sender that never sends, so its receiver learns when all clones are dropped. Each transaction has a
-/// clone. The pipeline keeps one too, for as long as the coordinator takes new transactions.
+/// clone. The stream to the coordinator (the pipeline) keeps one too, for as long as the coordinator takes new
+/// transactions.
 pub(in crate::application) type Hold = mpsc::Sender<Infallible>;
 
 /// The holds for one coordinator. They stay valid if the stream breaks and is opened again.
@@ -21,7 +22,8 @@ pub(super) struct Holds {
 }
 
 impl Holds {
-    /// Call this for each Welcome. Returns the hold for new transactions, if the coordinator takes any.
+    /// Call this for each `Welcome` message of the coordinator, which says whether it accepts new transactions. If it
+    /// does, returns the hold that each new transaction clones.
     pub(super) fn welcomed(&mut self, takes_new: bool) -> Option<Hold> {
         self.is_awaited = !takes_new;
         takes_new.then(|| {
@@ -33,8 +35,8 @@ impl Holds {
         })
     }
 
-    /// Waits until the coordinator is shutting down and no hold is left, so that the caller can tell it. Cancelling
-    /// this future loses nothing.
+    /// Waits until the coordinator is shutting down and no hold is left, so that the caller can tell the coordinator
+    /// that all transactions have ended. Cancelling this future loses nothing.
     pub(super) async fn released(&mut self) {
         if !self.is_awaited {
             return pending().await;

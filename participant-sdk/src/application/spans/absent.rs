@@ -1,4 +1,4 @@
-//! Without the feature `opentelemetry`: there is no current trace, and no span is recorded.
+//! Stubs for builds without the feature `opentelemetry`. There is no current trace, and no span is recorded.
 
 pub(super) fn current_traceparent() -> Option<String> {
     None

@@ -11,11 +11,11 @@ use opentelemetry::{Context, KeyValue, global};
 use pactum_coordinator::trace as coordinator;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
-/// The `traceparent` of the current span, if that is sampled.
+/// The `traceparent` of the current span, or `None` if that span is not sampled.
 pub(super) fn current_traceparent() -> Option<String> {
     let of = |context: &Context| Some(context.span().span_context().clone()).filter(SpanContext::is_valid);
-    // A program can configure the layer not to update OpenTelemetry's current context. In that case, ask the current
-    // span of `tracing`.
+    // A program can configure the layer of `tracing-opentelemetry` not to update OpenTelemetry's current context. In
+    // that case, ask the current span of `tracing`.
     let span = Context::map_current(of).or_else(|| of(&tracing::Span::current().context()))?;
     span.is_sampled().then(|| format!("00-{}-{}-01", span.trace_id(), span.span_id()))
 }
@@ -23,7 +23,7 @@ pub(super) fn current_traceparent() -> Option<String> {
 /// A span that has not ended. A panic of the subscriber or an exporter loses the span, and does not reach the caller.
 pub(super) struct Span {
     context: Context,
-    /// The span of `tracing` to which `context` belongs, if the layer records it.
+    /// The `tracing` span to which `context` belongs. `None` if the span went to the global tracer provider instead.
     of_layer: Option<tracing::Span>,
 }
 
@@ -72,7 +72,7 @@ fn sampled(trace: TraceId, span: SpanId, is_remote: bool) -> SpanContext {
     SpanContext::new(trace, span, TraceFlags::SAMPLED, is_remote, TraceState::NONE)
 }
 
-/// Records the spans of a coordinator in this process.
+/// Returns the tracer with which a coordinator that is embedded in this process records its spans.
 #[cfg(feature = "embedded-lean")]
 pub(crate) fn tracer() -> coordinator::Tracer {
     let context =

@@ -17,13 +17,13 @@ pub(super) enum NoSession {
 }
 
 impl NoSession {
-    /// Classifies the error of a failed login. `described` is the same error as the message to report.
+    /// Classifies the error of a failed login. `described` is the same error in the form in which it is reported.
     pub(super) fn after(error: &sqlx::Error, described: HookError) -> Self {
         // These SQLSTATE classes are temporary: connection failure, insufficient resources, and shutdown or startup.
         let may_pass = |code: String| ["08", "53", "57"].iter().any(|class| code.starts_with(class));
         let is_refused = matches!(error, sqlx::Error::Database(_)) && !sqlstate(error).is_some_and(may_pass)
             || matches!(error, sqlx::Error::Configuration(_) | sqlx::Error::Tls(_))
-            // TLS reports a refused certificate as invalid data.
+            // The TLS library reports a rejected certificate as `InvalidData`, which counts as a refused login.
             || matches!(error, sqlx::Error::Io(error) if error.kind() == ErrorKind::InvalidData);
 
         if is_refused { Self::Refused(described) } else { Self::NotNow(described) }

@@ -24,8 +24,8 @@ use crate::session::resource::HookError;
 /// PostgreSQL's SQLSTATE while it starts, recovers or shuts down.
 const CANNOT_CONNECT_NOW: &str = "57P03";
 
-/// How many logins are tried to find out whether the server is restarting. If all of them are slow, the server is taken
-/// to be busy, since a server that is starting refuses a login at once.
+/// How many pings may also try a login, to find out whether the server is restarting. If all of these logins are slow,
+/// the server is taken to be busy, since a server that is starting refuses a login at once.
 const LOGINS_MAX: u8 = 3;
 
 /// The error numbers `ENFILE` and `EMFILE`. They mean that this machine has run out of file descriptors, which says
@@ -119,8 +119,8 @@ async fn ping_kept<P: Purpose>(connections: Connections<P>) -> bool {
     let shared = &connections.shared;
     let Ok(mut idle) = timeout(READ_TIME_MAX.get(), connections.returned()).await else { return false };
 
-    // Holding this permit makes the connection look like one that is being opened. A caller that needs a connection
-    // then waits briefly for it, instead of opening another.
+    // Hold the permit for opening a connection while this one is out of the pool. A caller that needs a connection then
+    // believes that one is being opened, and waits briefly for it instead of opening another.
     let _arriving = shared.growing.try_acquire();
     if prompt(idle.session.connection.ping()).await.is_err() {
         connections.suspect();
@@ -138,7 +138,8 @@ async fn ping_kept<P: Purpose>(connections: Connections<P>) -> bool {
 pub(super) async fn log_in<O: ConnectOptions<Connection: Sized>>(options: &O) -> io::Result<()> {
     match options.connect().await {
         Ok(connection) => connection.close().await.or(Ok(())),
-        // TLS reports a refused certificate as invalid data.
+        // Any I/O error means that the server is unreachable, except `InvalidData`, with which the TLS library reports
+        // a rejected certificate.
         Err(sqlx::Error::Io(error)) if error.kind() != ErrorKind::InvalidData => Err(error),
         Err(sqlx::Error::Database(error)) if error.code().is_some_and(|code| code == CANNOT_CONNECT_NOW) => {
             Err(io::Error::other(error.message()))

@@ -33,8 +33,8 @@ use crate::resource::waiting::in_transaction::wait_or_abort;
 use crate::resource::waiting::pause;
 use crate::session::resource::HookError;
 
-/// One of the loop's 1000 rounds. It sleeps for half a millisecond plus a quarter of the time waited so far, and at
-/// most for 0.1 s.
+/// The SQL for one of the sleep loop's 1000 rounds. It sleeps for half a millisecond plus a quarter of the time waited
+/// so far, and at most for 0.1 s.
 const SLEEP: &str = "SLEEP(LEAST(0.1, 0.0005 + ABS(TIMESTAMPDIFF(MICROSECOND, NOW(6), SYSDATE(6))) / 4e6))";
 
 /// A sleep loop that was sent to the server. The channel fires when the background task has ended the loop.
@@ -51,7 +51,8 @@ impl ServerWait {
     ) -> Option<Self> {
         let runtime = Handle::try_current().ok()?;
 
-        // sqlx sends no new command before it has read the answers to earlier ones.
+        // Read the pending answers first, because sqlx sends no new command before it has read the answers to earlier
+        // ones.
         let has_queued_rollback = connection.should_flush();
         match clear_the_way(connection.flush(), context.time_left()) {
             Some(Ok(())) => {}
@@ -62,7 +63,8 @@ impl ServerWait {
                 return None;
             }
             None if has_queued_rollback => return None,
-            // The flush was dropped, perhaps in the middle of a packet, so the connection can no longer be used.
+            // The future of the flush was dropped, perhaps in the middle of a packet, so the connection can no longer
+            // be used.
             None => {
                 let problem = "read all rows of a statement before you turn to another database";
                 context.interrupt_for(AbortReason::new(AbortKind::LocalFailure, problem));

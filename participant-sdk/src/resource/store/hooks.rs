@@ -1,10 +1,10 @@
 //! Implements [`Resource`] on top of the four hooks of a [`Store`].
 //!
-//! A store keeps no evidence of finished branches, so a branch that it no longer lists counts as committed. That is the
-//! exception to law 8 of `pactum_core`, and it is safe only in the store that prepared the branch. Another instance of
-//! the service may have a different disk, where the branch never existed. So each store gets a random id, its *label*,
-//! and each vote names that label. A store confirms the commit of a branch that it does not list only if it has the
-//! label of the vote.
+//! A store keeps no evidence of finished branches, so a branch that it no longer lists counts as committed. Other
+//! resources must prove a commit (law 8 of `pactum_core`). This exception is safe only in the store that prepared the
+//! branch. Another instance of the service may have a different disk, where the branch never existed. So each store
+//! gets a random id, its *label*, and each vote names that label. A store confirms the commit of a branch that it does
+//! not list only if it has the label of the vote.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ impl<S: Store> Resource for StoreResource<S> {
         let label = self.inner.label.get_or_try_init(|| self.inner.find_label(&contents)).await?.clone();
 
         // A store has several labels if instances of the service started on it at the same time. Another instance may
-        // have registered with a later label, so our registration replaces those too.
+        // have registered with a later label, so declare that our registration replaces the other labels too.
         let mut others = self.inner.state().replaced.clone();
         others.extend(contents.labels.iter().filter(|other| **other != label).cloned());
         Ok(others.into_iter().fold(Registration::new(label), Registration::with_replaced))
@@ -63,7 +63,8 @@ impl<S: Store> Resource for StoreResource<S> {
             )));
         }
 
-        // The branch has no changes if its only `add` was cancelled after it had enlisted the branch.
+        // Vote read-only if the branch has no changes. That happens if its only `add` was cancelled after it had
+        // registered the branch with the coordinator.
         let Some(changes) = inner.take_changes(&branch.name) else { return Ok(Prepared::ReadOnly) };
 
         inner.await_earlier_commits(branch).await?;
@@ -98,8 +99,8 @@ impl<S: Store> Resource for StoreResource<S> {
             )));
         }
 
-        // Run the hook even if the id is gone, because an earlier attempt may have crashed before its effect was
-        // durable.
+        // Run the `commit` hook even if the store no longer lists the id, because an earlier attempt may have crashed
+        // before its effect was durable.
         if let Err(error) = inner.store.commit(&id).await
             && !is_gone
         {

@@ -1,5 +1,5 @@
-//! The ids that a store saves: those of branches, and the labels that identify the store. Their format is persistent
-//! and shared with the Python SDK, so it must not change.
+//! The ids that a store saves: those of prepared branches, and *labels*, which are random ids that identify the store.
+//! Their format is persistent and shared with the Python SDK, so it must not change.
 
 use std::collections::BTreeSet;
 

@@ -16,8 +16,8 @@ pub(in crate::resource) fn send_ahead(command: impl Future) {
     unconstrained(command).now_or_never();
 }
 
-/// Runs `reading` to its end from synchronous code. That future reads the pending answers of a sqlx connection, which
-/// sends no new command before it has read them. Returns `None` if the future could not finish and was dropped.
+/// Runs `reading` to its end from synchronous code. That future reads the pending answers of a sqlx connection, because
+/// sqlx sends no new command before it has read them. Returns `None` if the future could not finish and was dropped.
 ///
 /// Usually no answer is pending, or it has already arrived. But a nested transaction that was dropped sends its
 /// rollback only now. This thread must then block until the answer comes, which works only in a multi-threaded runtime.

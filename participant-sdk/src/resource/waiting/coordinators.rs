@@ -1,4 +1,5 @@
-//! The questions that a program asks the coordinators while it catches up.
+//! The questions that a program asks the coordinators while it *catches up*, that is, while it waits until a database
+//! shows the commits that it may have seen in other databases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Catches up automatically inside a transaction, and converts a failed wait into the transaction's error.
+//! Makes a transaction *catch up* automatically: before it works in a database, it waits until that database shows the
+//! commits that it may have seen elsewhere. A failed wait becomes the transaction's error.
 
 use std::sync::Arc;
 

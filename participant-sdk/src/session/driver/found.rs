@@ -1,8 +1,10 @@
-//! Handles prepared branches that this process knows only from a scan of its resource.
+//! Handles prepared branches that this process knows only from a *scan*, which lists the prepared branches of its
+//! resource.
 //!
 //! Most of these belong to another instance of the service, which ends them without telling this process. So the
-//! process asks a coordinator about such a branch only right after a scan has listed it, and forgets the branch once a
-//! scan no longer does. Otherwise the answer to a repeated inquiry would run the branch's hook a second time.
+//! process sends an *inquiry* (asks a coordinator for the decision) only right after a scan has listed the branch, and
+//! forgets the branch once a scan no longer does. Otherwise the answer to a repeated inquiry would commit or abort the
+//! branch a second time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +16,8 @@ use super::Driver;
 
 #[derive(Debug, Default)]
 pub(super) struct Found {
-    /// The branches that a scan has reported in the current round of the driver's loop. An inquiry about these can be
-    /// sent at once.
+    /// The branches that a scan has reported in the current round of the participant's event loop. An inquiry about
+    /// these can be sent at once.
     pub(super) fresh: BTreeSet<BranchKey>,
     /// Inquiries that wait for the next scan.
     postponed: BTreeMap<BranchKey, (Branch, Evidence)>,
@@ -31,8 +33,8 @@ impl Driver {
         self.tell(event);
     }
 
-    /// Carries out the core's order to ask about a branch. If only an earlier scan knows the branch, this starts a new
-    /// scan and postpones the inquiry.
+    /// Sends an inquiry that the protocol's state machine has asked for. If the branch is known only from an earlier
+    /// scan, this starts a new scan and postpones the inquiry until that scan has ended.
     pub(super) fn inquire(&mut self, key: BranchKey, branch: Branch, evidence: Evidence) {
         if self.core.is_only_found(key) && !self.found.fresh.contains(&key) {
             self.found.postponed.insert(key, (branch, evidence));
@@ -44,7 +46,7 @@ impl Driver {
     }
 
     /// Call this when a scan of the resource has ended, with the branches that it has listed. Sends the postponed
-    /// inquiries about these, and drops the others.
+    /// inquiries about the listed branches, and drops the resource's other postponed inquiries.
     pub(super) fn listed(&mut self, resource: &ResourceName, keys: &BTreeSet<BranchKey>) {
         let waited = self.found.postponed.extract_if(.., |_, (branch, _)| branch.resource == *resource);
         for (key, (branch, evidence)) in waited.collect::<Vec<_>>() {

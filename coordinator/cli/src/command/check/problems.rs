@@ -35,7 +35,8 @@ fn level(problem: &ProblemView, has_vanished: bool, limits: &Thresholds) -> Leve
         Severity::Page => Level::Critical,
     };
     match problem.kind.as_str() {
-        // The coordinator lists a vanished participant only under this problem. A vanished process is at least a warning.
+        // If a participant has vanished and none is left for its resource, the coordinator reports only this problem.
+        // So it must be at least a warning, like any vanished process.
         "participant_absent" if has_vanished => by_age(problem.age(), limits).max(Level::Warning),
         "transactions_stuck" | "participant_absent" | "branches_failing" => by_age(problem.age(), limits),
         "messages_waiting" => by_severity.max(by_age(problem.age(), limits)),

@@ -80,7 +80,7 @@ pub(crate) struct AbortGroupView {
 }
 
 impl ProblemView {
-    /// Converts the problems of a coordinator's answer, and keeps their order.
+    /// Converts the problems in a coordinator's answer into their printable form, and keeps their order.
     pub(crate) fn all(problems: Vec<v1::Problem>) -> Vec<Self> {
         problems.into_iter().map(Self::from).collect()
     }
@@ -114,7 +114,8 @@ impl From<v1::Problem> for ProblemView {
             branches_only: one.branches_only,
         };
         Self {
-            // A newer coordinator may send a level of concern that this program does not know. Treat that as critical.
+            // A newer coordinator may send a severity (`concern`) that this program does not know. Treat that as
+            // critical.
             severity: if from.concern() == v1::Concern::Warning { Severity::Ticket } else { Severity::Page },
             id: from.id,
             kind: from.kind,

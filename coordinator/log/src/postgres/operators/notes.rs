@@ -11,15 +11,16 @@ use crate::postgres::connections::session::Session;
 
 const TABLE: &str = crate::schema::migration!("postgres/notes.sql");
 
-/// Whether the table exists and this role may use it. Asking first avoids an error in the server's log at each read and write.
+/// Whether the table exists and this role may use it. Without this check, each read and write of notes would put an
+/// error into the server's log file if the table is unusable.
 const IS_USABLE: &str = "\
 SELECT coalesce(bool_and(has_table_privilege(to_regclass('pactum.notes'), needed)), false)
 FROM unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) AS needed";
 
 const READ: &str = "SELECT name, content, extract(epoch FROM now() - written_at)::float8 FROM pactum.notes";
 
-/// Writes notes, and deletes those that were removed long ago. `$1` the names, sorted so that two writers cannot deadlock;
-/// `$2` the contents; `$3` for how many seconds a removed note is kept.
+/// Writes notes, and deletes those that were removed long ago. `$1` has the names, sorted so that two writers cannot
+/// deadlock. `$2` has the contents. `$3` says for how many seconds a removed note is kept.
 const WRITE: &str = "\
 WITH expired AS (
     DELETE FROM pactum.notes WHERE name IN (

@@ -35,7 +35,8 @@ const WHY_BYTES_MAX: usize = 120;
 const ACTIONS: [(&str, &str); 4] =
     [("retry", "retry-all"), ("unblock", "unblock-all"), ("forget", "forget-all"), ("dismiss", "dismiss")];
 
-/// A plan, with what is needed to perform it.
+/// The plan that the operator is shown for an action on a problem, together with the data that is needed to perform the
+/// action.
 #[derive(Debug)]
 struct ProblemPlan {
     problem: v1::Problem,
@@ -44,7 +45,7 @@ struct ProblemPlan {
     shown: v1::Plan,
     /// The action to perform on each of the problem's transactions.
     acts: Vec<Act>,
-    /// The names of the notes that a dismissal removes from the log.
+    /// The names of the notes in the log that record the problem. The action `dismiss` removes these notes.
     notes: Vec<String>,
     cluster: Cluster,
 }
@@ -141,7 +142,8 @@ impl Admin {
         let targets: Vec<String> =
             plan.acts.iter().map(Act::target).chain(plan.notes.iter().cloned()).collect();
 
-        // Copy the heuristic outcomes into the audit entry, because `forget` deletes them from the log.
+        // Copy the heuristic outcomes (the records of branches that ended without the decision) into the audit entry,
+        // because the action `forget` deletes them from the log.
         let outcomes = self
             .log
             .heuristics(&gids(problem).collect::<Vec<_>>())
@@ -169,7 +171,8 @@ impl Admin {
         })
     }
 
-    /// Performs all acts. Returns the overall result, and the reason for each transaction that was not changed.
+    /// Performs the action on each transaction. Returns the overall result, and the reason for each transaction that
+    /// was not changed.
     async fn act_on_each(
         &self,
         acts: &[Act],
@@ -209,8 +212,8 @@ impl Admin {
             Ok(work @ (Work::Retry { .. } | Work::Unblock { .. } | Work::Forget { .. })) => {
                 self.carry_out(work, reason).await
             }
-            // Refuse any other kind of work. An unblock is requested as an overrule, and would be planned as a real
-            // overrule if its branch were no longer waiting.
+            // Refuse any other kind of work. An unblock is requested as `Act::Overrule`. If its branch no longer waited
+            // for another branch, that request would be planned as a real overrule, which ends the branch by hand.
             Ok(_) => {
                 End::Refused(Refusal::new(ErrorCode::PlanChanged, "its branch no longer waits for another"))
             }
@@ -231,7 +234,7 @@ impl Admin {
     }
 }
 
-/// The result of an act for which this coordinator has found nothing to do. Usually the transaction has ended
+/// The result for a transaction on which this coordinator has found nothing to do. Usually the transaction has ended
 /// meanwhile, which counts as done. But a retry is refused if another coordinator is working on the transaction and the
 /// log has no commit record, because only that coordinator can retry it.
 fn without_work(act: &Act, cluster: &Cluster) -> End {
@@ -253,7 +256,7 @@ fn gids(problem: &v1::Problem) -> impl Iterator<Item = Gid> {
     problem.transactions.iter().filter_map(|one| Gid::from_slice(&one.id.as_ref()?.gid).ok())
 }
 
-/// The act for each transaction of a problem.
+/// Translates the action on a problem into one single action (`Act`) for each of the problem's transactions.
 fn acts(problem: &v1::Problem, action: &str, blocked: &BTreeMap<Gid, Blocked>) -> Vec<Act> {
     let act = |id: Gid| {
         let gid = id.to_string();
@@ -272,7 +275,7 @@ fn acts(problem: &v1::Problem, action: &str, blocked: &BTreeMap<Gid, Blocked>) -
     gids(problem).filter_map(act).collect()
 }
 
-/// Returns the names of the notes in the log from which a problem stems.
+/// Returns the names of the notes in the log that record this problem. Removing these notes dismisses the problem.
 fn notes(problem: &v1::Problem, cluster: &Cluster) -> Vec<String> {
     let marks = cluster.marks.iter().filter(|mark| mark.content.id == problem.id).map(|mark| &mark.name);
     let vanished =
@@ -307,8 +310,8 @@ fn describe(problem: &v1::Problem, action: &str, acts: &[Act], notes: &[String])
         ),
     };
 
-    // The hash of a retry leaves out the transactions. A retry has no risk, so its plan stays valid when more
-    // transactions start waiting.
+    // For a retry, leave the transactions out of the plan's hash. A retry has no risk, so its plan should stay valid
+    // when more transactions start waiting.
     let targets = acts.iter().filter(|_| action != "retry").map(Act::target).chain(notes.iter().cloned());
     let hashed: Vec<String> = ["pactum problem plan 1", action, &problem.id]
         .map(str::to_owned)

@@ -1,5 +1,5 @@
 //! Completes the display of a transaction that another coordinator is working on, with the details from that
-//! coordinator's note.
+//! coordinator's status note in the log.
 
 use pactum_core::id::Gid;
 use pactum_proto::v1::{self, TransactionState};
@@ -54,7 +54,8 @@ impl Admin {
 
 fn add_progress(shown: &mut v1::Transaction, there: &v1::Transaction) {
     shown.steps.clone_from(&there.steps);
-    // Take these fields only if the states agree, because the note may be older than the record in the log.
+    // Copy what the transaction waits for, and the time of its next attempt, only if both sources show the same state.
+    // The other coordinator's note may be older than the transaction's record in the log.
     if shown.state == there.state {
         shown.waits_for.clone_from(&there.waits_for);
         shown.next_attempt_in = there.next_attempt_in;

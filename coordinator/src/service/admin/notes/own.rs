@@ -1,5 +1,5 @@
-//! Builds this coordinator's note for the other coordinators, from what it knows without asking the log or a
-//! participant.
+//! Builds the *note* of this coordinator: the status record that it writes to the log for the other coordinators. The
+//! note has only what the coordinator knows without asking the log or a participant.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::problems::note::{Driven, NodeNote};
 use crate::problems::onsets::LIST_VALID;
 
 /// A note lists at most `DRIVEN_MAX` transactions, oldest first. Only the first `WITH_STEPS_MAX` of them include their
-/// steps.
+/// history of protocol steps.
 const DRIVEN_MAX: usize = 256;
 const WITH_STEPS_MAX: usize = 16;
 
@@ -58,7 +58,8 @@ impl Admin {
         v1::Problem { host: host.clone(), ..kind.at(name, &format!("{name} {cause}")) }
     }
 
-    /// Creates the problem which says that the notes could not be exchanged, so that the list may be out of date.
+    /// Creates the problem which says that the notes could not be read or written, so that the list of problems may be
+    /// out of date.
     pub(super) fn notes_not_exchanged(&self, why: &str) -> v1::Problem {
         let name = &self.notes.node.name;
         let cause = format!(
@@ -68,8 +69,8 @@ impl Admin {
         v1::Problem { next: next.to_owned(), ..kind::NOTES_MISSING.at(LOG, &cause) }
     }
 
-    /// Whether it is a problem if this coordinator is not ready. It is not during startup or shutdown, nor while the
-    /// log is down, which is reported as a problem of its own.
+    /// Whether this coordinator is expected to accept transactions now. It is not expected to during startup or
+    /// shutdown, nor while the log is down, which is reported as a problem of its own.
     pub(in crate::service::admin) fn should_be_ready(&self) -> bool {
         self.lifecycle.own().is_some() && !self.lifecycle.is_draining() && self.lifecycle.is_log_available()
     }
@@ -135,8 +136,8 @@ impl Admin {
             });
         }
 
-        // These transactions have aborted, but their branches are still prepared, because no participant was attached
-        // to roll them back.
+        // Report the resources that still have prepared branches of aborted transactions, because no participant was
+        // connected to roll them back.
         for (resource, left) in self.registry.left_prepared.all() {
             if left.since.elapsed() >= ORDINARY_DOUBT.get()
                 && !self.registry.sessions().is_attached(&resource)
@@ -170,7 +171,8 @@ impl Admin {
         let mut views: Vec<_> = shards.into_iter().flat_map(|shard| shard.shown).collect();
         views.sort_by_key(|(view, age)| (Reverse(*age), view.id.gid));
 
-        // Leave out what comes from the log, because the other coordinators read that themselves.
+        // Leave out the facts that come from the log (`doubted` and `surviving`), because the other coordinators read
+        // these themselves.
         let around = Surroundings {
             own: self.lifecycle.own(),
             members: self.lifecycle.members(),

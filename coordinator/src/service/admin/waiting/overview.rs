@@ -1,4 +1,5 @@
-//! Builds the overview of the cluster from the facts that were collected from the log, the participants and the notes.
+//! Builds the overview of the cluster from the facts that were collected from the log, the participants and the
+//! coordinators' status notes.
 
 use std::time::Duration;
 
@@ -91,8 +92,8 @@ impl Admin {
     }
 }
 
-/// Adds an in-doubt transaction from another coordinator's note, unless it is already listed from the log. An example
-/// is an abort that cannot be finished, which has no record.
+/// Adds an in-doubt transaction from another coordinator's status note to `findings`, unless it was already found in
+/// the log. For example, an aborted transaction whose branches cannot be rolled back has no record in the log.
 fn add_unrecorded(findings: &mut Findings, Driven { transaction, in_doubt_seconds }: &Driven) {
     let Some(id) = &transaction.id else { return };
     findings.transactions.entry(id.gid.clone()).or_insert_with(|| transaction.clone());

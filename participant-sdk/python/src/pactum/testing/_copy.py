@@ -19,7 +19,7 @@ from .._threads import Threads
 from ..errors import Refused
 from ._steps import Crash, Interruption
 
-#: A call that takes longer than this many seconds counts as hanging.
+#: A call of the store's code that takes longer than this many seconds counts as hanging.
 CALL_WAIT = 30.0
 _CLOSE_WAIT = 2.0
 

@@ -21,7 +21,8 @@ from ._steps import Interruption
 
 S = TypeVar("S", bound=StoreHooks[Any])
 
-#: The test interrupts a commit at each of its first this many steps. `_steps.py` says what a step is.
+#: The test interrupts a commit at each of its steps in turn, up to this many. A step is a line or a call in the store's
+#: code; see `_steps.py`.
 _STEPS_MAX = 200
 #: If a second commit takes longer than this many seconds, it probably waits for a lock that the paused commit holds.
 #: The test then resumes the paused commit.
@@ -107,7 +108,8 @@ class _Check:
         #: The expected values of a key: before any commit, after committing the number 1, and after committing 1 and
         #: then 2.
         self._readings: list[object] = []
-        #: The ids that may still be prepared.
+        #: The ids of all branches that the test has tried to prepare. `clean_up` aborts them, in case any is still in
+        #: the store.
         self._ids: list[str] = []
 
     def undisturbed(self) -> None:
@@ -172,7 +174,7 @@ class _Check:
             self._expect(copy, keys, commits, f"after a repeated `{hook}`", _MUST_REPEAT)
 
     def crashes(self) -> None:
-        """Crashes a commit at each step in turn. After each crash, a new copy must be able to finish that commit."""
+        """Crashes a commit at each step in turn. After each crash, the reopened store must complete that commit."""
         id, keys, what = "", _new_keys(), ""
         for steps in range(_STEPS_MAX):
             with Copy(self._open) as copy:

@@ -23,8 +23,8 @@ _LIBRARIES = ("<frozen", str(Path(__file__).parents[1]), sysconfig.get_path("std
 _RELEASES = ("__exit__", "__aexit__", "__del__", "release", "close", "aclose")
 #: Only this many iterations of a loop count as steps, so that a long loop does not make the test slow.
 _ROUNDS_MAX = 2
-#: How many steps outside the hook's own file are counted. A library in an unusual folder looks like the user's code,
-#: and must not use up all the steps of a test.
+#: The maximum number of steps that are counted outside the hook's own file. A library in an unusual folder looks like
+#: the user's code, and must not use up the limited number of steps that the test tries.
 _OTHER_STEPS_MAX = 60
 
 

@@ -50,21 +50,23 @@ pub(crate) struct LocalTransaction {
     session: InTransaction<PlainRollback>,
     /// The name under which the branch will be prepared.
     pub(crate) name: PreparedName,
-    /// See [`Local::options`].
+    /// The options of this local transaction. See [`Local::options`].
     pub(crate) options: BeginOptions,
     /// The time at which the server ends this transaction at the latest.
     pub(crate) deadline: Instant,
     /// A hash of the session's settings before the transaction, to detect changes by the service. See `settings.rs`.
     pub(crate) settings: i64,
-    /// Set if the branch must vote no although the database may not know why, for example because the service dropped
-    /// the future of a statement that takes a lock. See `required.rs`.
+    /// The reason why the branch must vote no, if the database itself may have seen no error. For example, the service
+    /// has dropped the future of a statement that takes a lock. See `required.rs`.
     pub(crate) unmet: Option<AbortReason>,
     /// The session's time limits before the transaction.
     limits: Limits,
-    /// Set if `pg_stat_statements` would keep a separate entry for each value that a time limit is set to.
+    /// Set if the extension `pg_stat_statements` records our `SET` commands, and would keep a separate entry for each
+    /// value of a time limit.
     tracking: Option<Tracking>,
     /// Statements that the service has declared with `at_commit`. They run in this transaction when the branch votes.
     pub(crate) declared: Vec<Statement>,
+    /// Whether this local transaction has no work yet, and only keeps a connection for statements that run at the vote.
     /// See [`Local::is_placeholder`].
     pub(crate) is_placeholder: bool,
     /// Whether the savepoint `pactum_part` exists now.
@@ -72,18 +74,22 @@ pub(crate) struct LocalTransaction {
     /// Whether the first part was begun read-only, but the server does not enforce that. `check_reader` later verifies
     /// that the part has not written.
     is_unchecked_reader: bool,
-    /// Whether that unenforced read-only part gets the guard cursor, which otherwise only writers get.
+    /// Whether the first part gets the guard cursor although it is a reader, because the server does not enforce its
+    /// read-only mode. Otherwise only parts that may write get the cursor.
     is_guarded_reader: bool,
     keeps_snapshot: bool,
-    /// See [`Local::found_none_prepared`].
+    /// Whether the message that began the transaction has also found that no branch is prepared in the database. See
+    /// [`Local::found_none_prepared`].
     found_none_prepared: bool,
-    /// Behind a mutex, because some drivers run statements through a shared reference to the connection.
+    /// The state of the commands that are sent ahead of the service's statements. It is behind a mutex, because some
+    /// drivers run statements through a shared reference to the connection.
     ahead: Mutex<Ahead>,
     user: Option<Context>,
     _age: Age,
 }
 
-/// Tracks the commands that Pactum sends ahead of the service's statements: the guard cursor and the catch-up wait.
+/// Tracks the commands that Pactum sends ahead of the service's statements: the guard cursor, and the wait until other
+/// transactions' commits are visible.
 #[derive(Debug)]
 struct Ahead {
     cursor: Cursor,
@@ -108,16 +114,16 @@ impl LocalTransaction {
         let mut may_repeat = inner.owns_sessions;
         loop {
             match pool::begin(&*inner.pool, &inner.ages, name, deadline, begin_on).await {
-                // An owned session that was used a moment ago is handed out untested, and may be dead. Retry once:
-                // after a failure, the pool tests the next session.
+                // An owned session (from the resource's own pool) that was used a moment ago is handed out untested,
+                // and may be dead. Retry once: after a failure, the pool tests the next session.
                 Err(BranchError::NotBegun { .. }) if may_repeat => may_repeat = false,
                 begun => return begun,
             }
         }
     }
 
-    /// Ends the current part of the service's work. This releases the part's savepoint, because a marker row that is
-    /// written next must not belong to a subtransaction.
+    /// Ends the current part of the service's work. This releases the part's savepoint, because Pactum may next write a
+    /// marker row (its record of the commit), which must not belong to a subtransaction.
     ///
     /// # Errors
     /// The branch must vote no.
@@ -125,7 +131,8 @@ impl LocalTransaction {
         if let Some(reason) = &self.unmet {
             return Err(reason.clone());
         }
-        // Skip the check if the reader has run no statement. The check's query would take the snapshot too early.
+        // Check that the reader has not written, unless it has run no statement. In that case the check's query would
+        // take the transaction's snapshot too early.
         if self.is_unchecked_reader && self.ahead().was_used {
             Box::pin(self.check_reader()).await?;
         }
@@ -133,8 +140,8 @@ impl LocalTransaction {
         if self.is_read_only() { Ok(()) } else { self.release_part().await }
     }
 
-    /// Fails if a part that was begun read-only has written. Otherwise makes the transaction read-only from here on, as
-    /// the server would have enforced from the start for other readers.
+    /// Fails if a part that was begun read-only has written. Otherwise makes the transaction read-only from here on, so
+    /// that the server enforces it as for any other reader.
     async fn check_reader(&mut self) -> Result<(), AbortReason> {
         const DOING: &str = "the read-only branch cannot be checked";
         let row = limited(self.statement_time_max(), one_row(self.session(), AFTER_READER, &[])).await;
@@ -184,8 +191,9 @@ impl LocalTransaction {
         }
     }
 
-    /// Sends the [catch-up wait](super::server_wait) ahead of the service's next statement. Returns false if the driver
-    /// cannot send a command without awaiting it.
+    /// Sends the [catch-up wait](super::server_wait) ahead of the service's next statement, so that the server holds
+    /// the statement back until other transactions' commits are visible. Returns false if the driver cannot send a
+    /// command without awaiting it.
     pub(crate) fn send_wait(&mut self, watch: impl FnOnce(&PreparedName) -> Watcher) -> bool {
         let limit = self.statement_time_max();
         let connection = self.session.connection();
@@ -211,8 +219,8 @@ impl LocalTransaction {
         true
     }
 
-    /// Builds the catch-up wait and the commands that must follow it. They form a single message, because sqlx does not
-    /// send a second message before the first one is answered.
+    /// Builds the SQL that waits for other transactions' commits, and the commands that must follow it. They form a
+    /// single message, because sqlx does not send a second message before the first one is answered.
     fn wait_commands(&self, ahead: &Ahead) -> String {
         let wait = wait_sql(self.statement_time_max());
         let mut commands = vec![wait.as_str()];
@@ -257,8 +265,8 @@ impl LocalTransaction {
         self.session.how.guard.lift()
     }
 
-    /// What the resource has recorded about the session, if it is an owned session. `None` if it is borrowed from the
-    /// service's pool.
+    /// What the resource has recorded about the session, if the resource has opened that session itself. `None` if it
+    /// is borrowed from the service's pool.
     pub(crate) fn owned_session(&self) -> Option<&Arc<Facts>> {
         facts_of(&**self.session.connection_ref())
     }
@@ -283,8 +291,8 @@ impl LocalTransaction {
         sent.map(drop).map_err(|error| abort_reason(doing, &error))
     }
 
-    /// How long to wait for the answer to a statement. The server cancels statements at the deadline, so if no answer
-    /// has come shortly after that, the connection is dead.
+    /// How long to wait for the answer to a statement. The server cancels statements at the transaction's deadline, so
+    /// if no answer has come shortly after that, the connection is dead.
     pub(crate) fn statement_time_max(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now()).saturating_add(ABANDONED_GRACE.get())
     }
@@ -309,8 +317,9 @@ impl LocalTransaction {
             return;
         }
 
-        // A cancel request may still be on its way to this session, or the driver cannot queue its rollback. Finish in
-        // the background, so that the pool's next user is not affected.
+        // The session cannot go back to the pool yet: a cancel request may still be on its way to it, or its empty
+        // transaction needs a ROLLBACK that the driver cannot defer to the next use. A background task waits for the
+        // cancel request, rolls back if necessary, and only then returns the session.
         let mut phase_two = Doubtful::new(connection);
         tokio::spawn(async move {
             cancelling.over().await;
@@ -366,8 +375,8 @@ impl Local for LocalTransaction {
 
         let mut left = deadline.saturating_duration_since(Instant::now());
         if self.tracking.is_some() {
-            // `pg_stat_statements` keeps an entry for each value of a time limit. Pausing it could fail here, because
-            // the work may have changed the session's role. So round the value, which keeps the entries few.
+            // Round the time limit, because `pg_stat_statements` keeps an entry for each distinct value. Pausing that
+            // extension could fail here, because the service's work may have changed the session's role.
             left = Duration::from_millis(rounded(milliseconds(left)).into());
         }
 
@@ -459,7 +468,8 @@ pub(crate) async fn begin_on(
         return Err(BranchError::DeadlinePassed);
     }
 
-    // Use the known settings of the session, and ask the server only if there are none.
+    // Get the session's settings. They are usually known from an earlier branch, and only otherwise is the server
+    // asked.
     let mut beginning = Doubtful::new(connection);
     let of_owned = facts_of(&**beginning.session()).map(|facts| facts.before);
     let before = match of_owned.or_else(|| inner.usual.known()) {
@@ -533,7 +543,7 @@ pub(crate) async fn begin_on(
     Err(BranchError::NotBegun { message })
 }
 
-/// What sending the message of an [`Opening`] has produced.
+/// The result of sending the message that begins the local transaction, which [`Opening`] builds.
 struct Opened {
     /// The message that has begun the transaction.
     sql: Sql,

@@ -55,20 +55,22 @@ pub(crate) enum Cursor {
     Settled,
     /// The cursor must be declared before the service's next statement that may write.
     Due,
-    /// The cursor was declared in the current part of the work. Rolling back to that part's savepoint closes it.
+    /// The cursor was declared after the savepoint of the service's current piece of work (`pactum_part`), so rolling
+    /// back to that savepoint closes the cursor.
     InPart,
 }
 
-/// Runs on a borrowed session after its rollback. The first column tells whether the service had committed by itself,
-/// from the setting named in `$2` (see [`Guard::mark`]). The second tells whether the server accepts writes: it may be
-/// read-only, or a standby after a failover. If `$1` is true, the query also makes the session writable again.
+/// Runs after the rollback, on a session that is borrowed from the service's pool. The first column tells whether the
+/// service had committed by itself, from the setting named in `$2` (see [`Guard::mark`]). The second tells whether the
+/// server accepts writes: it may be read-only, or a standby after a failover. If `$1` is true, the query also makes the
+/// session writable again.
 const AFTER_ROLLBACK: &str = "SELECT (current_setting($2::text, true) <> 'on')::text, \
      (NOT (CASE WHEN $1::text::bool \
      THEN set_config('default_transaction_read_only', NULL, false) \
      ELSE current_setting('default_transaction_read_only') END::bool OR pg_is_in_recovery()))::text";
 
-/// Runs on an owned session after its rollback. Returns the hash of the session's settings and whether the server
-/// accepts writes, and releases the session's advisory locks.
+/// Runs after the rollback, on an owned session (one that the resource has opened itself). Returns the hash of the
+/// session's settings and whether the server accepts writes, and releases the session's advisory locks.
 const OWNED_AFTER_ROLLBACK: &str = concat!(
     "SELECT ",
     session_settings!(),
@@ -94,7 +96,8 @@ pub(crate) struct Guard {
     after_rollback: bool,
     /// Whether the branch may write and has no guard cursor, so that a COMMIT by the service would succeed.
     pub(crate) may_commit_alone: bool,
-    /// The hash of the session's settings. It is set only for an owned session that we keep read-only by default.
+    /// The hash of the session's settings before the branch. It is set only for an owned session that we keep read-only
+    /// by default.
     owned_settings: Option<i64>,
 }
 
@@ -104,7 +107,8 @@ pub(crate) struct AfterRollback {
     /// Whether the service had committed the transaction by itself.
     pub(crate) has_committed: bool,
     pub(crate) takes_writes: bool,
-    /// False if the service has ended the transaction by itself and then changed the settings of an owned session.
+    /// Whether the session's settings are as before the branch. This is false only on an owned session, if the service
+    /// has ended the transaction by itself and then changed a setting.
     pub(crate) is_unchanged: bool,
 }
 
@@ -112,8 +116,9 @@ impl Guard {
     /// Chooses the guards. `asked` is true if the user has made the resource
     /// [guarded](crate::resource::postgres::PostgresResource::guarded).
     pub(crate) fn new(options: BeginOptions, asked: bool, before: Before, is_owned: bool) -> Self {
-        // The cursor's early snapshot does no harm if the service has chosen READ COMMITTED in the options. It then
-        // needs no `SET TRANSACTION`, and each statement gets a new snapshot anyway.
+        // The guard cursor takes the transaction's snapshot early. That does no harm if the service has chosen READ
+        // COMMITTED in the options. The service then needs no `SET TRANSACTION`, and each statement gets a new snapshot
+        // anyway.
         let is_harmless = options.isolation == Some(Isolation::ReadCommitted);
         let writes = options.may_write();
         let commit = writes && (asked || is_harmless);
@@ -138,7 +143,8 @@ impl Guard {
         }
     }
 
-    /// The statements that precede BEGIN.
+    /// The statements that must precede BEGIN. They lift an owned session's read-only default for a branch that may
+    /// write. Other branches need none.
     pub(crate) fn before_begin(self) -> Sql {
         Sql::default().text(if self.is_on_owned_session() && self.after_rollback {
             UNLOCK_SESSION
@@ -152,8 +158,9 @@ impl Guard {
         match self.mark() {
             None => sql,
             Some(_) if self.is_on_owned_session() => sql.text(LOCK_SESSION),
-            // Turn the setting on and commit that. Then reset it in the chained transaction, which has the options of
-            // the BEGIN. A rollback undoes the reset.
+            // Turn the setting `mark` on and commit that. Then reset it in the chained transaction, which has the
+            // options of the BEGIN. A rollback undoes the reset, so the setting is on again after a rollback, and off
+            // after a commit.
             Some(mark) => sql.text("; SET ").text(mark).text(" = on; COMMIT AND CHAIN; RESET ").text(mark),
         }
     }

@@ -14,7 +14,8 @@ use crate::resource::postgres::owned::statements;
 use crate::resource::postgres::sessions::sql::Sql;
 use crate::resource::waits::SessionName;
 
-/// Makes a part of the work read-only. It follows the part's savepoint, and the setting ends with that savepoint.
+/// Makes one piece of the service's work read-only. This SQL follows that work's savepoint, and the setting ends with
+/// the savepoint.
 pub(super) const READ_ONLY_PART: &str = "; SET LOCAL transaction_read_only = on";
 
 /// The inputs of the opening message, apart from the session's settings.
@@ -40,16 +41,17 @@ impl Opening<'_> {
         }
     }
 
-    /// Whether the message uses the prepared statement of an owned session, instead of separate `SET` commands.
-    /// Executing that statement takes the snapshot, so it is used only if the guard cursor takes the snapshot anyway.
-    /// With sqlx, that is the case at READ COMMITTED.
+    /// Whether the message executes a prepared statement instead of separate `SET` commands. Only an owned session (one
+    /// that the resource has opened itself) has that statement. Executing it takes the snapshot, so it is used only if
+    /// the guard cursor, which makes a COMMIT fail, takes the snapshot anyway. With sqlx, that is the case at READ
+    /// COMMITTED.
     pub(super) fn is_prepared(self) -> bool {
         self.with_cursor && self.guard.is_on_owned_session()
     }
 
     fn by_prepared_call(self, before: Before) -> Sql {
         // Name the isolation level explicitly. If the server's default were raised, the transaction would otherwise
-        // keep the early snapshot that the cursor takes.
+        // keep the early snapshot that declaring `CURSOR` takes.
         let sql =
             Sql::default().text("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; ").text(CURSOR).text("; ");
         let limits = branch_limits(self.options, self.left, before.limits);
@@ -62,15 +64,17 @@ impl Opening<'_> {
         let sql = begin(self.guard.before_begin(), self.options);
         let sql = sql.text(if self.options.may_write() { "" } else { " READ ONLY" });
 
-        // Pause `pg_stat_statements` twice. The first pause comes before the guard, so that a refusal leaves the
-        // session unchanged. The guard's `COMMIT AND CHAIN` ends that pause, so a second one follows.
+        // Pause `pg_stat_statements` twice, so that it does not record our `SET` commands. The first pause comes before
+        // the statements of `guard.set`, so that the session is unchanged if the server refuses the pause. Those
+        // statements may include a `COMMIT AND CHAIN`, which ends the pause, so a second one follows.
         let sql = self.guard.set(if_allowed(sql, PAUSE));
         let sql = if_allowed(sql, PAUSE);
         let sql = if self.with_cursor { sql.text("; ").text(CURSOR) } else { sql };
 
-        // `pg_stat_statements` may keep an entry for each value of a `SET`, but keeps only one for a query that calls
-        // `set_config`. However, a query must be planned, and takes the transaction's snapshot. So the query is used
-        // only if tracking cannot be paused and the guard cursor has already taken the snapshot.
+        // Choose how to set the branch's names. `pg_stat_statements` may keep an entry for each value of a `SET`, but
+        // keeps only one for a query that calls `set_config`. However, a query must be planned, and takes the
+        // transaction's snapshot. So the query is used only if `pg_stat_statements` cannot be paused, and declaring
+        // `CURSOR` has already taken the snapshot.
         let [start, between, end] =
             if self.with_cursor && self.tracking.is_some() && !before.may_pause_tracking {
                 [
@@ -94,7 +98,8 @@ fn begin(sql: Sql, options: BeginOptions) -> Sql {
     }
 }
 
-/// The time limits for work that has `left` until its deadline. If the session's usual limit is shorter, it is kept.
+/// Computes the lock, statement and idle timeouts for work whose deadline is `left` from now. Where the session's usual
+/// timeout is shorter, that one is kept.
 fn branch_limits(options: BeginOptions, left: Duration, usual: Limits) -> Limits {
     let usual_lock = if options.has_lock_timeout() { 0 } else { usual.lock };
     Limits {

@@ -59,8 +59,8 @@ impl RollBack for PlainRollback {
         let mut rolled_back = Box::pin(async {
             let rolled_back = session.roll_back().await;
             if rolled_back.is_err() {
-                // The error may belong to an interrupted statement of the service. The session will be closed, but
-                // first we roll back again and check whether the service has committed by itself.
+                // Roll back again, because the error may belong to an interrupted statement of the service. The session
+                // will be closed anyway, but we must first check whether the service has committed by itself.
                 session.execute("ROLLBACK").await?;
             }
 

@@ -33,7 +33,7 @@ use crate::session::resource::HookError;
 /// minutes, so that `pg_stat_statements` keeps few entries for it.
 pub(crate) fn wait_sql(time_left: Duration) -> String {
     const LOOP: &str = include_str!("server_wait.sql");
-    /// The longest limit that PostgreSQL accepts.
+    /// The longest `statement_timeout` that PostgreSQL accepts, in minutes.
     const MINUTES_MAX: u64 = i32::MAX as u64 / 60_000;
 
     let minutes = (time_left.as_secs() / 60 + 1).min(MINUTES_MAX);
@@ -64,8 +64,8 @@ impl Watcher {
         used: Used,
     ) -> Self {
         let watcher = Self::default();
-        // On a thread without a Tokio runtime no task can start. The loop then runs until the prepared branches have
-        // ended.
+        // On a thread without a Tokio runtime no task can start. Nothing then ends the server's wait loop early, so it
+        // runs until the prepared branches have ended.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(watch(
                 Arc::downgrade(&watcher.0),
@@ -79,8 +79,9 @@ impl Watcher {
     }
 }
 
-/// Polls for the branch's wait loop, and ends the loop once the waiting rule is met. Drivers do not report when the
-/// loop begins or ends, so the polling goes on, at growing intervals, until the watcher is dropped.
+/// Polls for the branch's wait loop, and ends the loop once the commits that the transaction may have seen are visible.
+/// Drivers do not report when the loop begins or ends, so the polling goes on, at growing intervals, until the watcher
+/// is dropped.
 async fn watch(watcher: Weak<()>, inner: Arc<Inner>, branch: String, context: Context, used: Used) {
     let mut pause = CATCH_UP_WATCH.get();
     loop {
@@ -91,8 +92,8 @@ async fn watch(watcher: Weak<()>, inner: Arc<Inner>, branch: String, context: Co
         pause = (pause * 2).min(CATCH_UP_ANSWER.get());
 
         let ticket = inner.tickets.ask(&branch, |branches| tickets(&inner, branches)).await;
-        // Check the watcher again. If it was replaced during the query, the ticket may belong to a later wait, which
-        // must cover more databases than `used` names.
+        // Check again that the `Watcher` handle exists. If a new wait has replaced it during the query, the ticket may
+        // belong to that later wait, which must cover more databases than `used` names.
         if let Ok(Some(ticket)) = ticket
             && watcher.strong_count() > 0
         {

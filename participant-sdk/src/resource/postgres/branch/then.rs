@@ -15,8 +15,8 @@ pub(crate) enum Then {
     /// with its ordinary rollback.
     Open,
     Idle,
-    /// The session is idle and holds no advisory locks. This is for owned sessions, where the service has no way to
-    /// release such locks after the branch.
+    /// The session is idle and holds no advisory locks. This is for sessions that the resource has opened itself, where
+    /// the service has no way to release such locks after the branch.
     Unlocked,
 }
 

@@ -1,6 +1,7 @@
-//! The options that an idempotency key names for its database, with `Key::begin_with`.
+//! Remembers the `BeginOptions` that an idempotency key has requested for its database with `Key::begin_with`.
 //!
-//! The key's row is written after the work, in the work's local transaction. So the options must apply when the work begins.
+//! The key's row is written after the program's work, in the same local transaction. So the options must already apply
+//! when that work begins.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,12 +11,12 @@ use pactum_core::id::TransactionId;
 use crate::context::Context;
 use crate::resource::options::BeginOptions;
 
-/// The options of each running transaction whose key names some. Clones share them.
+/// The requested options of each running transaction whose idempotency key has any. Clones share the same map.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PreferredOptions(Arc<Mutex<BTreeMap<TransactionId, BeginOptions>>>);
 
 impl PreferredOptions {
-    /// Keeps the options until the application is done with the transaction.
+    /// Stores the options for this transaction. They are removed when the application is done with the transaction.
     pub(crate) fn set(&self, context: &Context, options: BeginOptions) {
         if options == BeginOptions::new() {
             return;

@@ -1,4 +1,5 @@
-//! The options of owned sessions.
+//! The options of *owned sessions*: the connections that a resource opens itself, instead of borrowing them from the
+//! service's pool.
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use sqlx::postgres::PgPoolOptions;
 pub struct SessionOptions(PgPoolOptions);
 
 impl SessionOptions {
-    /// The defaults.
+    /// Creates the default options.
     pub fn new() -> Self {
         Self::default()
     }

@@ -1,6 +1,6 @@
-//! Decides whether a branch's check before the vote is sent in one message with its PREPARE, or in a round trip of its
-//! own. The single message is faster, but makes the server log an error if the branch is *unusual*, for example if it
-//! has changed nothing. See `vote.rs`.
+//! Before its vote, a branch is checked with an SQL query. This module decides whether that check is sent in one
+//! message with the PREPARE, or in a round trip of its own. The single message is faster, but makes the server log an
+//! error if the branch is *unusual*, for example if it has changed nothing. See `vote.rs`.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -1,7 +1,9 @@
-//! Sets up an owned session with its prepared statements, and builds the SQL that executes them.
+//! Sets up an *owned session* (a connection that the resource opens itself) with its prepared statements, and builds
+//! the SQL that executes them.
 //!
-//! A service can deallocate these statements. Executing one then fails before it has changed anything. A begin recovers
-//! by taking another session, and a vote by sending its check and its PREPARE separately.
+//! A service can deallocate these statements. Executing one then fails before it has changed anything. If that happens
+//! at the begin of a branch, another session is taken. If it happens at the vote, the branch's check and its PREPARE
+//! are sent separately.
 
 use pactum_core::id::PreparedName;
 use sqlx::postgres::PgTransactionManager;
@@ -16,19 +18,20 @@ use crate::resource::postgres::sessions::backend::Backend;
 use crate::resource::postgres::sessions::sql::{Literal, Sql, run};
 use crate::resource::waits::SessionName;
 
-/// What is read from an owned session once, when it is set up. This stays true, because the session is closed if a
-/// branch changes its settings permanently.
+/// The facts that are read from an owned session once, when it is set up. They stay true, because the session is closed
+/// if a branch changes its settings permanently.
 #[derive(Debug)]
 pub(crate) struct Facts {
     pub(crate) before: Before,
-    /// The session's server process. `None` if the server was a standby, because a promotion would outdate the value.
+    /// The session's server process. `None` if the server was a standby, because this information would be out of date
+    /// once the standby is promoted.
     pub(crate) backend: Option<Backend>,
     pub(crate) role: String,
 }
 
-/// The columns that are appended to [`ASK`]: whether a branch should pause `pg_stat_statements`, the role, and the
-/// database's OID. The first is always false, because an owned session turns tracking off for its whole life, if its
-/// role may.
+/// Three columns that are appended to the settings query [`ASK`]: whether a branch should pause `pg_stat_statements`,
+/// the role, and the database's OID. The first is always false, because an owned session turns that extension's
+/// tracking off for its whole life, if its role has the privilege.
 const ASK_MORE: &str = ", 'false', current_user::text, (SELECT oid::text FROM pg_catalog.pg_database WHERE datname = current_database())";
 
 /// The start of a prepared statement that sets the branch's name (`$1`), the session's name (`$2`) and the time limits
@@ -50,17 +53,18 @@ const BEGIN_IF: &str = "(text, text, text, text, text) AS SELECT WHERE CASE WHEN
 const ANY_PREPARED: &str =
     "EXISTS (SELECT FROM pg_catalog.pg_prepared_xact() WHERE starts_with(gid, 'pactum:') AND dbid = ";
 
-/// An SQL condition that is true for a *usual* branch, for which `branch/probe.rs` would have nothing to do before the
-/// PREPARE. The caller appends the session's role.
+/// An SQL condition that is true for a *usual* branch: one that is still in its own transaction, has written, does not
+/// use REPEATABLE READ, and has not changed its role. Such a branch can be prepared without the extra steps of
+/// `branch/probe.rs`. The caller appends the session's role.
 const IS_USUAL: &str = concat!(
     is_own_transaction!(),
     " AND pg_current_xact_id_if_assigned() IS NOT NULL \
       AND current_setting('transaction_isolation') <> 'repeatable read' AND current_user = "
 );
 
-/// The end of the check statement. For a usual branch, it makes the settings for a durable PREPARE and returns the
-/// transaction id (xid). For any other branch it fails with [`UNUSUAL`], and the error's text tells readers of the
-/// server's log that it is harmless.
+/// The end of the statement that checks a branch before its PREPARE. If `IS_USUAL` holds, it makes the settings for a
+/// durable PREPARE and returns the transaction id (xid). For any other branch it fails with [`UNUSUAL`], and the
+/// error's text tells readers of the server's log that it is harmless.
 const XID_OR_ERROR: &str = concat!(
     " AND concat(",
     durable_end!(),
@@ -68,8 +72,8 @@ const XID_OR_ERROR: &str = concat!(
       ELSE set_config('pactum: harmless, this branch is checked in a second step', '', true) END"
 );
 
-/// The SQLSTATEs with which [`check_and_prepare`] stops before its PREPARE. The first means that the branch is unusual,
-/// and the second that the service has deallocated the check statement.
+/// The SQLSTATEs with which [`check_and_prepare`] stops before its PREPARE. The first means that the branch does not
+/// meet the condition `IS_USUAL`, and the second that the service has deallocated the check statement.
 pub(super) const UNUSUAL: [&str; 2] = ["42704", "26000"];
 
 /// Reads the settings of a new owned session, makes it read-only by default, and prepares its statements.
@@ -124,8 +128,9 @@ pub(crate) fn begin(sql: Sql, name: &PreparedName, limits: Limits, looks: bool) 
         .text("')")
 }
 
-/// Builds the message that checks and prepares a usual branch, and releases the session's advisory locks. The first row
-/// of the answer has the xid. The second has the hash of the session's settings after the branch, and the WAL position.
+/// Builds the message that prepares a branch if it meets the condition `IS_USUAL`, and releases the session's advisory
+/// locks. The first row of the answer has the xid. The second has the hash of the session's settings after the branch,
+/// and the WAL position.
 pub(super) fn check_and_prepare(name: &PreparedName) -> Sql {
     let sql = Sql::default().text("SAVEPOINT pactum; EXECUTE pactum_check('").splice(name);
     sql.text("'); CLOSE ALL; PREPARE TRANSACTION '").splice(name).text("'; EXECUTE pactum_position")

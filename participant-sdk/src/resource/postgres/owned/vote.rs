@@ -1,9 +1,10 @@
-//! Checks and prepares a branch on an owned session, in one message.
+//! Checks and prepares a branch in one message. This works only on an *owned session*, a connection that the resource
+//! has opened itself.
 //!
 //! Most branches are *usual*: they have changed rows, run as the role that finishes prepared branches, and do not use
 //! REPEATABLE READ. For any other branch the check raises an error, which is the only way to make the server skip the
 //! PREPARE in the same message. A savepoint preserves the work, and the branch then takes the same steps as on a
-//! borrowed connection. So a branch that has changed nothing is not prepared, and causes no write to disk.
+//! connection of the service's pool. So a branch that has changed nothing is not prepared, and causes no write to disk.
 //!
 //! The server logs that error. To keep such entries rare, a resource that has recently seen an unusual branch sends the
 //! check and the PREPARE separately.
@@ -82,8 +83,8 @@ pub(crate) async fn check_and_prepare(
     }
 }
 
-/// Handles an error of the combined message. If the error only says that the branch is unusual, the branch is checked
-/// separately. After any other error it votes no.
+/// Handles an error of the message that both checks and prepares a branch. If the error only says that the branch is
+/// unusual, the branch is checked separately. After any other error it votes no.
 async fn recover(
     inner: &Inner,
     branch: &BranchContext,
@@ -98,7 +99,8 @@ async fn recover(
                 return check_separately(inner, local).await;
             }
             Err(lost) if is_lost(&lost) => error = lost,
-            // The savepoint is gone, so the PREPARE itself has failed: a deferred trigger raised the same SQLSTATE.
+            // The rollback to the savepoint has failed, so the original error came from the PREPARE itself: a deferred
+            // trigger raised the same SQLSTATE as the check does.
             Err(_) => {}
         }
     }

@@ -7,7 +7,7 @@ use sqlx::postgres::PgConnectOptions;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// The length and the code of the protocol's `SSLRequest`.
+/// The two 32-bit words of PostgreSQL's `SSLRequest` message: its length and its request code.
 const SSL_REQUEST: [u32; 2] = [8, 80_877_103];
 
 pub(super) async fn knock(options: &PgConnectOptions) -> io::Result<()> {

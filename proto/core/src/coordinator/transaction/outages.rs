@@ -1,4 +1,4 @@
-//! What a transaction does while a part that it needs is down. [`crate::outage`] has the rule.
+//! What a transaction does while the log, or a resource that it needs, is down. [`crate::outage`] has the rule.
 
 use std::sync::Arc;
 
@@ -18,9 +18,9 @@ impl Transaction {
         let of_instance = || unfinished().find_map(|state| outages.of_instance(&state.branch));
 
         match self.state {
-            // An active transaction usually ignores an outage of the log, which may be over by the time of its commit.
-            // A gateway prepares its branches before the commit, however, and nothing new may be prepared while the log
-            // is down.
+            // A transaction whose commit was not requested yet usually ignores an outage of the log, which may be over
+            // by the time of its commit. A gateway prepares its branches before the commit, however, and nothing new
+            // may be prepared while the log is down.
             State::Active => of_instance().or(outages.of_log().filter(|_| self.prepares_early())),
             State::Preparing => of_instance().or(outages.of_log().filter(|_| self.needs_log(None))),
             State::OnePhase { .. } => of_instance(),
@@ -32,15 +32,15 @@ impl Transaction {
         }
     }
 
-    /// Whether the decision for these branches, including `added`, would be stored in the log. It would not if a single
-    /// branch commits in one phase.
+    /// Whether the decision for the transaction's branches, plus the branch `added`, would be stored in the log. It
+    /// would not if a single branch commits in one phase, in its own database.
     pub(super) fn needs_log(&self, added: Option<&Branch>) -> bool {
         let mut branches = self.branches.iter().map(|state| &state.branch).chain(added).peekable();
         branches.peek().is_some() && !is_own_register(branches)
     }
 
-    /// Answers the callers that would wait for a part that is down, and aborts the transaction if that is still
-    /// allowed. This runs after each step.
+    /// If the log or a resource that the transaction needs is down, answers its waiting callers, and aborts the
+    /// transaction if that is still allowed. This runs after each step of the state machine.
     pub(in crate::coordinator) fn heed_outages(&mut self, step: &mut Step<'_>) {
         if step.outages.is_empty() {
             return;
@@ -58,8 +58,8 @@ impl Transaction {
             }
         }
 
-        // The answer to an abort waits only for the branches that can be reached. The others ask for the decision when
-        // they are back, and learn of the abort then (law 3).
+        // The answer to an abort waits only for the branches that can be reached. The participants of the other
+        // branches ask for the decision when they are back, and learn of the abort then (law 3 of the protocol).
         if matches!(self.state, State::Aborting { .. }) {
             for state in self.branches.iter_mut() {
                 state.not_attached |= step.outages.of_instance(&state.branch).is_some();

@@ -1,9 +1,11 @@
-//! The settings of librdkafka that contradict the relay's own. They stand apart, so that their test needs no librdkafka.
+//! Finds settings for librdkafka that contradict those which the outbox relay sets itself. This is a separate module,
+//! so that its test runs without librdkafka.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Why a setting conflicts with one of the relay's own. A setting that says the same as the relay is no conflict.
+/// Returns why a user's setting conflicts with the relay's own settings, or `None` if it does not. A setting that
+/// repeats the relay's value is no conflict.
 pub(super) fn conflict(
     name: &str,
     value: &str,
@@ -14,7 +16,7 @@ pub(super) fn conflict(
     let set = |list: &str| list.split(',').map(|it| it.trim().to_owned()).collect::<BTreeSet<_>>();
     let is_other_timeout = timeout.is_some_and(|timeout| timeout.as_millis().to_string() != value);
 
-    // For librdkafka, a setting of topics has the same meaning with this prefix.
+    // librdkafka accepts each topic setting with or without the prefix `topic.`, so ignore that prefix.
     Some(match name.strip_prefix("topic.").unwrap_or(name) {
         "bootstrap.servers" if set(value) != set(brokers) => "the sink's URL names other brokers",
         "acks" | "request.required.acks" if !is_any(&["all", "-1"]) => "the relay waits for all replicas",

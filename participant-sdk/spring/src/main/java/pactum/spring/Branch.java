@@ -19,13 +19,15 @@ final class Branch {
     final DataSource pool;
 
     /**
-     * Whether the transaction has worked elsewhere since this branch last caught up. If so, the branch must call
-     * pactum.turn() before its next statement.
+     * Whether the transaction has used another database or service since this branch last called pactum.turn(). If so,
+     * the branch must call it again before its next statement. The call waits until this database shows all commits
+     * that the transaction may have seen elsewhere.
      */
     boolean needsTurn;
 
     /**
-     * Whether this branch can take locks without a statement that Pactum sees, through a cursor or the driver's API.
+     * Whether this branch can take locks without Pactum seeing a statement. That is possible once the application has
+     * opened a cursor or unwrapped the driver's connection.
      */
     boolean hasHiddenWork;
 

@@ -11,8 +11,8 @@ import org.jspecify.annotations.Nullable;
 import org.springframework.transaction.support.DefaultTransactionDefinition;
 
 /**
- * The proxy that Spring and Hibernate get instead of a real connection. It opens its branch at the first use, and
- * reports each statement to the transaction.
+ * The proxy that Spring and Hibernate get instead of a real connection. At its first use, it opens the transaction's
+ * real connection to the database (the branch). It tells the Transaction before and after each statement.
  */
 final class BranchConnection implements InvocationHandler {
     private final Thread owner = Thread.currentThread();
@@ -79,8 +79,8 @@ final class BranchConnection implements InvocationHandler {
         if (!transaction.isOver) {
             transaction.open(branch);
         } else if (!branch.isConnected()) {
-            // The transaction is over, but a hook may still load lazy associations of its entities. Use a read-only
-            // connection for that.
+            // The transaction is over, but an after-commit listener may still load lazy associations of its entities.
+            // Use a read-only connection for that.
             var readOnly = new DefaultTransactionDefinition();
             readOnly.setReadOnly(true);
             branch.connect();

@@ -98,8 +98,8 @@ final class Engine extends AbstractPlatformTransactionManager {
         private @Nullable Resources resources = Resources.current();
 
         /**
-         * Returns false for a failed transaction, so that Spring goes on to the commit. The commit then throws the real
-         * reason, instead of Spring's generic rollback exception.
+         * Returns false if Pactum has recorded a failure of the transaction, so that Spring goes on to the commit. The
+         * commit then throws the real reason, instead of Spring's generic rollback exception.
          */
         @Override
         public boolean isRollbackOnly() {

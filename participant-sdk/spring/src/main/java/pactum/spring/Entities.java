@@ -1,6 +1,9 @@
 package pactum.spring;
 
-/** A JPA persistence context. The interface has no JPA types, so its users also load in an application without JPA. */
+/**
+ * A JPA persistence context. The interface has no JPA types, so the classes that use it can also be loaded in an
+ * application without JPA.
+ */
 interface Entities {
     /** Whether a second-level cache or a post-commit listener must learn whether this context's work has committed. */
     boolean needsOutcome();

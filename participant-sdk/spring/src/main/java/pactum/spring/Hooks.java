@@ -37,7 +37,10 @@ final class Hooks implements TransactionSynchronization {
         return all().stream().anyMatch(hook -> hook != this);
     }
 
-    /** Marks all hooks except the older ones as undone, because their work was rolled back to a savepoint. */
+    /**
+     * Marks all hooks except those in {@code older} as undone, because the work that registered them was rolled back to
+     * a savepoint. An undone hook is told of a rollback even if the transaction commits.
+     */
     void undoAllExcept(List<TransactionSynchronization> older) {
         all().stream().filter(hook -> !older.contains(hook)).forEach(undone::add);
     }
@@ -55,7 +58,10 @@ final class Hooks implements TransactionSynchronization {
         }
     }
 
-    /** Runs before Spring's own synchronizations, which unbind the holders that refuseUnmanagedWork looks for. */
+    /**
+     * Orders this synchronization before Spring's own. Those unbind the resource holders that refuseUnmanagedWork looks
+     * for.
+     */
     @Override
     public int getOrder() {
         return HIGHEST_PRECEDENCE;

@@ -6,7 +6,10 @@ import org.jspecify.annotations.Nullable;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.util.Assert;
 
-/** Joins a caller's transaction on the current thread, over any transport. Closing it rolls back unprepared work. */
+/**
+ * Joins a calling service's transaction on the current thread, over any transport. Closing this object rolls the work
+ * back, unless {@link #prepare} has succeeded.
+ */
 public final class IncomingCall implements AutoCloseable {
     private static final Pattern CONTEXT = Pattern.compile("\\w+-\\w+-\\d+");
 
@@ -27,18 +30,24 @@ public final class IncomingCall implements AutoCloseable {
         transaction.traceparent = traceparent;
     }
 
-    /** Whether the text has the form of a Pactum context. The gateway validates its fields. */
+    /**
+     * Whether the text has the form of the header pactum-context, which names a transaction. The gateway validates its
+     * fields.
+     */
     static boolean isContext(String text) {
         return CONTEXT.matcher(text).matches();
     }
 
-    /** Prepares the work, which the caller can then commit. Call it before you respond. */
+    /**
+     * Prepares this service's database work, so that the calling service can commit it. Call this method before you
+     * respond.
+     */
     public void prepare() {
         manager.commit(status);
         isPrepared = true;
     }
 
-    /** Returns the headers that the response must carry, even if the work has failed. */
+    /** Returns the headers that this service must add to its response, even if its work has failed. */
     public Map<String, String> headers() {
         if (isPrepared) {
             return Map.of("pactum-enlisted", transaction.finished);

@@ -11,7 +11,10 @@ public final class OutgoingCall {
     private final Transaction transaction;
     private final Map<String, String> headers = new HashMap<>();
 
-    /** Begins a call. This makes the current transaction global, so that it commits through the gateway. */
+    /**
+     * Begins a call to a service. From now on, the current transaction commits through the gateway, even if it uses
+     * only one database.
+     */
     public OutgoingCall() {
         var resources = Resources.current();
         Assert.state(resources != null, "There is no transaction to pass on");
@@ -26,15 +29,16 @@ public final class OutgoingCall {
     }
 
     /**
-     * Reports that the call got no response. The service may still have taken locks, so all branches catch up again.
+     * Reports that the call got no response. The service may still have taken locks, and so seen other commits. So
+     * before its next statement in each database, the transaction waits until those commits are visible there.
      */
     public void failed() {
         transaction.used.forEach(branch -> branch.needsTurn = true);
     }
 
     /**
-     * Reports the response, given as a function from a header's name to its values. Throws if the transaction must
-     * abort.
+     * Reports the service's response. {@code response} maps a header's name to its values. Throws if the transaction
+     * must abort.
      */
     public void completed(boolean isSuccess, Function<String, List<String>> response) {
         Assert.state(!transaction.isOver, "The transaction has ended before the response arrived");

@@ -23,7 +23,7 @@ import org.springframework.core.env.Environment;
 })
 public final class PactumAutoConfiguration {
     /**
-     * Creates the primary transaction manager, even if the application has a manager of another type. Under such a
+     * Creates the primary transaction manager, even if the application has a manager of another type. Under that other
      * manager, the databases would commit separately.
      */
     @Bean

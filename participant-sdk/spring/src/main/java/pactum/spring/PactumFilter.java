@@ -14,7 +14,10 @@ import org.springframework.util.Assert;
 import org.springframework.web.filter.OncePerRequestFilter;
 import org.springframework.web.util.ContentCachingResponseWrapper;
 
-/** Runs each request that has the header pactum-context in its caller's transaction. Map it to internal routes only. */
+/**
+ * Runs each request that has the header pactum-context in the calling service's transaction. Map this filter to
+ * internal routes only.
+ */
 public final class PactumFilter extends OncePerRequestFilter {
     private final PactumTransactionManager manager;
 
@@ -48,8 +51,8 @@ public final class PactumFilter extends OncePerRequestFilter {
                 throw error;
             }
 
-            // Send the error response here, because the container may drop Pactum's headers if it handles the
-            // exception.
+            // Send the error response here. If the servlet container handled the exception, it might drop the headers
+            // that tell the caller to abort.
             logger.warn("The caller's transaction must abort", error);
             held.sendError(HttpServletResponse.SC_INTERNAL_SERVER_ERROR);
         }
@@ -79,7 +82,7 @@ public final class PactumFilter extends OncePerRequestFilter {
         }
     }
 
-    /** Holds the response back until Pactum's headers are known. */
+    /** Buffers the response until Pactum's response headers are known, which is after the handler's work has ended. */
     private static final class HeldResponse extends ContentCachingResponseWrapper {
         private boolean isError;
         private @Nullable String errorMessage;

@@ -15,8 +15,9 @@ import org.springframework.util.Assert;
 import tools.jackson.databind.json.JsonMapper;
 
 /**
- * Runs a block in a global transaction, and runs it again after a conflict. Inside another transaction, the block is
- * a savepoint. A template never changes, so each {@code with} method returns a new one.
+ * Runs a block of code in one transaction across all databases, and runs it again after a conflict such as a deadlock.
+ * Inside another transaction, the block gets a savepoint instead. A template never changes, so each {@code with} method
+ * returns a new one.
  */
 public final class PactumTemplate {
     private static final int DEFAULT_RETRIES = 10;
@@ -61,7 +62,9 @@ public final class PactumTemplate {
         return new PactumTemplate(manager, template, count, traceparent);
     }
 
-    /** Sets the span under which the commit appears, instead of OpenTelemetry's current one. */
+    /**
+     * Sets the parent span of the commit in a trace, as a W3C traceparent. The default is OpenTelemetry's current span.
+     */
     public PactumTemplate withTraceparent(String header) {
         return new PactumTemplate(manager, template, retries, header);
     }
@@ -80,7 +83,10 @@ public final class PactumTemplate {
         });
     }
 
-    /** Returns the stored result of the key, or else runs the block and stores its result with Jackson 3. */
+    /**
+     * Returns the result that is stored for the idempotency key. If there is none, runs the block and stores its result
+     * as JSON, with Jackson 3.
+     */
     public <T extends @Nullable Object> T execute(IdempotencyKey key, Class<T> type, Supplier<T> block) {
         Assert.state(Resources.current() == null, "Only the outermost transaction can have an idempotency key");
         return execute(() -> {

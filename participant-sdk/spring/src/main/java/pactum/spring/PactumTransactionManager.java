@@ -42,7 +42,7 @@ public final class PactumTransactionManager implements PlatformTransactionManage
         } else if (resources != null && resources.transaction.isJoined && definition != null) {
             // Spring ignores the isolation level of a method that joins an existing transaction. But this method may be
             // the application's outermost one, which joins only because PactumFilter began the transaction. So apply
-            // its level.
+            // the method's isolation level here.
             try {
                 resources.transaction.demandIsolation(definition.getIsolationLevel());
             } catch (IllegalStateException error) {

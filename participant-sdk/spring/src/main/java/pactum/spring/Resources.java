@@ -75,7 +75,8 @@ final class Resources {
             holder.setTimeoutInSeconds(transaction.definition.getTimeout());
         }
 
-        // Count ourselves as a user of the holder. A ConnectionHolder drops its connection when it has no user.
+        // Count this object as a user of Spring's resource holder, because a ConnectionHolder drops its connection when
+        // it has no user.
         holder.requested();
         holders.put(key, holder);
     }
@@ -114,8 +115,8 @@ final class Resources {
             uncommitted = contexts.iterator();
             continueCommit();
         } catch (TransactionTimedOutException error) {
-            // Replace the exception. Spring would report a timeout to the hooks as STATUS_UNKNOWN, although nothing has
-            // committed.
+            // Replace the timeout by an exception that means a rollback. For a timeout, Spring would report
+            // STATUS_UNKNOWN to the synchronizations, although nothing has committed.
             throw new TransactionAbortedException("its timeout has passed", error);
         } catch (OutcomeUnknownException | TransactionSystemException error) {
             contexts.forEach(Entities::evictCache);
@@ -170,13 +171,16 @@ final class Resources {
         end();
     }
 
-    /** Rolls back what has not committed. */
+    /** Rolls back the connections and persistence contexts that have not committed. */
     void rollBack() {
         end();
         contexts.forEach(context -> Hooks.logFailure(context::rollBack));
     }
 
-    /** Ends the transaction, and unbinds it from the thread so that work in hooks gets a transaction of its own. */
+    /**
+     * Ends the transaction and unbinds it from the thread, so that work in after-commit listeners gets a transaction of
+     * its own.
+     */
     private void end() {
         transaction.end();
         if (current() == this) {

@@ -24,7 +24,8 @@ final class Savepoints {
                     + "and clear() on each EntityManager before a nested transaction, and load the entities again.");
         }
 
-        // Flush anyway: even an empty context may have a pending delete for an entity that it never loaded.
+        // Flush although all persistence contexts are empty: a context may have a pending delete for an entity that it
+        // never loaded.
         resources.contexts.forEach(Entities::flush);
 
         var depth = transaction.savepoints.size();

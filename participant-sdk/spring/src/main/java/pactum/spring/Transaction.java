@@ -17,8 +17,9 @@ import org.springframework.transaction.support.DefaultTransactionDefinition;
 import org.springframework.util.Assert;
 
 /**
- * One transaction, and its calls to the gateway. It begins as an ordinary local transaction, and becomes global when it
- * uses a second database or calls a service.
+ * One transaction, and its calls to the gateway. It begins as an ordinary local transaction. It becomes global, which
+ * means that the gateway coordinates its commit, when it uses a second database or calls a service. Its connection to
+ * each database is called a branch.
  */
 final class Transaction {
     private static final long TIMEOUT_MAX_MS = 3_600_000;
@@ -33,10 +34,10 @@ final class Transaction {
      */
     final List<Branch> used = new ArrayList<>();
 
-    /** The branches of called services. */
+    /** The branches that called services have reported in their pactum-enlisted headers. */
     final List<String> enlisted = new ArrayList<>();
 
-    /** The names of the open savepoints. A branch that is opened later sets all of them too. */
+    /** The names of the open savepoints. If another database is used later, all of them are set there too. */
     final List<String> savepoints = new ArrayList<>();
 
     @Nullable String traceparent;
@@ -47,11 +48,12 @@ final class Transaction {
     /** The latest deadlock or serialization failure. It is kept because the application may have caught it. */
     @Nullable SQLException conflict;
 
-    /** The header pactum-aborted of a called service. */
+    /** The value of the header pactum-aborted, if a called service has answered that the transaction must abort. */
     @Nullable String abortOfService;
 
     /**
-     * The latest answer of pactum.finish. In the end that is the receipt, or in a called service its list of branches.
+     * The latest answer of the SQL function pactum.finish. The last answer is the receipt, with which the outcome can
+     * be asked. In a service that has joined its caller's transaction, it is the list of the service's branches.
      */
     String finished = "";
 
@@ -98,7 +100,10 @@ final class Transaction {
         }
     }
 
-    /** Applies the isolation level of an inner block, which is possible only before the first statement. */
+    /**
+     * Applies the isolation level that a nested method asks for. The level can change only before the transaction's
+     * first statement.
+     */
     void demandIsolation(int level) {
         if (level != TransactionDefinition.ISOLATION_DEFAULT && level != definition.getIsolationLevel()) {
             Assert.state(used.isEmpty(), "The transaction has already begun with another isolation level");
@@ -106,7 +111,9 @@ final class Transaction {
         }
     }
 
-    /** Makes the transaction global, and returns its context. */
+    /**
+     * Makes the transaction global, and returns its context: the text by which other connections and services join it.
+     */
     String context() {
         isGlobal = true;
         check();
@@ -144,7 +151,7 @@ final class Transaction {
         }
     }
 
-    /** Begins the branch. If a connection turns out to have been closed while idle in the pool, tries another. */
+    /** Begins the branch's local transaction. If the pool's connection turns out to be closed, tries another one. */
     private void begin(Branch branch) throws SQLException {
         var deadline = Instant.now().plus(RECONNECT_TIME);
         while (true) {
@@ -265,7 +272,7 @@ final class Transaction {
         }
     }
 
-    /** Rolls back what has not committed. */
+    /** Marks the transaction as over, rolls back the branches that have not committed, and releases all connections. */
     void end() {
         isOver = true;
         branches.forEach(Branch::release);
