@@ -90,12 +90,16 @@ class Stage(Shop):
         self.proxy.before_request = watch
         return has_run
 
+    def notes(self, database):
+        """Returns the numbers that are committed in the table `notes` of a database."""
+        return [n for (n,) in self.direct[database].execute(NOTES)]
+
     def take_rows(self):
         """Returns and deletes the rows of each database, once no transaction is left open or prepared."""
         unfinished = """SELECT (SELECT count(*) FROM pg_prepared_xacts) + count(*) FROM pg_stat_activity
             WHERE datname <> 'log' AND usename = 'me' AND (backend_xid IS NOT NULL OR state ^@ 'idle in')"""
         until("no transaction is open or prepared", lambda: not value(self.direct["log"], unfinished))
-        rows = [[n for (n,) in self.direct[name].execute(NOTES)] for name in NAMES]
+        rows = [self.notes(name) for name in NAMES]
         for name in NAMES:
             self.direct[name].execute("DELETE FROM notes")
         return rows

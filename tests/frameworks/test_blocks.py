@@ -87,7 +87,7 @@ def test_nothing_commits_after_an_end_by_hand(app, db, statement):
 
 def test_a_hook_runs_once_and_finds_all_rows(app, stage):
     seen = []
-    look = stage.visit(lambda: seen.append([stage.rows(db) for db in DATABASES]))
+    look = stage.visit(lambda: seen.append([stage.notes(db) for db in DATABASES]))
     app.run(atomic(*both(1), hook(look)))
     assert seen == [[[1], [1]]]
     stage.expect([1], [1])

@@ -112,7 +112,7 @@ def test_a_service_refuses_an_invalid_context(app, context):
 @pytest.mark.packages
 def test_a_block_in_a_service_belongs_to_the_caller(app, stage, caller):
     response = app.join(caller.context, atomic(*both(1)))
-    assert stage.rows("orders") == []
+    assert stage.notes("orders") == []
     caller.commit(response)
     stage.expect([1], [1])
 

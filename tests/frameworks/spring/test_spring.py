@@ -173,7 +173,7 @@ def test_a_hook_can_load_a_lazy_entity(app, stage):
 @each_database
 def test_a_post_commit_listener_runs_only_after_the_global_commit(app, stage, db):
     seen = []
-    look = stage.visit(lambda: seen.append([stage.rows(each) for each in DATABASES]))
+    look = stage.visit(lambda: seen.append([stage.notes(each) for each in DATABASES]))
     aborted = caught(atomic(*both(1), write("orders", 1)))
     undone = caught(atomic(caught(atomic(*both(2), RAISE))))
     app.run(step("listener", aborted, undone, atomic(*both(3)), db=db, url=look["url"]))
@@ -199,7 +199,7 @@ def test_the_second_level_cache_gets_only_committed_rows(variant, stage, context
         assert cached.join(context, step("change", db="stock", n=5)).status == 500
         assert cached.run(find) == ["3"]
 
-    assert stage.rows("stock") == [3]
+    assert stage.notes("stock") == [3]
     for db in DATABASES:
         stage.direct[db].execute("DELETE FROM notes")
 

@@ -74,7 +74,7 @@ def test_only_a_nested_block_recovers_from_a_failed_flush(app, stage):
 @each_database
 def test_listeners_surround_the_commit_of_all_databases(app, stage, db):
     seen = []
-    look = stage.visit(lambda: seen.append(stage.rows("orders") + stage.rows("stock")))
+    look = stage.visit(lambda: seen.append(stage.notes("orders") + stage.notes("stock")))
     listeners = (
         step("listen", *both(2), db="stock", name="before_commit"),
         step("listen", look, RAISE, db=db, name="after_commit"),

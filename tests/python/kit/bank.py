@@ -52,5 +52,5 @@ def audit(banks: Sequence[Postgres]) -> None:
     """Checks that no branch stays prepared, and that the transfers have not changed the sum of all money."""
     for bank in banks:
         bank.wait_none_prepared()
-    total = sum(int(bank.psql("SELECT sum(balance) FROM accounts")) for bank in banks)
-    expect("the change of the banks' total, which is 0 if transfers are atomic", total - 2 * ACCOUNTS * BALANCE, 0)
+    change = sum(int(bank.psql("SELECT sum(balance) FROM accounts")) - ACCOUNTS * BALANCE for bank in banks)
+    expect("the change of the banks' total, which is 0 if transfers are atomic", change, 0)

@@ -24,9 +24,9 @@ class Shop:
         """The URL for `me`, at the server itself or at the given port of a gateway or proxy."""
         return url(port or self.server.port, database=database, user="me", password="secret")
 
-    def rows(self, database: str, *statements: str) -> list[str]:
+    def rows(self, database: str, statement: str, *more: str) -> list[str]:
         """Runs statements as `me`, without a gateway. Returns the sorted lines of `psql`."""
-        return sorted(psql(self.url(database), *statements).splitlines())
+        return sorted(psql(self.url(database), statement, *more).splitlines())
 
     def start_gateway(self, *options: str, databases: tuple[str, ...] = (), port: int = 0, **more: Any) -> Gateway:
         """Starts a gateway for the given databases, or for all. `more` has options for its process.
