@@ -24,9 +24,9 @@ class Shop:
         """Returns a database's URL for the login `me`. It leads to the server, or to a gateway or proxy at `port`."""
         return url(port or self.server.port, database=database, user="me", password="secret")
 
-    def rows(self, database: str, *statements: str) -> list[str]:
+    def rows(self, database: str, statement: str, *more: str) -> list[str]:
         """Runs statements as the login `me` directly at the server, and returns the result rows as sorted lines."""
-        return sorted(psql(self.url(database), *statements).splitlines())
+        return sorted(psql(self.url(database), statement, *more).splitlines())
 
     def start_gateway(self, *options: str, databases: tuple[str, ...] = (), port: int = 0, **more: Any) -> Gateway:
         """Starts a gateway for the given databases, or for all. `more` has keyword arguments for `Process`.
