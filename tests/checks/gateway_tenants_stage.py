@@ -1,5 +1,6 @@
 """A server with 100 connections, a database and a login for each tenant, and Pactum's processes around it."""
 
+import re
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -7,6 +8,9 @@ from pathlib import Path
 import psycopg
 from kit import PASSWORD, Gateway, Postgres, postgres, run, temporary_directory, until
 from kit.sql import Connection, value
+
+#: What a gateway prints at the end of its start, depending on whether all databases have attached by then.
+STARTED = re.compile("ready in|serving, but not ready")
 
 
 def url(name: str, *ports: int) -> str:
@@ -28,7 +32,7 @@ class TenantGateway(Gateway):
         return self.get("/health/ready")[:2] == (200, "ready\n")
 
     def wait_started(self) -> None:
-        self.start_seconds = seconds_until("the gateway has started", lambda: "ready in" in self.printed())
+        self.start_seconds = seconds_until("the gateway has started", lambda: STARTED.search(self.printed()))
         self.until("the gateway serves all databases", self.serves_all)
 
     def mebibytes(self) -> int:

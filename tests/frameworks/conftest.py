@@ -67,8 +67,9 @@ def pytest_collection_modifyitems(items):
 
 
 @pytest.fixture(scope="session")
-def stage():
-    return Stage()
+def stage(request):
+    # A comparison of speed must include the forced writes.
+    return Stage(on_disk=request.config.option.speed)
 
 
 @pytest.fixture(scope="session")

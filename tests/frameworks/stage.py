@@ -7,10 +7,11 @@ statements.
 """
 
 import signal
+import subprocess
 import threading
 
 import psycopg
-from kit import ROOT, Proxy, Shop, WebServer, pactum, run, temporary_directory, until
+from kit import ROOT, Gateway, Proxy, Shop, WebServer, pactum, run, temporary_directory, until
 from kit.sql import open_connection, value
 
 NAMES = ("orders", "stock", "third", "fourth")
@@ -27,9 +28,24 @@ CREATE FUNCTION conflict(times int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
 END $$"""
 
 
-class Stage(Shop):
+class UnwatchedGateway(Gateway):
+    """A gateway that nothing asks for its readiness. At SIGTERM it therefore stops without a grace period."""
+
     def __init__(self):
-        super().__init__(*NAMES, "log")
+        super().__init__(stdout=subprocess.PIPE)
+
+    def command_line(self):
+        return [*super().command_line(), "-o", "json"]
+
+    def wait_started(self):
+        assert self.process.stdout.readline(), "the gateway has not started"
+
+
+class Stage(Shop):
+    gateway_class = UnwatchedGateway
+
+    def __init__(self, on_disk):
+        super().__init__(*NAMES, "log", on_disk=on_disk)
         self.direct = {name: open_connection(self.url(name)) for name in self.databases}
         for name in NAMES:
             self.direct[name].execute(TABLES)

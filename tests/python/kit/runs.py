@@ -12,6 +12,8 @@ from collections.abc import Sequence
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+from .resources import uninterrupted
+
 
 def make_parser(check: str, about: str, names: Sequence[str], jobs: int) -> argparse.ArgumentParser:
     """Returns an argument parser with the options that all of these checks have. `names` lists the check's runs."""
@@ -39,7 +41,9 @@ def workers(jobs: int) -> multiprocessing.pool.Pool:
 
     Workers are not reused, because at its end a run stops all the servers that its worker has started.
     """
-    return multiprocessing.get_context("spawn").Pool(jobs, maxtasksperchild=1)
+    # This block also makes a signal end this process by an exception, which stops the workers.
+    with uninterrupted():
+        return multiprocessing.get_context("spawn").Pool(jobs, maxtasksperchild=1)
 
 
 def emptied(home: Path) -> Path:

@@ -13,9 +13,14 @@ class Shop:
     Gateways reach the databases through `proxy`, where a test can delay or cut their connections.
     """
 
-    def __init__(self, *databases: str) -> None:
+    gateway_class = Gateway
+
+    def __init__(self, *databases: str, on_disk: bool = False) -> None:
         self.databases = databases
-        self.server = Postgres.empty("shop", max_connections=300, shared_buffers="32MB")
+        if on_disk:
+            self.server = Postgres.on_disk(max_connections=300)
+        else:
+            self.server = Postgres.empty("shop", max_connections=300, shared_buffers="32MB")
         self.proxy = Proxy(self.server.port)
         self.server.psql(f"CREATE ROLE me LOGIN PASSWORD '{scram_secret('secret')}'")
         self.server.psql(*(f"CREATE DATABASE {name} OWNER me" for name in databases))
@@ -38,4 +43,4 @@ class Shop:
         urls = {name: self.url(name, port or self.proxy.port) for name in names}
         if not any(option.startswith(("--log=", "--coordinator=")) for option in options):
             urls["log"] = urls[names[0]]
-        return Gateway(**more).start(*database_options(urls), *options)
+        return self.gateway_class(**more).start(*database_options(urls), *options)
