@@ -115,7 +115,7 @@ async fn a_commit_or_abort_whose_answer_was_lost_is_told_by_the_marker() {
             }
         };
         let outcome = until("the branch ends", ended).await;
-        assert!(proxy.faults() > 0);
+        assert!(proxy.has_lost_an_answer());
         let expected = if entry == 1 { BranchOutcome::Committed } else { BranchOutcome::Aborted };
         assert_eq!(outcome, expected);
         assert_eq!(bank.sees(entry).await, entry == 1);
@@ -129,7 +129,7 @@ async fn a_prepare_whose_answer_was_lost_votes_no_and_is_rolled_back() {
     let branch = bank.worked_on(&process, 1).await;
     proxy.arm(Cut::Answer, "XA PREPARE");
     let vote = process.prepare(&branch, None).await;
-    assert!(proxy.faults() > 0 && vote.is_err(), "{vote:?}");
+    assert!(proxy.has_lost_an_answer() && vote.is_err(), "{vote:?}");
     assert!(bank.restarted().recover(&bank.cluster).await.unwrap().is_empty());
     // Its locks are gone.
     bank.run("INSERT INTO ledger (entry) VALUES (1)").await;

@@ -215,7 +215,7 @@ impl Bank {
 
     /// Waits until exactly `count` sessions of this database meet the condition.
     pub(crate) async fn until_sessions(&self, condition: &str, count: usize) {
-        postgres::until_sessions(&self.outside, condition, count).await;
+        until(condition, async || self.sessions(condition).await == count).await;
     }
 
     /// Waits until a session of this database meets the condition, and returns its process id.

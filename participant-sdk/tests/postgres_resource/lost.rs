@@ -63,7 +63,7 @@ async fn a_prepare_whose_answer_was_lost_votes_no_and_is_rolled_back() {
     let branch = bank.worked_on(&resource, 1).await;
     proxy.arm(Cut::Answer, "PREPARE TRANSACTION");
     let vote = resource.prepare(&branch, None).await;
-    assert!(proxy.faults() > 0);
+    assert!(proxy.has_lost_an_answer());
     assert!(vote.is_err(), "{vote:?}");
     assert_eq!(bank.prepared_count().await, 0);
 }
@@ -127,7 +127,7 @@ async fn a_commit_or_abort_whose_answer_was_lost_is_told_by_evidence() {
         proxy.arm(Cut::Answer, "COMMIT PREPARED");
         let prepared = remembered.then_some(&evidence);
         let mut outcome = resource.commit(&branch, &evidence, prepared).await;
-        assert!(proxy.faults() > 0);
+        assert!(proxy.has_lost_an_answer());
         if outcome.is_err() {
             // Without memory the first attempt already uses evidence, and the hook is called again.
             outcome = resource.commit(&branch, &evidence, prepared).await;
@@ -149,7 +149,7 @@ async fn a_one_phase_commit_whose_answer_was_lost_is_told_by_its_register() {
     let branch = bank.worked_on(&resource, 1).await;
     proxy.arm(Cut::Answer, "INSERT INTO pactum_participant");
     let answer = resource.commit_one_phase(&branch, None).await;
-    assert!(proxy.faults() > 0);
+    assert!(proxy.has_lost_an_answer());
     assert_eq!(answer, RegisterAnswer::Committed);
     assert!(bank.sees(1).await);
 }

@@ -96,7 +96,7 @@ async fn an_overruling_whose_answer_was_lost_is_told_by_evidence() {
         let (branch, evidence) = bank.prepared(key).await;
         proxy.arm(Cut::Answer, statement);
         let stands = resource.overrule(&branch, &evidence, commit).await;
-        assert!(proxy.faults() > 0);
+        assert!(proxy.has_lost_an_answer());
         assert_eq!(stands, Ok(presence));
         assert_eq!(bank.sees(key).await, commit);
     }

@@ -3,6 +3,7 @@
 use std::ops::Deref;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 pub use pactum_postgres_server::PostgresServer;
 use sqlx::postgres::PgPoolOptions;
@@ -44,7 +45,7 @@ pub fn database(server: &PostgresServer, what: &str) -> String {
 /// Creates a pool that connects only when it is first used. Its timeout for getting a connection is long enough for a
 /// busy machine.
 pub fn pool(url: &str, connections: u32) -> PgPool {
-    let options = PgPoolOptions::new().max_connections(connections).acquire_timeout(wait::SOON);
+    let options = PgPoolOptions::new().max_connections(connections).acquire_timeout(Duration::from_mins(1));
     options.connect_lazy(url).expect("the URL is valid")
 }
 

@@ -122,6 +122,8 @@ struct State {
     armed: Option<Armed>,
     /// How many cuts a chunk has triggered so far, through an armed pattern or an inspector.
     faults: u32,
+    /// How many complete answers of a server were dropped by such a cut.
+    answers_lost: u32,
     /// Returns true for the last chunk of a server's answer. `Cut::Answer` closes the connection at that chunk.
     ends_answer: fn(&[u8]) -> bool,
 }
@@ -161,6 +163,7 @@ impl Proxy {
             percent: 100,
             armed: None,
             faults: 0,
+            answers_lost: 0,
             ends_answer: |_| true,
         });
         let injections = broadcast::Sender::new(1);
@@ -266,6 +269,11 @@ impl Proxy {
     /// Returns how many cuts a chunk has triggered so far. The count goes up before the client can notice the cut.
     pub fn faults(&self) -> u32 {
         self.state.borrow().faults
+    }
+
+    /// Whether a cut has dropped a complete answer. That proves that the server had carried out the statement.
+    pub fn has_lost_an_answer(&self) -> bool {
+        self.state.borrow().answers_lost > 0
     }
 
     /// Waits until chunks have triggered at least `times` cuts since the proxy was started.

@@ -142,7 +142,10 @@ impl<I: Inspector> Connection<I> {
                 Answer::Skip => {
                     self.answer.send_replace(Answer::Forward);
                 }
-                Answer::Lose(_) if (self.state.borrow().ends_answer)(&chunk) => break,
+                Answer::Lose(_) if (self.state.borrow().ends_answer)(&chunk) => {
+                    self.state.send_modify(|state| state.answers_lost += 1);
+                    break;
+                }
                 Answer::Lose(_) => {}
                 Answer::Forward => match self.admit(Direction::Down, &mut chunk).await {
                     Some(cut) => return self.cut(cut, &chunk, &mut client).await,
