@@ -107,7 +107,8 @@ impl Memory {
     pub(super) fn keeps_failed(&mut self, key: u64, is_promising: bool) -> bool {
         // There is room while memory has fewer keys than a third of the limit for new messages. Beyond that, a key that
         // has had a delivery may still stay, but only once, because this check removes it from `known`.
-        let has_room = self.keys.len() < WEIGHT_MAX[0] / 3 || self.known.remove(&slot(key)) == Some(key);
+        let has_room = self.keys.len() < WEIGHT_MAX[0] / 3
+            || self.known.get(&slot(key)) == Some(&key) && self.known.remove(&slot(key)).is_some();
         if !(is_promising && has_room) {
             self.leaving.push(key);
         }
