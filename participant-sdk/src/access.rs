@@ -56,11 +56,11 @@
 //!
 //! 1. **Readers.** At READ COMMITTED, two readers see the same rows in two local transactions as in one, provided that the
 //!    transaction has written nothing at this resource. So a reader may share the turn with readers that are Holding. That costs a
-//!    connection, so a reader does so at once only if the sole other request is from its own task, as with a read-only helper. Any
-//!    other reader first waits for a second.
-//! 2. **Code outside of any closure.** Such code manages its transaction by hand, and usually runs one step after the other. So it
-//!    does not wait if its own task has got the turn outside of a closure too. If the second local transaction would miss changes,
-//!    `resource/branch.rs` refuses it.
+//!    connection, so a reader does so at once only if it is next in the queue, and the sole holder is its own task, as with a
+//!    read-only helper. Any other reader first waits for a second.
+//! 2. **Code outside of any closure.** Such code manages its transaction by hand, and usually runs one step after the other. So if a
+//!    task has got the turn outside of a closure, its further requests do not wait. If the second local transaction would miss
+//!    changes, `resource/branch.rs` refuses it.
 
 pub(crate) mod registry;
 #[cfg(test)]
@@ -154,7 +154,8 @@ pub(crate) struct Asker<C> {
     pub(crate) caller: C,
     /// Whether the code will only read. Such code may share the turn with other readers.
     pub(crate) is_reader: bool,
-    /// Whether the code runs outside of any closure. Such code does not wait for a turn that its own task has.
+    /// Whether the code runs outside of any closure. While such code has the turn, further requests of its task do not
+    /// wait.
     pub(crate) is_outside_closure: bool,
 }
 
@@ -163,6 +164,8 @@ struct Request<C> {
     id: RequestId,
     asker: Asker<C>,
     state: RequestState,
+    /// Whether the request has been queued for at least a second.
+    has_waited: bool,
 }
 
 /// The state of a request. The table at the top of this file explains each one.
@@ -312,40 +315,29 @@ impl<L, C> Access<L, C> {
 impl<L, C: PartialEq> Access<L, C> {
     /// Adds a request. Returns whether it has the turn at once.
     pub(crate) fn ask(&mut self, id: RequestId, asker: Asker<C>) -> bool {
-        let is_own = |request: &Request<C>| request.asker.caller == asker.caller;
-        let is_second_reader =
-            matches!(&self.requests[..], [first] if is_own(first)) && self.may_share_as_reader(&asker);
-        let would_wait_for_itself = asker.is_outside_closure
-            && self.holders().any(|holder| is_own(holder) && holder.asker.is_outside_closure);
-
-        let has_turn = self.requests.is_empty() || is_second_reader || would_wait_for_itself;
-        let state = if has_turn { RequestState::Beginning } else { RequestState::Queued };
-        self.requests.push(Request { id, asker, state });
-        has_turn
+        self.requests.push(Request { id, asker, state: RequestState::Queued, has_waited: false });
+        self.admit(|request| request.id == id).is_some()
     }
 
     /// A queued request has waited for another second. If it is a reader that may share the turn, it gets the turn now.
     pub(crate) fn has_waited(&mut self, id: RequestId) {
-        if self.requests.iter().any(|request| request.id == id && self.may_share_as_reader(&request.asker)) {
-            self.advance(id, RequestState::Queued, RequestState::Beginning);
+        if let Some(request) = self.requests.iter_mut().find(|request| request.id == id) {
+            request.has_waited = true;
         }
+        self.admit(|request| request.id == id);
     }
 
     /// The `begin` of a request has returned, and so the program has the connection.
     pub(crate) fn has_begun(&mut self, id: RequestId) {
-        self.advance(id, RequestState::Beginning, RequestState::Holding);
+        if let Some(request) = self.requests.iter_mut().find(|request| request.id == id) {
+            request.state = RequestState::Holding;
+        }
     }
 
     /// Removes a request. Returns the request that gets the turn because of that, which the registry must wake.
     pub(crate) fn release(&mut self, id: RequestId) -> Option<RequestId> {
         self.requests.retain(|request| request.id != id);
-        if self.holders().next().is_some() {
-            return None;
-        }
-
-        let next = self.requests.first_mut()?;
-        next.state = RequestState::Beginning;
-        Some(next.id)
+        self.admit(|_| true)
     }
 
     pub(crate) fn has_turn(&self, id: RequestId) -> bool {
@@ -357,26 +349,44 @@ impl<L, C: PartialEq> Access<L, C> {
         self.holders().any(|holder| holder.asker.caller == *caller)
     }
 
-    /// Whether this asker is a reader that would see the same rows beside the requests that have the turn. All of those
-    /// must be Holding, because the isolation level of a branch is known only when its `begin` has returned.
-    fn may_share_as_reader(&self, asker: &Asker<C>) -> bool {
-        let open = self.open(None);
+    /// Gives the turn to the oldest of the queued `candidates` that may have it now, and returns that request.
+    fn admit(&mut self, candidates: impl Fn(&Request<C>) -> bool) -> Option<RequestId> {
+        let is_admitted = |request: &Request<C>| {
+            request.state == RequestState::Queued
+                && candidates(request)
+                && (self.holders().next().is_none()
+                    || self.may_share_as_reader(request)
+                    || self.is_held_outside_closure(&request.asker.caller))
+        };
+        let place = self.requests.iter().position(is_admitted)?;
+
+        self.requests[place].state = RequestState::Beginning;
+        Some(self.requests[place].id)
+    }
+
+    /// Whether this request is a reader that may share the turn now, as the first exception at the top of this file allows.
+    fn may_share_as_reader(&self, request: &Request<C>) -> bool {
+        // The isolation level of a branch is known only when its `begin` has returned, so each holder must be Holding.
         let is_reading =
             |holder: &Request<C>| holder.asker.is_reader && holder.state == RequestState::Holding;
+        let open = self.open(None);
+        let sees_same_rows = self.holders().all(is_reading) && !open.has_writer && !open.has_snapshot_in_use;
 
-        asker.is_reader && self.holders().all(is_reading) && !open.has_writer && !open.has_snapshot_in_use
+        let oldest_queued = self.requests.iter().find(|other| other.state == RequestState::Queued);
+        let is_second_of_its_task = oldest_queued.is_some_and(|oldest| oldest.id == request.id)
+            && self.holders().count() == 1
+            && self.is_held_by(&request.asker.caller);
+
+        request.asker.is_reader && sees_same_rows && (request.has_waited || is_second_of_its_task)
+    }
+
+    /// Whether this caller has got the turn outside of any closure, as the second exception at the top of this file requires.
+    fn is_held_outside_closure(&self, caller: &C) -> bool {
+        self.holders().any(|holder| holder.asker.is_outside_closure && holder.asker.caller == *caller)
     }
 
     /// The requests that have the turn.
     fn holders(&self) -> impl Iterator<Item = &Request<C>> {
         self.requests.iter().filter(|request| request.state != RequestState::Queued)
-    }
-
-    fn advance(&mut self, id: RequestId, from: RequestState, to: RequestState) {
-        if let Some(request) =
-            self.requests.iter_mut().find(|request| request.id == id && request.state == from)
-        {
-            request.state = to;
-        }
     }
 }

@@ -124,6 +124,31 @@ fn a_reader_shares_the_turn_only_with_readers_that_see_the_same_rows() {
 }
 
 #[test]
+fn readers_beside_a_held_reader_follow_each_other_without_a_further_wait() {
+    let reader = |caller| Asker { caller, is_reader: true, is_outside_closure: false };
+
+    // The helpers of the holder's own task never wait for a timer. Those of another task wait for it once.
+    for caller in ['a', 'b'] {
+        let mut access = Access::<(), _>::default();
+        access.ask(RequestId(0), reader('a'));
+        access.has_begun(RequestId(0));
+        let helpers: Vec<_> = (1..=10).map(RequestId).collect();
+        for helper in &helpers {
+            access.ask(*helper, reader(caller));
+        }
+        if caller == 'b' {
+            helpers.iter().for_each(|helper| access.has_waited(*helper));
+        }
+
+        for pair in helpers.windows(2) {
+            assert_eq!([access.has_turn(pair[0]), access.has_turn(pair[1])], [true, false]);
+            access.has_begun(pair[0]);
+            assert_eq!(access.release(pair[0]), Some(pair[1]));
+        }
+    }
+}
+
+#[test]
 fn two_readers_that_begin_at_once_take_turns() {
     let reader = Asker { caller: (), is_reader: true, is_outside_closure: false };
     let mut access = Access::<(), _>::default();
@@ -184,10 +209,8 @@ impl World {
         let are_readers = asker.is_reader
             && others.iter().all(|other| other.asker.is_reader && other.branch.is_some())
             && !self.access.open(None).has_writer;
-        let is_by_hand = asker.is_outside_closure
-            && others
-                .iter()
-                .any(|other| other.asker.is_outside_closure && other.asker.caller == asker.caller);
+        let is_by_hand =
+            others.iter().any(|other| other.asker.is_outside_closure && other.asker.caller == asker.caller);
         assert!(others.is_empty() || are_readers || is_by_hand);
     }
 
@@ -237,11 +260,19 @@ impl World {
             self.damaged.extend(damages.then_some(branch));
         }
 
-        // The turn passes to the oldest request exactly when no other has it, and the shell is told to wake that request.
-        let is_free = !self.users.iter().any(|other| self.access.has_turn(other.request));
-        let next = self.users.first().filter(|_| is_free).map(|next| next.request);
-        assert_eq!(self.access.release(user.request), next);
-        assert!(next.is_none_or(|next| self.access.has_turn(next)));
+        // A free turn passes to the oldest request. No request gets the turn unless the registry is told to wake it.
+        let is_queued = |world: &Self, user: &User| !world.access.has_turn(user.request);
+        let queued: Vec<_> =
+            self.users.iter().filter(|it| is_queued(self, it)).map(|it| it.request).collect();
+        let woken = self.access.release(user.request);
+        if queued.len() == self.users.len() {
+            assert_eq!(woken, queued.first().copied());
+        }
+        assert!(queued.iter().all(|request| self.access.has_turn(*request) == (woken == Some(*request))));
+
+        if let Some(place) = self.users.iter().position(|user| Some(user.request) == woken) {
+            self.check_sharing(place);
+        }
     }
 
     fn abandon(&mut self, branch: BranchId) {

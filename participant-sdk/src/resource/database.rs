@@ -58,6 +58,9 @@ pub(super) trait Database: Listing + Sized + 'static {
     /// The branches that have a session, or wait for one.
     fn ages(&self) -> &Ages;
 
+    /// The most connections that the pool for branches can have.
+    fn pool_size(&self) -> u32;
+
     /// The handler of this operation, if it works on a connection.
     fn handler(&self, operation: &str) -> Option<Handler<Self::Connection>>;
 

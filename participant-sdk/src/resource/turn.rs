@@ -51,9 +51,10 @@ impl<D: Database> Turn<D> {
             return Ok(Self { held, request: None });
         }
 
+        // Readers share the turn by using two connections, so with a pool of one they take turns like writers.
         let asker = Asker {
             caller: Caller::current(context),
-            is_reader: options.read_only,
+            is_reader: options.read_only && database.pool_size() > 1,
             is_outside_closure: Context::is_outside_closures(),
         };
         let request = database.begun().ask(context.id(), asker);

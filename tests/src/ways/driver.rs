@@ -14,6 +14,7 @@ use pactum::{
 };
 use pactum_proto::headers::{EnlistedHeader, format_enlisted};
 use pactum_relay::Relay;
+use pactum_timers::sdk::TURN_MARGIN;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sqlx::PgPool;
@@ -23,7 +24,7 @@ use tokio::sync::mpsc;
 
 use super::messages::{self, Consumer};
 use super::pools::Database;
-use super::program::{Answer, Code, End, Part, Program};
+use super::program::{Answer, Code, End, NO_DEADLINE, Part, Program};
 use super::remote::Remote;
 use super::session::Session;
 use super::through_gateway;
@@ -225,6 +226,8 @@ impl Service {
             Code::Helper => helper.await,
             Code::Task => tokio::spawn(helper).await?,
             Code::HelperBesideBranch => {
+                // The helper waits for its caller, and is refused at the deadline. Let its wait end at once instead.
+                TURN_MARGIN.set(NO_DEADLINE);
                 let _open = self.databases[part.database].begin(tx, BeginOptions::new()).await?;
                 helper.await
             }

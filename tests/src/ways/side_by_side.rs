@@ -174,7 +174,7 @@ impl Round {
                     committed.push((counted, program));
                 }
                 (Answer::Failed(_) | Answer::Unknown(_), None) if self.is_disturbed => {}
-                (Answer::Failed(why), None) if !can_commit || may_be_split && why.contains("is split") => {}
+                (Answer::Failed(why), None) if !can_commit || may_be_split && names_held_branch(why) => {}
                 _ => bail!("the answer is {answer:?}, and its row has counted {counted:?}: {program:?}"),
             }
         }
@@ -189,4 +189,9 @@ impl Round {
         super::count("ways", "committed_side_by_side", committed.len());
         Ok(())
     }
+}
+
+/// Whether an error says that a helper has met a branch which its caller still had. The two SDKs word that differently.
+fn names_held_branch(error: &str) -> bool {
+    error.contains("is split") || error.contains("has held its branch")
 }

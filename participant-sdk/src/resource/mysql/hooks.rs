@@ -50,6 +50,10 @@ impl Database for Inner {
         &self.ages
     }
 
+    fn pool_size(&self) -> u32 {
+        self.pool.options().get_max_connections()
+    }
+
     fn handler(&self, operation: &str) -> Option<operation::Handler<MySqlConnection>> {
         self.settings().operations.get(operation).cloned()
     }

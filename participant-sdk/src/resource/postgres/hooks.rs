@@ -62,6 +62,10 @@ impl Database for Inner {
         &self.ages
     }
 
+    fn pool_size(&self) -> u32 {
+        self.pool.status().max
+    }
+
     fn handler(&self, operation: &str) -> Option<operation::Handler<Box<dyn Pooled>>> {
         match self.settings().operations.get(operation)? {
             Handler::Work(handler) => Some(Arc::clone(handler)),
