@@ -13,11 +13,11 @@
 //!
 //! | State | Meaning | Its vote, if Prepare arrives now |
 //! |---|---|---|
-//! | Begun | The program has the connection. The transaction does not depend on the branch yet. | no |
+//! | Begun | The program has the connection, and has not sent `Work` since it got it. | no |
 //! | Working | The program has the connection, and the branch may have work that must not be lost. | no |
 //! | Idle | The program has handed the local transaction back. A later `begin` continues it. | yes, if it can be prepared |
 //! | Left | The program has withdrawn the branch. The transaction may commit without it. | read-only |
-//! | Lost | The program has dropped work without handing it back, for example after an error. | no |
+//! | Lost | The program has dropped work without handing it back, outside of a closure or in a panic. | no |
 //! | Abandoned | The application has given the transaction up, and the idle work was rolled back. | no |
 //! | Failed | The SDK has found that the work cannot be prepared, and has rolled it back. | no |
 //!
@@ -55,9 +55,9 @@
 //! exceptions, in which a request passes the queue, shares the turn, and gets a second local transaction:
 //!
 //! 1. **Readers.** At READ COMMITTED, two readers see the same rows in two local transactions as in one, provided that the
-//!    transaction has written nothing at this resource. So a reader may share the turn with readers that are Holding. That costs a
+//!    transaction has no open writer at this resource. So a reader may share the turn with readers that are Holding. That costs a
 //!    connection, so a reader does so at once only if it is next in the queue, and the sole holder is its own task, as with a
-//!    read-only helper. Any other reader first waits for a second.
+//!    read-only helper. Any other reader must have been queued for 1 s.
 //! 2. **Code outside of any closure.** Such code manages its transaction by hand, and usually runs one step after the other. So if a
 //!    task has got the turn outside of a closure, its further requests do not wait. If the second local transaction would miss
 //!    changes, `resource/branch.rs` refuses it.
@@ -319,7 +319,7 @@ impl<L, C: PartialEq> Access<L, C> {
         self.admit(|request| request.id == id).is_some()
     }
 
-    /// A queued request has waited for another second. If it is a reader that may share the turn, it gets the turn now.
+    /// A queued request has waited for 1 s, or for a further second. If it is a reader that may share the turn, it gets the turn now.
     pub(crate) fn has_waited(&mut self, id: RequestId) {
         if let Some(request) = self.requests.iter_mut().find(|request| request.id == id) {
             request.has_waited = true;

@@ -60,7 +60,8 @@ pub(crate) struct Findings {
     /// The committed transactions whose branches wait for their turn to commit. An operator can unblock them, which
     /// commits those branches out of order.
     pub(crate) blocked: BTreeSet<Gid>,
-    /// Further problems, which come neither from `waiting` nor from a coordinator's note in the log.
+    /// Problems that the caller has already put into their final form. They are added to those that this file derives
+    /// from the other fields.
     pub(crate) problems: Vec<v1::Problem>,
     pub(crate) log_host: String,
 }

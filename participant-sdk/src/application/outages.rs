@@ -44,8 +44,9 @@ impl Pactum {
 }
 
 impl Shared {
-    /// The time until which requests wait for a coordinator. The wait counts from the loss of the last connection, and
-    /// not from the start of each request, so that later requests fail at once.
+    /// The time until which requests wait for a coordinator. If the program has chosen a connect timeout, each request
+    /// waits that long. Otherwise the wait counts from the loss of the last connection, so that later requests fail at
+    /// once.
     pub(super) fn end_of_patience(&self) -> Instant {
         if self.is_timeout_chosen {
             return Instant::now() + self.connect_timeout;

@@ -411,8 +411,8 @@ async fn begin_caught_up<D: Database>(
         database.availability().failures.note(Step::Begin, &error.reason(AbortKind::LocalFailure));
     };
 
-    // Run the begin with the transaction's context as the current one. The pool's queue prefers transactions that
-    // already have other branches, and finds these through the current context.
+    // Make the transaction's context the current one during the begin. If the begin must wait for a connection,
+    // `pool.rs` looks there to see whether the transaction already has other branches, and prefers it if so.
     let begin =
         |options| database.begin(name.clone(), context.deadline(), options).with(context).inspect_err(note);
 

@@ -128,8 +128,8 @@ class CatchUp:
         unseen = self._unseen(lingering)
         needed = {name: entry for name, entry in lingering.items() if name not in unseen}
 
-        # Ask whether an outage holds up these transactions, which fails the wait. Skip a recent commit whose list of
-        # branches is still unknown, because that list may show that this program need not wait for it.
+        # The wait fails if an outage holds up a transaction that this program waits for, so ask the coordinator. Skip a
+        # recent commit whose list of branches is still unknown, because that list may show that no wait is needed.
         gids = [entry.id.gid for entry in needed.values() if not entry.lacks_branches or entry.age >= ANSWER_WAIT]
         outages = (self._participant.stalled(gids) or {}) if gids else {}
 

@@ -142,8 +142,9 @@ impl Window {
             let one_more = usize::from(now >= self.cautious_until);
             let bearable = usize::try_from(for_one_worker).unwrap_or(load) + one_more;
 
-            // Grow to at most about twice the load that this call has seen. A window that grew without being used would
-            // let a sudden burst overwhelm a receiver that has become slow in the meantime.
+            // Grow to at most about twice the number of messages that were in flight when this call was sent. A window
+            // that grew without being used would let a sudden burst overwhelm a receiver that has become slow in the
+            // meantime.
             let bound = self.size_max.min(2 * load + START).min(bearable);
             // Probes that hang can put more messages in flight than the window's size. This delivery shows that the
             // receiver copes with that many, so grow from that number.

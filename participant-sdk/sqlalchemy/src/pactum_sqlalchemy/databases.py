@@ -67,7 +67,7 @@ class Databases:
             self.sleep(0.1)
 
     def new_session(self, maker: Maker) -> tuple[Any, BlockSession]:
-        """Creates a session. Returns the object for the application and its blocking `Session`, which here are one."""
+        """Creates a session, and returns it twice: for the application, and for Pactum. Only asyncio needs two."""
         session = new_session(maker)
         return session, session
 

@@ -10,7 +10,9 @@ use super::super::find::{Found, given_id};
 use super::super::show;
 
 impl Admin {
-    /// Adds the votes, attempts, errors and steps that only the coordinator of an unfinished transaction has seen.
+    /// Completes the description of unfinished transactions that another coordinator runs. Only that coordinator has
+    /// seen their votes, its attempts to end their branches, and the errors of those attempts, so these facts are read
+    /// from its note in the log.
     pub(in crate::service::admin) async fn add_progress_elsewhere(
         &self,
         found: &[Found],
