@@ -136,8 +136,8 @@ fn readers_beside_a_held_reader_follow_each_other_without_a_further_wait() {
         for helper in &helpers {
             access.ask(*helper, reader(caller));
         }
-        if caller == 'b' {
-            helpers.iter().for_each(|helper| access.has_waited(*helper));
+        for helper in helpers.iter().filter(|_| caller == 'b') {
+            access.has_waited(*helper);
         }
 
         for pair in helpers.windows(2) {
