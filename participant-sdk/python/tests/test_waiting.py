@@ -322,6 +322,23 @@ def test_a_failed_wait_aborts_even_if_it_is_caught(
     assert stock.keys() == ["sale"]
 
 
+def test_no_statement_follows_an_abort_at_the_end_of_the_wait(sale: Sale, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The Abort finds no statement to cancel, so nothing would end a later wait for a lock."""
+    wait, rows = CatchUp.wait, []
+
+    async def wait_and_abort(waiting: CatchUp) -> None:
+        await wait(waiting)
+        assert waiting._work is not None
+        waiting._work.stop("the transaction was aborted")
+
+    with pytest.raises(pactum.Aborted), pactum.transaction():
+        read(sale.stock)
+        with sale.orders.begin() as connection:
+            monkeypatch.setattr(CatchUp, "wait", wait_and_abort)
+            rows = connection.execute(LOCK).fetchall()
+    assert rows == []
+
+
 def test_a_cancelled_wait_aborts(sale: Sale) -> None:
     async def run() -> None:
         async with pactum.transaction(), sale.orders.begin() as order, sale.stock.begin() as shelf:

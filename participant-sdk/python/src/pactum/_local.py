@@ -137,6 +137,9 @@ class LocalWork(Work[Session]):
                 raise
             uses.note_caught_up(self.database.name, moment)
 
+            # An Abort during the wait has found no statement to cancel, so the statement must not start now.
+            self.ensure_open()
+
     async def close_streams(self) -> None:
         """Ends the row streams that the outermost block has left open."""
         if len(self._inside) == 1 and self.session is not None and self.session.guard is not None:
