@@ -11,6 +11,7 @@ from functools import partial, wraps
 from typing import Any, ParamSpec, TypeVar, cast
 
 from greenlet import getcurrent  # type: ignore[import-untyped, unused-ignore]
+from sqlalchemy import Engine
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker
 from sqlalchemy.util import await_only, greenlet_spawn
 from typing_extensions import Unpack
@@ -18,7 +19,7 @@ from typing_extensions import Unpack
 from . import blocks, statements
 from .arguments import check_arguments
 from .calls import Call
-from .databases import Databases, Maker
+from .databases import Databases, Maker, Question, ask_outcome
 from .errors import Refused
 from .keys import Key
 from .options import BlockOptions, JoinOptions, Options
@@ -114,6 +115,13 @@ class GreenletLock(asyncio.Lock):
 
 
 class AsyncDatabases(Databases):
+    def start_question(self, engine: Engine, receipt: str) -> Question:
+        return asyncio.create_task(greenlet_spawn(ask_outcome, engine, receipt))
+
+    def is_done_within(self, question: Question, seconds: float) -> bool:
+        done, _ = await_only(asyncio.wait([question], timeout=seconds))
+        return bool(done)
+
     def new_session(self, maker: Maker) -> tuple[Any, BlockSession]:
         factory = maker.kw.get("sync_session_class") or maker.class_.sync_session_class
         session = maker(sync_session_class=partial(new_session, factory))

@@ -4,7 +4,7 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import AbstractContextManager, suppress
 from contextvars import copy_context
 from typing import Any, TypeVar
@@ -19,9 +19,15 @@ from .sessions import BlockSession, new_session
 #: is installed.
 Maker = Any
 
+#: A running call of `ask_outcome`: the `Future` of a thread, or a task of asyncio.
+Question = Any
+
 T = TypeVar("T")
 
 OUTCOME_SECONDS = 10
+
+#: How long `outcome` waits for one engine before it turns to the next. A later answer still counts.
+TURN_SECONDS = 1
 
 # The package's own large thread pool. Flushes that wait for a database lock could fill asyncio's small default pool,
 # and the transaction that holds the lock would then get no thread in which to commit.
@@ -34,6 +40,14 @@ def engines_of(maker: Maker) -> list[Engine]:
     if not engines or not all(isinstance(engine, Engine) for engine in engines):
         raise Refused("each sessionmaker needs an engine as bind=, or engines in binds=")
     return engines
+
+
+def ask_outcome(engine: Engine, receipt: str) -> str | None:
+    """Returns the gateway's answer, or None after an error."""
+    answer = None
+    with suppress(Exception), engine.connect() as connection:
+        answer = str(connection.execution_options(**UNWATCHED).scalar(OUTCOME, {"receipt": receipt}))
+    return answer
 
 
 class Databases:
@@ -52,19 +66,48 @@ class Databases:
     def covers(self, engine: Engine) -> bool:
         return any(engine.pool is own.pool for own in self.engines())
 
-    def outcome(self, receipt: str, seconds: float = OUTCOME_SECONDS) -> str:
-        deadline = time.monotonic() + seconds
-        answer = "unknown"
-        while True:
-            for engine in self.engines():
-                with suppress(Exception), engine.connect() as connection:
-                    answer = str(connection.execution_options(**UNWATCHED).scalar(OUTCOME, {"receipt": receipt}))
-                if answer not in ("pending", "unknown"):
-                    return answer
+    def outcome(self, receipt: str, *, repeats: bool = True) -> str:
+        """Asks through each engine in turn. Each question runs in the background, because it can hang."""
+        deadline = time.monotonic() + OUTCOME_SECONDS
+        answer, engines = "unknown", self.engines()
+        questions: dict[Engine, Question] = {}
+        try:
+            while True:
+                for engine in list(engines):
+                    if engine not in questions:
+                        questions[engine] = self.start_question(engine, receipt)
+                    if not self.is_done_within(questions[engine], min(TURN_SECONDS, deadline - time.monotonic())):
+                        continue
 
-            if time.monotonic() >= deadline:
-                return answer
-            self.sleep(0.1)
+                    answer = questions.pop(engine).result() or answer
+                    if answer not in ("pending", "unknown"):
+                        return answer
+                    if not repeats:
+                        engines.remove(engine)
+
+                if not engines or time.monotonic() >= deadline:
+                    return answer
+                self.sleep(0.1)
+        finally:
+            for question in questions.values():
+                question.cancel()
+
+    def start_question(self, engine: Engine, receipt: str) -> Question:
+        question: Future[str | None] = Future()
+        question.set_running_or_notify_cancel()
+
+        def ask() -> None:
+            question.set_result(ask_outcome(engine, receipt))
+
+        try:
+            # A hanging thread of the pool `threads` would keep the program from exiting.
+            threading.Thread(target=copy_context().run, args=[ask], name="pactum-outcome", daemon=True).start()
+        except RuntimeError:  # The system has no thread to give, or the program exits.
+            ask()
+        return question
+
+    def is_done_within(self, question: Question, seconds: float) -> bool:
+        return bool(wait([question], seconds).done)
 
     def new_session(self, maker: Maker) -> tuple[Any, BlockSession]:
         """Creates a session, and returns it twice: for the application, and for Pactum. Only asyncio needs two."""

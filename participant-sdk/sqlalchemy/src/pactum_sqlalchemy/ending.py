@@ -9,7 +9,6 @@ from sqlalchemy import event
 from sqlalchemy.orm import Session
 
 from .branches import FINISH, Branch
-from .databases import OUTCOME_SECONDS
 from .errors import Aborted, OutcomeUnknown, is_conflict, logger, sqlstate
 from .transactions import Transaction, current
 
@@ -91,7 +90,7 @@ class Commit:
             if state[:2] not in ("", "08", "57", "HY"):
                 raise
             close_branches(transaction)
-            outcome = transaction.databases.outcome(self.receipt, 0 if state == "08007" else OUTCOME_SECONDS)
+            outcome = transaction.databases.outcome(self.receipt, repeats=state != "08007")
             if outcome == "aborted":
                 raise Aborted("the connection was lost, and the transaction has aborted", is_conflict=True) from error
             if outcome != "committed":
