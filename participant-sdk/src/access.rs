@@ -60,7 +60,7 @@
 //!    read-only helper. Any other reader must have been queued for 1 s.
 //! 2. **Code outside of any closure.** Such code manages its transaction by hand, and usually runs one step after the other. So if a
 //!    task has got the turn outside of a closure, its further requests do not wait. If the second local transaction would miss
-//!    changes, `resource/branch.rs` refuses it.
+//!    changes, `resource/branch/split.rs` refuses it.
 
 pub(crate) mod registry;
 #[cfg(test)]

@@ -7,28 +7,29 @@
 //! *reader* is a part that was begun read-only, and a *writer* is any other part.
 //!
 //! `access.rs` says when a branch is idle, and who gets it next. Its *registry* keeps the branches until the
-//! coordinator asks for their vote. This file does the steps in the database.
+//! coordinator asks for their vote. This file and those in `branch/` do the steps in the database.
+
+mod begin;
+mod split;
+mod work;
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
-use futures::TryFutureExt as _;
-use pactum_core::id::{BranchId, PreparedName, ResourceName, TransactionId};
-use pactum_core::vote::{AbortKind, AbortReason};
-use pactum_guards::sqlstate::Step;
+use pactum_core::id::{BranchId, PreparedName, TransactionId};
+use pactum_core::vote::AbortReason;
 use pactum_timers::sdk::CANCEL_PATIENCE;
 
-use super::database::{Database, Finished, Local as _, refuse};
+use self::begin::{begin_new, first_role};
+use self::work::Work;
+use super::database::{Database, Finished, Local as _};
 use super::errors::BranchError;
 use super::options::BeginOptions;
 use super::turn::{Purpose, Turn};
-use super::waiting::in_transaction::catch_up;
-use crate::access::Role;
 use crate::access::registry::{InUse, Registry};
-use crate::context::lessons::Lesson;
+use crate::context::Context;
 use crate::context::sightings::Loan;
-use crate::context::{Context, WithTransaction as _};
 use crate::lone_commit::State;
 use crate::participant::{EnlistError, Enlister};
 use crate::session::availability;
@@ -51,18 +52,6 @@ pub(super) struct Branch<D: Database> {
     /// The right to use the branch, for which other work of the transaction waits. `None` without strict mode. This
     /// field is dropped last, so that the next `begin` finds the branch idle.
     turn: Option<Turn<D>>,
-}
-
-/// A local transaction that the service is using.
-struct Work<D: Database> {
-    local: D::Local,
-    /// The guard for the branch's entry in the registry.
-    place: InUse<Finished<D>>,
-    /// The options with which this part was begun. `None` for the first part of the local transaction.
-    part: Option<BeginOptions>,
-    /// Whether all earlier parts are [optional](Finished::is_optional): they have only read, so the transaction can
-    /// commit even if they fail.
-    was_optional: bool,
 }
 
 impl<D: Database> Branch<D> {
@@ -302,180 +291,6 @@ impl<D: Database> Branch<D> {
 
 const HELD: &str = "the work is taken only by the calls that consume the branch";
 
-/// The role with which a branch is added to the registry. In strict mode, `begin_new` then changes the role of a
-/// read-only branch to `Role::Reader`.
-fn first_role(options: BeginOptions) -> Role {
-    if options.is_shared_writer() { Role::Writer } else { Role::Separate }
-}
-
-/// Registers a new branch with the coordinator, and begins its local transaction at the same time.
-async fn begin_new<D: Database>(
-    database: &Arc<D>,
-    context: &Context,
-    enlister: &Enlister,
-    name: PreparedName,
-    mut options: BeginOptions,
-) -> Result<(D::Local, InUse<Finished<D>>), BranchError> {
-    let (begun, id, branch) = (database.begun(), name.id, name.branch);
-    if let Some(preferred) = database.preferred_options(context).filter(|_| !options.separate) {
-        options = options.or(preferred);
-    }
-
-    // Roll back a placeholder: an empty branch that only keeps a connection for the statements that were declared with
-    // `at_commit`. Those statements must see the new work, so they will run on the new connection instead.
-    if options.is_shared_writer()
-        && let Some((place, unused)) = begun.resume(id, |earlier| earlier.local.is_placeholder())
-    {
-        place.leave();
-        Box::pin(unused.local.roll_back()).await;
-    }
-
-    let place = begun.begin(id, branch, first_role(options));
-    if options.read_only && options.may_write_later {
-        place.set_role(Role::Reader);
-        context.note_reader();
-        options.is_checked_later = context.lessons().has(Lesson::ReaderSetsTransaction);
-    }
-
-    // Check whether the transaction has another local transaction in this database, such that one of the two would miss
-    // the other's changes. Strict mode refuses such split work.
-    if !options.separate
-        && (place.others().has_writer || !options.read_only && splits_from_reader(begun, &place, id))
-        && let Err(reason) = allow_split(context, database.name())
-    {
-        place.forget();
-        return Err(BranchError::Ended(reason));
-    }
-
-    // If the application in this process stops waiting for the transaction, roll the branch back without waiting for a
-    // coordinator.
-    let registry = Arc::clone(begun);
-    context.at_end(move || registry.abandon(id, branch));
-
-    // If the branch cannot be registered with the coordinator, remove it from the registry here, because no request to
-    // prepare or abort it will come.
-    let registry = Arc::clone(begun);
-    let enlisting = enlister.add_in_task(context, database.name(), branch, move |has_failed| {
-        if has_failed {
-            registry.take(id, branch);
-        }
-    });
-
-    // Poll the database's begin first, so that it already waits for the pool when an Abort of the coordinator can
-    // arrive. If the begin fails, still wait for the branch's registration, since the commit request must name each
-    // branch that the coordinator knows.
-    let beginning = async { Ok(begin_caught_up(database, context, name, options).await) };
-    let (local, ()) = tokio::try_join!(beginning, enlisting).map_err(BranchError::NotEnlisted)?;
-    let local = local?;
-
-    // If the coordinator's Abort arrived during the BEGIN, there was no session yet to record as aborted, so record
-    // that now. Otherwise nothing would cancel the branch's lock waits, and a deadlock in which it takes part would
-    // last until the deadline.
-    if place.has_ended() {
-        database.ages().abort(local.name());
-    }
-
-    // The isolation level is known only after the BEGIN. Above READ COMMITTED, two readers in separate local
-    // transactions would have different snapshots, so that counts as split work too.
-    if options.read_only && options.may_write_later {
-        if local.keeps_snapshot() {
-            place.set_role(Role::SnapshotReader);
-        }
-        if place.others().has_snapshot_in_use {
-            allow_split(context, database.name()).map_err(BranchError::Ended)?;
-        }
-    }
-
-    Ok((local, place))
-}
-
-/// Reports that a transaction's work in one database is split between two local transactions.
-///
-/// # Errors
-/// The transaction refuses split work, as it does in strict mode.
-fn allow_split(context: &Context, resource: &ResourceName) -> Result<(), AbortReason> {
-    context
-        .found_overlap(resource)
-        .map_or(Ok(()), |problem| Err(AbortReason::new(AbortKind::LocalFailure, &problem)))
-}
-
-/// Begins a local transaction. If the program has used another database or a service, this also waits for the commits
-/// of other transactions that are under way in this database.
-async fn begin_caught_up<D: Database>(
-    database: &Arc<D>,
-    context: &Context,
-    name: PreparedName,
-    options: BeginOptions,
-) -> Result<D::Local, BranchError> {
-    let note = |error: &BranchError| {
-        database.availability().failures.note(Step::Begin, &error.reason(AbortKind::LocalFailure));
-    };
-
-    // Make the transaction's context the current one during the begin. If the begin must wait for a connection,
-    // `pool.rs` looks there to see whether the transaction already has other branches, and prefers it if so.
-    let begin =
-        |options| database.begin(name.clone(), context.deadline(), options).with(context).inspect_err(note);
-
-    // If no branch is prepared in the database, there are no commits to wait for. Where possible, let the message that
-    // begins the local transaction check that, which saves a round trip.
-    let clock = context.sightings_clock();
-    let is_due = context.is_wait_due(database.name());
-    if !is_due || database.can_look_at_begin() && database.backlog().was_empty() && !options.may_raise_level()
-    {
-        let mut options = options;
-        options.looks_for_prepared = is_due;
-        let local = begin(options).await?;
-        if local.found_none_prepared() {
-            context.caught_up(database.name(), clock);
-        } else if is_due {
-            Box::pin(catch_up(database, context)).await?;
-        }
-        return Ok(local);
-    }
-
-    Box::pin(async {
-        let (has_turned, local) = tokio::try_join!(catch_up(database, context), begin(options))?;
-        if !(has_turned && local.has_early_snapshot() && local.keeps_snapshot()) {
-            return Ok(local);
-        }
-
-        // This driver took the snapshot at the BEGIN, before the wait for other commits had ended. So begin again, to
-        // get a snapshot that includes those commits.
-        local.roll_back().await;
-        Box::pin(begin(options)).await
-    })
-    .await
-}
-
-/// Whether a write in the branch `place` would be split from reads that its transaction has made in another local transaction.
-///
-/// That matters in two cases. A reader that is still in use would miss the write. And above READ COMMITTED, a database detects a
-/// conflict only between the reads and the writes of one local transaction.
-fn splits_from_reader<D: Database>(
-    begun: &Registry<Finished<D>>,
-    place: &InUse<Finished<D>>,
-    id: TransactionId,
-) -> bool {
-    let has_snapshot =
-        |local: &D::Local| local.is_read_only() && local.options().may_write_later && local.keeps_snapshot();
-    place.others().has_reader_in_use
-        || begun.find_idle(id, |other| has_snapshot(&other.local).then_some(())).is_some()
-}
-
-/// Warns that a writer without an isolation level continues a reader's local transaction, and so keeps its old
-/// snapshot. The SDK cannot know whether that is intended: the writer may want to write what was read, or it may want
-/// to see newer rows after taking a lock.
-fn warn_of_inherited_snapshot(resource: &ResourceName) {
-    static WARNING: Once = Once::new();
-    WARNING.call_once(|| {
-        tracing::warn!(
-            %resource,
-            "a writer keeps the snapshot of an earlier read-only branch, so its locks do not refresh what it reads: begin the \
-             reader with `BeginOptions::separate`, or name the isolation level in the writer's begin if you intend this"
-        );
-    });
-}
-
 /// Finds out whether a statement has failed in this database. It is called only for a transaction that must abort
 /// anyway, to learn whether a retry could succeed.
 async fn post_mortem<D: Database>(begun: Arc<Registry<Finished<D>>>, id: TransactionId) -> bool {
@@ -484,143 +299,6 @@ async fn post_mortem<D: Database>(begun: Arc<Registry<Finished<D>>>, id: Transac
 
     // A failed local transaction answers every query with an error. No answer means that a statement still runs.
     matches!(tokio::time::timeout(CANCEL_PATIENCE.get(), work.local.isolation()).await, Ok(Err(_)))
-}
-
-impl<D: Database> Work<D> {
-    fn new(local: D::Local, place: InUse<Finished<D>>, part: Option<BeginOptions>) -> Self {
-        if !local.is_read_only() {
-            place.may_lose_work();
-        }
-        Self { local, place, part, was_optional: true }
-    }
-
-    /// Continues an idle branch of the transaction in this database. Returns `None` if none of them fits the options.
-    async fn resume(
-        purpose: Purpose,
-        database: &Arc<D>,
-        context: &Context,
-        enlister: &Enlister,
-        options: BeginOptions,
-    ) -> Result<Option<Self>, BranchError> {
-        enlister.add_for_call(context, database.name()).await.map_err(BranchError::NotEnlisted)?;
-        if purpose != Purpose::KeyRow {
-            catch_up(database, context).await?;
-        }
-
-        // A branch that has written is preferred, since the new part must see its changes. Among the others, a branch that is
-        // known to have the right isolation level is preferred to one whose level must be asked for.
-        let may_fit = |earlier: &Finished<D>| options.may_continue(earlier.local.options());
-        let fits = |earlier: &Finished<D>| options.continues(earlier.local.options());
-        let has_written = |earlier: &Finished<D>| may_fit(earlier) && !earlier.local.is_read_only();
-        let is_best =
-            |earlier: &Finished<D>| has_written(earlier) && !earlier.local.is_placeholder() && fits(earlier);
-
-        let (begun, id) = (database.begun(), context.id());
-        let found = begun.resume(id, is_best).or_else(|| begun.resume(id, has_written));
-        let found = found.or_else(|| begun.resume(id, fits)).or_else(|| begun.resume(id, may_fit));
-        let Some((place, earlier)) = found else { return Ok(None) };
-
-        let mut work = Self::new(earlier.local, place, Some(options));
-        work.was_optional = earlier.is_optional;
-        if work.local.options().may_write_later {
-            // Make the branch vote no if this future is dropped. Even a reader has something to lose: its snapshot and
-            // its locks.
-            work.place.may_lose_work();
-
-            // Do not continue a read-only branch if the transaction has another branch here that writes, because it
-            // would not see those changes.
-            if work.local.is_read_only() && work.place.others().has_writer {
-                work.keep_as(earlier.is_optional);
-                return Ok(None);
-            }
-        }
-
-        match work.begin_part(database, context, options).await {
-            Ok(true) => return Ok(Some(work)),
-            Ok(false) => work.keep_as(earlier.is_optional),
-            // The earlier branch has failed, but it has only read, and the transaction does not need it. Roll it back,
-            // so that the new part gets a new branch.
-            Err(_) if earlier.is_optional && !context.is_rollback_only() => {
-                work.place.leave();
-                work.local.roll_back().await;
-            }
-            Err(reason) => return Err(work.fail(reason).await),
-        }
-        Ok(None)
-    }
-
-    /// Starts a further part in the local transaction. Returns false if the local transaction does not fit: it has
-    /// another isolation level, or the part needs to write and cannot.
-    async fn begin_part(
-        &mut self,
-        database: &D,
-        context: &Context,
-        options: BeginOptions,
-    ) -> Result<bool, AbortReason> {
-        if let Some(wanted) = options.isolation.filter(|_| !options.continues(self.local.options()))
-            && !wanted.is(&self.local.isolation().await?)
-        {
-            return Ok(false);
-        }
-
-        // The new part may write, but the local transaction has been read-only so far.
-        if self.local.is_read_only() && !options.read_only {
-            if !self.local.takes_writer().await? {
-                return Ok(false);
-            }
-            if options.isolation.is_none() && self.local.keeps_snapshot() {
-                warn_of_inherited_snapshot(database.name());
-            }
-            if options.isolation.is_none() && self.local.options().may_raise_level() {
-                context.learn(Lesson::WriterInheritsLevel);
-            }
-            if splits_from_reader(database.begun(), &self.place, context.id()) {
-                allow_split(context, database.name())?;
-            }
-
-            self.place.may_lose_work();
-            self.place.set_role(Role::Writer);
-        }
-
-        self.local.begin_part(context.deadline(), options).await?;
-        Ok(true)
-    }
-
-    /// Hands the local transaction back to the registry, without a round trip. Whether it can be prepared is checked
-    /// later, at its vote.
-    fn keep(self) {
-        self.keep_as(false);
-    }
-
-    /// Hands the local transaction back to the registry unchecked. If the work is [optional](Finished::is_optional),
-    /// the transaction can commit even if that work turns out to have failed.
-    fn keep_as(self, is_optional: bool) {
-        // If the coordinator has already asked to prepare or abort the branch, `hand_back` returns the local
-        // transaction, and dropping it rolls the work back.
-        drop(self.place.hand_back(Finished { local: self.local, checked: None, is_optional }));
-    }
-
-    /// Rolls all work back, and makes the branch vote no.
-    async fn fail(self, reason: AbortReason) -> BranchError {
-        self.place.fail(reason.clone());
-        BranchError::Ended(refuse(self.local, reason).await)
-    }
-
-    /// Checks that the local transaction can be prepared, and hands it back to the registry.
-    async fn hand_over(mut self, database: Arc<D>, enlister: Option<Enlister>) -> Result<(), BranchError> {
-        match database.check(&mut self.local).await {
-            Ok(checked) => {
-                if let Some(enlister) = enlister {
-                    enlister.work_done(self.local.name());
-                }
-                let finished = Finished { local: self.local, checked: Some(checked), is_optional: false };
-                let Err(late) = self.place.hand_back(finished) else { return Ok(()) };
-                late.local.roll_back().await;
-                Err(BranchError::ended())
-            }
-            Err(reason) => Err(self.fail(reason).await),
-        }
-    }
 }
 
 impl<D: Database> Drop for Branch<D> {

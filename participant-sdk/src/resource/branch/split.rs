@@ -1,0 +1,33 @@
+//! Detects *split work*: one transaction has two local transactions in a database, which do not see each other's changes.
+
+use pactum_core::id::{ResourceName, TransactionId};
+use pactum_core::vote::{AbortKind, AbortReason};
+
+use crate::access::registry::{InUse, Registry};
+use crate::context::Context;
+use crate::resource::database::{Database, Finished, Local as _};
+
+/// Reports that a transaction's work in one database is split between two local transactions.
+///
+/// # Errors
+/// The transaction refuses split work, as it does in strict mode.
+pub(super) fn allow_split(context: &Context, resource: &ResourceName) -> Result<(), AbortReason> {
+    context
+        .found_overlap(resource)
+        .map_or(Ok(()), |problem| Err(AbortReason::new(AbortKind::LocalFailure, &problem)))
+}
+
+/// Whether a write in the branch `place` would be split from reads that its transaction has made in another local transaction.
+///
+/// That matters in two cases. A reader that is still in use would miss the write. And above READ COMMITTED, a database detects a
+/// conflict only between the reads and the writes of one local transaction.
+pub(super) fn splits_from_reader<D: Database>(
+    begun: &Registry<Finished<D>>,
+    place: &InUse<Finished<D>>,
+    id: TransactionId,
+) -> bool {
+    let has_snapshot =
+        |local: &D::Local| local.is_read_only() && local.options().may_write_later && local.keeps_snapshot();
+    place.others().has_reader_in_use
+        || begun.find_idle(id, |other| has_snapshot(&other.local).then_some(())).is_some()
+}
