@@ -13,6 +13,8 @@ use pactum_coordinator::decision_log::{
 use pactum_core::id::Gid;
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 use pactum_test_kit::{Sql as _, assert_fails};
+use pactum_timers::NEVER;
+use pactum_timers::log::SQLITE_CLOSE;
 use tempfile::TempDir;
 
 struct Fixture {
@@ -59,6 +61,18 @@ async fn a_log_that_is_open_is_refused_to_a_second_one_by_its_path() {
     );
     drop(log);
     SqliteLog::open(&path).await.unwrap();
+}
+
+#[tokio::test]
+async fn opening_waits_for_a_log_that_is_being_closed() {
+    SQLITE_CLOSE.set(NEVER);
+    let (_directory, path) = directory();
+    let closing = SqliteLog::open(&path).await.unwrap();
+
+    let mut opening = Box::pin(SqliteLog::open(&path));
+    assert!(futures::poll!(&mut opening).is_pending());
+    drop(closing);
+    opening.await.unwrap();
 }
 
 #[tokio::test]

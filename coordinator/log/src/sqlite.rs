@@ -95,7 +95,7 @@ pub async fn migrate(path: &Path) -> Result<Migrated, DecisionLogError> {
 /// Not `async`, so that the future is compiled here and not in each crate that awaits it.
 fn migrate_boxed(path: &Path) -> BoxFuture<'_, Result<Migrated, DecisionLogError>> {
     Box::pin(async move {
-        let _lock = lock(path)?;
+        let _lock = lock(path).await?;
         let mut connection = connect(path).await?;
         let migrated = run_migrations(&mut connection).await?;
         // If no migration was needed, nothing has shown yet that the disk accepts writes and that the tables still
@@ -142,7 +142,7 @@ impl SqliteLog {
             if access != Access::Serve {
                 file::check_existing(path, access).await?;
             }
-            let lock = lock(path)?;
+            let lock = lock(path).await?;
             let mut connection = connect(path).await?;
             let unrecorded = if access == Access::Read {
                 generation::went_back(&mut connection, path)

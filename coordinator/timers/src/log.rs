@@ -55,7 +55,7 @@ timers! {
     /// When an attempt at a snapshot that hangs is given up.
     SNAPSHOT_TIME_MAX = Duration::from_secs(15);
 
-    /// How long to wait for a connection of this process to SQLite to close, which sqlx does in another thread.
+    /// How long to wait for the previous user of a SQLite log to close the file. After that, the log is refused as in use.
     SQLITE_CLOSE = Duration::from_secs(2);
 
     /// How often the generation of a running log in SQLite is advanced. If a copy older than this replaces the file, it is

@@ -65,7 +65,7 @@ impl Source {
             applied.retain(|step| ![MOVING, MOVED].contains(&step.version));
             schema::needed(&schema::sqlite(), &applied, Access::Change)?;
         }
-        let lock = file::lock(path)?;
+        let lock = file::lock(path).await?;
         let mut connection = file::connect(path).await?;
         let seal = sqlx::query_as(READ_SEAL).bind(MOVING).bind(MOVED).fetch_optional(&mut connection).await;
         let seal =

@@ -22,7 +22,12 @@ pub(super) fn beside(path: &Path, ending: &str) -> PathBuf {
     name.into()
 }
 
-pub(super) fn lock(path: &Path) -> Result<File, DecisionLogError> {
+/// Takes the lock file, which keeps other processes out until the result is dropped.
+pub(super) async fn lock(path: &Path) -> Result<File, DecisionLogError> {
+    when_free(|| std::future::ready(lock_once(path))).await
+}
+
+fn lock_once(path: &Path) -> Result<File, DecisionLogError> {
     let lock_path = beside(path, ".lock");
     let file = OpenOptions::new().create(true).truncate(false).write(true).open(&lock_path);
     let file = file.map_err(|error| DecisionLogError::Database(Box::new(error)))?;
@@ -36,9 +41,18 @@ pub(super) fn lock(path: &Path) -> Result<File, DecisionLogError> {
 /// Opens and checks a connection. The caller holds the lock file. If the file is in use anyway, an old connection is
 /// still closing, or a program that ignores the lock file uses it.
 pub(super) async fn connect(path: &Path) -> Result<SqliteConnection, DecisionLogError> {
+    when_free(|| connect_once(path)).await
+}
+
+/// Repeats `attempt` for a short time while the log is in use, because a log that was just dropped can stay locked for a
+/// moment. Its last statement may still run, and a child process shares the lock file between its fork and its exec.
+async fn when_free<T, F>(attempt: impl Fn() -> F) -> Result<T, DecisionLogError>
+where
+    F: Future<Output = Result<T, DecisionLogError>>,
+{
     let until = Instant::now() + SQLITE_CLOSE.get();
     loop {
-        match connect_once(path).await {
+        match attempt().await {
             Err(DecisionLogError::InUse { .. }) if Instant::now() < until => {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
