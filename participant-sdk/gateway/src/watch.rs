@@ -34,11 +34,15 @@ impl Watch {
         self.found().failure.as_ref().map(|(_, problem)| problem.clone())
     }
 
-    /// The same, but neither a failure nor an old success is believed without a new look.
+    /// Why the gateway could not end a branch that began now. An earlier failure is checked again.
     pub(crate) async fn problem_now(&self, database: &Database) -> Option<String> {
-        if let Err(error) = database.resource().try_login().await {
+        // On a server with many databases, a look goes through the session of any one of them, and can fail because of
+        // that neighbour. So only this database's own login decides.
+        if database.resource().is_one_of_many() {
+            let error = database.resource().try_login().await.err()?;
             return Some(cannot_use(database.name(), &error.to_string()));
         }
+
         let (cluster, _) = self.found().failure.clone()?;
         self.look(database, &cluster).await;
         self.problem()

@@ -1,7 +1,11 @@
 //! A database for each tenant. `tests/full tenants` has 500 of them, with restarts and a failover.
 
+use std::time::Duration;
+
 use pactum_test_kit::Psql as _;
 use pactum_test_kit::Sql as _;
+use pactum_timers::Timer;
+use pactum_timers::gateway::{LOOK_EVERY, LOOK_WITHIN};
 use sqlx::{Connection as _, PgConnection};
 
 use super::{ORDER, Shop, url};
@@ -19,6 +23,10 @@ struct Tenants {
 impl Tenants {
     /// Makes the databases `t0`, `t1` and so on, and starts a gateway whose file has these and some more lines.
     fn start(count: usize, more: impl Fn(&Shop) -> String) -> Self {
+        Self::start_with(&[], count, more)
+    }
+
+    fn start_with(timers: &[(Timer, Duration)], count: usize, more: impl Fn(&Shop) -> String) -> Self {
         let shop = Shop::with(&[("max_connections", "44")]);
         let mut lines = vec![more(&shop)];
         for name in (0..count).map(|number| format!("t{number}")) {
@@ -27,12 +35,12 @@ impl Tenants {
         }
         let directory = Folder::new();
         directory.write("databases", lines.concat());
-        Self { gateway: serve(&shop, &directory), shop, directory }
+        Self { gateway: serve(&shop, &directory, timers), shop, directory }
     }
 
     fn restart(&mut self) {
         self.gateway.child.kill().unwrap();
-        self.gateway = serve(&self.shop, &self.directory);
+        self.gateway = serve(&self.shop, &self.directory, &[]);
     }
 
     /// A statement that prepares a branch of which the gateway has never heard, of a transaction that has aborted.
@@ -60,9 +68,9 @@ impl Tenants {
     }
 }
 
-fn serve(shop: &Shop, directory: &Folder) -> Running {
+fn serve(shop: &Shop, directory: &Folder, timers: &[(Timer, Duration)]) -> Running {
     let options = ["--set=timeout_default=5min", "--database-file", &directory.file("databases")];
-    Running::start(gateway_on(&shop.url("stock"), &[]).args(options))
+    Running::start(gateway_on(&shop.url("stock"), &[]).args(options).envs([pactum_timers::variable(timers)]))
 }
 
 fn line(shop: &Shop, name: &str) -> String {
@@ -179,6 +187,15 @@ async fn a_database_with_a_branch_keeps_the_session_that_ends_it() {
     until("few sessions", || tenants.shop.0.count("postgres", OWN_SESSIONS) <= 6);
     local.commit().await.unwrap();
     until("the order", || tenants.shop.0.count("t0", "orders") == 1);
+}
+
+/// All databases of a server are monitored through one of them, so a neighbour whose login hangs can cause this.
+#[test]
+fn a_database_takes_transactions_although_the_monitoring_of_its_server_is_late() {
+    let timers = [(LOOK_WITHIN, Duration::ZERO), (LOOK_EVERY, Duration::from_secs(1))];
+    let tenants = Tenants::start_with(&timers, 4, |_| String::new());
+    tenants.until_health_says("cannot use t2: it does not answer");
+    tenants.order("t2").exits(0);
 }
 
 #[tokio::test]

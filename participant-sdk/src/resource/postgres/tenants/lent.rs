@@ -41,6 +41,11 @@ impl LentResource {
         })
     }
 
+    /// Whether the database's server has so many databases that they share one session for monitoring.
+    pub fn is_one_of_many(&self) -> bool {
+        self.inner.tenant.get().is_some_and(|tenant| tenant.is_one_of_many())
+    }
+
     /// Tries its own login, if it is a database that is seldom visited and was not lately. A branch that joins next finds a
     /// session that can end it.
     pub fn try_login(&self) -> BoxFuture<'_, Result<(), HookError>> {

@@ -204,9 +204,10 @@ impl Server {
     async fn read(&self, run: &Run) -> Option<Overview> {
         let mut guides = self.tenants();
 
-        // Prefer databases that work, that last gave a good overview, and that have an idle session.
+        // Prefer databases that work, that last gave a good overview, and that need no login, which might hang. A session
+        // that is not idle usually returns from a ping in a moment.
         guides.sort_by_cached_key(|guide| {
-            let needs_login = !guide.monitoring.has_idle();
+            let needs_login = (!guide.monitoring.has_idle(), !guide.monitoring.has_any());
             let state = guide.state();
             (state.failure.is_some(), state.misled, needs_login)
         });
