@@ -347,6 +347,33 @@ async fn a_branch_that_was_aborted_during_its_begin_does_not_wait_for_locks() {
     assert!(waited.unwrap_err().to_string().contains("canceling statement"));
 }
 
+/// The first connection never answers its BEGIN, and other code takes its place in the pool.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_branch_that_was_aborted_during_its_begin_does_not_wait_for_a_second_connection() {
+    pactum_timers::sdk::IDLE_ANSWER_TIME_MAX.set(Duration::from_secs(5));
+    let (town, barrier) = (Town::new().await, Arc::new(Barrier::new(2)));
+    let (url, in_proxy) = (postgres::database(postgres::shared(), "silent"), Arc::clone(&barrier));
+    let proxy = Proxy::inspecting(postgres::shared().port(), move || HoldsBegin(Arc::clone(&in_proxy))).await;
+    let options = PgPoolOptions::new().max_connections(1).test_before_acquire(false);
+    let pool = options.acquire_timeout(Duration::from_mins(10)).connect_lazy(&proxy.url(&url)).unwrap();
+    let silent = town.pactum.postgres("silent", pool.clone()).await.unwrap();
+
+    let tx = town.pactum.begin().timeout(Duration::from_mins(10)).await.unwrap();
+    let context = tx.context().clone();
+    let abort = async {
+        until("the enlistment", async || !context.enlisted().is_empty()).await;
+        tx.abort().await.unwrap()
+    };
+    let abort_and_fill_pool = async {
+        barrier.wait().await;
+        tokio::join!(pool.acquire(), abort).0.unwrap()
+    };
+    let (begun, _taken) = tokio::join!(timeout(SOON, silent.begin(&context)), abort_and_fill_pool);
+
+    let error = begun.expect("the wait for the pool ends").unwrap_err();
+    assert!(error.to_string().contains("TRANSACTION_ENDED"), "{error}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_that_waits_for_itself_is_told_so() {
     let town = Town::new().await;

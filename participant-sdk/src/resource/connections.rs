@@ -24,6 +24,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use pactum_timers::sdk::{
     ACQUIRE_TIME_MAX, ASK_WHY_AFTER, CONNECT_USUAL_MAX, IDLE_ANSWER_TIME_MAX, SURPLUS_IDLE_MAX,
@@ -303,7 +304,8 @@ impl<P: Purpose> Connections<P> {
             let idle = self.shared.lock().all.pop();
             let Idle { mut session, since, suspect } = match idle {
                 Some(idle) => idle,
-                None => Box::pin(self.new_or_returned()).await?,
+                // The box hides the future's type, which is nested almost as deeply as the compiler allows.
+                None => self.new_or_returned().boxed().await?,
             };
             // A former primary may still answer, and does not have the new branches.
             if P::has_moved(&session.options, &self.shared.pool.connect_options()) {

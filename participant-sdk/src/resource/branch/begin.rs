@@ -1,5 +1,7 @@
 //! Begins a new branch: adds it to the registry, registers it with the coordinator, and opens its local transaction.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 
 use futures::TryFutureExt as _;
@@ -77,19 +79,25 @@ pub(super) async fn begin_new<D: Database>(
         }
     });
 
-    // Poll the database's begin first, so that it already waits for the pool when an Abort of the coordinator can
-    // arrive. If the begin fails, still wait for the branch's registration, since the commit request must name each
-    // branch that the coordinator knows.
-    let beginning = async { Ok(begin_caught_up(database, context, name, options).await) };
+    // An Abort of the coordinator marks only the session, or the wait for the pool, that the branch has at that moment.
+    // During a BEGIN it has neither, and each step of the begin may add one. So repeat the mark after each step.
+    // Otherwise nothing would end the branch's waits, and a deadlock through it would last until the deadline.
+    let beginning = async {
+        let mut steps = pin!(begin_caught_up(database, context, name.clone(), options));
+        let marking = poll_fn(|task| {
+            let polled = steps.as_mut().poll(task);
+            if place.has_ended() {
+                database.ages().abort(&name);
+            }
+            polled
+        });
+        Ok(marking.await)
+    };
+
+    // If the begin fails, still wait for the branch's registration, since the commit request must name each branch that
+    // the coordinator knows.
     let (local, ()) = tokio::try_join!(beginning, enlisting).map_err(BranchError::NotEnlisted)?;
     let local = local?;
-
-    // If the coordinator's Abort arrived during the BEGIN, there was no session yet to record as aborted, so record
-    // that now. Otherwise nothing would cancel the branch's lock waits, and a deadlock in which it takes part would
-    // last until the deadline.
-    if place.has_ended() {
-        database.ages().abort(local.name());
-    }
 
     // The isolation level is known only after the BEGIN. Above READ COMMITTED, two readers in separate local
     // transactions would have different snapshots, so that counts as split work too.
