@@ -213,6 +213,10 @@ impl Queue {
         progress: Option<&dyn Progress>,
     ) -> sqlx::Result<Option<Rows>> {
         exchange.deletes.sort_unstable();
+        if let Some(read) = &mut exchange.read {
+            read.positions.sort_unstable();
+        }
+
         self.round.note(&exchange.deletes);
         if let Some(read) = exchange.read.as_mut().filter(|read| read.source == Source::Held) {
             // Never twice in a row, or the other held messages would wait for all rounds after a repair.

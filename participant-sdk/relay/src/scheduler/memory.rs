@@ -47,6 +47,12 @@ struct Reading {
     refresh_at: Time,
     is_search: bool,
     may_have_more: bool,
+    /// Whether the latest search found memory so full that it had to drop messages.
+    is_tight: bool,
+    /// How much more weight can be delivered before a topic or key that the latest search has skipped may run low.
+    reserve: usize,
+    /// When to read next if the `reserve` is used up.
+    refill_at: Time,
 }
 
 #[derive(Default)]
@@ -95,7 +101,13 @@ impl Memory {
     pub(super) fn remove_first(&mut self, key: u64) {
         let Some(entries) = self.keys.get_mut(&key) else { return };
         let Some(first) = entries.pop_front() else { return };
-        self.readings[first.source as usize].weight -= first.weight;
+        let reading = &mut self.readings[first.source as usize];
+        reading.weight -= first.weight;
+        reading.reserve = reading.reserve.saturating_sub(first.weight);
+        if reading.reserve == 0 {
+            reading.read_at = reading.read_at.min(reading.refill_at);
+        }
+
         self.known.insert(slot(key), key);
         if entries.is_empty() {
             self.keys.remove(&key);
@@ -141,6 +153,7 @@ impl Memory {
         let (reading, weight_max) = (&mut self.readings[source as usize], WEIGHT_MAX[source as usize]);
         let (refreshes, mut read) = (now >= reading.refresh_at, Read { source, ..Read::default() });
         (reading.is_search, reading.read_at) = (!refreshes && reading.weight >= weight_max / 2, now + POLL);
+        reading.refill_at = reading.read_at;
         if refreshes {
             reading.refresh_at = now + REFRESH;
             self.share_out(&mut Read { source, ..Read::default() }, turns, 0);
@@ -154,7 +167,6 @@ impl Memory {
         let room = if is_search { weight_max } else { weight_max * 4 / 5 }.saturating_sub(weight);
         read.rows_max = ROWS.min(room.try_into().ok().filter(|room| *room > 0)?);
         read.positions.extend(self.keys.values().flatten().map(|entry| entry.row.0));
-        read.positions.sort_unstable();
         Some(read)
     }
 
@@ -165,11 +177,10 @@ impl Memory {
     /// last third stays free for the read. For example, with a limit of 7000 and four lanes, each lane's share is 583.
     fn share_out(&mut self, read: &mut Read, turns: &mut Turns, weight: usize) {
         let is_tight = self.readings[read.source as usize].weight > weight * 4 / 5;
-        let share = |among: usize| weight / 3 / among.max(2);
 
         let lanes = turns.lanes.values_mut().filter(|lane| lane.kind.source == read.source);
         let queues: Vec<_> = lanes.map(|lane| &mut lane.keys).filter(|keys| !keys.is_empty()).collect();
-        let lane_share = share(queues.len());
+        let lane_share = weight / 3 / queues.len().max(2);
         for queue in queues {
             let Some(count) = reaching(lane_share, queue.iter().map(|key| &self.keys[key][0])) else {
                 continue;
@@ -180,7 +191,9 @@ impl Memory {
         }
         self.forget_leaving();
 
-        let key_share = share(self.keys.values().filter(|entries| entries.len() > 1).count());
+        let backlogs = self.keys.values().filter(|entries| entries.len() > 1);
+        let weights = backlogs.map(|entries| entries.iter().map(|entry| entry.weight).sum());
+        let key_share = fair_share(weight / 3, weights.collect());
         for entries in self.keys.values_mut().filter(|_| read.source == Source::New) {
             let Some(count) = reaching(key_share, entries.iter()) else { continue };
             read.keys.extend(entries[1].message.as_ref().and_then(|second| second.key.clone()));
@@ -189,6 +202,9 @@ impl Memory {
             }
             entries.shrink_to_fit();
         }
+
+        let reading = &mut self.readings[read.source as usize];
+        (reading.is_tight, reading.reserve) = (is_tight, lane_share.min(key_share) / 2);
     }
 
     /// Schedules the next read of a source after a read has returned `rows`. `has_found` is true if the read has made
@@ -197,11 +213,16 @@ impl Memory {
         let reading = &mut self.readings[rows.source as usize];
         reading.may_have_more = reading.is_search || rows.is_full && has_found;
 
-        // Pause in proportion to the time that the read took, to limit the load on the database. A search may scan the
-        // whole backlog, so after one that found nothing the pause is 20 times that time. After other reads it is 5
-        // times.
-        let factor = if reading.is_search && !has_found { 20 } else { 5 };
-        reading.read_at = now + (rows.took * factor).clamp(POLL, POLL * 50);
+        // Pause in proportion to the time that the read took, to limit the load on the database. A search that has filled
+        // free memory is continued soon. A search that found nothing has scanned the whole backlog, and gets the longest
+        // pause, which ends early if deliveries use up the reserve.
+        let after = |factor| now + (rows.took * factor).clamp(POLL, POLL * 50);
+        reading.refill_at = after(5);
+        reading.read_at = match (reading.is_search, has_found) {
+            (true, true) if rows.is_full && !reading.is_tight => now + POLL,
+            (true, false) => after(20),
+            _ => reading.refill_at,
+        };
     }
 }
 
@@ -209,6 +230,14 @@ impl Memory {
 /// bits are copied to both ends of the result, because the map does not hash again, and uses both high and low bits.
 fn slot(key: u64) -> u64 {
     (key >> 48) * 0x0001_0000_0000_0001
+}
+
+/// Divides `total` among keys with these weights. What a small key leaves of an equal share goes to the larger keys.
+/// For example, a total of 100 gives the weights 10, 70 and 90 a share of 45. No share is more than half of the total.
+fn fair_share(total: usize, weights: Vec<usize>) -> usize {
+    let equal = total / weights.len().max(2);
+    let (small, large): (Vec<_>, Vec<_>) = weights.into_iter().partition(|weight| *weight < equal);
+    equal.max((total - small.iter().sum::<usize>()) / large.len().max(2))
 }
 
 /// Returns the smallest number of messages, counted from the front and at least two, whose weights add up to `share` or

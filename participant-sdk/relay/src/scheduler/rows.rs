@@ -74,7 +74,7 @@ pub(crate) enum Source {
 pub(crate) struct Read {
     pub(crate) source: Source,
     pub(crate) rows_max: u16,
-    /// Sorted.
+    /// In any order. The exchange sorts them in its own task, so that the sorting delays no call.
     pub(crate) positions: Vec<i64>,
     pub(crate) keys: Vec<String>,
     /// A message that is left out for its topic hides the later ones of its key.

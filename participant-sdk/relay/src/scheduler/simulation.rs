@@ -148,6 +148,26 @@ fn beside_dead_topics_a_backlog_keeps_most_of_its_rate() {
     }
 }
 
+/// The backlog of `tests/full relay_receivers`. Slow reads make the pauses between searches long.
+#[test]
+fn with_a_slow_database_healthy_keys_do_not_run_dry_between_searches() {
+    let mut world = World::new(MANY, |it, _, _| match &*it.topic {
+        "t" => Works(ms(20), Delivered),
+        "dead-fails" => Refuses(again()),
+        _ => Hangs,
+    });
+    world.read_slowness = 10;
+    publish(&mut world, (0, 0, 3000), ("dead-hangs", "", 1));
+    publish(&mut world, (0, 0, 300), ("dead-keys", "dead#", 30));
+    publish(&mut world, (0, 0, 3000), ("dead-fails", "", 1));
+    publish(&mut world, (0, 0, 8000), ("t", "k#", 8));
+    let end = world.run(is_healthy);
+
+    // Without any pause, the 1 000 messages of a key take 20 s.
+    let first = world.messages.iter().filter_map(|it| it.stored).min().unwrap();
+    assert!(first <= ms(3000) && end <= first + ms(20_500), "from {first:?} to {end:?}");
+}
+
 #[test]
 fn beside_dead_topics_and_keys_a_message_is_sent_within_a_second() {
     let backlogs = [

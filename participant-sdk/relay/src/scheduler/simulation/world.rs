@@ -58,6 +58,8 @@ pub(super) struct World {
     pub(super) messages: Vec<Message>,
     /// How many rows the reads have passed.
     pub(super) scanned: u32,
+    /// Each read takes this many times as long as on a fast database.
+    pub(super) read_slowness: u32,
     receiver: Receiver,
     workers: BinaryHeap<Reverse<Time>>,
     outbox: BTreeMap<i64, Row>,
@@ -80,6 +82,7 @@ impl World {
             batch_max: 1,
             messages: Vec::new(),
             scanned: 0,
+            read_slowness: 1,
             receiver: Box::new(receiver),
             workers: vec![Reverse(Time::ZERO); workers].into(),
             outbox: BTreeMap::new(),
@@ -227,7 +230,10 @@ impl World {
                 row.retry_at = Some(hold.pause.map_or(Time::MAX, |pause| self.now + pause));
             });
         }
-        let rows = read.map(|read| self.read(&read));
+        let rows = read.map(|mut read| {
+            read.positions.sort_unstable();
+            self.read(&read)
+        });
         self.plan(self.now + rows.as_ref().map_or(ms(1), |rows| rows.took), Event::Exchanged(rows));
     }
 
@@ -286,7 +292,7 @@ impl World {
             }
         }
         self.scanned = self.scanned.saturating_add(passed);
-        Rows { source: read.source, due, is_full, took }
+        Rows { source: read.source, due, is_full, took: took * self.read_slowness }
     }
 
     pub(super) fn repetitions(&self) -> usize {
