@@ -30,6 +30,10 @@ fn restore(version: &str) -> PostgresServer {
     // A service of 0.3.0 may start beside a later one, and install its own functions.
     server.run_script("orders", &fixture("0.3.0/idempotency.sql")).unwrap();
     assert_eq!(server.sql("orders", CLAIM), r#"{"order": 1}"#);
+    let refused = server.psql("orders", &CLAIM.replace("a81f", r#""""#)).unwrap_err();
+    assert!(refused.to_string().contains("more than quotes"), "the functions were not upgraded: {refused}");
+    server.run_script("orders", &fixture("0.4.0/idempotency.sql")).unwrap();
+    assert_eq!(server.sql("orders", CLAIM), r#"{"order": 1}"#);
     let outbox = document(&["outbox", "list", "--database", &orders]);
     assert_eq!(outbox["destinations"][0]["waiting"], 1, "{outbox}");
     server

@@ -2,8 +2,8 @@ DO $install$
 DECLARE
     installed regproc := pg_catalog.to_regproc('pactum_participant.claim_key');
 BEGIN
--- The functions of version 0.2.0 have no revision. They are replaced, which keeps their rights and waits for no request.
-IF substring(pg_catalog.obj_description(installed, 'pg_proc') FROM '^revision ([0-9]+)$')::int >= 3 THEN RETURN; END IF;
+-- Functions with a lower revision, or with none, are replaced, which keeps their rights and waits for no request.
+IF substring(pg_catalog.obj_description(installed, 'pg_proc') FROM '^revision ([0-9]+)$')::int >= 4 THEN RETURN; END IF;
 SET LOCAL lock_timeout = '2s';
 
 -- ALTER TABLE with IF NOT EXISTS would wait for prepared branches, and block all others meanwhile.
@@ -110,7 +110,7 @@ IF installed IS NULL THEN
     CREATE CONSTRAINT TRIGGER demand_result AFTER INSERT ON pactum_participant.inbox DEFERRABLE INITIALLY DEFERRED
     FOR EACH ROW WHEN (NEW.digest IS NOT NULL) EXECUTE FUNCTION pactum_participant.demand_result();
 END IF;
-COMMENT ON FUNCTION pactum_participant.claim_key IS 'revision 3';
+COMMENT ON FUNCTION pactum_participant.claim_key IS 'revision 4';
 
 EXCEPTION WHEN insufficient_privilege THEN
     IF installed IS NULL THEN RAISE; END IF;
