@@ -2,6 +2,7 @@
 //! Also tests that `pactum::testing::check_store` detects faulty implementations of that trait.
 
 mod memory;
+mod released;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "relay")]
 mod backups;
+mod notes;
 mod second;
 mod servers;
 
