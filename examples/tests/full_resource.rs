@@ -97,14 +97,15 @@ async fn a_commit_that_was_cut_off_after_its_evidence_is_finished_once() {
     let restarted = files.restart().await;
     assert_eq!(restarted.recover(&cluster).await.unwrap().len(), 1);
     assert_eq!(files.count(1).await.unwrap(), 0);
-    for _ in 0..2 {
-        let outcome = restarted.commit(&branch, &evidence, None).await;
-        assert_eq!(outcome.unwrap(), BranchOutcome::Committed);
-        assert_eq!(files.count(1).await.unwrap(), 1);
-        // Simulate a later transaction that publishes a file with the same name. The repeated commit must not overwrite
-        // that file.
-        std::fs::write(place.path().join("published").join(Files::name(1)), "1").unwrap();
-    }
+    assert_eq!(restarted.commit(&branch, &evidence, None).await.unwrap(), BranchOutcome::Committed);
+    assert_eq!(files.count(1).await.unwrap(), 1);
+
+    // Simulate a later transaction that publishes a file with the same name. The repeated commit must not overwrite
+    // that file.
+    let published = place.path().join("published").join(Files::name(1));
+    std::fs::write(&published, "later").unwrap();
+    assert_eq!(restarted.commit(&branch, &evidence, None).await.unwrap(), BranchOutcome::Committed);
+    assert_eq!(std::fs::read_to_string(published).unwrap(), "later");
 }
 
 /// While one branch has prepared a file, no other branch may prepare a file with the same name. Otherwise the two could
