@@ -13,6 +13,7 @@ releases=(
     9d839cd00edec90bf7bd5ffb16b6c7f8b18460b8
     66e5c0ed609cc23dd15b6942ccbbe6d1b5269cd8
     8966cad9a4ed287305a22c145ac0562199737b6e # 0.2.0
+    80611ac40a5da55ba0077184f806a3fb461eac4b # 0.3.0
 )
 target=$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
 
