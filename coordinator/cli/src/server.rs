@@ -108,8 +108,7 @@ impl Running {
 
     /// Serves until SIGINT or SIGTERM, then drains. A second signal stops it at once. This is safe, since every
     /// decision is in the log, but waiting callers get no answer.
-    pub(crate) async fn until_stopped(self, output: &Output) -> Result<Exit, Failure> {
-        let mut signals = Signals::listen()?;
+    pub(crate) async fn until_stopped(self, mut signals: Signals, output: &Output) -> Result<Exit, Failure> {
         tokio::select! {
             () = signals.serve(async || self.status().await) => {}
             error = self.coordinator.failed() => {

@@ -27,10 +27,20 @@ pub(crate) async fn write_ready_file(path: Option<&Path>, addresses: &impl Seria
 pub(crate) struct Signals(Signal, Signal);
 
 impl Signals {
+    /// A service must call this before it accepts work. Until then, a signal kills the process without an orderly stop.
     pub(crate) fn listen() -> Result<Self, Failure> {
         let both =
             signal(SignalKind::interrupt()).and_then(|int| Ok(Self(int, signal(SignalKind::terminate())?)));
         both.context("cannot wait for signals")
+    }
+
+    /// Waits for a service's start. Returns `None` if a signal comes first.
+    pub(crate) async fn unless_stopped<T>(&mut self, starting: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            started = starting => Some(started),
+            () = self.any() => None,
+        }
     }
 
     /// Reports to the service manager until a signal comes.

@@ -53,5 +53,6 @@ mod serving;
 mod settings;
 mod several_hosts;
 mod shapes;
+mod signals;
 mod support;
 mod tutorial;

@@ -13,6 +13,7 @@ use crate::global::Global;
 use crate::otlp::Otlp;
 use crate::output::Output;
 use crate::server::{Running, Started};
+use crate::service::Signals;
 
 /// Arguments of `pactum dev`.
 #[derive(Debug, Args)]
@@ -62,7 +63,11 @@ impl Dev {
             let free = SocketAddr::from(([127, 0, 0, 1], 0));
             (config.listen, config.admin_listen) = (free, free);
         }
-        let running = Running::start(config).await?;
+
+        let mut signals = Signals::listen()?;
+        let starting = Box::pin(Running::start(config));
+        let Some(running) = signals.unless_stopped(starting).await.transpose()? else { return Ok(Exit::Ok) };
+
         if output.for_people() {
             output.text(page(&running, self.ephemeral))?;
             output.text(format_args!("ready in {}", started.elapsed()))?;
@@ -70,7 +75,7 @@ impl Dev {
             output.line(&running.addresses())?;
         }
         running.write_ready_file(self.ready_file.as_deref()).await?;
-        let stopped = running.until_stopped(output).await;
+        let stopped = running.until_stopped(signals, output).await;
         spans.stop().await;
         stopped
     }

@@ -156,6 +156,7 @@ impl GatewayCommand {
                 return Err(Failure::failed("the gateway could not start").because(&error));
             }
         };
+        let mut signals = Signals::listen()?;
         for listener in listeners {
             match (&listener, &tls) {
                 (Listener::Tcp(_), Some(tls)) => gateway.listen_with_tls(listener, tls.clone()),
@@ -163,7 +164,6 @@ impl GatewayCommand {
             }
         }
         gateway.monitor(monitor);
-        let mut signals = Signals::listen()?;
         show(output, &addresses, &named, &gateway, started)?;
         write_ready_file(ready_file.as_deref(), &addresses).await?;
         let status = async || match &gateway.not_ready()[..] {

@@ -14,6 +14,7 @@ use crate::global::Global;
 use crate::otlp::Otlp;
 use crate::output::Output;
 use crate::server::{Running, Started};
+use crate::service::Signals;
 
 /// Arguments of `pactum serve`.
 #[derive(Debug, Args)]
@@ -81,7 +82,11 @@ impl Serve {
         let sources = self.settings.sources(self.config, global)?;
         let credentials = sources.log_credentials();
         let config = Config { tracer: spans.tracer(), ..sources.read()? };
-        let running = Running::start_with(config, credentials).await?;
+
+        let mut signals = Signals::listen()?;
+        let starting = Box::pin(Running::start_with(config, credentials));
+        let Some(running) = signals.unless_stopped(starting).await.transpose()? else { return Ok(Exit::Ok) };
+
         if output.for_people() {
             output.text(format_args!("applications and participants  {}", running.public_url()))?;
             output.text(format_args!("operators                      {}", running.admin_url()))?;
@@ -91,7 +96,7 @@ impl Serve {
             output.line(&running.addresses())?;
         }
         running.write_ready_file(ready_file.as_deref()).await?;
-        let stopped = running.until_stopped(output).await;
+        let stopped = running.until_stopped(signals, output).await;
         spans.stop().await;
         stopped
     }
