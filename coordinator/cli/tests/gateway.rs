@@ -13,7 +13,7 @@ mod tls;
 use std::process::Command;
 
 use pactum_test_kit::Psql as _;
-use pactum_test_kit::postgres::{self, PostgresServer};
+use pactum_test_kit::postgres::{self, PostgresServer, STORED_PASSWORD};
 use sqlx::{Connection as _, Executor as _, PgConnection};
 
 use crate::support::{Ran, Running, SOON, gateway_on, psql, read};
@@ -34,7 +34,7 @@ impl Shop {
 
     fn with(settings: &[(&str, &str)]) -> Self {
         let server = postgres::own(settings);
-        server.sql("postgres", "CREATE ROLE me LOGIN PASSWORD 'secret'");
+        server.sql("postgres", &format!("CREATE ROLE me LOGIN PASSWORD '{STORED_PASSWORD}'"));
         for name in ["orders", "stock"] {
             server.create_database(name).unwrap();
             let tables = read(&format!("examples/gateway/{name}.sql"));

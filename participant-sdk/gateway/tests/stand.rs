@@ -18,16 +18,12 @@ pub(crate) fn write_file(server: &PostgresServer, name: &str, text: &str) {
     server.sql("postgres", &format!("COPY ({lines}) TO PROGRAM 'umask 077; cat > {name}'"));
 }
 
-/// The password `secret`, hashed once. The usual 4096 rounds would be repeated at each login.
-const STORED_PASSWORD: &str = "SCRAM-SHA-256$1:c2FsdCBmb3IgYSB0ZXN0Lg==$\
-    OnYYUUjqrDMAWSZjihVQRUFRLbHVsX57Ee5a4p8oTw0=:JsvCBZtP0nifNL4H9KEtMW6gjy5pAtM7DrKGGY52Puo=";
-
 /// A server with the logins `app` and `other`, which send their passwords in clear text, `scram`, and `trusted`, which needs
 /// none.
 pub(crate) fn start_server() -> PostgresServer {
     let server = postgres::own(&[]);
     let roles = ["app", "other", "scram", "trusted"]
-        .map(|role| format!("CREATE ROLE {role} LOGIN PASSWORD '{STORED_PASSWORD}'"));
+        .map(|role| format!("CREATE ROLE {role} LOGIN PASSWORD '{}'", postgres::STORED_PASSWORD));
     server.sql("postgres", &roles.join("; "));
     let hba = ["app,other all password", "trusted all trust", "all all scram-sha-256"];
     write_file(&server, "pg_hba.conf", &hba.map(|rule| format!("host all {rule}")).join("\n"));

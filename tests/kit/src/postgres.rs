@@ -17,6 +17,11 @@ pub const WAITS_FOR_LOCK: &str = "wait_event_type = 'Lock'";
 /// An SQL condition on `pg_stat_activity` that matches the sessions whose commit waits for a synchronous standby.
 pub const WAITS_FOR_STANDBY: &str = "wait_event = 'SyncRep'";
 
+/// The password `secret` for `CREATE ROLE`, hashed once. With the usual 4096 rounds, a debug build spends so much time on
+/// each login that many logins at once run into their time limits.
+pub const STORED_PASSWORD: &str = "SCRAM-SHA-256$1:c2FsdCBmb3IgYSB0ZXN0Lg==$\
+    OnYYUUjqrDMAWSZjihVQRUFRLbHVsX57Ee5a4p8oTw0=:JsvCBZtP0nifNL4H9KEtMW6gjy5pAtM7DrKGGY52Puo=";
+
 /// The server that all tests of a process share. A test must not stop it or change its settings.
 pub fn shared() -> &'static PostgresServer {
     // Rust never drops a static, so no destructor stops this server. Instead, a watchdog that was started with the

@@ -233,7 +233,7 @@ async fn clients_that_fill_the_server_do_not_keep_a_branch_prepared() {
                 clients.push(client);
             } else {
                 is_full.notify_one();
-                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+                tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
     };
