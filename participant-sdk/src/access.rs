@@ -31,7 +31,8 @@
 //! | Idle | | | | | | Begun | Abandoned |
 //!
 //! The machine does not look into a local transaction. So the code that begins or continues a branch sends `Work` right away,
-//! before it awaits anything, unless the branch only reads and nothing depends on its locks or its snapshot.
+//! before it awaits anything, unless the branch only reads and nothing depends on its locks or its snapshot. Otherwise a
+//! `Drop` would make the branch Left, and the transaction would commit without its work.
 //!
 //! The first hook [removes](Access::take) a branch from the machine, whatever its state. If the program still has the connection at
 //! that moment, the machine refuses the later `Return`, and the program rolls back.
@@ -364,7 +365,8 @@ impl<L, C: PartialEq> Access<L, C> {
         Some(self.requests[place].id)
     }
 
-    /// Whether this request is a reader that may share the turn now, as the first exception at the top of this file allows.
+    /// Whether this request only reads and may start now, in a local transaction of its own, instead of waiting for the
+    /// current readers to finish. See "Readers" at the top of this file for the conditions.
     fn may_share_as_reader(&self, request: &Request<C>) -> bool {
         // The isolation level of a branch is known only when its `begin` has returned, so each holder must be Holding.
         let is_reading =

@@ -8,7 +8,8 @@ use pactum_proto::headers::{PATIENCE_HEADER, TIME_LEFT_MAX};
 use pactum_timers::coordinator::PATIENCE_MIN;
 use tonic::metadata::MetadataMap;
 
-/// The patience in milliseconds that a coordinator sent most recently, or 0 if none has sent one.
+/// How many milliseconds requests wait during an outage before they fail. This is the value that a coordinator sent
+/// most recently, or 0 if none has sent one.
 #[derive(Debug, Default)]
 pub(crate) struct Patience(AtomicU64);
 

@@ -23,7 +23,8 @@ pub(super) struct Holds {
 
 impl Holds {
     /// Call this for each `Welcome` message of the coordinator, which says whether it accepts new transactions. If it
-    /// does, returns the hold that each new transaction clones.
+    /// does, returns a [`Hold`]. Each new transaction keeps a clone of it, which makes the coordinator wait for that
+    /// transaction before it shuts down.
     pub(super) fn welcomed(&mut self, takes_new: bool) -> Option<Hold> {
         self.is_awaited = !takes_new;
         takes_new.then(|| {

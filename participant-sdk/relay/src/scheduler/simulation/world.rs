@@ -299,7 +299,8 @@ impl World {
         self.messages.iter().map(|it| it.sent.len().saturating_sub(1)).sum()
     }
 
-    /// The longest that a stored message has waited, of those that were published since then.
+    /// The longest time from publishing a message until the receiver stored it. Ignores messages that were published
+    /// before `since`, and those that the receiver has not stored.
     pub(super) fn worst_wait(&self, since: Time) -> Duration {
         let all = self.messages.iter().filter(|it| it.published >= since);
         all.filter_map(|it| Some(it.stored?.saturating_sub(it.published))).max().unwrap()
