@@ -32,13 +32,19 @@ pub trait Driver: Send + Sync + 'static {
 
     /// What the service gets of a session. No part of the SDK's interface.
     #[doc(hidden)]
-    fn connection(pooled: &mut dyn Pooled) -> &mut <Self::Pooled as Deref>::Target {
+    fn connection(pooled: &mut dyn Pooled) -> &mut <Self::Pooled as Deref>::Target
+    where
+        Self: Sized,
+    {
         (pooled as &mut dyn Any).downcast_mut::<Self::Pooled>().expect(OF_DRIVER)
     }
 
     /// The same through a shared reference.
     #[doc(hidden)]
-    fn shared_connection(pooled: &dyn Pooled) -> &<Self::Pooled as Deref>::Target {
+    fn shared_connection(pooled: &dyn Pooled) -> &<Self::Pooled as Deref>::Target
+    where
+        Self: Sized,
+    {
         (pooled as &dyn Any).downcast_ref::<Self::Pooled>().expect(OF_DRIVER)
     }
 }
