@@ -76,6 +76,23 @@ async fn opening_waits_for_a_log_that_is_being_closed() {
 }
 
 #[tokio::test]
+async fn a_file_that_was_waited_for_is_still_checked() {
+    SQLITE_CLOSE.set(NEVER);
+    let (_directory, path) = directory();
+    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(&path).create_if_missing(true);
+    let mut holder = sqlx::ConnectOptions::connect(&options).await.unwrap();
+    holder.run("CREATE TABLE no_log (id); BEGIN EXCLUSIVE").await;
+
+    let mut opening = Box::pin(SqliteLog::open_for(&path, Access::Change));
+    tokio::time::timeout(Duration::from_millis(200), &mut opening).await.expect_err("the file is held");
+    sqlx::Connection::close(holder).await.unwrap();
+
+    let refused = opening.await.unwrap_err();
+    let when_free = SqliteLog::open_for(&path, Access::Change).await.unwrap_err();
+    assert_eq!(refused.to_string(), when_free.to_string());
+}
+
+#[tokio::test]
 async fn whoever_does_not_know_of_the_lock_file_is_kept_out_by_sqlite() {
     let (_directory, path) = directory();
     let _log = SqliteLog::open(&path).await.unwrap();

@@ -61,10 +61,10 @@ pub(crate) struct Source {
 impl Source {
     /// Opens an existing log. Unless it is sealed, it gets the same checks as at a coordinator's start.
     pub(crate) async fn open(path: &Path) -> Result<Self, DecisionLogError> {
-        if let Some(mut applied) = file::applied(path).await? {
-            applied.retain(|step| ![MOVING, MOVED].contains(&step.version));
-            schema::needed(&schema::sqlite(), &applied, Access::Change)?;
-        }
+        let mut applied = file::applied_when_free(path).await?;
+        applied.retain(|step| ![MOVING, MOVED].contains(&step.version));
+        schema::needed(&schema::sqlite(), &applied, Access::Change)?;
+
         let lock = file::lock(path).await?;
         let mut connection = file::connect(path).await?;
         let seal = sqlx::query_as(READ_SEAL).bind(MOVING).bind(MOVED).fetch_optional(&mut connection).await;

@@ -103,8 +103,13 @@ async fn connect_once(path: &Path) -> Result<SqliteConnection, DecisionLogError>
 
 /// Checks that there is a decision log with a version that allows `access`. Changes nothing.
 pub(super) async fn check_existing(path: &Path, access: Access) -> Result<(), DecisionLogError> {
-    let Some(applied) = applied(path).await? else { return Ok(()) };
-    schema::needed(&schema::sqlite(), &applied, access).map(drop)
+    schema::needed(&schema::sqlite(), &applied_when_free(path).await?, access).map(drop)
+}
+
+/// Like [`applied`], but waits briefly for a file that is in use, and then refuses it.
+pub(super) async fn applied_when_free(path: &Path) -> Result<Vec<AppliedMigration>, DecisionLogError> {
+    let in_use = || DecisionLogError::InUse { path: path.display().to_string() };
+    when_free(|| async { applied(path).await?.ok_or_else(in_use) }).await
 }
 
 /// The steps that an existing file has; `None` if it is in use. Changes nothing.
@@ -128,7 +133,7 @@ pub(super) async fn applied(path: &Path) -> Result<Option<Vec<AppliedMigration>>
     };
     match looking.await {
         Ok(applied) => applied.map(Some).map_err(|error| schema::failed(error, |_| false, false)),
-        // The file is in use, which the caller will notice when it locks it.
+        // SQLITE_BUSY: the file is in use.
         Err(error)
             if error.as_database_error().and_then(sqlx::error::DatabaseError::code).as_deref()
                 == Some("5") =>
