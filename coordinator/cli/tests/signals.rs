@@ -1,11 +1,11 @@
-//! Sends SIGTERM to `pactum serve` during its start, and at the moment when it becomes ready.
+//! Sends SIGTERM to a coordinator during its start, and at the moment when it becomes ready.
 
 use std::net::TcpListener;
 use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::support::{Folder, Run as _, Running, send, serve};
+use crate::support::{Folder, Run as _, Running, gateway_on, send, serve};
 
 #[test]
 fn a_coordinator_that_has_announced_itself_stops_in_order() {
@@ -21,10 +21,14 @@ fn a_coordinator_that_has_announced_itself_stops_in_order() {
 
 #[test]
 fn a_coordinator_that_waits_for_its_log_can_be_stopped() {
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let log = format!("postgres://me:secret@{}/log", silent.local_addr().unwrap());
-    let mut coordinator = Running::spawn(&mut serve(&log, &[]));
+    let commands: [fn(&str) -> Command; 2] =
+        [|log| serve(log, &[]), |log| gateway_on(log, &[&format!("orders={log}")])];
+    for command in commands {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let log = format!("postgres://me:secret@{}/log", silent.local_addr().unwrap());
+        let mut coordinator = Running::spawn(&mut command(&log));
 
-    let _login = silent.accept().unwrap();
-    coordinator.stop(Signal::TERM);
+        let _login = silent.accept().unwrap();
+        coordinator.stop(Signal::TERM);
+    }
 }

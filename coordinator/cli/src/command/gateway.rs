@@ -136,16 +136,14 @@ impl GatewayCommand {
         server::allow_many_files();
         make_room_for_databases(&mut config);
         show_to_operators(&mut config, &settings, &named, &addresses);
-        let mut served = None;
-        let pactum = if let Some(listen) = settings.peer_listen {
-            let (coordinator, url) = serve(Config { listen, ..config.clone() }, credentials).await?;
-            addresses.admin = Some(served.insert(coordinator).admin_url());
-            connect(global, std::slice::from_ref(addresses.peers.insert(url)))?
-        } else if settings.coordinators.is_empty() {
-            embed(&mut config, credentials, &mut addresses).await?
-        } else {
-            connect(global, &settings.coordinators)?
+
+        // Other gateways may use the coordinator inside before this gateway is ready, so handle signals from here on.
+        let mut signals = Signals::listen()?;
+        let starting = Box::pin(coordinator(global, &mut config, &settings, credentials, &mut addresses));
+        let Some((pactum, served)) = signals.unless_stopped(starting).await.transpose()? else {
+            return Ok(Exit::Ok);
         };
+
         let mut options = Options::default();
         (options.timeout, options.drain) = (config.timeout_default, config.drain);
         (options.connections_max, options.unsafe_trust) = (config.connections_max, settings.unsafe_trust);
@@ -156,7 +154,6 @@ impl GatewayCommand {
                 return Err(Failure::failed("the gateway could not start").because(&error));
             }
         };
-        let mut signals = Signals::listen()?;
         for listener in listeners {
             match (&listener, &tls) {
                 (Listener::Tcp(_), Some(tls)) => gateway.listen_with_tls(listener, tls.clone()),
@@ -341,6 +338,26 @@ async fn bind_socket(path: &Path) -> Result<UnixListener, Failure> {
     let bound = UnixListener::bind(path)
         .and_then(|listener| std::fs::set_permissions(path, everyone).map(|()| listener));
     bound.context(format!("cannot listen on {}", path.display()))
+}
+
+/// Starts the gateway's coordinator, or connects to one that runs elsewhere. If it also serves other gateways, returns
+/// it beside the connection.
+async fn coordinator(
+    global: &Global,
+    config: &mut Config,
+    settings: &Settings,
+    credentials: Option<Credentials>,
+    addresses: &mut Addresses,
+) -> Result<(Pactum, Option<Coordinator>), Failure> {
+    if let Some(listen) = settings.peer_listen {
+        let (served, url) = serve(Config { listen, ..config.clone() }, credentials).await?;
+        addresses.admin = Some(served.admin_url());
+        Ok((connect(global, std::slice::from_ref(addresses.peers.insert(url)))?, Some(served)))
+    } else if settings.coordinators.is_empty() {
+        Ok((embed(config, credentials, addresses).await?, None))
+    } else {
+        Ok((connect(global, &settings.coordinators)?, None))
+    }
 }
 
 async fn embed(
