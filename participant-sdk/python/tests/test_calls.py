@@ -52,20 +52,17 @@ def test_a_slow_caller_stays_the_outer_branch(shop: Shop, stock: Database, monke
     assert seen == [["a"]]
 
 
-def test_many_calls_at_once_commit(strict: pactum.Postgres, orders: Database) -> None:
+async def test_many_calls_at_once_commit(strict: pactum.Postgres, orders: Database) -> None:
     async def count(between: pactum.Context) -> None:
         with call(between) as called:
             async with strict.begin(called) as order:
                 ((balance,),) = await (await order.execute("select balance from accounts")).fetchall()
                 await order.execute("update accounts set balance = %s", [balance + 1])
 
-    async def run() -> None:
-        async with pactum.transaction() as tx:
-            with call(tx) as between:
-                await asyncio.gather(*(count(between) for _ in range(70)))
-                assert [len(line.split(",")) for _, line in between.response_headers()] == [64, 6]
-
-    asyncio.run(run())
+    async with pactum.transaction() as tx:
+        with call(tx) as between:
+            await asyncio.gather(*(count(between) for _ in range(70)))
+            assert [len(line.split(",")) for _, line in between.response_headers()] == [64, 6]
     assert orders.run("select balance from accounts") == [(1070,)]
 
 
@@ -103,10 +100,10 @@ def test_the_reason_of_a_service_is_read(enlisted: list[str], aborted: list[str]
     assert raised.value.can_retry == tx.can_retry == can_retry
 
 
-def test_an_answer_before_the_enlistment_aborts(strict: pactum.Postgres) -> None:
+async def test_an_answer_before_the_enlistment_aborts(strict: pactum.Postgres) -> None:
     """Without a header, a caller that has no branch would report a commit."""
 
-    async def run() -> None:
+    with pytest.raises(pactum.Aborted):
         async with pactum.transaction() as tx, strict.begin():
             with call(tx) as called:
                 queued = contextvars.Context().run(asyncio.create_task, strict.begin(called).__aenter__())
@@ -114,9 +111,6 @@ def test_an_answer_before_the_enlistment_aborts(strict: pactum.Postgres) -> None
             assert called.enlisted_header() == "too-many"
             queued.cancel()
             await asyncio.wait([queued])
-
-    with pytest.raises(pactum.Aborted):
-        asyncio.run(run())
 
 
 @pytest.mark.parametrize("in_a_service", [False, True])

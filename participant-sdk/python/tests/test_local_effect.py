@@ -35,7 +35,7 @@ def test_a_second_block_continues_the_first(shop: Shop, orders: Database) -> Non
     assert orders.keys() == ["a!"] and orders.run("select balance from accounts") == [(1070,)]
 
 
-def test_blocks_of_several_tasks_take_turns(shop: Shop, orders: Database) -> None:
+async def test_blocks_of_several_tasks_take_turns(shop: Shop, orders: Database) -> None:
     """Otherwise one task's rollback to a savepoint would undo the work of another."""
 
     async def work() -> None:
@@ -45,31 +45,25 @@ def test_blocks_of_several_tasks_take_turns(shop: Shop, orders: Database) -> Non
                 await order.execute("update accounts set balance = 0")
             await order.execute("update accounts set balance = %s", [balance + 1])
 
-    async def run() -> None:
-        async with pactum.transaction():
-            await asyncio.gather(*(work() for _ in range(70)))
-            async with shop.orders.begin():
-                await asyncio.gather(work(), work())
-
-    asyncio.run(run())
+    async with pactum.transaction():
+        await asyncio.gather(*(work() for _ in range(70)))
+        async with shop.orders.begin():
+            await asyncio.gather(work(), work())
     assert orders.run("select balance from accounts") == [(1072,)]
 
 
-def test_threads_and_asyncio_continue_each_other(shop: Shop, orders: Database) -> None:
-    async def run() -> None:
-        async with pactum.transaction():
-            write(shop.orders, "a")
-            async with shop.orders.begin() as later:
-                await later.execute(RENAME)
-            with shop.orders.begin() as order:
-                order.execute(RENAME)
-
-    asyncio.run(run())
+async def test_threads_and_asyncio_continue_each_other(shop: Shop, orders: Database) -> None:
+    async with pactum.transaction():
+        write(shop.orders, "a")
+        async with shop.orders.begin() as later:
+            await later.execute(RENAME)
+        with shop.orders.begin() as order:
+            order.execute(RENAME)
     assert orders.keys() == ["a!!"]
 
 
-def test_a_pool_for_asyncio_is_not_continued_in_a_thread(coordinator: Coordinator, orders: Database) -> None:
-    async def run() -> None:
+async def test_a_pool_for_asyncio_is_not_continued_in_a_thread(coordinator: Coordinator, orders: Database) -> None:
+    with pytest.raises(pactum.PactumError, match="cannot be continued here"):
         async with AsyncConnectionPool(orders.url, min_size=1, open=False) as pool:
             database = pactum.Postgres("orders", orders.url, pool=pool)
             async with pactum.connect(coordinator.url, databases=[database]), pactum.transaction():
@@ -77,9 +71,6 @@ def test_a_pool_for_asyncio_is_not_continued_in_a_thread(coordinator: Coordinato
                     pass
                 with database.begin():
                     pass
-
-    with pytest.raises(pactum.PactumError, match="cannot be continued here"):
-        asyncio.run(run())
 
 
 def test_blocks_that_wait_for_each_other_get_an_error(
@@ -182,7 +173,7 @@ def test_a_begin_that_times_out_aborts(shop: Shop, orders: Database) -> None:
     agree(orders, orders, [])
 
 
-def test_a_task_is_cancelled_at_any_time(coordinator: Coordinator, orders: Database, stock: Database) -> None:
+async def test_a_task_is_cancelled_at_any_time(coordinator: Coordinator, orders: Database, stock: Database) -> None:
     """A lost connection or lock would stop the next round, since no deadline passes."""
 
     async def work(databases: list[pactum.Postgres], key: str) -> None:
@@ -192,21 +183,18 @@ def test_a_task_is_cancelled_at_any_time(coordinator: Coordinator, orders: Datab
                     await connection.execute("update accounts set balance = balance + 1")
                     await connection.execute("insert into ledger values (%s, '0', 0)", [key])
 
-    async def run() -> None:
-        async with AsyncConnectionPool(orders.url, min_size=1, max_size=1, open=False) as pool:
-            databases = [pactum.Postgres("orders", orders.url, pool=pool), pactum.Postgres("stock", stock.url)]
-            async with pactum.connect(coordinator.url, databases=databases):
-                for turn in itertools.count():
-                    task, after = asyncio.create_task(work(databases, f"{turn}")), 0.0005 * 1.2**turn
-                    await asyncio.wait([task], timeout=after)
-                    if not task.cancel():
-                        break
-                    await asyncio.wait([task])
-                    assert after < PATIENCE and (task.cancelled() or task.result() is None)
-                await task
-                await asyncio.to_thread(eventually, lambda: not orders.prepared() and not stock.prepared())
-
-    asyncio.run(run())
+    async with AsyncConnectionPool(orders.url, min_size=1, max_size=1, open=False) as pool:
+        databases = [pactum.Postgres("orders", orders.url, pool=pool), pactum.Postgres("stock", stock.url)]
+        async with pactum.connect(coordinator.url, databases=databases):
+            for turn in itertools.count():
+                task, after = asyncio.create_task(work(databases, f"{turn}")), 0.0005 * 1.2**turn
+                await asyncio.wait([task], timeout=after)
+                if not task.cancel():
+                    break
+                await asyncio.wait([task])
+                assert after < PATIENCE and (task.cancelled() or task.result() is None)
+            await task
+            await asyncio.to_thread(eventually, lambda: not orders.prepared() and not stock.prepared())
     assert orders.keys() == stock.keys() != []
 
 
@@ -375,22 +363,16 @@ def test_a_connection_that_is_used_too_late_commits_nothing(coordinator: Coordin
     assert orders.keys() == ["a", "b"]
 
 
-def test_streams_and_batches_work_in_a_block(shop: Shop) -> None:
+async def test_streams_and_batches_work_in_a_block(shop: Shop) -> None:
     insert, select = "insert into ledger values (%s, '0', 0)", "select key from ledger order by key"
 
-    async def run() -> list[Any]:
-        async with shop.orders.begin() as order:
-            await order.cursor().executemany(insert, [("c",)])
-            return [row async for row in order.cursor().stream(select)]
-
-    async def both() -> None:
-        async with pactum.transaction():
-            with shop.orders.begin() as order:
-                order.cursor().executemany(insert, [("a",), ("b",)])
-                assert list(order.cursor().stream(select)) == [("a",), ("b",)]
-            assert await run() == [("a",), ("b",), ("c",)]
-
-    asyncio.run(both())
+    async with pactum.transaction():
+        with shop.orders.begin() as order:
+            order.cursor().executemany(insert, [("a",), ("b",)])
+            assert list(order.cursor().stream(select)) == [("a",), ("b",)]
+        async with shop.orders.begin() as later:
+            await later.cursor().executemany(insert, [("c",)])
+            assert [row async for row in later.cursor().stream(select)] == [("a",), ("b",), ("c",)]
 
 
 def test_a_wrapped_conflict_can_be_retried(shop: Shop) -> None:

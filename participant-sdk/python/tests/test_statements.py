@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import random
 
 import psycopg
@@ -75,21 +74,18 @@ def test_a_part_may_be_read_only(strict: pactum.Postgres, orders: Database) -> N
     assert orders.keys() == ["a"]
 
 
-def test_a_stream_may_be_left_early(strict: pactum.Postgres, orders: Database) -> None:
-    async def run() -> None:
-        async with pactum.transaction():
-            with strict.begin() as order:
-                next(order.cursor().stream(MANY_ROWS))
-                add(order, "a")
-                kept = order.cursor().stream(MANY_ROWS)
-                next(kept)
-            async with strict.begin() as later:
-                await anext(later.cursor().stream(MANY_ROWS))
-            async with strict.begin() as later:
-                async with later.cursor().copy("copy ledger from stdin") as copy:
-                    await copy.write_row(("b", "0", 0))
-                kept_too = later.cursor().stream(MANY_ROWS)
-                await anext(kept_too)
-
-    asyncio.run(run())
+async def test_a_stream_may_be_left_early(strict: pactum.Postgres, orders: Database) -> None:
+    async with pactum.transaction():
+        with strict.begin() as order:
+            next(order.cursor().stream(MANY_ROWS))
+            add(order, "a")
+            kept = order.cursor().stream(MANY_ROWS)
+            next(kept)
+        async with strict.begin() as later:
+            await anext(later.cursor().stream(MANY_ROWS))
+        async with strict.begin() as later:
+            async with later.cursor().copy("copy ledger from stdin") as copy:
+                await copy.write_row(("b", "0", 0))
+            kept_too = later.cursor().stream(MANY_ROWS)
+            await anext(kept_too)
     assert orders.keys() == ["a", "b"]

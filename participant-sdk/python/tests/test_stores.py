@@ -211,18 +211,15 @@ def test_only_the_store_with_the_label_acknowledges_a_branch_that_is_gone(tmp_pa
 @pytest.mark.parametrize(
     ("effect", "message"), [(list, "does not list pactum_store_"), (OSError("off"), "OSError: off")]
 )
-def test_an_unfit_store_is_refused(
+async def test_an_unfit_store_is_refused(
     is_async: bool, effect: Any, message: str, coordinator: Coordinator, tmp_path: Path
 ) -> None:
     hooks = Mock(wraps=Folder(tmp_path))
     hooks.recover.side_effect = effect
 
-    async def run() -> None:
+    with pytest.raises(pactum.Refused, match=message):
         async with pactum.connect(coordinator.url, databases=[pactum.Store("f", Async(hooks) if is_async else hooks)]):
             pass
-
-    with pytest.raises(pactum.Refused, match=message):
-        asyncio.run(run())
 
 
 def test_wrong_hooks_are_refused(coordinator: Coordinator) -> None:
@@ -242,29 +239,26 @@ def test_wrong_hooks_are_refused(coordinator: Coordinator) -> None:
             pactum.connect(coordinator.url, databases=[pactum.Store("files", hooks)])
 
 
-def test_async_hooks_run_on_the_loop_which_nothing_blocks(own_coordinator: Coordinator, tmp_path: Path) -> None:
+async def test_async_hooks_run_on_the_loop_which_nothing_blocks(own_coordinator: Coordinator, tmp_path: Path) -> None:
     hooks = Mock(wraps=Folder(tmp_path))
 
-    async def run() -> None:
-        files = pactum.Store("files", Async(hooks))
-        with pactum.connect(own_coordinator.url, databases=[files], strict=True) as connection:
-            changes = [("a", number) for number in range(9)]
-            async with pactum.transaction():
-                await asyncio.gather(*map(files.add_async, changes))
-            await pactum.catch_up_async(files)
-            assert (hooks.prepare.call_args.args[1], hooks.read("a")) == (changes, 8)
-            assert await asyncio.to_thread(connection.wait_for_recovery)
+    files = pactum.Store("files", Async(hooks))
+    with pactum.connect(own_coordinator.url, databases=[files], strict=True) as connection:
+        changes = [("a", number) for number in range(9)]
+        async with pactum.transaction():
+            await asyncio.gather(*map(files.add_async, changes))
+        await pactum.catch_up_async(files)
+        assert (hooks.prepare.call_args.args[1], hooks.read("a")) == (changes, 8)
+        assert await asyncio.to_thread(connection.wait_for_recovery)
 
-            for blocking in (connection.wait_for_recovery, lambda: pactum.catch_up(files), lambda: files.add(("b", 1))):
-                with pytest.raises(pactum.Refused, match="would block the event loop"):
-                    blocking()
-            with pytest.raises(pactum.Refused, match="would block the event loop"), pactum.transaction():
-                await files.add_async(("b", 1))
-
-    asyncio.run(run())
+        for blocking in (connection.wait_for_recovery, lambda: pactum.catch_up(files), lambda: files.add(("b", 1))):
+            with pytest.raises(pactum.Refused, match="would block the event loop"):
+                blocking()
+        with pytest.raises(pactum.Refused, match="would block the event loop"), pactum.transaction():
+            await files.add_async(("b", 1))
 
 
-def test_a_blocking_close_leaves_its_branch_to_the_next_start(
+async def test_a_blocking_close_leaves_its_branch_to_the_next_start(
     own_coordinator: Coordinator, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     folder, is_committing = Folder(tmp_path), asyncio.Event()
@@ -280,16 +274,13 @@ def test_a_blocking_close_leaves_its_branch_to_the_next_start(
             with call(tx) as called:
                 await files.add_async(("a", 1), called)
 
-    async def run() -> None:
-        files = pactum.Store("files", Hanging(folder))
-        with pactum.connect(own_coordinator.url, databases=[files]):
-            writing = asyncio.create_task(write(files))
-            await asyncio.wait_for(is_committing.wait(), PATIENCE)
-        assert folder.branches()
+    files = pactum.Store("files", Hanging(folder))
+    with pactum.connect(own_coordinator.url, databases=[files]):
+        writing = asyncio.create_task(write(files))
+        await asyncio.wait_for(is_committing.wait(), PATIENCE)
+    assert folder.branches()
 
-        async with pactum.connect(own_coordinator.url, databases=[pactum.Store("files", Async(folder))]) as connection:
-            assert await asyncio.to_thread(connection.wait_for_recovery, PATIENCE)
-            assert folder.read("a") == 1
-            await writing
-
-    asyncio.run(run())
+    async with pactum.connect(own_coordinator.url, databases=[pactum.Store("files", Async(folder))]) as connection:
+        assert await asyncio.to_thread(connection.wait_for_recovery, PATIENCE)
+        assert folder.read("a") == 1
+        await writing

@@ -65,16 +65,13 @@ def test_no_half_of_a_task_commits(
     agree(orders, orders, ["a", "b"] * commits)
 
 
-def test_an_awaited_task_may_fail_like_a_helper(strict: pactum.Postgres, orders: Database) -> None:
+async def test_an_awaited_task_may_fail_like_a_helper(strict: pactum.Postgres, orders: Database) -> None:
     async def work() -> None:
         await write_async(strict, "a")
         raise KeyError
 
-    async def run() -> None:
-        async with pactum.transaction():
-            await asyncio.gather(work(), return_exceptions=True)
-
-    asyncio.run(run())
+    async with pactum.transaction():
+        await asyncio.gather(work(), return_exceptions=True)
     assert orders.keys() == ["a"]
 
 
@@ -91,30 +88,24 @@ def test_a_middleware_of_starlette_may_have_the_transaction(strict: pactum.Postg
     assert orders.keys() == ["a"]
 
 
-def test_opposite_nestings_are_refused(shop: Shop) -> None:
+async def test_opposite_nestings_are_refused(shop: Shop) -> None:
     async def nest(outer: pactum.Postgres, inner: pactum.Postgres) -> None:
         async with outer.begin():
             await write_async(inner, "a")
 
-    async def run() -> None:
+    with pytest.raises(pactum.Aborted, match="in the same order"):
         async with pactum.transaction():
             await asyncio.gather(nest(shop.orders, shop.stock), nest(shop.stock, shop.orders), return_exceptions=True)
 
-    with pytest.raises(pactum.Aborted, match="in the same order"):
-        asyncio.run(run())
 
-
-def test_a_block_does_not_stop_the_loop_that_it_waits_for(strict: pactum.Postgres) -> None:
+async def test_a_block_does_not_stop_the_loop_that_it_waits_for(strict: pactum.Postgres) -> None:
     async def block() -> None:
         with strict.begin():
             pass
 
-    async def run() -> None:
+    with pytest.raises(pactum.Aborted, match="needs the event loop"):
         async with pactum.transaction():
             await asyncio.gather(write_async(strict, "a"), block(), return_exceptions=True)
-
-    with pytest.raises(pactum.Aborted, match="needs the event loop"):
-        asyncio.run(run())
 
 
 @pytest.mark.parametrize("in_a_snapshot", [False, True])

@@ -133,42 +133,38 @@ def test_the_settings_of_the_login_cannot_hide_a_lost_standby(orders: Database) 
         assert connection.info.get_parameters()["connect_timeout"] == "3"
 
 
-def test_a_blocking_transaction_refuses_asyncio(shop: Shop) -> None:
-    async def run() -> None:
+async def test_a_blocking_transaction_refuses_asyncio(shop: Shop) -> None:
+    with pytest.raises(pactum.PactumError, match="async with pactum.transaction"):
         with pactum.transaction():
             async with shop.orders.begin():
                 pass
 
-    with pytest.raises(pactum.PactumError, match="async with pactum.transaction"):
-        asyncio.run(run())
 
-
-def test_a_cancelled_commit_stays_cancelled(shop: Shop, orders: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_cancelled_commit_stays_cancelled(
+    shop: Shop, orders: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The cause says that the work must not be run again."""
 
-    async def run() -> None:
-        loop, prepare, causes = asyncio.get_running_loop(), shop.orders.prepare, []
+    loop, prepare, causes = asyncio.get_running_loop(), shop.orders.prepare, []
 
-        async def work() -> None:
-            try:
-                async with pactum.transaction(), shop.orders.begin() as order:
-                    await order.execute("insert into ledger values ('a', '0', 0)")
-            except BaseException as error:
-                causes.append(error.__cause__)
-                raise
+    async def work() -> None:
+        try:
+            async with pactum.transaction(), shop.orders.begin() as order:
+                await order.execute("insert into ledger values ('a', '0', 0)")
+        except BaseException as error:
+            causes.append(error.__cause__)
+            raise
 
-        def cancel(*arguments: Any) -> Any:
-            loop.call_soon_threadsafe(task.cancel)
-            eventually(task.done)
-            return prepare(*arguments)
+    def cancel(*arguments: Any) -> Any:
+        loop.call_soon_threadsafe(task.cancel)
+        eventually(task.done)
+        return prepare(*arguments)
 
-        monkeypatch.setattr(shop.orders, "prepare", cancel)
-        task = asyncio.create_task(work())
-        await asyncio.wait([task])
-        assert task.cancelled() and isinstance(causes[0], pactum.OutcomeUnknown)
-        await asyncio.to_thread(eventually, lambda: orders.keys() == ["a"])
-
-    asyncio.run(run())
+    monkeypatch.setattr(shop.orders, "prepare", cancel)
+    task = asyncio.create_task(work())
+    await asyncio.wait([task])
+    assert task.cancelled() and isinstance(causes[0], pactum.OutcomeUnknown)
+    await asyncio.to_thread(eventually, lambda: orders.keys() == ["a"])
 
 
 def test_an_interrupted_commit_is_no_abort(shop: Shop, orders: Database, monkeypatch: pytest.MonkeyPatch) -> None:

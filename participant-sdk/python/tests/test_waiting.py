@@ -151,10 +151,11 @@ def test_the_parameters_of_executemany_may_take_the_lock(sale: Sale) -> None:
         assert cursor.fetchall() == [(1,)]
 
 
-def test_the_end_of_a_statement_in_another_task_counts(sale: Sale, stock: Database) -> None:
+async def test_the_end_of_a_statement_in_another_task_counts(sale: Sale, stock: Database) -> None:
     waiters = "select 1 from pg_locks where locktype = 'advisory' and not granted"
 
-    async def run(holder: Connection) -> None:
+    with psycopg.connect(stock.url) as holder:
+        holder.execute("select pg_advisory_xact_lock(1)")
         async with pactum.transaction(), sale.orders.begin() as order, sale.stock.begin() as shelf:
             locking = asyncio.create_task(shelf.execute("select pg_advisory_xact_lock(1)"))
             await asyncio.to_thread(eventually, lambda: bool(stock.run(waiters)))
@@ -164,10 +165,6 @@ def test_the_end_of_a_statement_in_another_task_counts(sale: Sale, stock: Databa
             holder.rollback()
             await locking
             assert await (await order.execute(COUNT)).fetchall() == [(1,)]
-
-    with psycopg.connect(stock.url) as holder:
-        holder.execute("select pg_advisory_xact_lock(1)")
-        asyncio.run(run(holder))
 
 
 def test_a_called_service_waits(sale: Sale) -> None:
@@ -339,16 +336,13 @@ def test_no_statement_follows_an_abort_at_the_end_of_the_wait(sale: Sale, monkey
     assert rows == []
 
 
-def test_a_cancelled_wait_aborts(sale: Sale) -> None:
-    async def run() -> None:
+async def test_a_cancelled_wait_aborts(sale: Sale) -> None:
+    sale.hold(sale.orders, until_awaited=False)
+    with pytest.raises(pactum.Aborted, match="CancelledError"):
         async with pactum.transaction(), sale.orders.begin() as order, sale.stock.begin() as shelf:
             await shelf.execute(LOCK)
             with pytest.raises(asyncio.TimeoutError):
                 await asyncio.wait_for(order.execute(COUNT), 0.01)
-
-    sale.hold(sale.orders, until_awaited=False)
-    with pytest.raises(pactum.Aborted, match="CancelledError"):
-        asyncio.run(run())
 
 
 @pytest.mark.parametrize(
