@@ -54,6 +54,8 @@ class Shop:
         self.orders = pactum.Postgres("orders", orders.url, one_phase=one_phase)
         self.stock = pactum.Postgres("stock", stock.url)
         self.pactum = pactum.connect(coordinator.url, databases=[self.orders, self.stock])
+        assert self.pactum._participant is not None
+        self.participant = self.pactum._participant
 
 
 @pytest.fixture

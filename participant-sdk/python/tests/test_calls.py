@@ -47,7 +47,7 @@ def test_a_slow_caller_stays_the_outer_branch(shop: Shop, stock: Database, monke
         add(order, "a")
         with call(tx) as called, shop.stock.begin(called) as shelf:
             add(shelf, "a")
-        (stream,) = shop.pactum._participant.streams
+        (stream,) = shop.participant.streams
         eventually(lambda: stream._last_call == 2 and not stream._calls)
     assert seen == [["a"]]
 

@@ -146,8 +146,7 @@ def test_a_repeated_id_is_refused(
 def test_a_failed_begin_aborts(why: str, in_a_service: bool, shop: Shop, orders: Database, stock: Database) -> None:
     with pytest.raises(pactum.Aborted), pactum.transaction() as tx:
         write(shop.orders, "a")
-        assert shop.pactum._participant is not None
-        shop.pactum._participant.draining = True
+        shop.participant.draining = True
         database = shop.stock if why == "drained" else pactum.Postgres("stock", stock.url)
         with call(tx) if in_a_service else contextlib.nullcontext(tx) as context:
             with pytest.raises(pactum.Refused), database.begin(context):

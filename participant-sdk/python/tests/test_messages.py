@@ -24,8 +24,7 @@ class Script:
     """Plays a coordinator for one branch. The real one waits for its application meanwhile."""
 
     def __init__(self, shop: Shop, context: pactum.Context) -> None:
-        assert shop.pactum._participant is not None
-        self._participant, self._id = shop.pactum._participant, context._id
+        self._participant, self._id = shop.participant, context._id
         (self.branch,) = context._branch_set()[0]
         self._answers: queue.SimpleQueue[Any] = queue.SimpleQueue()
 
@@ -147,19 +146,15 @@ def test_the_reason_of_a_no_fits_into_its_message(shop: Shop) -> None:
 def test_branches_of_other_processes_are_not_remembered(script: Script, shop: Shop, orders: Database) -> None:
     script.prepare()
     script.forget()
-    participant = shop.pactum._participant
-    assert participant is not None
-    eventually(lambda: bool(participant._asked["orders"]))
+    eventually(lambda: bool(shop.participant._asked["orders"]))
     (name,) = orders.prepared()
     orders.run(f"rollback prepared '{name}'")
-    eventually(lambda: not participant._asked["orders"])
-    assert participant._branches == {}
+    eventually(lambda: not shop.participant._asked["orders"])
+    assert shop.participant._branches == {}
 
 
 def test_an_enlistment_does_not_wait_for_a_lost_stream(script: Script, shop: Shop) -> None:
-    participant = shop.pactum._participant
-    assert participant is not None
-    stream = Stream(participant, shop.pactum._targets[0], learned=False)
+    stream = Stream(shop.participant, shop.pactum._targets[0], learned=False)
     with pytest.raises(pactum.Aborted, match="was lost"):
         stream.enlist(script._id, script.branch, 1)
 
@@ -167,12 +162,11 @@ def test_an_enlistment_does_not_wait_for_a_lost_stream(script: Script, shop: Sho
 def test_a_branch_for_an_operator_is_reported_once(
     script: Script, shop: Shop, caplog: pytest.LogCaptureFixture
 ) -> None:
-    participant, evidence = shop.pactum._participant, script.prepare().commit
-    assert participant is not None
-    participant._asked["orders"][script._id.gid, script.branch.id] = evidence
+    evidence = script.prepare().commit
+    shop.participant._asked["orders"][script._id.gid, script.branch.id] = evidence
     answer = p.InquiryAnswer(id=script._id, branch=script.branch.id, quarantine=True)
     for _ in range(3):
-        participant.receive(cast(Stream, script), p.CoordinatorMessage(inquiry_answer=answer))
+        shop.participant.receive(cast(Stream, script), p.CoordinatorMessage(inquiry_answer=answer))
     assert len([record for record in caplog.records if "an operator must end it" in record.message]) == 1
     # Otherwise the participant would wait for this branch when it closes.
     script.abort()

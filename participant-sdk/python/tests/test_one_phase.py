@@ -222,7 +222,7 @@ def test_another_process_answers_after_a_kill(
         monkeypatch.undo()
 
     monkeypatch.setenv("ONE_PHASE", "1")
-    monkeypatch.setattr(shop.pactum._participant, "_settle", ignore_once)
+    monkeypatch.setattr(shop.participant, "_settle", ignore_once)
     service = start_service("flask", coordinator, "orders", orders, trap)
     with service, pactum.carry(requests.Session()) as client:
         with contextlib.nullcontext() if keys else pytest.raises(pactum.Aborted), pactum.transaction(timeout=PATIENCE):

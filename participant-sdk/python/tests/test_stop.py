@@ -70,12 +70,10 @@ def test_sigterm_after_the_answer_fails_no_caller(kind: str, coordinator: Coordi
 def test_close_lets_a_transaction_go_on_and_refuses_new_calls(
     shop: Shop, coordinator: Coordinator, orders: Database
 ) -> None:
-    participant = shop.pactum._participant
-    assert participant is not None
     with ThreadPoolExecutor() as threads, pactum.Pactum([coordinator.url]) as caller:
         with shop.pactum.transaction():
             closing = threads.submit(shop.pactum.close)
-            eventually(lambda: bool(participant._leaving))
+            eventually(lambda: bool(shop.participant._leaving))
             with pytest.raises(pactum.Refused, match="stopping"), caller.transaction(join=False), shop.stock.begin():
                 pass
             write(shop.orders, "a")

@@ -70,7 +70,7 @@ def test_an_aborted_transaction_leaves_nothing_behind(
             add(order, "a")
         raise KeyError
     assert order.closed
-    assert [branch.work for branch in shop.pactum._participant._branches.values()] == [None]
+    assert [branch.work for branch in shop.participant._branches.values()] == [None]
 
 
 def test_asyncio(shop: Shop, orders: Database, stock: Database) -> None:
