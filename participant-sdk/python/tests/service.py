@@ -179,10 +179,7 @@ else:
 
     @api.post("/late/{key}")
     def work_after_the_response(key: str, tasks: BackgroundTasks) -> str:
-        def late() -> None:
-            write(database, "late")
-
-        tasks.add_task(late)
+        tasks.add_task(write, database, "late")
         write(database, key)
         return "done"
 

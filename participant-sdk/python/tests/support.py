@@ -10,7 +10,6 @@ import functools
 import itertools
 import os
 import shutil
-import signal
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -93,9 +92,6 @@ class Coordinator(Process):
         """Starts the coordinator again, so that it kills itself at this step."""
         self.kill()
         self.restart("--kill-at", step)
-
-    def stop(self, how: int = signal.SIGKILL) -> None:
-        self.end(how)
 
 
 class Database:

@@ -80,7 +80,7 @@ def test_nothing_waits_for_coordinators_that_are_gone(
     with connected(own_coordinator, orders.url) as database:
         with pytest.raises(psycopg.errors.QueryCanceled, match="keeps a lock in orders while no coordinator"):
             with pactum.transaction(timeout=PATIENCE), (block := database.begin()) as connection:
-                own_coordinator.stop()
+                own_coordinator.kill()
                 holder = block.name[:-16] + "0" * 16
                 orders.run(f"begin; update accounts set balance = 1; prepare transaction '{holder}'")
                 add(connection, "a")

@@ -24,7 +24,7 @@ from conftest import Shop
 from psycopg.conninfo import make_conninfo
 from psycopg_pool import ConnectionPool
 from stores import Folder
-from support import PATIENCE, Coordinator, Database, Process, add, copy_of_the_server, eventually
+from support import PATIENCE, Coordinator, Database, Process, commit, copy_of_the_server, eventually
 
 import pactum
 from pactum import _fitness, _series
@@ -224,8 +224,7 @@ def test_a_no_vote_has_the_sqlstate(one_phase: bool, coordinator: Coordinator, s
     # The pattern ends with `$` to prove that the no vote carries the SQLSTATE as its cause. For a vote without a cause,
     # the coordinator would put the message in quotes, so the text would end with a quote.
     with shop.pactum, pytest.raises(pactum.Aborted, match=r"\(SQLSTATE 53100\)$"):
-        with pactum.transaction(), shop.orders.begin() as order:
-            add(order, "a")
+        commit(shop.orders, "a")
 
 
 def reported(database: pactum.Postgres) -> str:
@@ -246,8 +245,7 @@ def test_errors_that_describe_a_server_are_reported_for_its_database_alone(
     assert "SQLSTATE 53100" in reported(shop.stock)
     assert not reported(shop.orders)
 
-    with pactum.transaction(), shop.stock.begin() as shelf:
-        add(shelf, "a")
+    commit(shop.stock, "a")
     assert not reported(shop.stock)
 
 

@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -17,7 +18,7 @@ import psycopg
 import pytest
 import requests
 from conftest import Shop
-from kit import Proxy
+from kit import Proxy, until
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg_pool import ConnectionPool
 from support import (
@@ -45,12 +46,8 @@ from pactum.v1.types_pb2 import BRANCH_OUTCOME_ABORTED
 
 
 def wait_for_the_standby(database: Database) -> None:
-    def replayed() -> bool:
-        with contextlib.suppress(psycopg.OperationalError), psycopg.connect(database.at(STANDBY)):
-            return True
-        return False
-
-    eventually(replayed)
+    connect = partial(psycopg.connect, database.at(STANDBY))
+    until("the standby has the database", connect, ignoring=psycopg.OperationalError, pause_max=0.05).close()
 
 
 def hosts(database: Database, *ports: int, **more: str) -> str:

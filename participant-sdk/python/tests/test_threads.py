@@ -37,7 +37,7 @@ def test_a_handler_that_raises_does_not_end_the_stream(
     own_coordinator: Coordinator, orders: Database, handler: FullDisk
 ) -> None:
     with connected(own_coordinator, orders.url) as database:
-        own_coordinator.stop()
+        own_coordinator.kill()
         eventually(lambda: "_stream.py" in handler.files)
         own_coordinator.restart()
         commit(database, "after")

@@ -76,8 +76,7 @@ def test_an_aborted_transaction_leaves_nothing_behind(
 def test_asyncio(shop: Shop, orders: Database, stock: Database) -> None:
     async def order(key: str) -> None:
         async with pactum.transaction():
-            async with shop.orders.begin() as order:
-                await order.execute("insert into ledger values (%s, '0', 0)", [key])
+            await write_async(shop.orders, key)
             async with shop.stock.begin() as shelf:
                 await shelf.execute("insert into ledger values (%s, '0', 0)", [key])
                 if key == "bad":
@@ -304,10 +303,9 @@ def test_threads_at_once(shop: Shop, orders: Database, stock: Database) -> None:
     def work(thread: int) -> None:
         for number in range(10):
             with pactum.transaction():
-                with shop.orders.begin() as order:
-                    order.execute("insert into ledger values (%s, '0', 0)", [f"{thread}.{number}"])
-                with shop.stock.begin() as shelf:
-                    shelf.execute("insert into ledger values (%s, '0', 0)", [f"{thread}.{number}"])
+                for database in (shop.orders, shop.stock):
+                    with database.begin() as connection:
+                        connection.execute("insert into ledger values (%s, '0', 0)", [f"{thread}.{number}"])
 
     side_by_side(2, work, range(2))
     expected = sorted(f"{thread}.{number}" for thread in range(2) for number in range(10))
@@ -389,14 +387,11 @@ def test_a_database_that_cannot_be_reached_aborts(shop: Shop, orders: Database, 
 def test_work_in_an_event_loop_that_has_stopped_aborts(shop: Shop, orders: Database) -> None:
     """As in a view of Flask with `async def`. The end of the process must not wait for the loop either."""
 
-    async def work(tx: pactum.Context) -> None:
-        await write_async(shop.orders, "a", tx)
-
     for close in (True, False):
         loop = asyncio.new_event_loop()
         with pytest.raises(pactum.Aborted, match="use `with` instead"), pactum.transaction() as tx:
             tx._blocks = False  # The caller is another process.
-            loop.run_until_complete(work(tx))
+            loop.run_until_complete(write_async(shop.orders, "a", tx))
             if close:
                 loop.close()
         loop.close()
@@ -404,10 +399,9 @@ def test_work_in_an_event_loop_that_has_stopped_aborts(shop: Shop, orders: Datab
 
 
 def test_work_that_is_not_done_aborts(shop: Shop, orders: Database) -> None:
-    branch = shop.orders
     with pytest.raises(pactum.Aborted, match="orders: commit was requested before its work was done"):
         with pactum.transaction() as tx:
-            unfinished = branch.begin(tx)
+            unfinished = shop.orders.begin(tx)
             add(unfinished.__enter__(), "a")
     with pytest.raises(pactum.Aborted, match="ended before the work"):
         unfinished.__exit__(None, None, None)
