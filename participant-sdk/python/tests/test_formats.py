@@ -8,6 +8,7 @@ import sys
 import traceback
 from collections.abc import Iterable
 from functools import partial
+from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -16,17 +17,7 @@ from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto,
 import pactum
 from pactum._client import settle
 from pactum._postgres import Anchor, full_xid
-from pactum.v1 import (
-    admin_pb2,
-    decisions_pb2,
-    outages_pb2,
-    participants_pb2,
-    relays_pb2,
-    reports_pb2,
-    snapshots_pb2,
-    transactions_pb2,
-    types_pb2,
-)
+from pactum.v1 import types_pb2
 
 CONTEXT = "0199c3d0aaaa70008000000000000001-0199c3d0bbbb70008000000000000002-1500"
 BRANCH = "00000000000000ab:bank-a:0199c3d0cccc70008000000000000003:1"
@@ -133,17 +124,7 @@ def test_errors_can_be_sent_to_another_process() -> None:
 def test_the_generated_code_belongs_to_the_proto_files(tmp_path: Path) -> None:
     """If this fails, run `python -m grpc_tools.protoc` as the README of this package says."""
     root = Path(__file__).parents[3] / "proto"
-    names = {
-        "types": types_pb2,
-        "transactions": transactions_pb2,
-        "participants": participants_pb2,
-        "snapshots": snapshots_pb2,
-        "relays": relays_pb2,
-        "outages": outages_pb2,
-        "decisions": decisions_pb2,
-        "admin": admin_pb2,
-        "reports": reports_pb2,
-    }
+    names = [module.name.removesuffix("_pb2.py") for module in Path(types_pb2.__file__).parent.glob("*_pb2.py")]
     files = [f"pactum/v1/{name}.proto" for name in names]
     output = tmp_path / "set"
     command = ["-m", "grpc_tools.protoc", f"-I{root}", f"--descriptor_set_out={output}", *files]
@@ -157,5 +138,5 @@ def test_the_generated_code_belongs_to_the_proto_files(tmp_path: Path) -> None:
 
     for file in FileDescriptorSet.FromString(output.read_bytes()).file:
         plain(file.message_type)
-        committed = names[Path(file.name).stem].DESCRIPTOR.serialized_pb
+        committed = import_module(f"pactum.v1.{Path(file.name).stem}_pb2").DESCRIPTOR.serialized_pb
         assert FileDescriptorProto.FromString(committed) == file, file.name
