@@ -193,11 +193,6 @@ def grpc_server(service: grpc.GenericRpcHandler) -> Iterator[str]:
             server.stop(None).wait()
 
 
-def unguarded(connection: psycopg.Connection[Any], query: str) -> None:
-    """Runs a statement through libpq, past the SDK's check that refuses COMMIT and ROLLBACK."""
-    connection.pgconn.exec_(query.encode())
-
-
 @contextlib.contextmanager
 def call(tx: pactum.Context, *, answered: bool = True) -> Iterator[pactum.Context]:
     """Plays a call to a service, and yields the service's context. Without `answered`, the response is lost."""

@@ -19,19 +19,7 @@ from conftest import Shop
 from kit import free_port, side_by_side
 from psycopg.rows import dict_row
 from psycopg_pool import AsyncConnectionPool, ConnectionPool
-from support import (
-    PATIENCE,
-    Coordinator,
-    Database,
-    add,
-    agree,
-    commit,
-    connected,
-    eventually,
-    unguarded,
-    write,
-    write_async,
-)
+from support import PATIENCE, Coordinator, Database, add, agree, commit, connected, eventually, write, write_async
 
 import pactum
 from pactum._session import Session
@@ -352,6 +340,11 @@ def test_a_no_at_the_vote_aborts_both(shop: Shop, orders: Database, stock: Datab
     assert not aborted.value.can_retry
     eventually(lambda: not orders.prepared())
     assert orders.keys() == []
+
+
+def unguarded(connection: psycopg.Connection[Any], query: str) -> None:
+    """Runs a statement through libpq, past the SDK's check that refuses COMMIT and ROLLBACK."""
+    connection.pgconn.exec_(query.encode())
 
 
 def test_a_commit_inside_the_block_is_noticed(shop: Shop, orders: Database) -> None:
