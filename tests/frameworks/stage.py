@@ -67,6 +67,11 @@ class Stage(Shop):
     def stop_gateway(self, port, how=signal.SIGTERM):
         self.gateways.pop(port).end(how)
 
+    def cut_off(self):
+        """Ends the drivers' connections, and leaves the drivers without any gateway until `restore`."""
+        self.balancer.targets = []
+        self.balancer.cut()
+
     def create_example_tables(self):
         """Creates the tables of examples/gateway, with their initial rows, in the databases `orders` and `stock`."""
         for database, table in ("orders", "orders"), ("stock", "items"):
@@ -101,6 +106,11 @@ class Stage(Shop):
             return 200, {}
 
         return {"op": "visit", "url": self.serve(answer)}
+
+    def wait_for_sleeper(self):
+        """Waits until some statement runs `pg_sleep`."""
+        sleepers = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+        until("the statement runs", lambda: value(self.direct["log"], sleepers))
 
     def once_before(self, database, statement, function):
         """Runs `function` once, just before this statement of a gateway next reaches this database.

@@ -39,11 +39,7 @@ def test_a_commit_whose_answer_is_lost_succeeds(app, stage):
 
 
 def test_without_any_gateway_the_error_has_the_receipt(app, stage):
-    def cut_off():
-        stage.balancer.targets = []
-        stage.balancer.cut()
-
-    stage.once_before("stock", "COMMIT PREPARED", cut_off)
+    stage.once_before("stock", "COMMIT PREPARED", stage.cut_off)
     with fails("OutcomeUnknown") as failure:
         app.run(atomic(note("run"), *both_now(1), hook(note("hook")), retries=3))
     assert failure.value.notes == ["run"]

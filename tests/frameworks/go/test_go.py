@@ -8,8 +8,7 @@ balancer. A *block* is the code that runs in one Pactum transaction.
 import threading
 
 import pytest
-from kit import LIMIT, until
-from kit.sql import value
+from kit import LIMIT
 from steps import RAISE, atomic, both, both_now, call, caught, fails, hook, insert, note, repeat, sql, write
 
 
@@ -70,10 +69,8 @@ def test_goroutines_share_one_branch_in_each_database(app, stage):
 
 
 def test_a_statement_that_still_runs_aborts_its_block(app, stage):
-    sleepers = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
-    started = stage.visit(lambda: until("the statement runs", lambda: value(stage.direct["log"], sleepers)))
     with fails("ended before"):
-        app.run(atomic(*both(1), op("spawn", sql("stock", "SELECT pg_sleep(20)")), started))
+        app.run(atomic(*both(1), op("spawn", sql("stock", "SELECT pg_sleep(20)")), stage.visit(stage.wait_for_sleeper)))
 
 
 def test_open_rows_and_panics_do_not_use_up_the_pool(app):

@@ -41,11 +41,7 @@ def test_after_rollback_runs_once_and_outside_of_the_block(app, stage):
 
 
 def test_after_rollback_does_not_run_for_an_unknown_outcome(app, stage):
-    def cut_off():
-        stage.balancer.targets = []
-        stage.balancer.cut()
-
-    stage.once_before("stock", "COMMIT PREPARED", cut_off)
+    stage.once_before("stock", "COMMIT PREPARED", stage.cut_off)
     with fails("OutcomeUnknown") as failure:
         app.run(atomic(*both(1), callback("after_rollback", note("undone"))))
     assert failure.value.notes == []

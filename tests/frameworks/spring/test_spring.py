@@ -103,15 +103,11 @@ def test_a_conflict_after_the_commit_repeats_nothing(app, stage):
 
 
 def test_a_synchronization_learns_of_an_abort_and_of_an_unknown_outcome(app, stage):
-    def cut_off():
-        stage.balancer.targets = []
-        stage.balancer.cut()
-
     with fails("notes_n_key") as failure:
         app.run(atomic(*both(1), write("orders", 1), step("synchronization")))
     assert failure.value.notes == ["rolled back"]
 
-    stage.once_before("stock", "COMMIT PREPARED", cut_off)
+    stage.once_before("stock", "COMMIT PREPARED", stage.cut_off)
     with fails("OutcomeUnknown") as failure:
         app.run(atomic(*both(1), step("synchronization")))
     assert failure.value.notes == ["unknown"]

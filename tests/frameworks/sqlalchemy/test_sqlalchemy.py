@@ -4,8 +4,7 @@ import threading
 
 import pytest
 from clients import Driver
-from kit import LIMIT, until
-from kit.sql import value
+from kit import LIMIT
 from steps import (
     RAISE,
     atomic,
@@ -157,12 +156,9 @@ def test_a_task_cannot_work_after_its_block(app):
 
 @with_asyncio
 def test_a_running_statement_prevents_the_commit(app, stage):
-    def is_sleeping():
-        return value(stage.direct["log"], "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'")
-
     sleep = step("spawn", caught(sql("stock", "SELECT 1 FROM pg_sleep(25)")))
     with fails("still running"):
-        app.run(atomic(*both_now(1), sleep, stage.visit(lambda: until("the statement runs", is_sleeping))))
+        app.run(atomic(*both_now(1), sleep, stage.visit(stage.wait_for_sleeper)))
 
 
 @with_asyncio
