@@ -87,8 +87,9 @@ class Stage(unittest.TestCase):
     def options(self) -> list[str]:
         return [f"--log={self.urls['log']}", *self.databases()]
 
-    def start(self) -> None:
-        self.start_gateways()
+    def start(self, *options: str) -> None:
+        """Starts the gateways with these options, and then the relay."""
+        self.start_gateways(*options)
         self.start_relay()
 
     def start_gateways(self, *options: str) -> None:
@@ -96,6 +97,11 @@ class Stage(unittest.TestCase):
             gateway.spawn(*self.options(), *options)
         for gateway in self.gateways:
             gateway.wait_ready()
+
+    def start_one_gateway(self, *options: str) -> None:
+        """Starts the gateway `one`, and leaves `two` out of the later steps and checks."""
+        self.gateways = [self.one]
+        self.start_gateways(*options)
 
     def start_relay(self, source: str | None = None) -> None:
         source = source or f"--log={self.urls['log']}"

@@ -155,8 +155,7 @@ class RestoredDumps(Dumps):
 class RefusedDumps(Dumps):
     def setUp(self) -> None:
         super().setUp()
-        self.gateways = [self.one]
-        self.start_gateways()
+        self.start_one_gateway()
         self.sell()
 
     def test_a_dump_that_has_not_ended_well(self) -> None:

@@ -29,9 +29,8 @@ class FullDisk(Stage):
 
     def test_under_a_log_in_sqlite(self) -> None:
         self.urls["log"] = f"sqlite:{self.disk.path}/log.db"
-        self.gateways = [self.one]
         peers = f"127.0.0.1:{free_port()}"
-        self.start_gateways(f"--peer-listen={peers}")
+        self.start_one_gateway(f"--peer-listen={peers}")
         self.start_relay(f"--coordinator=http://{peers}")
         self.sell_through(lambda: "disk is full" in self.one.printed())
         # The answers must now come from the file.

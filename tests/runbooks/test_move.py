@@ -22,11 +22,10 @@ class Move(Stage):
         self.all_is_well("forgotten")
 
     def test_from_sqlite_with_prepared_branches(self) -> None:
-        self.gateways = [self.one]
         self.urls["log"] = f"sqlite:{self.home}/log.db"
         # A relay cannot read a log in SQLite, so it asks the gateway's coordinator.
         peer = f"127.0.0.1:{free_port()}"
-        self.start_gateways(f"--peer-listen={peer}")
+        self.start_one_gateway(f"--peer-listen={peer}")
         self.start_relay(f"--coordinator=http://{peer}")
         self.trade()
         self.ask_again()

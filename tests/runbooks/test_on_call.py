@@ -48,8 +48,7 @@ class Whose(Stage):
             self.assertRegex(self.two.get(path, self.two.admin).text, "&(lt|#60);i&(gt|#62);ü")
 
     def test_a_root_that_hangs_is_in_doubt_once_a_branch_is_prepared(self) -> None:
-        self.gateways = [self.one]
-        self.start_gateways()
+        self.start_one_gateway()
         alone = self.one.connect("orders")
         alone.execute("BEGIN")
         context = value(alone, f"SELECT pactum.begin({LIMIT}) /* pactum.name=report */")
@@ -65,9 +64,8 @@ class Whose(Stage):
 
 class Steps(Stage):
     def test_a_database_is_lost_for_good(self) -> None:
-        self.gateways = [self.one]
         # With the usual patience, the outage could abort both sales before the test has ended them.
-        self.start_gateways("--set=finished_bound=100ms", "--set=unknown_bound=1h")
+        self.start_one_gateway("--set=finished_bound=100ms", "--set=unknown_bound=1h")
         self.start_relay()
         sale = self.begin()
         undecided = self.begin()
@@ -102,8 +100,7 @@ class Steps(Stage):
         self.all_is_well()
 
     def test_no_coordinator_can_be_started(self) -> None:
-        self.gateways = [self.one]
-        self.start_gateways("--set=finished_bound=100ms")
+        self.start_one_gateway("--set=finished_bound=100ms")
         sale = self.begin()
         self.begin()
         self.stock.lock_out()
@@ -119,8 +116,7 @@ class Steps(Stage):
             self.assertEqual(server.rows(), {sale.number})
 
     def test_a_record_cannot_be_read(self) -> None:
-        self.gateways = [self.one]
-        self.start_gateways("--set=finished_bound=100ms")
+        self.start_one_gateway("--set=finished_bound=100ms")
         damaged = self.begin()
         later = self.begin()
         self.stock.lock_out()

@@ -12,8 +12,7 @@ ALERTS = (Path(__file__).parents[2] / "docs/monitoring/alerts.yaml").read_text()
 
 class Order(Stage):
     def test_an_operator_frees_the_locks_in_orders_while_stock_is_down(self) -> None:
-        self.start_gateways("--set=finished_bound=100ms")
-        self.start_relay()
+        self.start("--set=finished_bound=100ms")
         first, second = self.begin(self.one), self.begin(self.two)
         self.stock.stop()
         self.assertEqual([first.commit(), second.commit()], ["committed"] * 2)

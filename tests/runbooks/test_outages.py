@@ -47,8 +47,7 @@ class Database(Stage):
         # The reserved connections are for the test and the receiver, which read the rows.
         self.stock.restart(max_connections=50, superuser_reserved_connections=25)
         # A commit that takes longer comes with a warning.
-        self.start_gateways(f"--set=finished_bound={LIMIT}s")
-        self.start_relay()
+        self.start(f"--set=finished_bound={LIMIT}s")
         sales = [self.begin() for _ in range(20)]
         clients = []
         with self.assertRaisesRegex(psycopg.OperationalError, "connection slots|too many"):

@@ -94,6 +94,5 @@ class DatabaseFile(Stage):
 
     def serve(self, lines: str) -> None:
         (self.home / "databases").write_text(lines.format(**self.urls))
-        self.gateways = [self.one]
-        self.start_gateways()
+        self.start_one_gateway()
         self.sell()
