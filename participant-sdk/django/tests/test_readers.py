@@ -1,9 +1,8 @@
 """Tests Pactum transactions that begin with a read-only query, and then write to the same or another database."""
 
-from concurrent.futures import ThreadPoolExecutor
-
 import pytest
 from django.db import connections, transaction
+from kit import side_by_side
 from shop.models import names, write
 from support import sql
 
@@ -12,15 +11,14 @@ from pactum_django import atomic
 TIMES = 12
 
 
-def side_by_side(work):
+def run_in_threads(work):
     def run(number):
         try:
             work(number)
         finally:
             connections.close_all()
 
-    with ThreadPoolExecutor(4) as threads:
-        list(threads.map(run, range(TIMES)))
+    side_by_side(4, run, range(TIMES))
 
 
 @pytest.mark.parametrize("named", [[], ["default", "stock"]])
@@ -35,7 +33,7 @@ def test_a_write_follows_a_reader_and_a_lock_elsewhere(stalls, named):
 
     write("lock", "stock")
     with stalls.delayed(orders=0.02):
-        side_by_side(count)
+        run_in_threads(count)
     assert len(names("default")) == TIMES
 
 
@@ -58,5 +56,5 @@ def test_the_level_of_a_reader_does_not_reach_a_writer_elsewhere(named):
         sql("default", "UPDATE shop_row SET name = name::int + 1")
 
     write("0", "default")
-    side_by_side(count)
+    run_in_threads(count)
     assert names("default") == {str(TIMES)}
