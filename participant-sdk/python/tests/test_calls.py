@@ -102,7 +102,6 @@ def test_the_reason_of_a_service_is_read(enlisted: list[str], aborted: list[str]
 
 async def test_an_answer_before_the_enlistment_aborts(strict: pactum.Postgres) -> None:
     """Without a header, a caller that has no branch would report a commit."""
-
     with pytest.raises(pactum.Aborted):
         async with pactum.transaction() as tx, strict.begin():
             with call(tx) as called:

@@ -131,7 +131,6 @@ async def test_a_cancelled_commit_stays_cancelled(
     shop: Shop, orders: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The cause says that the work must not be run again."""
-
     loop, prepare, causes = asyncio.get_running_loop(), shop.orders.prepare, []
 
     async def work() -> None:
@@ -379,7 +378,6 @@ def test_a_database_that_cannot_be_reached_aborts(shop: Shop, orders: Database, 
 
 def test_work_in_an_event_loop_that_has_stopped_aborts(shop: Shop, orders: Database) -> None:
     """As in a view of Flask with `async def`. The end of the process must not wait for the loop either."""
-
     for close in (True, False):
         loop = asyncio.new_event_loop()
         with pytest.raises(pactum.Aborted, match="use `with` instead"), pactum.transaction() as tx:
