@@ -90,9 +90,7 @@ async fn b3_while_the_log_cannot_be_written_all_else_is_served() {
     let mut slow = node.participant("bank-c").await;
     let mut committed = Vec::new();
     for other in [&mut b, &mut slow] {
-        let (id, [in_a, in_other], commit) = node.begin_commit([&mut a, other], v1::Wait::Decision).await;
-        a.vote_commit().await;
-        other.vote_commit().await;
+        let (id, [in_a, in_other], commit) = node.begin_voted([&mut a, other], v1::Wait::Decision).await;
         a.ack_commit(&id, &in_a).await;
         assert_eq!(answer(commit).await.state(), OutcomeState::Committed);
         committed.push((id, in_a, in_other));

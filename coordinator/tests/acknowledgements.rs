@@ -49,11 +49,8 @@ async fn g6_a_participant_acknowledges_only_for_resources_that_it_registered() {
 /// Any instance of the resource may carry out the decision.
 #[tokio::test]
 async fn another_instance_of_the_resource_may_acknowledge() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
-    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
-    a.vote_commit().await;
-    b.vote_commit().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
+    let (id, [in_a, in_b], commit) = node.begin_voted([&mut a, &mut b], v1::Wait::Finished).await;
     a.ack_commit(&id, &in_a).await;
     let other = node.participant("bank-b").await;
     assert_ne!(other.instance, b.instance);
@@ -66,8 +63,7 @@ async fn another_instance_of_the_resource_may_acknowledge() {
 /// D8: for a transaction that is not open and has no record.
 #[tokio::test]
 async fn an_end_by_hand_that_is_heard_late_is_kept_once() {
-    let node = Node::start().await;
-    let a = node.participant("bank-a").await;
+    let (node, a) = Node::with_bank().await;
     let id = node.draw().await;
     let gid = Gid::from_slice(&id.gid).unwrap();
     let branch = a.branch(1);

@@ -13,8 +13,7 @@ use v1::coordinator_message::Message as Down;
 
 #[tokio::test]
 async fn a_transaction_is_shown_by_a_part_of_its_gid_with_what_it_waits_for() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     let (id, [in_a, in_b]) = node.begin([&mut a, &mut b]).await;
     let gid = hex(&id.gid);
     let shown = node.find(&gid[20..]).await.unwrap();
@@ -40,8 +39,7 @@ async fn a_transaction_is_shown_by_a_part_of_its_gid_with_what_it_waits_for() {
 
 #[tokio::test]
 async fn operators_see_a_branch_that_waits_for_its_turn_and_one_that_has_not_waited() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     for (order, overtaken) in [("unlimited", 0), ("bounded", 1)] {
         let (id, [outer, inner]) = node.begin([&mut a, &mut b]).await;
         let labels = [("pactum.order".to_owned(), order.to_owned())].into();
@@ -66,8 +64,7 @@ async fn operators_see_a_branch_that_waits_for_its_turn_and_one_that_has_not_wai
 
 #[tokio::test]
 async fn a_part_that_fits_several_is_refused() {
-    let node = Node::start().await;
-    let mut a = node.participant("bank-a").await;
+    let (node, mut a) = Node::with_bank().await;
     let (first, second) = (node.draw().await, node.draw().await);
     let mut opened = Vec::new();
     for id in [&first, &second] {
@@ -83,8 +80,7 @@ async fn a_part_that_fits_several_is_refused() {
 
 #[tokio::test]
 async fn a_listing_pages_through_open_and_finished_transactions_newest_first() {
-    let node = Node::start().await;
-    let mut a = node.participant("bank-a").await;
+    let (node, mut a) = Node::with_bank().await;
     let mut ids = Vec::new();
     for number in 0..7 {
         let (id, [branch]) = node.begin([&mut a]).await;
@@ -150,8 +146,7 @@ async fn g1_resolve_aborts_an_undecided_transaction_and_never_a_committed_one() 
 
 #[tokio::test]
 async fn a_watch_follows_a_transaction_to_its_end() {
-    let node = Node::start().await;
-    let mut a = node.participant("bank-a").await;
+    let (node, mut a) = Node::with_bank().await;
     let (id, [in_a]) = node.begin([&mut a]).await;
     let request = v1::WatchTransactionRequest { gid: hex(&id.gid) };
     let mut states = node.admin.clone().watch_transaction(request).await.unwrap().into_inner();

@@ -152,10 +152,8 @@ async fn every_prepared_branch_has_a_verdict_and_a_sentence() {
 
 #[tokio::test]
 async fn a_commit_that_is_driven_here_is_told_from_another_execution_of_its_branch() {
-    let node = Node::start().await;
-    let mut a = node.participant("bank-a").await;
-    let (id, [in_a], commit) = node.begin_commit([&mut a], v1::Wait::Finished).await;
-    a.vote_commit().await;
+    let (node, mut a) = Node::with_bank().await;
+    let (id, [in_a], commit) = node.begin_voted([&mut a], v1::Wait::Finished).await;
     let Down::Commit(_) = a.next().await else { panic!("commit is decided") };
     let findings = vec![finding(id.clone(), "1"), finding(id.clone(), "2")];
     let listed = list(&node, v1::ListBranchesRequest::default(), &mut [(&mut a, found(findings))]).await;

@@ -6,7 +6,6 @@ use std::time::Duration;
 use crate::common::{Node, Participant, answer, config, evidence, no, operation, soon, until, vote};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::DecisionLog as _;
-use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_proto::v1;
 use tonic::Code;
 use v1::BranchPresence as Presence;
@@ -41,8 +40,7 @@ fn presence(shown: &v1::Transaction, resource: &str) -> Presence {
 
 #[tokio::test]
 async fn a_transaction_is_shown_with_what_each_database_says_of_its_branch() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     a.vote_commit().await;
     b.prepare().await;
@@ -297,16 +295,14 @@ async fn settings_of_a_registration_are_shown_and_too_many_are_refused() {
 /// here.
 #[tokio::test]
 async fn a_transaction_of_another_living_coordinator_says_who_drives_it() {
-    let log = MemoryLog::new();
-    let first = Node::with(config(), log.clone()).await;
-    let second = Node::with(config(), log.clone()).await;
+    let (first, second) = Node::pair(config()).await;
     let owner = first.coordinator.public_addr().to_string();
     until("knowledge of the other one", async || second.info().await.coordinators.len() == 2).await;
     let mut a = first.participant("bank-a").await;
     let (id, [branch]) = first.begin([&mut a]).await;
     until("its prepare record", async || {
         let page = pactum_coordinator::decision_log::ListPage { limit: 1, ..Default::default() };
-        !log.list(&page).await.unwrap().is_empty()
+        !first.log.list(&page).await.unwrap().is_empty()
     })
     .await;
     let shown = second.inspect(&id).await;

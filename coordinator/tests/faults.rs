@@ -14,8 +14,7 @@ use v1::OutcomeState;
 
 /// B2: an answer of the log is lost. The caller is told *unknown*, and later the outcome.
 async fn a_lost_answer_of_the_log_is_made_up_for(was_written: bool) {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     let (id, [in_a, in_b]) = node.begin([&mut a, &mut b]).await;
     node.log.faults().fail_next_writes(1, was_written);
     let commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Finished);
@@ -41,8 +40,7 @@ async fn b2_an_unwritten_record_whose_answer_was_lost_is_written_again() {
 
 #[tokio::test]
 async fn b2_a_caller_is_told_unknown_and_asks_again() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     let (id, [in_a, in_b]) = node.begin([&mut a, &mut b]).await;
     // With this retry delay, the failures last longer than the bound.
     node.log.faults().fail_next_writes(8, false);
@@ -58,8 +56,7 @@ async fn b2_a_caller_is_told_unknown_and_asks_again() {
 
 #[tokio::test]
 async fn with_the_log_down_new_commits_are_refused_and_later_served() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     let (id, [in_a, in_b]) = node.begin([&mut a, &mut b]).await;
     node.log.faults().refuse_connections(true);
     let available = async || node.info().await.log_available;
@@ -104,11 +101,8 @@ async fn a_participant_that_is_not_attached_aborts_the_transaction_by_the_deadli
 
 #[tokio::test]
 async fn c5_another_instance_of_the_resource_finishes_a_commit() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
-    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
-    a.vote_commit().await;
-    b.vote_commit().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
+    let (id, [in_a, in_b], commit) = node.begin_voted([&mut a, &mut b], v1::Wait::Finished).await;
     b.ack_commit(&id, &in_b).await;
     drop(a);
     let mut other = node.participant("bank-a").await;
@@ -119,8 +113,7 @@ async fn c5_another_instance_of_the_resource_finishes_a_commit() {
 
 #[tokio::test]
 async fn e14_a_caller_that_hangs_up_cancels_nothing() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     let prepare = a.prepare().await;
     commit.abort();
@@ -145,9 +138,7 @@ async fn a_successor_ends_what_was_begun(kill_at: &'static str, expected: Outcom
     });
     let node = Node::with(Config { observer, ..config() }, log.clone()).await;
     let (mut a, mut b) = node.banks().await;
-    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
-    a.vote_commit().await;
-    b.vote_commit().await;
+    let (id, [in_a, in_b], commit) = node.begin_voted([&mut a, &mut b], v1::Wait::Finished).await;
     let mut seen = seen;
     soon("the step", seen.wait_for(|reached| *reached)).await.unwrap();
     node.coordinator.kill();
@@ -203,8 +194,7 @@ async fn every_step_of_a_commit_is_told_in_order() {
 #[tokio::test]
 async fn h10_an_owner_that_was_ended_aborts_and_takes_a_new_incarnation() {
     use pactum_coordinator::decision_log::DecisionLog;
-    let node = Node::start().await;
-    let mut a = node.participant("bank-a").await;
+    let (node, mut a) = Node::with_bank().await;
     let (id, [in_a]) = node.begin([&mut a]).await;
     let own = owner_of(&id);
     node.log.end_incarnation(own).await.unwrap();

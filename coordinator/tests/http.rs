@@ -70,8 +70,7 @@ async fn call(node: &Node, path: &str, body: &Value) -> (u16, Value) {
 
 #[tokio::test]
 async fn a_transaction_is_begun_committed_and_asked_for() {
-    let node = Node::start().await;
-    let mut bank = node.participant("bank-a").await;
+    let (node, mut bank) = Node::with_bank().await;
     let request = json!({ "name": "transfer", "labels": { "order": "4711" }, "timeout_seconds": 20 });
     let (status, begun) = call(&node, "/v1/begin", &request).await;
     assert_eq!(status, 200, "{begun}");
@@ -98,8 +97,7 @@ async fn a_transaction_is_begun_committed_and_asked_for() {
 /// The operations travel in the request. It may be repeated, also after a lost answer.
 #[tokio::test]
 async fn a_whole_transaction_is_submitted_in_one_request() {
-    let node = Node::start().await;
-    let mut bank = node.participant("bank-a").await;
+    let (node, mut bank) = Node::with_bank().await;
     let (_, drawn) = send(&node, "/v1/draw", JSON, "").await;
     let submit = json!({
         "transaction": drawn["transaction"],
@@ -122,8 +120,7 @@ fn submit_of(transaction: &Value, payload: &str) -> String {
 
 #[tokio::test]
 async fn a_payload_keeps_the_callers_digits() {
-    let node = Node::start().await;
-    let mut bank = node.participant("bank-a").await;
+    let (node, mut bank) = Node::with_bank().await;
     let (_, drawn) = send(&node, "/v1/draw", JSON, "").await;
     let submit =
         async |payload| send(&node, "/v1/submit", JSON, &submit_of(&drawn["transaction"], payload)).await;

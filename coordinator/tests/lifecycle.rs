@@ -14,8 +14,7 @@ use tonic_health::pb::health_client::HealthClient;
 
 #[tokio::test]
 async fn a_drain_finishes_what_is_in_flight_and_starts_nothing_new() {
-    let node = Node::start().await;
-    let mut a = node.participant("bank-a").await;
+    let (node, mut a) = Node::with_bank().await;
     let (id, [in_a], commit) = node.begin_commit([&mut a], v1::Wait::Finished).await;
     let prepare = a.prepare().await;
     let (application, log) = (node.application(), node.log.clone());
@@ -57,8 +56,7 @@ async fn a_silent_connection_does_not_hold_up_the_stop() {
 
 #[tokio::test]
 async fn a_kill_closes_every_connection() {
-    let node = Node::start().await;
-    let mut a = node.participant("bank-a").await;
+    let (node, mut a) = Node::with_bank().await;
     node.coordinator.kill();
     soon("the end of the stream", async { while let Ok(Some(_)) = a.receive().await {} }).await;
 }

@@ -217,8 +217,7 @@ async fn a_page_that_is_short_says_where_to_go_on_and_no_call_looks_at_all() {
 
 #[tokio::test]
 async fn a_watched_list_is_told_at_each_change_and_not_because_time_goes_by() {
-    let node = Node::start().await;
-    let mut a = node.participant("bank-a").await;
+    let (node, mut a) = Node::with_bank().await;
     let list = Some(v1::ListTransactionsRequest { page_size: 1, ..filter("label.app=pay") });
     let request = v1::WatchTransactionsRequest { list };
     let mut states = node.admin.clone().watch_transactions(request).await.unwrap().into_inner();

@@ -51,8 +51,7 @@ async fn pipeline_hears_of(answers: &mut Streaming<v1::PipelineResponse>, nodes:
 
 #[tokio::test]
 async fn a_coordinator_names_itself_in_its_first_welcome() {
-    let node = Node::start().await;
-    let a = node.participant("bank-a").await;
+    let (node, a) = Node::with_bank().await;
     assert_eq!(addresses(&a.welcome.coordinators), addresses_of(&[&node]));
     assert_eq!(a.welcome.coordinators[0].incarnation, a.welcome.incarnation);
     drop(a);
@@ -93,8 +92,7 @@ async fn both_streams_are_told_who_comes_and_who_goes() {
 
 #[tokio::test]
 async fn who_drains_is_not_named_by_itself_any_more() {
-    let node = Node::start().await;
-    let mut a = node.participant("bank-a").await;
+    let (node, mut a) = Node::with_bank().await;
     let (id, [in_a]) = node.begin([&mut a]).await;
     let stop = tokio::spawn(node.coordinator.stop());
     soon("the news", async {

@@ -48,9 +48,7 @@ async fn one_of_everything(node: &Node) -> (Participant, Participant) {
     let (mut a, mut b) = node.banks().await;
     node.transaction([&mut a, &mut b]).await;
 
-    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
-    a.vote_commit().await;
-    b.vote_commit().await;
+    let (id, [in_a, in_b], commit) = node.begin_voted([&mut a, &mut b], v1::Wait::Finished).await;
     a.ack_commit(&id, &in_a).await;
     let failed = v1::Failed { id: Some(id.clone()), branch: Some(in_b.clone()), message: "no disk".into() };
     b.send(Up::Failed(failed)).await;
@@ -133,8 +131,7 @@ async fn a_scrape_counts_what_happened() {
 
 #[tokio::test]
 async fn in_doubt_and_unfinished_are_shown_until_the_last_branch_has_ended() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Decision).await;
     let shown = |series| value(&node, series);
     a.vote_commit().await;

@@ -35,9 +35,7 @@ async fn a10_an_owner_that_slept_through_its_end_loses_and_says_aborted() {
     let owner = Node::with(Config { observer, shards: 1, ..patient() }, log.clone()).await;
     let other = Node::with(patient(), log.clone()).await;
     let (mut a, mut b) = owner.banks().await;
-    let (id, [in_a, in_b], commit) = owner.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
-    a.vote_commit().await;
-    b.vote_commit().await;
+    let (id, [in_a, in_b], commit) = owner.begin_voted([&mut a, &mut b], v1::Wait::Finished).await;
     soon("the pause", sleeps.wait_for(|asleep| *asleep)).await.unwrap();
     assert_eq!(other.outcome(&id, &[&in_a, &in_b]).await, OutcomeState::Pending, "its owner lives");
     log.end_incarnation(owner_of(&id)).await.unwrap();
@@ -61,9 +59,7 @@ async fn a10_an_owner_that_slept_through_its_end_loses_and_says_aborted() {
 /// A2, A4: another coordinator answers *pending* during the owner's lease, and then the definite outcome.
 #[tokio::test]
 async fn a2_an_outcome_asked_elsewhere_becomes_definite_once_the_owner_has_lapsed() {
-    let log = MemoryLog::new();
-    let owner = Node::with(config(), log.clone()).await;
-    let other = Node::with(config(), log).await;
+    let (owner, other) = Node::pair(config()).await;
     let mut a = owner.participant("bank-a").await;
     let (id, [in_a], commit) = owner.begin_commit([&mut a], v1::Wait::Finished).await;
     a.prepare().await;
@@ -105,9 +101,7 @@ async fn a_transaction_of_a_coordinator_that_has_just_started_is_not_closed() {
 #[tokio::test]
 async fn a9_a_branch_left_in_an_abort_is_let_go_by_another_coordinator() {
     use v1::coordinator_message::Message as Down;
-    let log = MemoryLog::new();
-    let owner = Node::with(config(), log.clone()).await;
-    let other = Node::with(config(), log).await;
+    let (owner, other) = Node::pair(config()).await;
     let (mut a, mut b) = owner.banks().await;
     let (id, [in_a, _], commit) = owner.begin_commit([&mut a, &mut b], v1::Wait::Decision).await;
     a.vote_commit().await;

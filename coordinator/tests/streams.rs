@@ -8,8 +8,7 @@ use tonic::Code;
 
 #[tokio::test]
 async fn a_newer_stream_of_the_same_instance_ends_the_older() {
-    let node = Node::start().await;
-    let mut older = node.participant("bank-a").await;
+    let (node, mut older) = Node::with_bank().await;
     let mut newer = node.reattach(older.instance, "bank-a").await;
     assert_eq!(older.end_of_stream().await.code(), Code::AlreadyExists);
     node.transaction([&mut newer]).await;

@@ -14,8 +14,10 @@ use pactum_core::outcome::ProposalResult;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
 
-/// Writes commits of a dead incarnation: number and resource of each.
-async fn orphans(log: &MemoryLog, dead: Incarnation, commits: impl Iterator<Item = (u64, &str)>) {
+/// Returns a new log, and a dead incarnation that has left these commits there. A commit is a number and a resource.
+async fn orphans(commits: impl Iterator<Item = (u64, &str)>) -> (MemoryLog, Incarnation) {
+    let log = MemoryLog::new();
+    let dead = log.start_incarnation("elsewhere").await.unwrap();
     let proposals: Vec<Proposal> = commits
         .map(|(number, resource)| {
             let record = decided_commit(TransactionId { incarnation: dead, gid: gid(number) }, resource);
@@ -24,6 +26,7 @@ async fn orphans(log: &MemoryLog, dead: Incarnation, commits: impl Iterator<Item
         .collect();
     let written = log.open_writer().await.unwrap().write(dead, &proposals).await;
     assert!(written.iter().all(|result| *result == ProposalResult::Won));
+    (log, dead)
 }
 
 /// A participant that carries out every Commit, until it is dropped.
@@ -88,9 +91,7 @@ fn all() -> BTreeSet<Gid> {
 
 #[tokio::test]
 async fn a6_a12_the_living_share_what_a_dead_coordinator_left() {
-    let log = MemoryLog::new();
-    let dead = log.start_incarnation("elsewhere").await.unwrap();
-    orphans(&log, dead, (1..=ORPHANS).map(|number| (number, "bank-a"))).await;
+    let (log, dead) = orphans((1..=ORPHANS).map(|number| (number, "bank-a"))).await;
     let (first_observer, first_scans) = scans();
     let (second_observer, second_scans) = scans();
     let first = Node::with(Config { observer: first_observer, ..config() }, log.clone()).await;
@@ -119,9 +120,7 @@ async fn a6_a12_the_living_share_what_a_dead_coordinator_left() {
 /// A6: if the first dies in the middle, the second also takes over its share.
 #[tokio::test]
 async fn a6_a_member_that_dies_in_the_middle_of_its_share_leaves_it_to_the_others() {
-    let log = MemoryLog::new();
-    let dead = log.start_incarnation("elsewhere").await.unwrap();
-    orphans(&log, dead, (1..=ORPHANS).map(|number| (number, "bank-a"))).await;
+    let (log, dead) = orphans((1..=ORPHANS).map(|number| (number, "bank-a"))).await;
     let first = Node::with(config(), log.clone()).await;
     let second = Node::with(config(), log.clone()).await;
     // The first one has no participants, so it cannot finish its share.
@@ -139,9 +138,7 @@ async fn a6_a_member_that_dies_in_the_middle_of_its_share_leaves_it_to_the_other
 /// wait for a participant do not hold back the floor (D5).
 #[tokio::test]
 async fn what_is_left_is_listed_although_nobody_can_finish_it() {
-    let log = MemoryLog::new();
-    let dead = log.start_incarnation("elsewhere").await.unwrap();
-    orphans(&log, dead, (1..=20).map(|number| (number, "bank-a"))).await;
+    let (log, dead) = orphans((1..=20).map(|number| (number, "bank-a"))).await;
     let node = Node::with(config(), log.clone()).await;
     until("the mark", async || {
         let status = log.status().await.unwrap();
@@ -160,9 +157,7 @@ async fn what_is_left_is_listed_although_nobody_can_finish_it() {
 #[tokio::test]
 async fn a_straggler_that_was_listed_after_it_had_finished_does_not_stay() {
     use pactum_coordinator::decision_log::FinishUpdate;
-    let log = MemoryLog::new();
-    let dead = log.start_incarnation("elsewhere").await.unwrap();
-    orphans(&log, dead, [(1, "bank-a")].into_iter()).await;
+    let (log, dead) = orphans([(1, "bank-a")].into_iter()).await;
     let node = Node::with(config(), log.clone()).await;
     let a = Committer::at(&node, "bank-a").await;
     until("its end", async || a.committed().len() == 1 && unfinished(&log, dead).await == 0).await;
@@ -178,10 +173,8 @@ async fn a_straggler_that_was_listed_after_it_had_finished_does_not_stay() {
 /// resources' commits nor new transactions wait behind it.
 #[tokio::test]
 async fn f5_f6_a_backlog_is_paced_and_delays_neither_others_nor_what_is_new() {
-    let log = MemoryLog::new();
-    let dead = log.start_incarnation("elsewhere").await.unwrap();
     let resource = |number: u64| if number.is_multiple_of(10) { "bank-b" } else { "bank-a" };
-    orphans(&log, dead, (1..=3000).map(|number| (number, resource(number)))).await;
+    let (log, dead) = orphans((1..=3000).map(|number| (number, resource(number)))).await;
     log.end_incarnation(dead).await.unwrap();
     let small = Config { outbox_messages_max: 16, retry_cap: config().retry_first, ..config() };
     let node = Node::with(small, log.clone()).await;
@@ -215,9 +208,7 @@ async fn f5_a_participant_that_comes_back_to_more_than_its_outbox_holds_is_not_c
     let instance = a.instance;
     let mut commits = Vec::new();
     for _ in 0..200 {
-        let (id, [_, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Decision).await;
-        a.vote_commit().await;
-        b.vote_commit().await;
+        let (id, [_, in_b], commit) = node.begin_voted([&mut a, &mut b], v1::Wait::Decision).await;
         b.ack_commit(&id, &in_b).await;
         assert_eq!(answer(commit).await.state(), v1::OutcomeState::Committed);
         // It does not carry out its order, so all of them remain.
@@ -238,13 +229,10 @@ async fn f5_a_participant_that_comes_back_to_more_than_its_outbox_holds_is_not_c
 #[tokio::test]
 async fn c5_an_instance_that_hangs_is_passed_over() {
     pactum_timers::coordinator::LEFT_TO_HOLDER.set(std::time::Duration::from_millis(200));
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     let second = Committer::at(&node, "bank-a").await;
     let third = Committer::at(&node, "bank-a").await;
-    let (id, [_, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
-    a.vote_commit().await;
-    b.vote_commit().await;
+    let (id, [_, in_b], commit) = node.begin_voted([&mut a, &mut b], v1::Wait::Finished).await;
     b.ack_commit(&id, &in_b).await;
     // It is asked first, and never answers.
     assert!(matches!(a.next().await, Down::Commit(_)));

@@ -16,11 +16,8 @@ use v1::OutcomeState;
 
 #[tokio::test]
 async fn two_branches_commit_after_the_decision_is_in_the_log() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
-    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
-    a.vote_commit().await;
-    b.vote_commit().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
+    let (id, [in_a, in_b], commit) = node.begin_voted([&mut a, &mut b], v1::Wait::Finished).await;
     let decided = a.ack_commit(&id, &in_a).await;
     assert_eq!(node.log.faults().writes(), 1, "one force for one committed transaction (law 3)");
     assert_eq!(decided.evidence, Some(evidence("1")));
@@ -37,11 +34,8 @@ async fn two_branches_commit_after_the_decision_is_in_the_log() {
 
 #[tokio::test]
 async fn with_wait_decision_the_answer_comes_before_any_branch_has_finished() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
-    let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Decision).await;
-    a.vote_commit().await;
-    b.vote_commit().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
+    let (id, [in_a, in_b], commit) = node.begin_voted([&mut a, &mut b], v1::Wait::Decision).await;
     let outcome = answer(commit).await;
     assert_eq!(outcome.state(), OutcomeState::Committed);
     assert_eq!(outcome.unfinished.len(), 2);
@@ -52,8 +46,7 @@ async fn with_wait_decision_the_answer_comes_before_any_branch_has_finished() {
 
 #[tokio::test]
 async fn read_only_branches_write_no_log_and_hear_nothing_more() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     let (_, _, commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     for participant in [&mut a, &mut b] {
         participant.answer_prepare(v1::vote::Vote::ReadOnly(true)).await;
@@ -66,8 +59,7 @@ async fn read_only_branches_write_no_log_and_hear_nothing_more() {
 
 #[tokio::test]
 async fn one_no_aborts_the_other_branch_with_its_reason_and_without_a_write() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     let (id, [in_a, _], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Finished).await;
     a.vote_commit().await;
     b.answer_prepare(no("no funds")).await;
@@ -83,8 +75,7 @@ async fn one_no_aborts_the_other_branch_with_its_reason_and_without_a_write() {
 
 #[tokio::test]
 async fn an_application_aborts_and_a_later_commit_hears_so() {
-    let node = Node::start().await;
-    let mut a = node.participant("bank-a").await;
+    let (node, mut a) = Node::with_bank().await;
     let (id, [in_a]) = node.begin([&mut a]).await;
     let request =
         v1::AbortRequest { id: Some(id.clone()), branches: vec![], message: "changed my mind".to_owned() };
@@ -100,8 +91,7 @@ async fn an_application_aborts_and_a_later_commit_hears_so() {
 
 #[tokio::test]
 async fn e10_enlisting_after_commit_was_asked_is_refused() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     let (id, [in_a], commit) = node.begin_commit([&mut a], v1::Wait::Finished).await;
     let prepare = a.prepare().await;
     let (_, error) = b.try_enlist(&id, 2).await;
@@ -114,8 +104,7 @@ async fn e10_enlisting_after_commit_was_asked_is_refused() {
 
 #[tokio::test]
 async fn law_9_a_branch_that_is_not_named_aborts_the_transaction() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     let (id, [in_a, in_b]) = node.begin([&mut a, &mut b]).await;
     let commit = node.commit(&id, &[&in_a], v1::Wait::Finished);
     a.ack_abort(&id, &in_a).await;
@@ -142,8 +131,7 @@ async fn one_branch_with_a_marker_commits_in_one_phase_and_writes_no_log() {
 
 #[tokio::test]
 async fn a_one_shot_transaction_carries_its_operations_and_may_be_repeated() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     let operation =
         |branch, resource: &str| v1::Operation { payload: b"12".to_vec(), ..operation(branch, resource) };
     let request = v1::SubmitRequest {
@@ -178,8 +166,7 @@ async fn a_one_shot_transaction_carries_its_operations_and_may_be_repeated() {
 
 #[tokio::test]
 async fn an_inquiry_waits_while_the_owner_works_and_is_answered_by_what_stands() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     let (id, [in_a, in_b], commit) = node.begin_commit([&mut a, &mut b], v1::Wait::Decision).await;
     a.vote_commit().await;
     a.inquire(&id, &in_a).await;
@@ -227,8 +214,7 @@ async fn begin_is_idempotent_by_its_request_id_and_hands_out_a_context() {
 
 #[tokio::test]
 async fn a_pipeline_welcomes_first_and_answers_many_calls_in_flight() {
-    let node = Node::start().await;
-    let (mut a, mut b) = node.banks().await;
+    let (node, mut a, mut b) = Node::with_banks().await;
     let (calls, requests) = tokio::sync::mpsc::channel(8);
     let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
     let mut answers = node.application().pipeline(requests).await.unwrap().into_inner();
@@ -371,8 +357,7 @@ async fn the_cause_of_a_no_does_not_depend_on_its_resource_or_its_length() {
 
 #[tokio::test]
 async fn branches_for_calls_do_not_count_against_the_limit() {
-    let node = Node::start().await;
-    let mut bank = node.participant("bank-a").await;
+    let (node, mut bank) = Node::with_bank().await;
     let id = node.draw().await;
     let mut branches = vec![bank.enlist(&id, 1).await];
     for number in 0..300 {

@@ -26,8 +26,7 @@ async fn a_decision_goes_to_no_other_database_of_the_same_name() {
     let node = Node::start().await;
     let mut enlisted = node.participant("bank").await;
     let mut other = on_another(&node, ("bank", false), &[]).await;
-    let (id, [branch], commit) = node.begin_commit([&mut enlisted], v1::Wait::Decision).await;
-    enlisted.vote_commit().await;
+    let (id, [branch], commit) = node.begin_voted([&mut enlisted], v1::Wait::Decision).await;
     assert_eq!(answer(commit).await.state(), v1::OutcomeState::Committed);
     // Its process ends before it has committed the branch. The decision is sent again and again.
     drop(enlisted);
@@ -46,8 +45,7 @@ async fn a_database_that_has_taken_the_place_of_another_gets_its_decisions_once_
     let mut enlisted = node.participant("bank").await;
     let former = node.participant("bank").await;
     let mut next = on_another(&node, ("bank", false), &["bank-id"]).await;
-    let (id, [branch], commit) = node.begin_commit([&mut enlisted], v1::Wait::Decision).await;
-    enlisted.vote_commit().await;
+    let (id, [branch], commit) = node.begin_voted([&mut enlisted], v1::Wait::Decision).await;
     answer(commit).await;
     drop(enlisted);
     attempts(&node, &id).await;

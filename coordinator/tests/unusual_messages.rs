@@ -51,8 +51,7 @@ async fn refused(participant: &mut Participant) -> v1::Refused {
 
 #[tokio::test]
 async fn a_message_of_a_newer_participant_is_refused_and_its_stream_lives() {
-    let node = Node::start().await;
-    let mut newer = node.participant("bank-a").await;
+    let (node, mut newer) = Node::with_bank().await;
     newer.send_encoded(&[of_a_later_version()]).await;
     let told = refused(&mut newer).await;
     let error = told.error.unwrap();
@@ -76,8 +75,7 @@ async fn a_participant_of_the_first_release_is_sent_no_kind_that_it_does_not_kno
 
 #[tokio::test]
 async fn a_malformed_vote_aborts_its_transaction_with_the_cause_and_no_other() {
-    let node = Node::start().await;
-    let mut bank = node.participant("bank-a").await;
+    let (node, mut bank) = Node::with_bank().await;
     let (bad, good) = (node.draw().await, node.draw().await);
     let (bad_branch, good_branch) = (bank.enlist(&bad, 1).await, bank.enlist(&good, 2).await);
     let bad_commit = node.commit(&bad, &[&bad_branch], v1::Wait::Decision);
@@ -98,8 +96,7 @@ async fn a_malformed_vote_aborts_its_transaction_with_the_cause_and_no_other() {
 
 #[tokio::test]
 async fn who_votes_for_a_branch_that_is_not_part_of_its_transaction_hears_why_not() {
-    let node = Node::start().await;
-    let mut bank = node.participant("bank-a").await;
+    let (node, mut bank) = Node::with_bank().await;
     let (id, [branch]) = node.begin([&mut bank]).await;
     bank.send(vote(&id, &bank.branch(2), yes())).await;
     let told = refused(&mut bank).await;

@@ -89,12 +89,9 @@ async fn every_coordinator_tells_of_a_commit_that_does_not_finish() {
     for timer in [FINISHED_WITHIN, ORDINARY_DOUBT] {
         timer.set(Duration::from_millis(100));
     }
-    let log = MemoryLog::new();
-    let (owner, other) = (Node::with(impatient(), log.clone()).await, Node::with(impatient(), log).await);
+    let (owner, other) = Node::pair(impatient()).await;
     let (mut a, mut b) = owner.banks().await;
-    let (id, [in_a, in_b], commit) = owner.begin_commit([&mut a, &mut b], v1::Wait::Decision).await;
-    a.vote_commit().await;
-    b.vote_commit().await;
+    let (id, [in_a, in_b], commit) = owner.begin_voted([&mut a, &mut b], v1::Wait::Decision).await;
     a.ack_commit(&id, &in_a).await;
     assert_eq!(answer(commit).await.state(), v1::OutcomeState::Committed);
     drop(b);

@@ -136,6 +136,26 @@ impl Node {
         Self::with_config(config()).await
     }
 
+    /// Starts a coordinator, and attaches a participant of `bank-a`.
+    pub async fn with_bank() -> (Self, Participant) {
+        let node = Self::start().await;
+        let bank = node.participant("bank-a").await;
+        (node, bank)
+    }
+
+    /// Starts a coordinator, and attaches participants of `bank-a` and `bank-b`.
+    pub async fn with_banks() -> (Self, Participant, Participant) {
+        let node = Self::start().await;
+        let (a, b) = node.banks().await;
+        (node, a, b)
+    }
+
+    /// Starts two coordinators on one log. The second coordinator knows of the first from its start.
+    pub async fn pair(config: Config) -> (Self, Self) {
+        let log = MemoryLog::new();
+        (Self::with(config.clone(), log.clone()).await, Self::with(config, log).await)
+    }
+
     pub async fn with_config(config: Config) -> Self {
         Self::with(config, MemoryLog::new()).await
     }
@@ -215,6 +235,19 @@ impl Node {
         let (id, branches) = self.begin(at).await;
         let commit = self.commit(&id, &branches.each_ref(), wait);
         (id, branches, commit)
+    }
+
+    /// Like [`begin_commit`](Self::begin_commit), and then lets each participant vote commit.
+    pub async fn begin_voted<const N: usize>(
+        &self,
+        mut at: [&mut Participant; N],
+        wait: v1::Wait,
+    ) -> (v1::TransactionId, [v1::Branch; N], Pending) {
+        let begun = self.begin_commit(at.each_mut().map(|participant| &mut **participant), wait).await;
+        for participant in at {
+            participant.vote_commit().await;
+        }
+        begun
     }
 
     /// Runs a whole transaction with a branch at each participant, and checks that it commits.

@@ -28,12 +28,6 @@ fn config() -> Config {
     }
 }
 
-/// An owner, and another coordinator that knows of it from its start.
-async fn two(config: Config) -> (Node, Node) {
-    let log = MemoryLog::new();
-    (Node::with(config.clone(), log.clone()).await, Node::with(config, log).await)
-}
-
 /// Begins a transaction with one branch. Returns it, and the body for `commit` and `ask`.
 async fn begun(owner: &Node, bank: &mut Participant) -> (v1::TransactionId, v1::Branch, Value) {
     let (_, begun) = send(owner, "/v1/begin", JSON, "").await;
@@ -49,7 +43,7 @@ fn gid(id: &v1::TransactionId) -> Value {
 
 #[tokio::test]
 async fn every_call_gets_the_owners_answer_at_another_coordinator() {
-    let (owner, other) = two(config()).await;
+    let (owner, other) = Node::pair(config()).await;
     let mut bank = owner.participant("bank-a").await;
 
     let (id, branch, named) = begun(&owner, &mut bank).await;
@@ -87,7 +81,7 @@ async fn every_call_gets_the_owners_answer_at_another_coordinator() {
 
 #[tokio::test]
 async fn a_commit_whose_owner_has_died_gets_its_answer_from_the_log() {
-    let (owner, other) = two(config()).await;
+    let (owner, other) = Node::pair(config()).await;
     let mut bank = owner.participant("bank-a").await;
     let (id, _, named) = begun(&owner, &mut bank).await;
     let (answer, ()) = tokio::join!(call(&other, "/v1/commit", &named), async {
@@ -113,7 +107,7 @@ async fn a_coordinator_of_another_log_at_the_owners_address_is_not_asked() {
 /// An older coordinator rounds the numbers before it makes the digest.
 #[tokio::test]
 async fn a_submit_that_an_older_coordinator_committed_may_be_repeated() {
-    let (older, newer) = two(config()).await;
+    let (older, newer) = Node::pair(config()).await;
     let mut bank = older.participant("bank-a").await;
     let (_, drawn) = send(&older, "/v1/draw", JSON, "").await;
     let submit = |payload| submit_of(&drawn["transaction"], payload);

@@ -89,8 +89,7 @@ impl Speaker<'_> {
 #[tokio::test]
 async fn whatever_a_participant_says_others_commit_and_notice_nothing() {
     for seed in 0..SEEDS {
-        let node = Node::start().await;
-        let (mut good, mut bad) = node.banks().await;
+        let (node, mut good, mut bad) = Node::with_banks().await;
         let mut ids = Vec::new();
         for _ in 0..4 {
             ids.push(node.draw().await);

@@ -218,8 +218,7 @@ async fn heard(bank: &mut Participant) -> Hears {
 
 #[tokio::test]
 async fn each_message_of_a_participant_is_judged_by_itself() {
-    let node = Node::start().await;
-    let mut bank = node.participant("bank-a").await;
+    let (node, mut bank) = Node::with_bank().await;
     let names = Names { active: node.draw().await, branch: bank.branch(1), unknown: node.draw().await };
     let covered: Vec<String> = rows(&names).into_keys().map(str::to_owned).collect();
     assert_eq!(covered, kinds("ParticipantMessage"), "each kind needs its row");
