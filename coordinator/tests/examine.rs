@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use crate::common::{Node, Participant, answer, config, evidence, no, operation, soon, until, vote};
+use crate::common::{
+    Node, Participant, answer, config, evidence, no, one_shot, operation, soon, until, vote,
+};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_proto::v1;
@@ -224,13 +226,7 @@ async fn one_that_drains_is_shown_so_and_gets_nothing_new_while_another_one_is_t
         })
         .await;
     };
-    let submit = |id: &v1::TransactionId| {
-        let operation = operation(1, "bank-a");
-        let request =
-            v1::SubmitRequest { id: Some(id.clone()), operations: vec![operation], ..Default::default() };
-        let mut application = node.application();
-        tokio::spawn(async move { application.submit(request).await.unwrap().into_inner() })
-    };
+    let submit = |id: &v1::TransactionId| node.submit(one_shot(id, vec![operation(1, "bank-a")]));
     let serve = async |participant: &mut Participant| {
         let id = node.draw().await;
         let submitted = submit(&id);
@@ -238,7 +234,7 @@ async fn one_that_drains_is_shown_so_and_gets_nothing_new_while_another_one_is_t
         let branch = prepare.branch.unwrap();
         assert_eq!(branch.instance, participant.instance.as_bytes());
         participant.ack_commit(&id, &branch).await;
-        soon("the outcome", submitted).await.unwrap();
+        answer(submitted).await;
     };
     drains(&one, true).await;
     for _ in 0..3 {
@@ -258,8 +254,7 @@ async fn one_that_drains_is_shown_so_and_gets_nothing_new_while_another_one_is_t
         prepare = two.prepare() => (&two, prepare),
     };
     asked.vote(&prepare, no("it drains")).await;
-    let outcome = soon("the outcome", submitted).await.unwrap().outcome.unwrap();
-    assert_eq!(outcome.state(), v1::OutcomeState::Aborted);
+    assert_eq!(answer(submitted).await.state(), v1::OutcomeState::Aborted);
     node.end().await;
 }
 

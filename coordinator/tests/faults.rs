@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::common::{DEADLINE, Node, answer, config, operation, owner_of, soon, until, yes};
+use crate::common::{DEADLINE, Node, answer, config, one_shot, operation, owner_of, soon, until, yes};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::memory::MemoryLog;
 use pactum_coordinator::observe::{Observer, Step};
@@ -231,17 +231,11 @@ async fn a_one_shot_call_that_waits_its_turn_meets_who_has_attached_meanwhile() 
     let node = Node::with_config(Config { observer, shards: 1, ..config() }).await;
     let mut a = node.participant("bank-a").await;
     let (id, [in_a], commit) = node.begin_commit([&mut a], v1::Wait::Finished).await;
-    let request = v1::SubmitRequest {
-        id: Some(node.draw().await),
-        operations: vec![operation(1, "bank-b")],
-        timeout: Some(DEADLINE.try_into().unwrap()),
-        ..v1::SubmitRequest::default()
-    };
+    let (submitted, timeout) = (node.draw().await, Some(DEADLINE.try_into().unwrap()));
+    let request = v1::SubmitRequest { timeout, ..one_shot(&submitted, vec![operation(1, "bank-b")]) };
     a.vote_commit().await;
     soon("the shard's pause", busy.wait_for(|busy| *busy)).await.unwrap();
-    let mut application = node.application();
-    let one_shot = request.id.clone().unwrap();
-    let submit = tokio::spawn(async move { application.submit(request).await });
+    let submit = node.submit(request);
     tokio::time::sleep(Duration::from_millis(100)).await;
     let mut b = node.participant("bank-b").await;
     until("the attachment", async || node.info().await.participants_attached == 2).await;
@@ -250,8 +244,7 @@ async fn a_one_shot_call_that_waits_its_turn_meets_who_has_attached_meanwhile() 
     answer(commit).await;
     b.vote_commit().await;
     let in_b = b.branch(1);
-    b.ack_commit(&one_shot, &in_b).await;
-    let outcome = answer(submit).await.into_inner().outcome.unwrap();
-    assert_eq!(outcome.state(), OutcomeState::Committed);
+    b.ack_commit(&submitted, &in_b).await;
+    assert_eq!(answer(submit).await.state(), OutcomeState::Committed);
     node.end().await;
 }

@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 
 use crate::common::{
-    Node, Participant, answer, config, evidence, file_with, finished, operation, sha256, soon, until, vote,
-    yes,
+    Node, Participant, answer, config, evidence, file_with, finished, one_shot, operation, sha256, soon,
+    until, vote, yes,
 };
 use pactum_console::calls::needed;
 use pactum_console::identities::Identities;
@@ -195,14 +195,7 @@ async fn an_application_uses_only_its_own_transactions() {
         other.commit(v1::CommitRequest { id: of(), ..Default::default() }).await.map(drop),
         other.abort(v1::AbortRequest { id: of(), ..Default::default() }).await.map(drop),
         other.get_transaction(v1::GetTransactionRequest { id: of(), branches: Vec::new() }).await.map(drop),
-        other
-            .submit(v1::SubmitRequest {
-                id: of(),
-                operations: vec![operation(1, "bank-a")],
-                ..Default::default()
-            })
-            .await
-            .map(drop),
+        other.submit(one_shot(&id, vec![operation(1, "bank-a")])).await.map(drop),
     ];
     for refused in refusals {
         let status = refused.unwrap_err();

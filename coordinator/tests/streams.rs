@@ -1,6 +1,6 @@
 //! Streams that misbehave: they are closed with a reason, and affect no others.
 
-use crate::common::{Node, config, operation, soon, until, vote, yes};
+use crate::common::{Node, config, one_shot, operation, soon, until, vote, yes};
 use pactum_coordinator::Config;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
@@ -27,12 +27,9 @@ async fn a_participant_that_does_not_read_is_cut_off_and_others_are_served() {
     let mut submits = Vec::new();
     for _ in 0..64 {
         let large = |branch| v1::Operation { payload: payload.clone(), ..operation(branch, "bank-a") };
-        let request = v1::SubmitRequest {
-            id: Some(node.draw().await),
-            operations: (1..=3).map(large).collect(),
-            timeout: Some(std::time::Duration::from_millis(1500).try_into().unwrap()),
-            ..v1::SubmitRequest::default()
-        };
+        let timeout = Some(std::time::Duration::from_millis(1500).try_into().unwrap());
+        let request =
+            v1::SubmitRequest { timeout, ..one_shot(&node.draw().await, (1..=3).map(large).collect()) };
         let mut application = node.application().max_encoding_message_size(1 << 20);
         submits.push(tokio::spawn(async move { application.submit(request).await }));
     }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::common::{Node, Participant, answer, config, evidence, no, operation, soon, until, yes};
+use crate::common::{Node, Participant, answer, config, evidence, no, one_shot, operation, soon, until, yes};
 use pactum_coordinator::Config;
 use pactum_coordinator::decision_log::DecisionLog as _;
 use pactum_coordinator::decision_log::memory::MemoryLog;
@@ -134,17 +134,10 @@ async fn a_one_shot_transaction_carries_its_operations_and_may_be_repeated() {
     let (node, mut a, mut b) = Node::with_banks().await;
     let operation =
         |branch, resource: &str| v1::Operation { payload: b"12".to_vec(), ..operation(branch, resource) };
-    let request = v1::SubmitRequest {
-        id: Some(node.draw().await),
-        operations: vec![operation(1, "bank-a"), operation(2, "bank-b")],
-        ..v1::SubmitRequest::default()
-    };
-    let id = request.id.clone().unwrap();
-    let submit = |request: &v1::SubmitRequest| {
-        let (mut application, request) = (node.application(), request.clone());
-        tokio::spawn(async move { application.submit(request).await })
-    };
-    let first = submit(&request);
+    let id = node.draw().await;
+    let request = one_shot(&id, vec![operation(1, "bank-a"), operation(2, "bank-b")]);
+
+    let first = node.submit(request.clone());
     for participant in [&mut a, &mut b] {
         let prepare = participant.vote_commit().await;
         assert_eq!(prepare.operation.unwrap().payload, b"12");
@@ -154,12 +147,11 @@ async fn a_one_shot_transaction_carries_its_operations_and_may_be_repeated() {
     let (in_a, in_b) = (a.branch(1), b.branch(2));
     a.ack_commit(&id, &in_a).await;
     b.ack_commit(&id, &in_b).await;
-    for call in [first, submit(&request)] {
-        let outcome = answer(call).await.into_inner().outcome.unwrap();
-        assert_eq!(outcome.state(), OutcomeState::Committed);
+    for call in [first, node.submit(request.clone())] {
+        assert_eq!(answer(call).await.state(), OutcomeState::Committed);
     }
     let other = v1::SubmitRequest { operations: vec![operation(1, "bank-a")], ..request };
-    let refused = soon("the refusal", submit(&other)).await.unwrap().unwrap_err();
+    let refused = soon("the refusal", node.submit(other)).await.unwrap().unwrap_err();
     assert_eq!(refused.code(), tonic::Code::AlreadyExists);
     node.end().await;
 }
@@ -282,16 +274,9 @@ async fn a_timeout_above_an_hour_is_taken_as_an_hour() {
     let request = v1::BeginRequest { timeout, ..v1::BeginRequest::default() };
     let interactive = node.application().begin(request).await.unwrap().into_inner().id.unwrap();
     let mut bank = node.participant("bank-a").await;
-    let operation = operation(1, "bank-a");
     let submitted = node.draw().await;
-    let submit = v1::SubmitRequest {
-        id: Some(submitted.clone()),
-        operations: vec![operation],
-        timeout,
-        ..v1::SubmitRequest::default()
-    };
-    let mut application = node.application();
-    let submitting = tokio::spawn(async move { application.submit(submit).await });
+    let request = v1::SubmitRequest { timeout, ..one_shot(&submitted, vec![operation(1, "bank-a")]) };
+    let submitting = node.submit(request);
     let prepare = bank.prepare().await;
     for id in [interactive, submitted] {
         let left = node.inspect(&id).await.time_left.unwrap();
@@ -308,10 +293,8 @@ async fn a_submit_under_the_floor_runs_nothing_and_is_forgotten_law_7() {
     log.raise_floor(Gid::from_uuid(Uuid::now_v7())).await.unwrap();
     let node = Node::with(config(), log).await;
     let bank = node.participant("bank-a").await;
-    let operation = operation(1, "bank-a");
     let id = v1::TransactionId { gid: old.as_bytes().to_vec(), ..node.draw().await };
-    let submit = v1::SubmitRequest { id: Some(id), operations: vec![operation], ..Default::default() };
-    let outcome = node.application().submit(submit).await.unwrap().into_inner().outcome.unwrap();
+    let outcome = answer(node.submit(one_shot(&id, vec![operation(1, "bank-a")]))).await;
     assert_eq!(outcome.state(), OutcomeState::Forgotten);
     drop(bank);
     node.end().await;

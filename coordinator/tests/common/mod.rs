@@ -311,6 +311,12 @@ impl Node {
         tokio::spawn(async move { Ok(application.commit(request).await?.into_inner().outcome.unwrap()) })
     }
 
+    /// Submits a one-shot transaction in a separate task.
+    pub fn submit(&self, request: v1::SubmitRequest) -> Pending {
+        let mut application = self.application();
+        tokio::spawn(async move { Ok(application.submit(request).await?.into_inner().outcome.unwrap()) })
+    }
+
     pub async fn outcome(&self, id: &v1::TransactionId, branches: &[&v1::Branch]) -> v1::OutcomeState {
         let branches = branches.iter().copied().cloned().collect();
         let request = v1::GetTransactionRequest { id: Some(id.clone()), branches };

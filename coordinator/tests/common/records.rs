@@ -63,6 +63,11 @@ pub fn operation(branch: u64, resource: &str) -> v1::Operation {
     v1::Operation { branch, resource: resource.to_owned(), name: "debit".to_owned(), payload: Vec::new() }
 }
 
+/// Builds the request for a one-shot transaction with these operations and the default timeout.
+pub fn one_shot(id: &v1::TransactionId, operations: Vec<v1::Operation>) -> v1::SubmitRequest {
+    v1::SubmitRequest { id: Some(id.clone()), operations, ..v1::SubmitRequest::default() }
+}
+
 /// Builds a branch with the number 1 at this resource, in the form that the decision log stores.
 pub fn stored_branch(resource: &str) -> Branch {
     let (resource, instance) =

@@ -84,6 +84,8 @@ fn rows(id: &v1::TransactionId) -> BTreeMap<&'static str, Vec<(&'static str, Cal
         ..Default::default()
     };
     let commit = |id| v1::CommitRequest { id, ..Default::default() };
+    let abort = |id| Call::Abort(v1::AbortRequest { id, ..Default::default() });
+    let get = |id, branches| Call::GetTransaction(v1::GetTransactionRequest { id, branches });
     let unnamed = v1::Branch { resource: "Bank A".to_owned(), ..Default::default() };
     let mut cases = BTreeMap::from([
         (
@@ -121,34 +123,18 @@ fn rows(id: &v1::TransactionId) -> BTreeMap<&'static str, Vec<(&'static str, Cal
         (
             "abort",
             vec![
-                (
-                    "never begun",
-                    Call::Abort(v1::AbortRequest { id: fresh(), ..Default::default() }),
-                    Outcome(Aborted),
-                ),
-                ("short", Call::Abort(v1::AbortRequest { id: short(), ..Default::default() }), MALFORMED),
-                ("all ones", Call::Abort(v1::AbortRequest { id: last(), ..Default::default() }), MALFORMED),
+                ("never begun", abort(fresh()), Outcome(Aborted)),
+                ("short", abort(short()), MALFORMED),
+                ("all ones", abort(last()), MALFORMED),
             ],
         ),
         (
             "get_transaction",
             vec![
-                (
-                    "never heard of",
-                    Call::GetTransaction(v1::GetTransactionRequest { id: fresh(), branches: Vec::new() }),
-                    Outcome(NoRecord),
-                ),
+                ("never heard of", get(fresh(), Vec::new()), Outcome(NoRecord)),
                 // Stored records stay readable, whatever their gid.
-                (
-                    "from the far future",
-                    Call::GetTransaction(v1::GetTransactionRequest { id: last(), branches: Vec::new() }),
-                    Outcome(NoRecord),
-                ),
-                (
-                    "a branch without a name",
-                    Call::GetTransaction(v1::GetTransactionRequest { id: fresh(), branches: vec![unnamed] }),
-                    MALFORMED,
-                ),
+                ("from the far future", get(last(), Vec::new()), Outcome(NoRecord)),
+                ("a branch without a name", get(fresh(), vec![unnamed]), MALFORMED),
             ],
         ),
     ]);

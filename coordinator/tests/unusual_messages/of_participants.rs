@@ -30,6 +30,7 @@ enum Hears {
 use Hears::{Abort, EnlistError, Enlisted, InquiryAnswer, Nothing, Refused};
 
 const MALFORMED: Hears = Refused("INVALID_ARGUMENT");
+const BAD_ENLIST: Hears = EnlistError("INVALID_ARGUMENT");
 const UNEXPECTED: Hears = Refused("UNEXPECTED_MESSAGE");
 
 /// The ids that a test case uses.
@@ -72,17 +73,9 @@ fn rows(names: &Names) -> BTreeMap<&'static str, Vec<Case>> {
             "enlist",
             vec![
                 ("repeated", Up::Enlist(enlist()), Enlisted),
-                ("no id", Up::Enlist(v1::Enlist { id: None, ..enlist() }), EnlistError("INVALID_ARGUMENT")),
-                (
-                    "negative time",
-                    Up::Enlist(v1::Enlist { time_left: negative(), ..enlist() }),
-                    EnlistError("INVALID_ARGUMENT"),
-                ),
-                (
-                    "of another instance",
-                    Up::Enlist(v1::Enlist { branch: foreign(), ..enlist() }),
-                    EnlistError("INVALID_ARGUMENT"),
-                ),
+                ("no id", Up::Enlist(v1::Enlist { id: None, ..enlist() }), BAD_ENLIST),
+                ("negative time", Up::Enlist(v1::Enlist { time_left: negative(), ..enlist() }), BAD_ENLIST),
+                ("of another instance", Up::Enlist(v1::Enlist { branch: foreign(), ..enlist() }), BAD_ENLIST),
             ],
         ),
         (
