@@ -21,7 +21,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::common::exchange::{exchange, get, post, request};
-use crate::common::{file_with, serve, sha256};
+use crate::common::{assert_status, file_with, serve, sha256};
 
 const OPERATOR: &str = "operator-token-0123456789abcdef0123456789abcdef";
 const VIEWER: &str = "viewer-token-0123456789abcdef0123456789abcdef00";
@@ -310,8 +310,7 @@ async fn a_read_only_address_refuses_every_act_whoever_asks() {
     let channel = client(coordinator.admin_addr()).connect().await.unwrap();
     assert!(info(channel.clone(), Some(OPERATOR)).await.is_ok());
     let status = release(channel, OPERATOR).await;
-    assert_eq!(status.code(), Code::PermissionDenied, "{status:?}");
-    assert!(status.message().contains("read-only"), "{status:?}");
+    assert_status(&status, Code::PermissionDenied, "read-only");
     coordinator.stop().await.unwrap();
 }
 

@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 
 use crate::common::{
-    Node, Participant, answer, config, evidence, file_with, finished, one_shot, operation, sha256, soon,
-    until, vote, yes,
+    Node, Participant, answer, assert_status, config, evidence, file_with, finished, one_shot, operation,
+    sha256, soon, until, vote, yes,
 };
 use pactum_console::calls::needed;
 use pactum_console::identities::Identities;
@@ -128,8 +128,7 @@ async fn a_participant_cannot_register_anothers_resource() {
     for resources in [&[("bank-a", false)][..], &[("bank-b", false), ("bank-a", false)]] {
         let refused = Participant::attach(node, Uuid::now_v7(), resources).await;
         let status = refused.map(|_| ()).unwrap_err();
-        assert_eq!(status.code(), Code::PermissionDenied);
-        assert!(status.message().contains("bank-b may not speak for the resource bank-a"), "{status:?}");
+        assert_status(&status, Code::PermissionDenied, "bank-b may not speak for the resource bank-a");
     }
     guarded.end().await;
 }
@@ -199,8 +198,7 @@ async fn an_application_uses_only_its_own_transactions() {
     ];
     for refused in refusals {
         let status = refused.unwrap_err();
-        assert_eq!(status.code(), Code::PermissionDenied, "{status:?}");
-        assert!(status.message().contains("another application than orders"), "{status:?}");
+        assert_status(&status, Code::PermissionDenied, "another application than orders");
     }
     let call = v1::pipeline_call::Call::Abort(v1::AbortRequest { id: of(), ..Default::default() });
     let calls = vec![v1::PipelineCall { call_id: 1, call: Some(call) }];
@@ -271,8 +269,7 @@ async fn streams_end_when_their_identity_is_removed_and_others_stay() {
     let mut stays = guarded.speak_as("bank-b").participant("bank-b").await;
     std::fs::write(guarded.file.path(), listed(&WHO[3..])).unwrap();
     let status = removed.end_of_stream().await;
-    assert_eq!(status.code(), Code::Unauthenticated);
-    assert!(status.message().contains("bank-a was removed or changed"), "{status:?}");
+    assert_status(&status, Code::Unauthenticated, "bank-a was removed or changed");
     let again = Participant::attach(guarded.speak_as("bank-a"), Uuid::now_v7(), &[("bank-a", false)]).await;
     assert!(is_denied(&again.map(|_| ())));
 
@@ -318,8 +315,7 @@ async fn watches_and_waiting_pipelines_end_when_their_identity_is_removed() {
     for (status, name) in
         [(end_of(one).await, "vera"), (end_of(list).await, "vera"), (end_of(pipeline).await, "shop")]
     {
-        assert_eq!(status.code(), Code::Unauthenticated, "{status:?}");
-        assert!(status.message().contains(&format!("{name} was removed or changed")), "{status:?}");
+        assert_status(&status, Code::Unauthenticated, &format!("{name} was removed or changed"));
     }
     guarded.speak_as("orders").application().begin(v1::BeginRequest::default()).await.unwrap();
     while soon("the longer list", stays.message()).await.unwrap().unwrap().transactions.len() < 2 {}
@@ -340,8 +336,7 @@ async fn one_identity_at_its_limits_leaves_room_for_others() {
         refused = refused.or(begin(guarded.speak_as("shop")).await.err());
     }
     let refused = refused.unwrap();
-    assert_eq!(refused.code(), Code::ResourceExhausted);
-    assert!(refused.message().contains("this identity has too many open transactions"), "{refused:?}");
+    assert_status(&refused, Code::ResourceExhausted, "this identity has too many open transactions");
     begin(guarded.speak_as("orders")).await.unwrap();
 
     let _first = guarded.speak_as("bank-a").participant("bank-a").await;
@@ -397,7 +392,6 @@ async fn a_service_at_the_admin_address_is_told_so_also_without_a_token() {
     let guarded = Guarded::start(|_| {}).await;
     let mut client = TransactionsServiceClient::connect(guarded.node.coordinator.admin_url()).await.unwrap();
     let refusal = client.begin(v1::BeginRequest::default()).await.unwrap_err();
-    assert_eq!(refusal.code(), Code::Unimplemented);
-    assert!(refusal.message().contains("admin address, for operators"), "{refusal:?}");
+    assert_status(&refusal, Code::Unimplemented, "admin address, for operators");
     guarded.end().await;
 }

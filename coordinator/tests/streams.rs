@@ -1,6 +1,6 @@
 //! Streams that misbehave: they are closed with a reason, and affect no others.
 
-use crate::common::{Node, config, one_shot, operation, soon, until, vote, yes};
+use crate::common::{Node, assert_status, config, one_shot, operation, soon, until, vote, yes};
 use pactum_coordinator::Config;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
@@ -81,8 +81,7 @@ async fn malformed_names_are_answered_with_their_field() {
     let id = v1::TransactionId { incarnation: vec![1; 16], gid: vec![1; 15] };
     let request = v1::CommitRequest { id: Some(id), ..v1::CommitRequest::default() };
     let refused = node.application().commit(request).await.unwrap_err();
-    assert_eq!(refused.code(), Code::InvalidArgument);
-    assert!(refused.message().contains("gid"), "{refused:?}");
+    assert_status(&refused, Code::InvalidArgument, "gid");
     let facts = pactum_proto::error::ErrorFacts::from_status(&refused);
     assert_eq!(facts.known(), Some(pactum_proto::error::ErrorCode::InvalidArgument));
     node.end().await;

@@ -19,10 +19,8 @@ fn release(incarnation: Option<Incarnation>) -> Act {
 #[tokio::test]
 async fn b5_nothing_is_closed_while_its_owner_is_in_doubt_and_a_release_ends_that() {
     let (mut scene, owner, id) = Scene::doubted().await;
-    let resolve = scene.node.plan(acts::resolve(&id.gid)).await.unwrap();
-    assert_eq!(refusal(&resolve), Some(ErrorCode::InQuarantine));
-    let retry = scene.node.plan(acts::retry(&id.gid)).await.unwrap();
-    assert_eq!(refusal(&retry), Some(ErrorCode::InQuarantine));
+    assert_eq!(scene.node.refusal_of(acts::resolve(&id.gid)).await, Some(ErrorCode::InQuarantine));
+    assert_eq!(scene.node.refusal_of(acts::retry(&id.gid)).await, Some(ErrorCode::InQuarantine));
 
     let plan = scene.node.plan(release(Some(owner))).await.unwrap();
     assert_eq!(plan.refusal, None);
@@ -41,8 +39,7 @@ async fn b5_nothing_is_closed_while_its_owner_is_in_doubt_and_a_release_ends_tha
     assert!(scene.node.log.doubted_of(&[owner]).await.unwrap().is_empty());
     let events = scene.node.log.status().await.unwrap().events;
     assert!(events.iter().any(|event| event.detail.contains("the databases were compared")), "{events:?}");
-    let nothing = scene.node.plan(release(Some(owner))).await.unwrap();
-    assert_eq!(refusal(&nothing), Some(ErrorCode::NothingToDo));
+    assert_eq!(scene.node.refusal_of(release(Some(owner))).await, Some(ErrorCode::NothingToDo));
 
     // Now an orphan: only its participant knows the transaction.
     let plan = scene.node.plan(acts::resolve(&id.gid)).await.unwrap();
@@ -64,11 +61,9 @@ async fn all_doubts_are_released_at_once_those_of_lost_rows_too() {
     assert!(plan.facts.iter().any(|fact| fact.contains(&owner.to_string())), "{:?}", plan.facts);
     assert!(plan.steps.iter().any(|step| step.contains("whose rows the log lost")), "{:?}", plan.steps);
     scene.node.perform(&plan, "the copy is whole").await.unwrap();
-    let nothing = scene.node.plan(release(None)).await.unwrap();
-    assert_eq!(refusal(&nothing), Some(ErrorCode::NothingToDo));
+    assert_eq!(scene.node.refusal_of(release(None)).await, Some(ErrorCode::NothingToDo));
     let unknown = Incarnation::from_uuid(Uuid::now_v7());
-    let nothing = scene.node.plan(release(Some(unknown))).await.unwrap();
-    assert_eq!(refusal(&nothing), Some(ErrorCode::NothingToDo));
+    assert_eq!(scene.node.refusal_of(release(Some(unknown))).await, Some(ErrorCode::NothingToDo));
     let audit = scene.node.audit().await;
     assert_eq!((audit[0].target.as_str(), audit[1].kind.as_str()), ("doubt", "done"));
     assert!(audit[0].before.contains(&owner.to_string()) && audit[1].after.contains(r#""doubted":[]"#));

@@ -33,8 +33,7 @@ async fn a_retry_has_unfinished_branches_tried_at_once() {
     scene.node.perform(&plan, "the disk has room again").await.unwrap();
     scene.b.stands(&id, 2, Presence::Committed).await;
     scene.ended(&id, v1::TransactionState::Committed).await;
-    let nothing = scene.node.plan(acts::retry(&id.gid)).await.unwrap();
-    assert_eq!(refusal(&nothing), Some(ErrorCode::NothingToDo));
+    assert_eq!(scene.node.refusal_of(acts::retry(&id.gid)).await, Some(ErrorCode::NothingToDo));
     scene.end().await;
 }
 
@@ -81,8 +80,7 @@ async fn what_cannot_be_retried_is_told_with_what_to_do() {
     let owner = owner_of(&undecided);
     another.node.log.end_incarnation(owner).await.unwrap();
     until("its owner's end", async || {
-        let plan = another.node.plan(acts::retry(&undecided.gid)).await.unwrap();
-        refusal(&plan) == Some(ErrorCode::NothingToDo)
+        another.node.refusal_of(acts::retry(&undecided.gid)).await == Some(ErrorCode::NothingToDo)
     })
     .await;
     let plan = another.node.plan(acts::retry(&undecided.gid)).await.unwrap();
@@ -104,8 +102,7 @@ async fn g1_a_resolve_closes_an_undecided_transaction_and_says_why_it_may_not() 
     scene.a.stands(&id, 1, Presence::Aborted).await;
     scene.ended(&id, v1::TransactionState::Aborted).await;
 
-    let again = scene.node.plan(acts::resolve(&id.gid)).await.unwrap();
-    assert_eq!(refusal(&again), Some(ErrorCode::NothingToDo));
+    assert_eq!(scene.node.refusal_of(acts::resolve(&id.gid)).await, Some(ErrorCode::NothingToDo));
     scene.b.habits(|habits| habits.votes = true);
     let committed = scene.committed().await;
     let plan = scene.node.plan(acts::resolve(&committed.gid)).await.unwrap();
@@ -186,8 +183,8 @@ async fn participants_drain_and_resume() {
     let node = &scene.node;
     let resume =
         |resource: &str| Act::Resume(v1::ResumeAct { resource: resource.to_owned(), instance: Vec::new() });
-    assert_eq!(refusal(&node.plan(resume("bank-a")).await.unwrap()), Some(ErrorCode::NothingToDo));
-    assert_eq!(refusal(&node.plan(drain("bank-c")).await.unwrap()), Some(ErrorCode::ParticipantSilent));
+    assert_eq!(node.refusal_of(resume("bank-a")).await, Some(ErrorCode::NothingToDo));
+    assert_eq!(node.refusal_of(drain("bank-c")).await, Some(ErrorCode::ParticipantSilent));
     let plan = node.plan(drain("bank-a")).await.unwrap();
     assert_eq!(
         (plan.confirmation.as_str(), plan.command.as_str()),
@@ -205,7 +202,7 @@ async fn participants_drain_and_resume() {
     // The state has changed since the plan was made.
     let status = node.perform(&plan, "an update").await.unwrap_err();
     assert_eq!(code(&status), ErrorCode::PlanChanged);
-    assert_eq!(refusal(&node.plan(drain("bank-a")).await.unwrap()), Some(ErrorCode::NothingToDo));
+    assert_eq!(node.refusal_of(drain("bank-a")).await, Some(ErrorCode::NothingToDo));
     node.act(resume("bank-a"), "updated").await.unwrap();
     assert_eq!(draining().await[0], ("bank-a".to_owned(), false));
     let audit = node.audit().await;

@@ -167,10 +167,7 @@ async fn a_branch_must_be_prepared_by_its_participants_own_answer() {
     let id = scene.committing().await;
     // Otherwise the next delivery would report the branch's end.
     scene.b.habits(|habits| habits.hears = false);
-    let refused = async |scene: &Scene| {
-        let plan = scene.node.plan(acts::overrule(&id.gid, "bank-b", false)).await.unwrap();
-        refusal(&plan)
-    };
+    let refused = async |scene: &Scene| scene.node.refusal_of(acts::overrule(&id.gid, "bank-b", false)).await;
     for presence in [Presence::Open, Presence::Committed, Presence::Aborted, Presence::Unknown] {
         scene.b.put(&id, 2, presence);
         assert_eq!(refused(&scene).await, Some(ErrorCode::BranchNotPrepared), "{presence:?}");
@@ -179,11 +176,17 @@ async fn a_branch_must_be_prepared_by_its_participants_own_answer() {
     scene.b.habits(|habits| habits.answers = false);
     assert_eq!(refused(&scene).await, Some(ErrorCode::ParticipantSilent));
     scene.b.habits(|habits| habits.answers = true);
-    let nowhere = scene.node.plan(acts::overrule(&id.gid, "bank-c", false)).await.unwrap();
-    assert_eq!(refusal(&nowhere), Some(ErrorCode::ParticipantSilent), "nobody speaks for it");
+    assert_eq!(
+        scene.node.refusal_of(acts::overrule(&id.gid, "bank-c", false)).await,
+        Some(ErrorCode::ParticipantSilent),
+        "nobody speaks for it"
+    );
     let other = super::Database::attach(&scene.node, "bank-c").await;
-    let nowhere = scene.node.plan(acts::overrule(&id.gid, "bank-c", false)).await.unwrap();
-    assert_eq!(refusal(&nowhere), Some(ErrorCode::BranchNotPrepared), "it holds none");
+    assert_eq!(
+        scene.node.refusal_of(acts::overrule(&id.gid, "bank-c", false)).await,
+        Some(ErrorCode::BranchNotPrepared),
+        "it holds none"
+    );
     drop(other);
     // The prepared execution is not the decided one, so it is not subject to the decision.
     scene.b.put_execution(&id, 2, "2");

@@ -44,8 +44,10 @@ async fn any_coordinator_unblocks_an_outer_branch_and_reports_it_d20() {
         let id = blocked(&mut scene, None).await;
         let node = if is_owner { &scene.node } else { &other.node };
         until("the offer", async || offered(node, &id).await == Some(1)).await;
-        let inner = node.plan(acts::overrule(&id.gid, "bank-b", true)).await.unwrap();
-        assert_eq!(refusal(&inner), Some(ErrorCode::AgreesWithDecision));
+        assert_eq!(
+            node.refusal_of(acts::overrule(&id.gid, "bank-b", true)).await,
+            Some(ErrorCode::AgreesWithDecision)
+        );
         let plan = node.plan(acts::overrule(&id.gid, "bank-a", true)).await.unwrap();
         assert!(plan.risk.contains("bank-b") && plan.risk.contains("lose an update"), "{plan:?}");
         assert_eq!(scene.a.presence(&id, 1), Some(Presence::Prepared));

@@ -52,6 +52,11 @@ impl Node {
         Ok(self.admin.clone().plan_act(request).await?.into_inner().plan.unwrap())
     }
 
+    /// Plans an act, and returns why the coordinator would refuse that act.
+    pub async fn refusal_of(&self, act: Act) -> Option<ErrorCode> {
+        refusal(&self.plan(act).await.unwrap())
+    }
+
     pub async fn perform(&self, plan: &v1::Plan, reason: &str) -> Result<v1::PerformActResponse, Status> {
         self.start_act(plan, reason, "olga").await.unwrap()
     }

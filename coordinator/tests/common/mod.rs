@@ -60,6 +60,13 @@ pub async fn answer<T>(call: JoinHandle<Result<T, Status>>) -> T {
     soon("the answer", call).await.unwrap().unwrap()
 }
 
+/// Checks that a call was refused with this code, and with a message that contains these words.
+#[track_caller]
+pub fn assert_status(status: &Status, code: tonic::Code, words: &str) {
+    assert_eq!(status.code(), code, "{status:?}");
+    assert!(status.message().contains(words), "expected {words:?} in: {status:?}");
+}
+
 /// Checks repeatedly until a condition holds.
 pub async fn until<C: Check>(what: &str, condition: impl AsyncFnMut() -> C) -> C::Value {
     wait::within(DEADLINE, what, condition).await
