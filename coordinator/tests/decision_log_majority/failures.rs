@@ -18,8 +18,7 @@ async fn any_one_server_may_be_away() {
         fixture.wins(own, &committed).await;
         fixture.wins(own, &closed).await;
         assert!(fixture.beat_until(own, |_| true).await.live);
-        fixture.back(usize::try_from(place).unwrap()).await;
-        fixture.whole(own).await;
+        fixture.rejoin(usize::try_from(place).unwrap(), own).await;
     }
     let ids: Vec<_> = (1..=6).map(|number| TransactionId { incarnation: own, gid: gid(number) }).collect();
     for (found, place) in look_up(&fixture.log, &ids).await.into_iter().zip(0..) {
@@ -50,11 +49,8 @@ async fn a_majority_goes_on_without_a_server_that_hangs() {
 /// A server that was away when an incarnation started gets its start later, and then its vote counts.
 #[tokio::test]
 async fn a_server_hears_later_of_an_incarnation_that_started_without_it() {
-    let fixture = Fixture::new().await;
-    fixture.away(2).await;
-    let own = fixture.incarnation().await;
-    fixture.back(2).await;
-    fixture.whole(own).await;
+    let (fixture, own) = Fixture::running_without(2).await;
+    fixture.rejoin(2, own).await;
     fixture.away(0).await;
     fixture.wins(own, &commit(own, gid(1), 1)).await;
 }
@@ -91,8 +87,7 @@ async fn a_recovery_finds_all_commits_without_any_one_server() {
         let away = usize::try_from(number % 3).unwrap();
         fixture.away(away).await;
         fixture.wins(dead, &commit(dead, gid(number), number)).await;
-        fixture.back(away).await;
-        fixture.whole(dead).await;
+        fixture.rejoin(away, dead).await;
     }
     fixture.away(0).await;
     let update = FinishUpdate { mark: Some((dead, 2)), ..FinishUpdate::default() };
@@ -128,16 +123,14 @@ async fn an_empty_server_joins_and_does_not_speak_for_the_old_one() {
     fixture.replace(2).await;
     // The coordinator takes a new incarnation, which all servers vote on.
     fixture.beat_until(old, |view| !view.live).await;
-    let own = fixture.incarnation().await;
-    fixture.whole(own).await;
+    let own = fixture.incarnation_on_all().await;
     fixture.wins(own, &commit(own, gid(2), 1)).await;
     fixture.away(0).await;
     let committed = commit(old, gid(1), 1);
     fixture.wins(own, &commit(own, gid(3), 2)).await;
     // Only one server that answers knows the old incarnation, and one is not enough to say that nothing was decided.
     assert_eq!(write_once(&fixture.log, own, &abort(old, gid(4))).await, ProposalResult::Unknown);
-    fixture.back(0).await;
-    fixture.whole(own).await;
+    fixture.rejoin(0, own).await;
     fixture.wins(own, &abort(old, gid(4))).await;
     let found = write(&fixture.log, own, &abort(old, gid(1))).await;
     assert_eq!(found, ProposalResult::Lost(Box::new(committed.record)));
@@ -185,16 +178,13 @@ async fn a_replaced_server_does_not_deny_a_commit() {
     fixture.away(2).await;
     let committed = commit(old, gid(1), 1);
     fixture.wins(old, &committed).await;
-    fixture.back(2).await;
-    fixture.whole(old).await;
+    fixture.rejoin(2, old).await;
     fixture.replace_beside(0, old).await;
-    let own = fixture.incarnation().await;
-    fixture.whole(own).await;
+    let own = fixture.incarnation_on_all().await;
     fixture.away(1).await;
     let found = settled(async || fixture.log.look_up_owned(&[committed.record.id]).await).await;
     assert_eq!(found, [LookUpResult::Unknown]);
-    fixture.back(1).await;
-    fixture.whole(own).await;
+    fixture.rejoin(1, own).await;
     // It was on one server only, so it has to be written to another one first.
     let found = look_up(&fixture.log, &[committed.record.id]).await;
     assert_eq!(found, [LookUpResult::Stands(Box::new(committed.record.clone()))]);
@@ -203,20 +193,16 @@ async fn a_replaced_server_does_not_deny_a_commit() {
 /// Participants name their last commits when they attach. A lost disk can take a commit that was on two servers only.
 #[tokio::test]
 async fn a_commit_that_a_replaced_server_took_along_stops_nothing_else() {
-    let dead = Fixture::new().await;
-    dead.away(2).await;
-    let old = dead.incarnation().await;
+    let (dead, old) = Fixture::running_without(2).await;
     let lost = commit(old, gid(1), 1);
     dead.wins(old, &lost).await;
 
     let fixture = dead.reopened().await;
     settled(async || fixture.log.end_incarnation(old).await).await;
     fixture.back(2).await;
-    let own = fixture.incarnation().await;
-    fixture.whole(own).await;
+    let own = fixture.incarnation_on_all().await;
     fixture.replace_beside(0, own).await;
-    let own = fixture.incarnation().await;
-    fixture.whole(own).await;
+    let own = fixture.incarnation_on_all().await;
 
     let recover = async || fixture.log.unfinished_commits(old, None, 10).await;
     assert_eq!(settled(recover).await, [], "the recovery leaves it to an operator");
@@ -232,11 +218,8 @@ async fn a_commit_that_a_replaced_server_took_along_stops_nothing_else() {
 /// A server that hears of an incarnation late votes on it like the others.
 #[tokio::test]
 async fn a_transaction_can_be_closed_with_a_server_that_heard_late_of_its_owner() {
-    let dead = Fixture::new().await;
-    dead.away(2).await;
-    let old = dead.incarnation().await;
-    dead.back(2).await;
-    dead.whole(old).await;
+    let (dead, old) = Fixture::running_without(2).await;
+    dead.rejoin(2, old).await;
 
     let fixture = dead.reopened().await;
     fixture.replace(0).await;
@@ -253,8 +236,7 @@ async fn a_start_that_failed_leaves_no_doubt() {
     fixture.away(2).await;
     assert!(fixture.log.start_incarnation("here").await.is_err());
     fixture.back(1).await;
-    fixture.back(2).await;
-    fixture.whole(old).await;
+    fixture.rejoin(2, old).await;
     assert_eq!(fixture.sql(0, "SELECT count(*) FROM pactum.incarnations WHERE ended_at IS NULL").await, "1");
     assert_eq!(settled(async || fixture.log.doubts().await).await, []);
 }

@@ -84,9 +84,24 @@ impl Fixture {
         (fixture, own)
     }
 
+    /// Like [`Self::running`], but the server at `place` is away, and misses the start of the incarnation.
+    pub(crate) async fn running_without(place: usize) -> (Self, Incarnation) {
+        let fixture = Self::new().await;
+        fixture.away(place).await;
+        let own = fixture.incarnation().await;
+        (fixture, own)
+    }
+
     /// Starts an incarnation as a coordinator does, which also opens a writer.
     pub(crate) async fn incarnation(&self) -> Incarnation {
         self.started().await.0
+    }
+
+    /// Starts an incarnation, and waits until all servers know that it lives.
+    pub(crate) async fn incarnation_on_all(&self) -> Incarnation {
+        let own = self.incarnation().await;
+        self.whole(own).await;
+        own
     }
 
     /// Writes a proposal, and checks that it becomes the decision.
@@ -118,6 +133,12 @@ impl Fixture {
     pub(crate) async fn back(&self, place: usize) {
         let sql = format!("ALTER DATABASE {} ALLOW_CONNECTIONS true", self.name);
         self.outside.run(place, &sql).await;
+    }
+
+    /// Brings a server back, and waits until all servers answer and know that `own` lives.
+    pub(crate) async fn rejoin(&self, place: usize, own: Incarnation) {
+        self.back(place).await;
+        self.whole(own).await;
     }
 
     /// An empty database takes the place of this one.

@@ -41,8 +41,7 @@ async fn all_servers_can_be_replaced_one_after_the_other() {
         let committed = commit(old, gid(number), number);
         fixture.wins(old, &committed).await;
         commits.push(committed);
-        fixture.back(away).await;
-        fixture.whole(old).await;
+        fixture.rejoin(away, old).await;
     }
     let closed = abort(old, gid(7));
     fixture.wins(old, &closed).await;
@@ -68,8 +67,7 @@ async fn all_servers_can_be_replaced_one_after_the_other() {
         let unfinished = settled(async || fixture.log.unfinished_commits(old, None, 10).await).await;
         let numbers: Vec<u64> = unfinished.iter().map(|commit| commit.number).collect();
         assert_eq!(numbers, [6], "only what was left is carried out again");
-        fixture.back(away).await;
-        fixture.whole(own).await;
+        fixture.rejoin(away, own).await;
     }
     assert!(matches!(write(&fixture.log, own, &closed).await, ProposalResult::Won | ProposalResult::Lost(_)));
     assert_eq!(settled(async || fixture.log.doubts().await).await, []);
@@ -104,20 +102,16 @@ async fn a_slow_server_does_not_make_a_finished_commit_unfinished() {
 /// A coordinator may start while a server is away, and end before it is back.
 #[tokio::test]
 async fn a_server_that_never_heard_of_a_coordinator_votes_on_it_later() {
-    let fixture = Fixture::new().await;
-    fixture.away(2).await;
-    let old = fixture.incarnation().await;
+    let (fixture, old) = Fixture::running_without(2).await;
     let committed = commit(old, gid(1), 1);
     fixture.wins(old, &committed).await;
     // Its own process would still send its start to that server.
     let fixture = fixture.reopened().await;
     let own = recovered(&fixture, old, None).await;
-    fixture.back(2).await;
-    fixture.whole(own).await;
+    fixture.rejoin(2, own).await;
     all_vote_on(&fixture, own, old).await;
     fixture.replace_beside(0, own).await;
-    let own = fixture.incarnation().await;
-    fixture.whole(own).await;
+    let own = fixture.incarnation_on_all().await;
     let found = look_up(&fixture.log, &[committed.record.id]).await;
     assert_eq!(found, [LookUpResult::Stands(Box::new(committed.record))]);
     fixture.wins(own, &abort(old, gid(2))).await;
@@ -132,8 +126,7 @@ async fn a_server_that_missed_a_recovery_lets_the_log_forget() {
     }
     fixture.away(2).await;
     let own = recovered(&fixture, old, None).await;
-    fixture.back(2).await;
-    fixture.whole(own).await;
+    fixture.rejoin(2, own).await;
     // The next heartbeats find that it still has the old one as live.
     settled(async || fixture.log.end_incarnation(old).await).await;
     let recovered = format!("SELECT recovered_at IS NOT NULL FROM pactum.incarnations WHERE id = '{old}'");
@@ -172,9 +165,7 @@ async fn a_server_that_was_left_out_decides_nothing_with_one_of_the_others() {
 /// A log of the version before keeps all that it has. While one of its coordinators runs, no server gets a vote.
 #[tokio::test]
 async fn a_log_from_before_this_rule_is_upgraded() {
-    let dead = Fixture::new().await;
-    dead.away(2).await;
-    let old = dead.incarnation().await;
+    let (dead, old) = Fixture::running_without(2).await;
     let committed = commit(old, gid(1), 1);
     dead.wins(old, &committed).await;
     settled(async || dead.log.end_incarnation(old).await).await;
@@ -189,8 +180,7 @@ async fn a_log_from_before_this_rule_is_upgraded() {
 
     let now = before.reopened().await;
     settled(async || now.log.mark_recovered(old).await).await;
-    let own = now.incarnation().await;
-    now.whole(own).await;
+    let own = now.incarnation_on_all().await;
     COMPARE_SOON.set(PAUSE);
     for _ in 0..50 {
         now.log.heartbeat(own).await.unwrap();

@@ -118,8 +118,7 @@ async fn an_outcome_that_one_server_missed_the_dismissal_of_stays_dismissed() {
     fixture.log.record_heuristics(&[outcome(own, 1, HeuristicOutcome::Committed)]).await.unwrap();
     fixture.away(0).await;
     settled(async || fixture.log.forget_heuristics(gid(1)).await).await;
-    fixture.back(0).await;
-    fixture.whole(own).await;
+    fixture.rejoin(0, own).await;
     assert_eq!(listed(&fixture).await, []);
     let page = ListPage { limit: 10, ..ListPage::default() };
     assert_eq!(settled(async || fixture.log.list(&page).await).await[0].heuristics, []);
@@ -133,8 +132,7 @@ async fn servers_that_differ_in_an_outcome_give_the_latest_or_hazard() {
     fixture.log.record_heuristics(&of(HeuristicOutcome::Aborted)).await.unwrap();
     fixture.away(0).await;
     settled(async || fixture.log.record_heuristics(&of(HeuristicOutcome::Mixed)).await).await;
-    fixture.back(0).await;
-    fixture.whole(own).await;
+    fixture.rejoin(0, own).await;
     assert_eq!(listed(&fixture).await, of(HeuristicOutcome::Mixed));
 
     fixture.sql(2, "DELETE FROM pactum.heuristics").await;

@@ -144,8 +144,7 @@ async fn a_commit_that_lost_is_replaced_when_its_coordinator_is_recovered() {
     for is_back_in_time in [true, false] {
         let (fixture, old, closed) = aborted_without_the_third().await;
         if is_back_in_time {
-            fixture.back(2).await;
-            fixture.whole(old).await;
+            fixture.rejoin(2, old).await;
         }
         settled(async || fixture.log.end_incarnation(old).await).await;
         if is_back_in_time {

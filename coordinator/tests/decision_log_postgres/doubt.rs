@@ -9,7 +9,9 @@ use pactum_core::outcome::{LookUpResult, ProposalResult};
 use pactum_postgres_server::Restored;
 use pactum_test_kit::{Psql as _, Sql as _};
 
-use crate::decision_log_postgres::fixture::{Fixture, HOLD_GID_1, beat, look_up, open, results, write};
+use crate::decision_log_postgres::fixture::{
+    Fixture, HOLD_GID_1, beat, commit_each, look_up, open, results, start_at, write,
+};
 
 async fn doubted(fixture: &Fixture) -> Vec<Incarnation> {
     fixture.log.doubts().await.unwrap().into_iter().map(|doubted| doubted.incarnation).collect()
@@ -23,9 +25,7 @@ async fn b5_a_copy_on_the_same_timeline_is_noticed_by_its_position() {
     assert_eq!(writer.write(own, &[commit(own, gid(1), 1)]).await, [ProposalResult::Won]);
     let copy = server.copy().unwrap();
     // A restarted server writes some WAL itself. The lost part must be longer to be noticed by its position.
-    for n in 2..=200 {
-        assert_eq!(writer.write(own, &[commit(own, gid(n), n)]).await, [ProposalResult::Won]);
-    }
+    commit_each(&mut *writer, own, 2..=200).await;
     fixture.log.heartbeat(own).await.unwrap();
     server.restore(&copy, Restored::SameTimeline).unwrap();
     let view = beat(&fixture.log, own).await;
@@ -36,8 +36,7 @@ async fn b5_a_copy_on_the_same_timeline_is_noticed_by_its_position() {
     assert!(events[0].detail.contains(&gid(200).to_string()), "{events:?}");
     // Other coordinators are told all existing records, and no guesses.
     let other = open(&fixture.url).await;
-    let closer = other.start_incarnation("there").await.unwrap();
-    let mut writer = other.open_writer().await.unwrap();
+    let (closer, mut writer) = start_at(&other, "there").await;
     assert_eq!(writer.write(closer, &[abort(own, gid(200))]).await, [ProposalResult::Doubted]);
     assert!(matches!(look_up(&other, &[gid(1)]).await[..], [LookUpResult::Stands(_)]));
     // It is not vouched for at a later heartbeat either.
@@ -94,9 +93,7 @@ async fn b5_a_restore_is_noticed_by_its_timeline_once_whoever_comes_first() {
 async fn b5_who_finds_all_that_was_acknowledged_vouches_for_itself() {
     let (server, fixture) = Fixture::on_own_server(&[]).await;
     let (own, mut writer) = fixture.started().await;
-    for n in 1..=3 {
-        assert_eq!(writer.write(own, &[commit(own, gid(n), n)]).await, [ProposalResult::Won]);
-    }
+    commit_each(&mut *writer, own, 1..=3).await;
     // H1: forgotten records do not count as missing.
     let update =
         pactum_coordinator::decision_log::FinishUpdate { mark: Some((own, 3)), ..Default::default() };
@@ -202,8 +199,7 @@ async fn a_log_restored_from_a_dump_is_in_doubt_for_the_living_and_for_whoever_c
     let status = other.status().await.unwrap();
     assert_eq!((status.switches, status.absent_doubted), (1, true));
     assert!(status.events.iter().any(|event| event.detail.contains("restore from a dump")), "{status:?}");
-    let own = other.start_incarnation("there").await.unwrap();
-    let mut writer = other.open_writer().await.unwrap();
+    let (own, mut writer) = start_at(&other, "there").await;
     assert_eq!(writer.write(own, &[abort(dead, gid(2))]).await, [ProposalResult::Doubted]);
 }
 
@@ -251,8 +247,7 @@ async fn a_commit_that_was_lost_and_closed_with_abort_since_is_missed_too() {
     drop((writer, fixture.log));
     server.restore(&copy, Restored::SameTimeline).unwrap();
     let log = open(&fixture.url).await;
-    let own = log.start_incarnation("there").await.unwrap();
-    let mut writer = log.open_writer().await.unwrap();
+    let (own, mut writer) = start_at(&log, "there").await;
     assert_eq!(writer.write(own, &[abort(dead, gid(1))]).await, [ProposalResult::Won], "bank-b asked");
     assert_eq!(log.hear_committed(&[lost.record.id], "bank-a").await.unwrap(), [lost.record.id]);
     let events = log.status().await.unwrap().events;

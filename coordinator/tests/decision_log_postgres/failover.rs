@@ -11,7 +11,7 @@ use pactum_postgres_server::PostgresServer;
 use pactum_test_kit::postgres;
 use pactum_test_kit::wait::within;
 
-use crate::decision_log_postgres::fixture::{Fixture, LIMIT, beat, look_up};
+use crate::decision_log_postgres::fixture::{Fixture, LIMIT, beat, commit_each, look_up, start_at};
 
 /// One URL for several servers with the same password.
 fn url_of(servers: &[&PostgresServer]) -> String {
@@ -33,11 +33,8 @@ async fn b4_a_failover_to_a_synchronous_standby_loses_no_decision_and_leaves_not
     // The standby comes first. It is refused, and the primary is found.
     let servers = [&standby, &primary];
     let log = Arc::new(PostgresLog::open(options(&servers).with_standbys_min(1)).await.unwrap());
-    let own = log.start_incarnation("here").await.unwrap();
-    let mut writer = log.open_writer().await.unwrap();
-    for n in 1..=50 {
-        assert_eq!(writer.write(own, &[commit(own, gid(n), n)]).await, [ProposalResult::Won]);
-    }
+    let (own, mut writer) = start_at(&log, "here").await;
+    commit_each(&mut *writer, own, 1..=50).await;
     let replication = log.heartbeat(own).await.unwrap().replication.unwrap();
     assert_eq!((replication.required, replication.confirmed, replication.visible), (1, 1, true));
     primary.kill().unwrap();
@@ -59,8 +56,7 @@ async fn b4_a_failover_to_a_synchronous_standby_loses_no_decision_and_leaves_not
     }
     let new = PostgresLog::open(options(&[&primary, &standby])).await.unwrap();
     assert_eq!(new.status().await.unwrap().server.unwrap().timeline, 2);
-    let (next, mut writer) =
-        (new.start_incarnation("there").await.unwrap(), new.open_writer().await.unwrap());
+    let (next, mut writer) = start_at(&new, "there").await;
     assert_eq!(
         writer.write(next, &[abort(own, gid(51)), commit(next, gid(52), 1)]).await,
         [ProposalResult::Won, ProposalResult::Won]
@@ -76,8 +72,7 @@ async fn b4_a_failover_that_loses_decisions_is_noticed_and_nobody_is_told_a_gues
     drop(log);
     let standby = primary.standby("s1").unwrap();
     let log = Arc::new(PostgresLog::open(options(&[&primary, &standby])).await.unwrap());
-    let own = log.start_incarnation("here").await.unwrap();
-    let mut writer = log.open_writer().await.unwrap();
+    let (own, mut writer) = start_at(&log, "here").await;
     assert_eq!(writer.write(own, &[commit(own, gid(1), 1)]).await, [ProposalResult::Won]);
     // The position of all that has been written so far.
     let position = primary.wal_position().unwrap();
@@ -88,8 +83,7 @@ async fn b4_a_failover_that_loses_decisions_is_noticed_and_nobody_is_told_a_gues
     standby.promote().unwrap();
     let view = beat(&log, own).await;
     assert_eq!((view.live, view.doubted), (false, 1));
-    let next = log.start_incarnation("here").await.unwrap();
-    let mut writer = log.open_writer().await.unwrap();
+    let (next, mut writer) = start_at(&log, "here").await;
     let closings = [abort(own, gid(1)), abort(own, gid(2)), commit(next, gid(3), 1)];
     let results = writer.write(next, &closings).await;
     let stands = ProposalResult::Lost(Box::new(commit(own, gid(1), 1).record));

@@ -1,8 +1,10 @@
 //! One server for most tests, a database for each test, and helpers to inspect it.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pactum_coordinator::decision_log::contract::{commit, gid};
 use pactum_coordinator::decision_log::postgres::{PostgresLog, PostgresLogOptions, migrate};
 use pactum_coordinator::decision_log::{DecisionLog, DecisionWriter, LogView, Proposal};
 use pactum_core::id::{Gid, Incarnation};
@@ -63,8 +65,7 @@ impl Fixture {
     }
 
     pub(crate) async fn started(&self) -> (Incarnation, Box<dyn DecisionWriter>) {
-        let incarnation = self.log.start_incarnation("here").await.unwrap();
-        (incarnation, self.log.open_writer().await.unwrap())
+        start_at(&self.log, "here").await
     }
 
     /// A new log, with the incarnation and the writer of a coordinator on it.
@@ -97,6 +98,23 @@ impl Fixture {
         );
         let mut watcher = self.connection().await;
         within(LIMIT, condition, async || watcher.value::<i64>(&sql).await >= count).await;
+    }
+}
+
+/// Starts an incarnation with this address, and opens a writer.
+pub(crate) async fn start_at(log: &PostgresLog, address: &str) -> (Incarnation, Box<dyn DecisionWriter>) {
+    let incarnation = log.start_incarnation(address).await.unwrap();
+    (incarnation, log.open_writer().await.unwrap())
+}
+
+/// Writes a commit for each number, each in a batch of its own, and checks that the log accepts it.
+pub(crate) async fn commit_each(
+    writer: &mut dyn DecisionWriter,
+    own: Incarnation,
+    numbers: RangeInclusive<u64>,
+) {
+    for n in numbers {
+        assert_eq!(writer.write(own, &[commit(own, gid(n), n)]).await, [ProposalResult::Won]);
     }
 }
 

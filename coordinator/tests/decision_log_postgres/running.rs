@@ -15,7 +15,7 @@ use pactum_test_kit::{Psql as _, Sql as _};
 use pactum_timers::log::MIGRATION_PAUSE;
 use sqlx::{Connection as _, PgConnection};
 
-use crate::decision_log_postgres::fixture::{Fixture, LIMIT, open};
+use crate::decision_log_postgres::fixture::{Fixture, LIMIT, commit_each, open};
 
 #[tokio::test]
 async fn a_cancelled_call_leaves_no_transaction_behind_for_the_next_one() {
@@ -114,9 +114,7 @@ async fn one_force_serves_a_batch_and_an_abort_costs_one_only_if_it_is_written()
 async fn what_was_acknowledged_survives_the_death_of_the_server() {
     let (server, fixture) = Fixture::on_own_server(&[]).await;
     let (own, mut writer) = fixture.started().await;
-    for n in 1..=50 {
-        assert_eq!(writer.write(own, &[commit(own, gid(n), n)]).await, [ProposalResult::Won]);
-    }
+    commit_each(&mut *writer, own, 1..=50).await;
     server.kill().unwrap();
     assert_eq!(writer.write(own, &[commit(own, gid(51), 51)]).await, [ProposalResult::Unknown]);
     assert!(fixture.log.heartbeat(own).await.is_err());
