@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::network::Network;
 use crate::script::{
     Coordinator, Greeting, LONG, Reply, SHORT, aborted, branch, branches, committed, connected, gid, gids,
-    incarnation, pending, refused, refused_for_now, simulated, welcome, with_failing_owner,
+    in_turn, incarnation, pending, refused, refused_for_now, simulated, welcome, with_failing_owner,
 };
 use pactum::{
     AbortKind, Certainty, CommitError, ConnectError, Gid, Incarnation, Outcome, Pactum, Standing, Transaction,
@@ -97,11 +97,7 @@ async fn an_abort_is_an_outcome_with_its_reason() {
 
 #[tokio::test]
 async fn a_commit_whose_answer_was_lost_is_asked_for_again_with_the_same_gid_and_branches() {
-    let (coordinator, pactum) = connected(|number, _| match number {
-        0 | 1 => Reply::Cut,
-        _ => committed(),
-    })
-    .await;
+    let (coordinator, pactum) = connected(in_turn([Reply::Cut, Reply::Cut, committed()])).await;
     let outcome = with_two_branches(&pactum).await.commit().await.unwrap();
     assert!(outcome.is_committed());
     let calls = coordinator.calls();
@@ -112,12 +108,12 @@ async fn a_commit_whose_answer_was_lost_is_asked_for_again_with_the_same_gid_and
 
 #[tokio::test]
 async fn unknown_and_pending_are_asked_for_until_they_are_known() {
-    let (coordinator, pactum) = connected(|number, _| match number {
-        0 => Reply::Outcome(TransactionOutcome::Unknown),
-        1 => pending(),
-        2 => refused(ErrorCode::OutcomeUnknown),
-        _ => aborted(AbortKind::LogRefused),
-    })
+    let (coordinator, pactum) = connected(in_turn([
+        Reply::Outcome(TransactionOutcome::Unknown),
+        pending(),
+        refused(ErrorCode::OutcomeUnknown),
+        aborted(AbortKind::LogRefused),
+    ]))
     .await;
     let outcome = with_two_branches(&pactum).await.commit().await.unwrap();
     assert_eq!(outcome.abort_reason().unwrap().kind, AbortKind::LogRefused);
@@ -127,11 +123,11 @@ async fn unknown_and_pending_are_asked_for_until_they_are_known() {
 
 #[tokio::test]
 async fn a_commit_refused_for_now_is_repeated() {
-    let (coordinator, pactum) = connected(|number, _| match number {
-        0 => refused_for_now(ErrorCode::LogUnavailable),
-        1 => refused_for_now(ErrorCode::Overloaded),
-        _ => committed(),
-    })
+    let (coordinator, pactum) = connected(in_turn([
+        refused_for_now(ErrorCode::LogUnavailable),
+        refused_for_now(ErrorCode::Overloaded),
+        committed(),
+    ]))
     .await;
     assert!(with_two_branches(&pactum).await.commit().await.unwrap().is_committed());
     assert_same(&coordinator.calls());
@@ -161,11 +157,8 @@ async fn a_commit_after_the_deadline_says_that_the_deadline_has_passed() {
 #[tokio::test(start_paused = true)]
 async fn one_lost_answer_among_refusals_leaves_the_outcome_unknown() {
     // Law 5: a later "nothing happened" refers only to its own delivery.
-    let (_coordinator, pactum) = simulated(|number, _| match number {
-        0 => Reply::Cut,
-        _ => refused_for_now(ErrorCode::LogUnavailable),
-    })
-    .await;
+    let (_coordinator, pactum) =
+        simulated(in_turn([Reply::Cut, refused_for_now(ErrorCode::LogUnavailable)])).await;
     let transaction = with_one_branch(&pactum, SHORT).await;
     let error = transaction.commit().await.unwrap_err();
     assert!(matches!(error, CommitError::Unknown { .. }), "{error}");
@@ -212,12 +205,8 @@ async fn a_refusal_for_good_carries_its_code() {
 
 #[tokio::test]
 async fn a_refusal_after_a_lost_answer_is_looked_up_with_the_branches() {
-    let (coordinator, pactum) = connected(|number, _| match number {
-        0 => Reply::Cut,
-        1 => refused(ErrorCode::TooOldToStart),
-        _ => committed(),
-    })
-    .await;
+    let (coordinator, pactum) =
+        connected(in_turn([Reply::Cut, refused(ErrorCode::TooOldToStart), committed()])).await;
     assert!(with_two_branches(&pactum).await.commit().await.unwrap().is_committed());
     let calls = coordinator.calls();
     assert_same(&calls);
@@ -362,11 +351,8 @@ async fn many_commits_at_once_travel_in_few_messages() {
 
 #[tokio::test]
 async fn another_coordinator_is_asked_when_the_owner_is_gone() {
-    let (owner, other, pactum) = with_failing_owner(|number, _| match number {
-        0 => pending(),
-        _ => aborted(AbortKind::OwnerEnded),
-    })
-    .await;
+    let (owner, other, pactum) =
+        with_failing_owner(in_turn([pending(), aborted(AbortKind::OwnerEnded)])).await;
     let transaction = with_two_branches(&pactum).await;
     assert_eq!(transaction.id().incarnation, owner.incarnation);
     owner.greet(Greeting::Refuse);

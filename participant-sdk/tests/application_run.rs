@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::script::{Coordinator, Reply, SHORT, aborted, branch, committed, connected, gids, simulated};
+use crate::script::{
+    Coordinator, Reply, SHORT, aborted, branch, committed, connected, gids, in_turn, simulated,
+};
 use pactum::{AbortKind, AbortReason, BoxError, Certainty, CommitError, Context, TransactionError};
 use pactum_core::coordinator::TransactionOutcome;
 use pactum_proto::v1::pipeline_call::Call;
@@ -35,10 +37,11 @@ async fn a_closure_that_returns_ok_commits_and_its_value_comes_back() {
 
 #[tokio::test(start_paused = true)]
 async fn after_a_lock_timeout_the_closure_runs_again_as_another_transaction() {
-    let coordinator = Coordinator::simulated(|number, _| match number {
-        0 | 1 => aborted(AbortKind::LockTimeout),
-        _ => committed(),
-    });
+    let coordinator = Coordinator::simulated(in_turn([
+        aborted(AbortKind::LockTimeout),
+        aborted(AbortKind::LockTimeout),
+        committed(),
+    ]));
     let (runs, end) = run(&coordinator).await;
     assert_eq!((runs, end.unwrap()), (3, "value"));
     assert_eq!(gids(&coordinator.calls()).len(), 3);

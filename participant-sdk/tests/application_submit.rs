@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use crate::script::{
-    Coordinator, Greeting, Reply, SHORT, aborted, committed, connected, gid, gids, id, incarnation, pending,
-    refused, refused_for_now, simulated, welcome, with_failing_owner,
+    Coordinator, Greeting, Reply, SHORT, aborted, committed, connected, gid, gids, id, in_turn, incarnation,
+    pending, refused, refused_for_now, simulated, welcome, with_failing_owner,
 };
 use pactum::{AbortKind, Certainty, CommitError, Gid};
 use pactum_core::coordinator::TransactionOutcome;
@@ -32,12 +32,7 @@ async fn every_operation_travels_in_one_request() {
 
 #[tokio::test]
 async fn a_lost_answer_is_asked_for_with_the_same_gid_and_body() {
-    let (coordinator, pactum) = connected(|number, _| match number {
-        0 | 1 => Reply::Cut,
-        2 => pending(),
-        _ => committed(),
-    })
-    .await;
+    let (coordinator, pactum) = connected(in_turn([Reply::Cut, Reply::Cut, pending(), committed()])).await;
     assert!(pactum.submit().operation("bank-a", "debit", "1").await.unwrap().is_committed());
     let calls = coordinator.calls();
     assert_eq!((calls.len(), gids(&calls).len()), (4, 1));
@@ -49,11 +44,7 @@ async fn a_lost_answer_is_asked_for_with_the_same_gid_and_body() {
 
 #[tokio::test]
 async fn a_gid_that_certainly_never_started_is_replaced() {
-    let (coordinator, pactum) = connected(|number, _| match number {
-        0 => refused(ErrorCode::TooOldToStart),
-        _ => committed(),
-    })
-    .await;
+    let (coordinator, pactum) = connected(in_turn([refused(ErrorCode::TooOldToStart), committed()])).await;
     assert!(pactum.submit().operation("bank-a", "debit", "1").await.unwrap().is_committed());
     let calls = coordinator.calls();
     assert_eq!((calls.len(), gids(&calls).len()), (2, 2));

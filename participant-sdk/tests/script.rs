@@ -33,7 +33,7 @@ pub(crate) const LONG: Duration = Duration::from_secs(30);
 pub(crate) const SHORT: Duration = Duration::from_millis(300);
 
 /// How the script answers a call.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Reply {
     Outcome(TransactionOutcome),
     Error(v1::CallError),
@@ -381,6 +381,11 @@ impl Shared {
         self.recorded.send_replace(recorded);
         if cut { None } else { Some(v1::PipelineResponse { welcome: None, answers }) }
     }
+}
+
+/// Returns a script that gives these replies in their order. All further calls get the last reply.
+pub(crate) fn in_turn<const N: usize>(replies: [Reply; N]) -> impl Script {
+    move |number: usize, _: &Call| replies[number.min(N - 1)].clone()
 }
 
 pub(crate) fn committed() -> Reply {
