@@ -13,6 +13,7 @@ use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::outcome::ProposalResult;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
+use tokio_util::task::AbortOnDropHandle;
 
 /// Returns a new log, and a dead incarnation that has left these commits there. A commit is a number and a resource.
 async fn orphans(commits: impl Iterator<Item = (u64, &str)>) -> (MemoryLog, Incarnation) {
@@ -32,7 +33,7 @@ async fn orphans(commits: impl Iterator<Item = (u64, &str)>) -> (MemoryLog, Inca
 /// A participant that carries out every Commit, until it is dropped.
 struct Committer {
     committed: Arc<Mutex<Vec<Gid>>>,
-    task: tokio::task::JoinHandle<()>,
+    task: AbortOnDropHandle<()>,
 }
 
 impl Committer {
@@ -49,7 +50,7 @@ impl Committer {
                 }
             }
         });
-        Self { committed, task }
+        Self { committed, task: AbortOnDropHandle::new(task) }
     }
 
     async fn at(node: &Node, resource: &str) -> Self {
@@ -58,12 +59,6 @@ impl Committer {
 
     fn committed(&self) -> BTreeSet<Gid> {
         self.committed.lock().unwrap().iter().copied().collect()
-    }
-}
-
-impl Drop for Committer {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 

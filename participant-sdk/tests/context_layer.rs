@@ -16,6 +16,7 @@ use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
 use pactum_proto::v1::transactions_service_server::{TransactionsService, TransactionsServiceServer};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 use tower::{Layer as _, ServiceExt as _};
@@ -37,13 +38,7 @@ fn branch(number: u64) -> Branch {
 /// A running server. It stops when dropped.
 struct Running {
     address: String,
-    task: tokio::task::JoinHandle<()>,
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+    _task: AbortOnDropHandle<()>,
 }
 
 async fn serve_axum(router: Router) -> Running {
@@ -51,7 +46,7 @@ async fn serve_axum(router: Router) -> Running {
     let address = format!("http://{}", listener.local_addr().unwrap());
     let router = router.layer(ContextLayer::server());
     let task = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
-    Running { address, task }
+    Running { address, _task: AbortOnDropHandle::new(task) }
 }
 
 type Http = pactum::context::ClientService<HyperClient<HttpConnector, Body>>;
@@ -220,7 +215,7 @@ async fn serve_tonic() -> (Running, Channel) {
         server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap();
     });
     let channel = Endpoint::new(address.clone()).unwrap().connect_lazy();
-    (Running { address, task }, channel)
+    (Running { address, _task: AbortOnDropHandle::new(task) }, channel)
 }
 
 #[tokio::test]

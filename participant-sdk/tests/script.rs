@@ -20,6 +20,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tokio_stream::{Stream, StreamExt as _};
+use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
@@ -74,15 +75,9 @@ pub(crate) struct Coordinator {
     shared: Arc<Shared>,
     pub(crate) address: String,
     pub(crate) incarnation: Incarnation,
-    server: tokio::task::JoinHandle<()>,
+    _server: AbortOnDropHandle<()>,
     /// `None` on loopback.
     network: Option<Network>,
-}
-
-impl Drop for Coordinator {
-    fn drop(&mut self) {
-        self.server.abort();
-    }
 }
 
 pub(crate) fn welcome(incarnation: Option<Incarnation>, floor: Gid) -> Greeting {
@@ -193,7 +188,7 @@ impl Coordinator {
             let server = tonic::transport::Server::builder().add_service(service);
             server.serve_with_incoming(incoming).await.unwrap();
         });
-        Self { shared, address, incarnation, server, network: None }
+        Self { shared, address, incarnation, _server: AbortOnDropHandle::new(server), network: None }
     }
 
     /// The number of streams so far.

@@ -15,10 +15,10 @@ use pactum_proto::v1::reports_service_server::{ReportsService, ReportsServiceSer
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_stream::Stream as Incoming;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
+use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -33,7 +33,7 @@ pub(crate) struct Coordinator {
     network: Option<Network>,
     streams: mpsc::UnboundedReceiver<Stream>,
     reported: mpsc::UnboundedReceiver<v1::Waiting>,
-    server: JoinHandle<()>,
+    _server: AbortOnDropHandle<()>,
 }
 
 struct Service {
@@ -110,7 +110,7 @@ impl Coordinator {
             .add_service(ReportsServiceServer::new(Reports(problems)))
             .serve_with_incoming(incoming);
         let server = tokio::spawn(async move { serving.await.unwrap() });
-        Self { address, network, streams, reported, server }
+        Self { address, network, streams, reported, _server: AbortOnDropHandle::new(server) }
     }
 
     /// The builder of a participant that reaches this coordinator.
@@ -160,12 +160,6 @@ impl Coordinator {
         let (stream, _) = self.accept().await;
         stream.welcome(incarnation).await;
         stream
-    }
-}
-
-impl Drop for Coordinator {
-    fn drop(&mut self) {
-        self.server.abort();
     }
 }
 
