@@ -60,8 +60,7 @@ async fn a_prepared_branch_is_rolled_back_when_its_root_leaves_or_its_time_is_up
 
 #[tokio::test]
 async fn an_abort_ends_a_prepare_that_waits_for_a_lock() {
-    let stand = Stand::start().await;
-    let mut other = stand.client("b").await;
+    let (stand, mut other) = Stand::with_client("b").await;
     other.run("BEGIN; INSERT INTO once VALUES (1)").await;
     let (mut a, mut b) = stand.open(1).await;
     b.run("INSERT INTO once VALUES (1)").await;

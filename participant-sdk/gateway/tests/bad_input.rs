@@ -8,8 +8,7 @@ use crate::stand::{NONE, Stand};
 
 #[tokio::test]
 async fn a_malformed_message_ends_its_connection_and_its_transaction_alone() {
-    let stand = Stand::start().await;
-    let mut bystander = stand.client("a").await;
+    let (stand, mut bystander) = Stand::with_client("a").await;
     for bytes in [
         &b"Q\0\0\0\x03"[..],
         b"Q\xff\xff\xff\xff",

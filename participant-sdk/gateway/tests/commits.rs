@@ -10,8 +10,7 @@ use crate::stand::{NONE, Stand, as_given, server};
 
 #[tokio::test]
 async fn a_joined_commit_prepares_and_the_roots_commits_everywhere() {
-    let stand = Stand::start().await;
-    let (mut a, mut b) = stand.both().await;
+    let (stand, mut a, mut b) = Stand::with_both().await;
     let branch = b.join(&a.begin().await).await;
     b.insert(1).await;
     assert_eq!(b.ask("COMMIT").await, ["C COMMIT", "Z I"]);
@@ -30,8 +29,7 @@ async fn a_joined_commit_prepares_and_the_roots_commits_everywhere() {
 /// As JDBC does: it prepares COMMIT once, and sends BEGIN together with the first statement.
 #[tokio::test]
 async fn prepared_statements_act_at_each_execute_and_the_unnamed_one_survives() {
-    let stand = Stand::start().await;
-    let (mut a, mut b) = stand.both().await;
+    let (stand, mut a, mut b) = Stand::with_both().await;
     let statements = [("b", "BEGIN"), ("c", "COMMIT"), ("j", "SELECT pactum.join($1) AS branch")];
     b.send(&statements.map(|(name, text)| parse(name, text)).concat()).await;
     b.exchange(&[parse("", "INSERT INTO items VALUES ($1)"), sync()]).await;
@@ -49,8 +47,7 @@ async fn prepared_statements_act_at_each_execute_and_the_unnamed_one_survives() 
 
 #[tokio::test]
 async fn a_parse_that_was_skipped_or_refused_does_not_change_what_a_name_means() {
-    let stand = Stand::start().await;
-    let mut a = stand.client("a").await;
+    let (stand, mut a) = Stand::with_client("a").await;
     a.exchange(&[parse("x", "SELECT 7"), parse("c", "COMMIT"), sync()]).await;
     assert_eq!(a.exchange(&[parse("x", "COMMIT"), message(b'C', b"Sc\0"), sync()]).await, ["E 42P05", "Z I"]);
     a.begin().await;
@@ -83,8 +80,7 @@ async fn binary_arguments_and_results_work_also_after_a_pools_reset() {
 
 #[tokio::test]
 async fn a_refused_call_fails_its_transaction() {
-    let stand = Stand::start().await;
-    let mut a = stand.client("a").await;
+    let (_stand, mut a) = Stand::with_client("a").await;
     let cases: [(&[&str], &str, &str); 9] = [
         (&[], "begin()", "25P01"),
         (&["BEGIN", "SELECT pactum.begin()"], "begin()", "25001"),
@@ -205,8 +201,7 @@ async fn a_commit_that_the_gateway_misses_never_commits_half_in_silence() {
 /// Django's `iterator()` has such a cursor.
 #[tokio::test]
 async fn cursors_and_savepoints_of_the_client_work_and_a_branch_may_only_read() {
-    let stand = Stand::start().await;
-    let (mut a, mut b) = stand.both().await;
+    let (stand, mut a, mut b) = Stand::with_both().await;
     a.run("DECLARE outer_loop CURSOR WITH HOLD FOR SELECT 5").await;
     let branch = b.join(&a.begin().await).await;
     b.run("SELECT count(*) FROM items").await;
@@ -282,8 +277,7 @@ async fn one_transaction_spans_a_client_and_a_rust_service_on_mariadb() {
 
 #[tokio::test]
 async fn a_rollback_to_a_savepoint_cannot_undo_an_include_and_aborts_all() {
-    let stand = Stand::start().await;
-    let (mut a, mut b) = stand.both().await;
+    let (stand, mut a, mut b) = Stand::with_both().await;
     for (end, answer) in [("ROLLBACK TO s", "E 40000"), ("RELEASE s; SAVEPOINT t; ROLLBACK TO t", "C COMMIT")]
     {
         let branch = b.join(&a.begin().await).await;
@@ -309,8 +303,7 @@ async fn the_transaction_after_a_chained_rollback_is_an_ordinary_one() {
 
 #[tokio::test]
 async fn a_branch_without_changes_keeps_its_locks_and_cannot_notify() {
-    let stand = Stand::start().await;
-    let (mut a, mut b) = stand.both().await;
+    let (_stand, mut a, mut b) = Stand::with_both().await;
     let is_free = "SELECT pg_try_advisory_xact_lock(1)";
     let branch = b.join(&a.begin().await).await;
     assert_eq!(b.run(is_free).await, "t");
@@ -328,8 +321,7 @@ async fn a_branch_without_changes_keeps_its_locks_and_cannot_notify() {
 
 #[tokio::test]
 async fn a_setting_of_the_root_chooses_the_commit_order() {
-    let stand = Stand::start().await;
-    let (mut a, mut b) = stand.both().await;
+    let (stand, mut a, mut b) = Stand::with_both().await;
     for (setting, stored) in [("", "unlimited"), ("bounded", "bounded"), ("none", "-")] {
         a.run(&format!("SET pactum.commit_order = '{setting}'")).await;
         let branch = b.join(&a.begin().await).await;
@@ -343,8 +335,7 @@ async fn a_setting_of_the_root_chooses_the_commit_order() {
 
 #[tokio::test]
 async fn a_branch_takes_its_snapshot_at_its_first_statement() {
-    let stand = Stand::start().await;
-    let (mut a, mut b) = stand.both().await;
+    let (stand, mut a, mut b) = Stand::with_both().await;
     for (level, count) in [("repeatable read", "1"), ("serializable", "2")] {
         b.run(&format!("BEGIN ISOLATION LEVEL {level}")).await;
         let branch = b.run(&format!("SELECT pactum.join('{}')", a.begin().await)).await;

@@ -30,8 +30,7 @@ async fn succeed(client: &mut Client, messages: &[Vec<u8>]) {
 
 #[tokio::test]
 async fn a_prepared_statement_outlasts_any_number_of_other_calls() {
-    let stand = Stand::start().await;
-    let mut b = stand.client("b").await;
+    let (stand, mut b) = Stand::with_client("b").await;
     succeed(&mut b, &[parse("begin", "SELECT pactum.begin(600)"), parse("commit", "COMMIT")]).await;
     // Each sort has more bytes than the gateway keeps. asyncpg leaves its statements, and PDO frees them by SQL.
     let argument = "x".repeat(12_000);
@@ -78,8 +77,7 @@ async fn a_client_may_free_all_statements_that_it_finds() {
 
 #[tokio::test]
 async fn the_longest_list_of_branches_is_included_and_a_longer_call_is_refused() {
-    let stand = Stand::start().await;
-    let mut a = stand.client("a").await;
+    let (stand, mut a) = Stand::with_client("a").await;
     let forms = |list: &str| {
         let call = format!("SELECT pactum.include('{list}')");
         let bound = [parse("", "SELECT pactum.include($1)"), prepared("", Some(list)), sync()];
@@ -138,8 +136,7 @@ async fn names_of_databases_and_roles_work_with_every_encoding_of_a_client() {
 
 #[tokio::test]
 async fn the_savepoint_of_a_driver_under_a_strict_name_gets_advice() {
-    let stand = Stand::start().await;
-    let mut a = stand.client("a_strict").await;
+    let (_stand, mut a) = Stand::with_client("a_strict").await;
     let call = "SELECT pactum.begin()";
     for call in [query(call), [extended(call), sync()].concat()] {
         a.run("BEGIN; SAVEPOINT PGJDBC_AUTOSAVE").await;

@@ -95,8 +95,7 @@ async fn random_pipelines_get_the_servers_answers_and_a_transaction_can_follow()
 
 #[tokio::test]
 async fn copy_and_a_long_pipeline_work_inside_a_branch() {
-    let stand = Stand::start().await;
-    let mut a = stand.client("a").await;
+    let (stand, mut a) = Stand::with_client("a").await;
     a.begin().await;
     let copy = [extended("COPY items FROM STDIN"), sync(), message(b'd', b"1\n2\n"), message(b'c', &[])];
     a.send(&copy.concat()).await;
@@ -109,8 +108,7 @@ async fn copy_and_a_long_pipeline_work_inside_a_branch() {
 
 #[tokio::test]
 async fn a_notification_reaches_an_idle_client() {
-    let stand = Stand::start().await;
-    let mut a = stand.client("a").await;
+    let (stand, mut a) = Stand::with_client("a").await;
     a.run("LISTEN news").await;
     stand.send(0, "NOTIFY news").await;
     assert_eq!(a.next().await.unwrap(), "A");

@@ -51,8 +51,7 @@ async fn a_root_gets_a_receipt_with_and_without_other_branches() {
 
 #[tokio::test]
 async fn invalid_options_are_refused() {
-    let stand = Stand::start().await;
-    let mut a = stand.client("a").await;
+    let (_stand, mut a) = Stand::with_client("a").await;
     for options in
         ["context=", "context=%ff", "contxt=1", "timeout_ms=0", "timeout_ms=3600001", "savepoints", "30"]
     {
@@ -112,8 +111,7 @@ async fn the_application_can_neither_begin_nor_commit_by_hand() {
 
 #[tokio::test]
 async fn a_savepoint_around_work_elsewhere_must_cover_all_databases() {
-    let stand = Stand::start().await;
-    let mut a = stand.client("a").await;
+    let (stand, mut a) = Stand::with_client("a").await;
     for (item, options, steps, end) in [
         (1, "", "SAVEPOINT own,turn,ROLLBACK TO own", "E 40000"),
         (2, "", "SAVEPOINT own,SAVEPOINT pactum_1,turn,RELEASE pactum_1,ROLLBACK TO own", "E 40000"),
@@ -139,8 +137,7 @@ async fn a_savepoint_around_work_elsewhere_must_cover_all_databases() {
 #[tokio::test]
 async fn a_failed_wait_is_an_error_that_no_savepoint_undoes() {
     CATCH_UP.set(Duration::from_millis(20));
-    let stand = Stand::start().await;
-    let (mut a, mut b) = stand.both().await;
+    let (stand, mut a, mut b) = Stand::with_both().await;
     let context = enter(&mut a, "", 1).await;
     enter(&mut b, &format!("context={context}"), 1).await;
     let (mut other_root, _other_branch) = stand.prepared(2).await;

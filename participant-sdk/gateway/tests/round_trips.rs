@@ -187,8 +187,7 @@ async fn nothing_runs_after_a_delayed_begin_that_fails() {
 
 #[tokio::test]
 async fn a_statement_that_travels_with_its_begin_can_be_cancelled() {
-    let stand = Stand::start().await;
-    let mut holder = stand.client("b").await;
+    let (stand, mut holder) = Stand::with_client("b").await;
     holder.run("SELECT pg_advisory_lock(1)").await;
     let mut client = after_a_branch(&stand, "b").await;
     client.run("BEGIN").await;
@@ -200,8 +199,7 @@ async fn a_statement_that_travels_with_its_begin_can_be_cancelled() {
 
 #[tokio::test]
 async fn a_level_that_travels_with_its_begin_does_not_count_as_work() {
-    let stand = Stand::start().await;
-    let mut a = stand.client("a").await;
+    let (stand, mut a) = Stand::with_client("a").await;
     let context = a.begin().await;
     let mut b = after_a_branch(&stand, "b").await;
     b.run("BEGIN").await;
@@ -213,8 +211,7 @@ async fn a_level_that_travels_with_its_begin_does_not_count_as_work() {
 
 #[tokio::test]
 async fn after_a_failed_bind_the_rest_is_skipped_as_by_the_server() {
-    let stand = Stand::start().await;
-    let mut a = stand.client("a").await;
+    let (stand, mut a) = Stand::with_client("a").await;
     for (is_branch, text) in
         [(false, "SELECT pactum.begin()"), (true, "SELECT pactum.include('x')"), (true, "COMMIT")]
     {

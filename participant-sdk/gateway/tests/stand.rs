@@ -61,6 +61,20 @@ impl Stand {
         Self::with_options(|_| {}).await
     }
 
+    /// Like [`Self::start`], and logs a client in to this database.
+    pub(crate) async fn with_client(database: &str) -> (Self, Client) {
+        let stand = Self::start().await;
+        let client = stand.client(database).await;
+        (stand, client)
+    }
+
+    /// Like [`Self::start`], and logs a client in to each of the databases `a` and `b`.
+    pub(crate) async fn with_both() -> (Self, Client, Client) {
+        let stand = Self::start().await;
+        let (a, b) = stand.both().await;
+        (stand, a, b)
+    }
+
     pub(crate) async fn with_options(change: impl FnOnce(&mut Options)) -> Self {
         let mut options = Options::default();
         change(&mut options);

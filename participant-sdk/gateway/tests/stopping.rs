@@ -38,8 +38,7 @@ async fn nothing_is_refused_and_a_connection_ends_when_its_pool_checks_it() {
 
 #[tokio::test]
 async fn other_connections_end_when_they_are_idle() {
-    let stand = Stand::start().await;
-    let (mut idle, mut plain) = stand.both().await;
+    let (stand, mut idle, mut plain) = Stand::with_both().await;
     plain.run("BEGIN; INSERT INTO items VALUES (2)").await;
     assert_eq!(stand.gateway.not_ready(), [""; 0]);
     let Stand { gateway, shop, .. } = stand;

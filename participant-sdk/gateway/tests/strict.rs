@@ -33,8 +33,7 @@ async fn a_write_outside_of_a_branch_is_refused() {
 
 #[tokio::test]
 async fn a_prepared_call_allows_writes_only_if_it_runs() {
-    let stand = Stand::start().await;
-    let mut a = stand.client("a_strict").await;
+    let (stand, mut a) = Stand::with_client("a_strict").await;
     let (call, run) = ("SELECT pactum.begin()", prepared("c", None));
     for (id, messages) in [(1, parse("c", call)), (2, run), (3, extended(call))] {
         let insert = extended(&format!("INSERT INTO items VALUES ({id})"));
