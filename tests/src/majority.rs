@@ -58,11 +58,6 @@ impl LogServers {
         done.unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// Whether every server votes on the transactions of all coordinators.
-    pub async fn is_whole(&self) -> bool {
-        self.votes.live().await.is_some()
-    }
-
     /// Waits until every server votes on the transactions of all coordinators. Before that, the log may not do without
     /// another one.
     ///

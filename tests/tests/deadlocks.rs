@@ -47,11 +47,7 @@ impl Town {
 
     async fn nothing_is_left(&self) {
         for bank in [&self.a, &self.b] {
-            until("no prepared branch", async || {
-                let prepared = bank.books.prepared().await.unwrap();
-                if prepared.is_empty() { Ok(()) } else { Err(format!("{prepared:?}")) }
-            })
-            .await;
+            bank.books.until_prepared(0).await;
         }
         assert_eq!(self.cluster.coordinator.violations(), 0);
     }
@@ -185,11 +181,7 @@ async fn statements_that_are_sent_with_the_vote_take_part() {
         bank.resource.at_commit(younger.context(), add("1")).await.unwrap();
     }
     let younger = tokio::spawn(async move { younger.commit().await });
-    until("the first branch of the younger one", async || {
-        let prepared = town.a.books.prepared().await.unwrap().len();
-        if prepared == 1 { Ok(()) } else { Err(format!("{prepared} prepared")) }
-    })
-    .await;
+    town.a.books.until_prepared(1).await;
     timeout(SOON, town.a.apply(older.context(), &entry("1"))).await.expect("it is noticed").unwrap();
     assert!(older.commit().await.unwrap().is_committed());
     let outcome = younger.await.unwrap().unwrap();

@@ -16,6 +16,11 @@ use pactum_tests::rewrite::{Rewriter, Rule};
 /// The result of a scenario: `Err` describes the property that does not hold.
 type Verdict = Result<(), String>;
 
+/// Returns `Ok` if a scenario's property holds, and otherwise the description of the violation.
+fn require(holds: bool, violation: impl Into<String>) -> Verdict {
+    if holds { Ok(()) } else { Err(violation.into()) }
+}
+
 /// The proxies between a scenario and its servers.
 #[derive(Debug)]
 struct Front {

@@ -11,10 +11,10 @@ use pactum_postgres_server::PostgresServer;
 use pactum_test_kit::postgres;
 use pactum_test_kit::wait::until;
 use pactum_tests::rewrite::Rule;
-use sqlx::{AssertSqlSafe, PgPool, Row as _};
+use sqlx::{PgPool, Row as _};
 use tokio::task::JoinHandle;
 
-use crate::sql_mutants::{Front, Verdict, caught};
+use crate::sql_mutants::{Front, Verdict, caught, require};
 
 /// A log whose statements pass the mutant.
 struct Log {
@@ -74,15 +74,8 @@ impl Log {
     }
 
     /// Waits until that many of the log's sessions meet the condition.
-    async fn until(&self, condition: &str, count: i64) {
-        let sql = format!(
-            "select count(*) from pg_stat_activity where datname = current_database() and {condition}"
-        );
-        until(condition, async || {
-            let query = sqlx::query_scalar::<_, i64>(AssertSqlSafe(sql.clone()));
-            (query.fetch_one(&self.direct).await.ok()? >= count).then_some(())
-        })
-        .await;
+    async fn until(&self, condition: &str, count: usize) {
+        until(condition, async || postgres::sessions(&self.direct, condition).await.len() >= count).await;
     }
 }
 
@@ -143,10 +136,8 @@ async fn no_commit_follows_the_end(front: &Front, commits: u64) -> Verdict {
         decisions(&direct).await
     });
     until("the end of the incarnation, or its wait for the writer", async || {
-        let query = "select count(*) from pg_stat_activity where datname = current_database()
-                       and wait_event_type = 'Lock'";
-        let count: i64 = sqlx::query_scalar(query).fetch_one(&log.direct).await.ok()?;
-        (ending.is_finished() || count >= 2).then_some(())
+        let waiting = postgres::sessions(&log.direct, postgres::WAITS_FOR_LOCK).await;
+        ending.is_finished() || waiting.len() >= 2
     })
     .await;
     blocker.rollback().await.unwrap();
@@ -205,10 +196,9 @@ async fn taking_a_commit_of_an_ended_incarnation_is_caught(size: Size) {
         log.log.end_incarnation(own).await.unwrap();
         let answer = log.propose_in(size, own, commit(own, gid(1), 1)).await;
         let found = log.decisions_without_companion().await;
-        if answer == ProposalResult::Fenced && found.is_empty() {
-            return Ok(());
-        }
-        Err(format!("an ended incarnation was told {answer:?}; commits in the log: {}", found.len()))
+        let violation =
+            format!("an ended incarnation was told {answer:?}; commits in the log: {}", found.len());
+        require(answer == ProposalResult::Fenced && found.is_empty(), violation)
     })
     .await;
 }
@@ -232,10 +222,9 @@ async fn taking_a_commit_below_the_floor_is_caught(size: Size) {
         assert_eq!(log.log.raise_floor(gid(5)).await.unwrap(), gid(5));
         let answer = log.propose_in(size, own, commit(own, gid(4), 1)).await;
         let found = log.decisions_without_companion().await;
-        if answer == ProposalResult::Forgotten && found.is_empty() {
-            return Ok(());
-        }
-        Err(format!("a commit below the floor was answered {answer:?}; commits in the log: {}", found.len()))
+        let violation =
+            format!("a commit below the floor was answered {answer:?}; commits in the log: {}", found.len());
+        require(answer == ProposalResult::Forgotten && found.is_empty(), violation)
     })
     .await;
 }
@@ -295,10 +284,9 @@ async fn replacing_a_decision_is_caught(size: Size) {
         let answer = log.propose_in(size, own, commit(own, gid(1), 1)).await;
         let found = log.decisions_without_companion().await;
         let lost = matches!(&answer, ProposalResult::Lost(record) if record.decision == Decision::Abort);
-        if lost && found == [(gid(1), "abort".to_owned())] {
-            return Ok(());
-        }
-        Err(format!("AC2: after an abort, a commit was answered {answer:?}, and the log says {found:?}"))
+        let violation =
+            format!("AC2: after an abort, a commit was answered {answer:?}, and the log says {found:?}");
+        require(lost && found == [(gid(1), "abort".to_owned())], violation)
     })
     .await;
 }
@@ -312,10 +300,8 @@ async fn reading_the_earlier_decision_in_the_statement_that_inserts_is_caught() 
         let (own, _) = log.started().await;
         assert_eq!(log.propose(own, commit(own, gid(1), 1)).await, ProposalResult::Won);
         let answer = log.propose(own, abort(own, gid(1))).await;
-        if matches!(&answer, ProposalResult::Lost(record) if record.decision == Decision::Commit) {
-            return Ok(());
-        }
-        Err(format!("an abort of a committed transaction is answered {answer:?} each time"))
+        let lost = matches!(&answer, ProposalResult::Lost(record) if record.decision == Decision::Commit);
+        require(lost, format!("an abort of a committed transaction is answered {answer:?} each time"))
     })
     .await;
 }

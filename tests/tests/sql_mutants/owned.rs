@@ -9,12 +9,12 @@ use pactum::resource::{BeginOptions, BranchContext, Prepared, Resource as _};
 use pactum::testing;
 use pactum_core::coordinator::Operation;
 use pactum_core::vote::AbortReason;
-use pactum_test_kit::postgres;
 use pactum_test_kit::wait::{eventually, until};
+use pactum_test_kit::{Sql as _, postgres};
 use pactum_tests::rewrite::Rule;
 
 use crate::sql_mutants::resource::{Bank, a_yes_vote_keeps_all_of_an_operation};
-use crate::sql_mutants::{Front, Verdict, caught_with};
+use crate::sql_mutants::{Front, Verdict, caught_with, require};
 
 /// Runs `sql` in the branch and prepares the branch, with the check and the PREPARE in one message. Returns the vote.
 async fn vote(bank: &Bank, branch: &BranchContext, sql: &'static str) -> Result<Prepared, AbortReason> {
@@ -57,11 +57,7 @@ async fn preparing_as_the_role_of_the_work_is_caught() {
         vote(&bank, &branch, "insert into ledger values (1); set local role pg_monitor").await.unwrap();
         let owner = sqlx::query_scalar("select owner::text from pg_prepared_xacts where gid = $1");
         let owner: String = owner.bind(branch.name.to_string()).fetch_one(&bank.direct).await.unwrap();
-        if owner == "postgres" {
-            Ok(())
-        } else {
-            Err(format!("only {owner} and superusers may end the branch"))
-        }
+        require(owner == "postgres", format!("only {owner} and superusers may end the branch"))
     })
     .await;
 }
@@ -72,11 +68,7 @@ async fn a_session_that_writes_outside_of_its_branches_is_caught() {
     caught_with(true, "the session is not read-only", &mutant, async |front: &Front| -> Verdict {
         let bank = Bank::shared(front).await;
         vote(&bank, &Bank::branch(), "rollback; insert into ledger values (1)").await.unwrap_err();
-        if bank.has(1).await {
-            Err("AC1: the branch voted no, but its row is there".to_owned())
-        } else {
-            Ok(())
-        }
+        require(!bank.has(1).await, "AC1: the branch voted no, but its row is there")
     })
     .await;
 }
@@ -101,12 +93,11 @@ async fn writing_to_a_server_that_was_made_read_only_is_caught() {
         // new value before it begins its next branch.
         let others = "select count(*) = 0 from pg_stat_activity where state <> 'idle' and pid <> pg_backend_pid() \
                       and datname = current_database() and backend_type = 'client backend'";
-        let are_idle = async || sqlx::query_scalar::<_, bool>(others).fetch_one(&bank.direct).await.unwrap();
-        until("an idle session", async || are_idle().await).await;
+        until("an idle session", async || bank.direct.value::<bool>(others).await).await;
         server.set("default_transaction_read_only", "on").unwrap();
         let is_read_only = eventually("the new setting", session_is_read_only).await;
         server.set("default_transaction_read_only", "off").unwrap();
-        if is_read_only { Ok(()) } else { Err("a branch can write to a read-only server".to_owned()) }
+        require(is_read_only, "a branch can write to a read-only server")
     })
     .await;
 }

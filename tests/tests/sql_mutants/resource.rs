@@ -10,13 +10,13 @@ use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::Evidence;
 use pactum_postgres_server::{PostgresServer, Restored};
-use pactum_test_kit::postgres;
 use pactum_test_kit::wait::{SOON, until};
+use pactum_test_kit::{Sql as _, postgres};
 use pactum_tests::rewrite::Rule;
+use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
-use sqlx::{AssertSqlSafe, PgPool};
 
-use crate::sql_mutants::{Front, Verdict, caught, caught_with};
+use crate::sql_mutants::{Front, Verdict, caught, caught_with, require};
 
 /// Runs the scenario on borrowed sessions, and on owned ones.
 async fn caught_on_both(name: &str, mutant: &[Rule], scenario: impl AsyncFn(&Front) -> Verdict) {
@@ -93,15 +93,6 @@ impl Bank {
         })
         .await
     }
-
-    async fn prepared_count(&self) -> i64 {
-        let query = "select count(*) from pg_prepared_xacts where database = current_database()";
-        sqlx::query_scalar(query).fetch_one(&self.direct).await.unwrap()
-    }
-
-    pub(super) async fn by_hand(&self, sql: String) {
-        sqlx::raw_sql(AssertSqlSafe(sql)).execute(&self.direct).await.unwrap();
-    }
 }
 
 fn pool(url: &str) -> PgPool {
@@ -123,12 +114,10 @@ async fn all_learn_the_same_outcome(front: &Front) -> Verdict {
     let answer = bank.resource.commit_one_phase(&branch, None).await;
     let (later, has) = (bank.restarted().settle(&branch).await, bank.has(1).await);
     let committed = |answer: &RegisterAnswer| *answer == RegisterAnswer::Committed;
-    if committed(&earlier) == has && committed(&answer) == has && committed(&later) == has {
-        return Ok(());
-    }
-    Err(format!(
+    let violation = format!(
         "I6: answers were {earlier:?} before the commit, {answer:?} to it, and {later:?} after it; committed: {has}"
-    ))
+    );
+    require(committed(&earlier) == has && committed(&answer) == has && committed(&later) == has, violation)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -154,11 +143,10 @@ async fn a_yes_vote_can_be_committed(
     operation: Option<&Operation>,
 ) -> Verdict {
     let Ok(Prepared::Yes(_)) = resource.prepare(branch, operation).await else { return Ok(()) };
-    if bank.prepared_count().await == 0 {
-        return Err("AC3: the branch voted yes, but nothing is prepared".to_owned());
-    }
-    bank.by_hand(format!("commit prepared '{}'", branch.name)).await;
-    if bank.has(1).await { Ok(()) } else { Err("AC3: the branch voted yes, but its work is gone".to_owned()) }
+    let is_prepared = !postgres::prepared(&bank.direct).await.is_empty();
+    require(is_prepared, "AC3: the branch voted yes, but nothing is prepared")?;
+    bank.direct.run(&format!("commit prepared '{}'", branch.name)).await;
+    require(bank.has(1).await, "AC3: the branch voted yes, but its work is gone")
 }
 
 const NO_GUARD: Rule = Rule::Replace("SAVEPOINT pactum; PREPARE", "PREPARE");
@@ -256,7 +244,7 @@ async fn a_begin_that_does_not_name_its_branch_is_caught() {
 async fn an_acknowledged_commit_is_there(front: &Front) -> Verdict {
     let bank = Bank::shared(front).await;
     let (branch, evidence) = bank.prepared(1).await;
-    bank.by_hand(format!("rollback prepared '{}'", branch.name)).await;
+    bank.direct.run(&format!("rollback prepared '{}'", branch.name)).await;
     for prepared in [Some(&evidence), None] {
         let outcome = bank.resource.commit(&branch, &evidence, prepared).await;
         if outcome == Ok(BranchOutcome::Committed) && !bank.has(1).await {
@@ -292,17 +280,16 @@ async fn committing_another_execution_than_the_decided_one_is_caught() {
         let bank = Bank::shared(front).await;
         let (branch, decided) = bank.prepared(1).await;
         let xid = decided.execution.parse::<u64>().unwrap();
-        bank.by_hand(format!("create table ledger_xid as select {xid}::bigint as key")).await;
-        bank.by_hand(format!("commit prepared '{}'", branch.name)).await;
+        bank.direct.run(&format!("create table ledger_xid as select {xid}::bigint as key")).await;
+        bank.direct.run(&format!("commit prepared '{}'", branch.name)).await;
         // Another instance runs the same operation again.
         let mut work = testing::begin(&bank.resource, &branch, BeginOptions::new()).await.unwrap();
         sqlx::query("insert into ledger values (1)").execute(&mut *work).await.unwrap();
         work.enlist().await.unwrap();
         bank.resource.prepare(&branch, None).await.unwrap();
         drop(bank.resource.commit(&branch, &decided, None).await);
-        let query = sqlx::query_scalar::<_, i64>("select count(*) from ledger where key = 1");
-        let times = query.fetch_one(&bank.direct).await.unwrap();
-        if times == 1 { Ok(()) } else { Err(format!("I7: the work was committed {times} times")) }
+        let times: i64 = bank.direct.value("select count(*) from ledger where key = 1").await;
+        require(times == 1, format!("I7: the work was committed {times} times"))
     })
     .await;
 }
@@ -315,7 +302,7 @@ async fn trusting_a_transaction_id_after_a_restore_is_caught() {
     caught_on_both("transaction id trusted after a restore", &mutant, async |front: &Front| {
         let bank = Bank::open(front, &server).await;
         let copy = server.copy().unwrap();
-        bank.by_hand("insert into ledger select generate_series(1000, 20000)".to_owned()).await;
+        bank.direct.run("insert into ledger select generate_series(1000, 20000)").await;
         let (branch, evidence) = bank.prepared(1).await;
         let xid: u64 = evidence.execution.parse().unwrap();
         server.restore(&copy, Restored::SameTimeline).unwrap();
@@ -355,11 +342,7 @@ async fn a_one_phase_commit_that_is_not_forced_is_caught() {
             tokio::time::timeout(Duration::from_secs(10), query.fetch_one(&bank.direct)).await.ok()?.ok()
         })
         .await;
-        if found == 20 {
-            Ok(())
-        } else {
-            Err(format!("I1: of 20 acknowledged commits {found} survived a SIGKILL"))
-        }
+        require(found == 20, format!("I1: of 20 acknowledged commits {found} survived a SIGKILL"))
     })
     .await;
 }
