@@ -120,6 +120,12 @@ impl Role {
         (*running, _) = launch(program(), &self.arguments, &listen, at, &self.directory).await;
     }
 
+    /// Waits until the process has died by SIGKILL, and starts it again without a step at which it dies or stops.
+    pub async fn restart_after_death(&self) {
+        self.died().await;
+        self.restart(None).await;
+    }
+
     /// Everything that the process has written to standard error, including earlier runs.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()

@@ -45,8 +45,7 @@ async fn submit(pactum: &Pactum, key: &str, second: &str) -> Outcome {
 async fn an_interactive_transfer_commits_over_two_databases_of_one_server() {
     // AC4: no failure and all yes, so commit.
     let banks @ Banks { a, b, .. } = &Banks::start().await;
-    let done = banks.transfer("1", 25).await;
-    assert_eq!(done.told, Told::Committed, "{done:?}");
+    let done = banks.commit_transfer("1", 25).await;
     // By default commit returns when every branch has finished, so that callers read their own writes.
     let finished = Outcome::Committed { read_only: false, unfinished: Vec::new(), heuristic: None };
     assert_eq!(done.outcome, Some(finished));
@@ -61,8 +60,7 @@ async fn both_shapes_commit_over_two_servers() {
     let cluster = Cluster::start().await;
     let (a, b) = (cluster.bank("bank-a").await, cluster.bank_on(&second, "bank-b", false).await);
     let banks @ Banks { b, pactum, .. } = &Banks::of(a, b, cluster).await;
-    let done = banks.transfer("2", 40).await;
-    assert_eq!(done.told, Told::Committed, "{done:?}");
+    let done = banks.commit_transfer("2", 40).await;
     assert_eq!(banks.check([done]).await, (1, 0));
     assert!(submit(pactum, &fresh_key(), APPLY).await.is_committed());
     assert_eq!(b.books.total().await.unwrap(), 10 * OPENING + 50);

@@ -38,10 +38,7 @@ async fn killed_at(victim: Victim, step: &'static str, nth: u32, expect: Expect)
 
     let during = banks.transfer_within(Duration::from_secs(15), "1", 7);
     let dying: &Role = if victim == Victim::Coordinator { c } else { &b.role };
-    let restart = async {
-        dying.died().await;
-        dying.restart(None).await;
-    };
+    let restart = dying.restart_after_death();
     let (done, ()) = futures::join!(during, restart);
     let told = done.told;
 
@@ -116,13 +113,11 @@ crash_points! {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn coordinator_killed_while_it_recovers_recovers_at_the_next_start() {
     // A5 twice: it dies after the decision, and again after it has read the unfinished commits.
-    let banks @ Banks { coordinator: c, .. } =
-        &Banks::in_processes(Some(At::Kill("decision-durable", 1))).await;
+    let banks @ Banks { coordinator: c, .. } = &Banks::killed_at("decision-durable", 1).await;
     let restarts = async {
         c.died().await;
         c.restart(Some(At::Kill("recovery-scanned", 1))).await;
-        c.died().await;
-        c.restart(None).await;
+        c.restart_after_death().await;
     };
     let during = banks.transfer_within(Duration::from_secs(15), "1", 7);
     let (done, ()) = futures::join!(during, restarts);
@@ -132,15 +127,13 @@ async fn coordinator_killed_while_it_recovers_recovers_at_the_next_start() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn participant_killed_while_it_recovers_recovers_at_the_next_start() {
     // C3, then C10.
-    let banks @ Banks { coordinator: c, b, .. } =
-        &Banks::in_processes(Some(At::Pause("decision-durable", 1))).await;
+    let banks @ Banks { coordinator: c, b, .. } = &Banks::paused_at("decision-durable", 1).await;
     let restarts = async {
         c.paused().await;
         b.role.kill().await;
         // The bank may need an answer of the coordinator before it is ready.
         futures::join!(b.role.restart(Some(At::Kill("recovery-scanned", 1))), async { c.resume() });
-        b.role.died().await;
-        b.role.restart(None).await;
+        b.role.restart_after_death().await;
     };
     let during = banks.transfer_within(Duration::from_secs(15), "1", 7);
     let (done, ()) = futures::join!(during, restarts);
@@ -156,7 +149,6 @@ async fn participant_killed_when_it_inquires_inquires_again() {
     // branches, and no inquiry would be needed.
     banks.abandon_transfer("1", 7, c.died()).await;
     c.restart(None).await;
-    b.role.died().await;
-    b.role.restart(None).await;
+    b.role.restart_after_death().await;
     assert_eq!(banks.check([]).await, (0, 0));
 }

@@ -6,7 +6,7 @@ use pactum_test_kit::postgres;
 use pactum_test_kit::wait::until;
 use pactum_tests::bank::{self, Bank, Entry};
 use pactum_tests::cluster::{Cluster, config};
-use pactum_tests::history::{TIMEOUT, Told, fresh_key};
+use pactum_tests::history::{TIMEOUT, fresh_key};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::Banks;
@@ -69,8 +69,7 @@ async fn run(server: &PostgresServer, log_url: &str, work: Work, urls: &[String;
     }
     for (number, work) in todo.into_iter().enumerate() {
         if work == Work::Commits {
-            let done = banks.transfer("1", 1).await;
-            assert_eq!(done.told, Told::Committed, "{done:?}");
+            let done = banks.commit_transfer("1", 1).await;
         } else if number % 2 == 0 {
             // One bank votes no.
             let entry = Entry::new(&fresh_key(), "1", 1);

@@ -8,7 +8,6 @@ use pactum::{HeuristicOutcome, Outcome};
 use pactum_test_kit::wait::until;
 use pactum_tests::bank::{Entry, OPENING};
 use pactum_tests::history::Told;
-use pactum_tests::process::At;
 
 use crate::support::{Banks, heuristic_answer, heuristics, until_heuristics};
 
@@ -16,8 +15,7 @@ use crate::support::{Banks, heuristic_answer, heuristics, until_heuristics};
 async fn commit_prepared_by_hand_after_the_decision_counts_as_an_acknowledgement() {
     // D3: the participant's COMMIT PREPARED fails, because the branch was already committed by hand. The participant
     // must find out that it was committed, and report an ordinary success.
-    let banks @ Banks { coordinator: c, b, .. } =
-        &Banks::in_processes(Some(At::Pause("decision-durable", 1))).await;
+    let banks @ Banks { coordinator: c, b, .. } = &Banks::paused_at("decision-durable", 1).await;
     let done = banks.transfer_with_pause(b.books.end_by_hand("commit prepared")).await;
     let expected = Outcome::Committed { read_only: false, unfinished: Vec::new(), heuristic: None };
     assert_eq!(done.outcome, Some(expected), "{done:?}");
@@ -29,8 +27,7 @@ async fn commit_prepared_by_hand_after_the_decision_counts_as_an_acknowledgement
 async fn rollback_prepared_by_hand_after_the_decision_is_reported_as_mixed() {
     // D8, D3: the decision is commit, but one branch was rolled back by hand. The participant must not take the missing
     // branch for a success (law 8 in `proto/core/src/lib.rs`), so the outcome is reported as mixed.
-    let banks @ Banks { coordinator: c, a, b, pactum } =
-        &Banks::in_processes(Some(At::Pause("decision-durable", 1))).await;
+    let banks @ Banks { coordinator: c, a, b, pactum } = &Banks::paused_at("decision-durable", 1).await;
     let done = banks.transfer_with_pause(b.books.end_by_hand("rollback prepared")).await;
     assert_eq!(done.told, Told::Committed, "the decision does not change: {done:?}");
     let heuristic =
@@ -49,8 +46,7 @@ async fn rollback_prepared_by_hand_after_the_decision_is_reported_as_mixed() {
 async fn commit_prepared_by_hand_before_an_abort_is_reported_as_a_heuristic_outcome() {
     // D3, D8: one branch is committed by hand, and the coordinator is killed before it decides. So the transaction is
     // aborted, and the committed branch must be recorded as a heuristic outcome.
-    let banks @ Banks { coordinator: c, a, b, .. } =
-        &Banks::in_processes(Some(At::Pause("vote-received", 2))).await;
+    let banks @ Banks { coordinator: c, a, b, .. } = &Banks::paused_at("vote-received", 2).await;
     let ending = async {
         c.paused().await;
         b.books.end_by_hand("commit prepared").await;
@@ -69,8 +65,7 @@ async fn commit_prepared_by_hand_before_an_abort_is_reported_as_a_heuristic_outc
 async fn rollback_prepared_by_hand_before_an_abort_is_no_heuristic_outcome() {
     // G3: one branch is rolled back by hand, and the transaction is then aborted anyway. The two agree, so no heuristic
     // outcome may be recorded.
-    let banks @ Banks { coordinator: c, b, .. } =
-        &Banks::in_processes(Some(At::Pause("vote-received", 2))).await;
+    let banks @ Banks { coordinator: c, b, .. } = &Banks::paused_at("vote-received", 2).await;
     let ending = async {
         c.paused().await;
         b.books.end_by_hand("rollback prepared").await;

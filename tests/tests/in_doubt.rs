@@ -17,8 +17,7 @@ use crate::support::Banks;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_participant_killed_after_its_vote_keeps_its_locks_and_commits_after_its_restart() {
     // C3, C10: the decision is made while it is dead.
-    let banks @ Banks { coordinator: c, b, .. } =
-        &Banks::in_processes(Some(At::Pause("decision-durable", 1))).await;
+    let banks @ Banks { coordinator: c, b, .. } = &Banks::paused_at("decision-durable", 1).await;
     let dying = async {
         c.paused().await;
         b.role.kill().await;
@@ -61,8 +60,7 @@ async fn cut_at(statement: &str, cut: Cut, expected: Option<Told>) {
         assert_eq!(done.told, expected, "{done:?}");
     }
     banks.check([done]).await;
-    let next = banks.transfer("2", 5).await;
-    assert_eq!(next.told, Told::Committed, "{next:?}");
+    let next = banks.commit_transfer("2", 5).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -112,8 +110,7 @@ async fn after_a_lost_answer_to_rollback_prepared_the_branch_is_found_aborted() 
     proxy.arm(Cut::Answer, "ROLLBACK PREPARED");
     let moving = banks.transfer_within(Duration::from_secs(15), "1", 5);
     let dying = async {
-        c.died().await;
-        c.restart(None).await;
+        c.restart_after_death().await;
         proxy.fired(1).await;
     };
     let (done, ()) = futures::join!(moving, dying);

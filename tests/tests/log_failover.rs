@@ -117,8 +117,7 @@ async fn after_a_failover_that_loses_decisions_their_branches_stay_prepared() {
     let proxy = Proxy::start(primary.port()).await;
     let c = coordinator(&proxy.url(&log_url), Some(At::Pause("decision-durable", 2))).await;
     let banks @ Banks { coordinator: c, a, b, pactum } = &Banks::around(c, None).await;
-    let first = banks.transfer("1", 5).await;
-    assert_eq!(first.told, Told::Committed, "{first:?}");
+    let first = banks.commit_transfer("1", 5).await;
     detach_when_caught_up(&primary, &standby).await;
     // The next decision is durable only on the primary, and was not sent to anyone yet.
     banks.abandon_transfer("2", 7, c.paused()).await;

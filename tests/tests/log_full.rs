@@ -8,7 +8,6 @@ use pactum_test_kit::postgres;
 use pactum_test_kit::wait::{until, until_eq};
 use pactum_tests::cluster::Cluster;
 use pactum_tests::history::{TIMEOUT, Told, Transfer, definite_outcome, transfer_within};
-use pactum_tests::process::At;
 use sqlx::PgPool;
 
 use crate::support::Banks;
@@ -38,8 +37,7 @@ async fn refuse_writes(log: &PgPool, sqlstate: &str) {
 async fn a_log_that_takes_no_writes(sqlstate: &str) {
     let banks @ Banks { coordinator: cluster, a, b, pactum } = &Banks::start().await;
     let log = PgPool::connect(&cluster.log_url).await.unwrap();
-    let first = banks.transfer("1", 5).await;
-    assert_eq!(first.told, Told::Committed);
+    let first = banks.commit_transfer("1", 5).await;
     let impatient = cluster.impatient_application().await;
     refuse_writes(&log, sqlstate).await;
     // The first transfer finds the error.
@@ -128,8 +126,7 @@ async fn a_decision_that_waits_for_a_slow_log_is_unknown_after_the_deadline() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unreadable_record_holds_up_only_its_own_transaction() {
-    let banks @ Banks { coordinator: c, .. } =
-        &Banks::in_processes(Some(At::Pause("decision-durable", 1))).await;
+    let banks @ Banks { coordinator: c, .. } = &Banks::paused_at("decision-durable", 1).await;
     let log = PgPool::connect(c.log_url()).await.unwrap();
     banks.abandon_transfer("1", 5, c.paused()).await;
     c.kill().await;

@@ -30,8 +30,7 @@ async fn scene(told: bool) -> Scene {
     let log_url = postgres::database(&server, "log");
     let c = coordinator(&log_url, Some(At::Pause("decision-durable", if told { 3 } else { 2 }))).await;
     let banks = Banks::around(c, None).await;
-    let first = banks.transfer("1", 5).await;
-    assert_eq!(first.told, Told::Committed, "{first:?}");
+    let first = banks.commit_transfer("1", 5).await;
     let copy = server.copy().unwrap();
     if told {
         assert_eq!(banks.transfer("4", 3).await.told, Told::Committed);

@@ -164,8 +164,7 @@ async fn a_wrong_clock_never_leads_to_a_wrong_outcome() {
 async fn a_wrong_clock_never_deletes_an_unfinished_decision() {
     // The log's clock decides only how long records are kept. If it is far ahead, no record is old enough by its gid too,
     // and the floor does not pass a decision that a branch may need.
-    let banks @ Banks { coordinator: c, .. } =
-        &Banks::in_processes(Some(At::Pause("decision-durable", 1))).await;
+    let banks @ Banks { coordinator: c, .. } = &Banks::paused_at("decision-durable", 1).await;
     let jumping = async {
         let jump = "update pactum.decisions set decided_at = decided_at - interval '1000 years'";
         postgres::connect(c.log_url()).await.run(jump).await;

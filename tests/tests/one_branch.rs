@@ -99,8 +99,7 @@ async fn dies_at(coordinator_at: Option<At>, bank_at: Option<At>) {
     let moving = deposit(&pactum, &bank, &key);
     let dying = async {
         let victim = if coordinator_at.is_some() { &c } else { &bank.role };
-        victim.died().await;
-        victim.restart(None).await;
+        victim.restart_after_death().await;
     };
     let ((id, branches, told), ()) = futures::join!(moving, dying);
     let definite = definite_outcome(&pactum, id, &branches).await;

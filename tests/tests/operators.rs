@@ -15,7 +15,6 @@ use pactum_test_kit::wait::until;
 use pactum_tests::bank::{APPLY, Entry, OPENING};
 use pactum_tests::cluster::Cluster;
 use pactum_tests::history::{TIMEOUT, Told, Transfer, fresh_key};
-use pactum_tests::process::At;
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -94,8 +93,7 @@ async fn two_operators_who_resolve_during_a_commit_get_the_same_outcome_as_the_a
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_branch_rolled_back_by_hand_during_the_votes_is_reported_as_a_heuristic_outcome() {
     // H11, D8: it is rolled back in the database itself, after its vote. The decision is commit.
-    let banks @ Banks { coordinator: c, a, b, .. } =
-        &Banks::in_processes(Some(At::Pause("vote-received", 2))).await;
+    let banks @ Banks { coordinator: c, a, b, .. } = &Banks::paused_at("vote-received", 2).await;
     let done = banks.transfer_with_pause(a.books.end_by_hand("rollback prepared")).await;
     assert_eq!(done.told, Told::Committed, "the decision does not change: {done:?}");
     assert_eq!(until_heuristics(c.log_url()).await[0], HeuristicOutcome::Aborted);

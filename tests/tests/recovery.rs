@@ -15,8 +15,7 @@ use crate::support::{Banks, commit_request};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_goes_on_after_its_application_has_disappeared() {
     // E14: the call is dropped while the coordinator is stopped before it writes the decision.
-    let banks @ Banks { coordinator: c, .. } =
-        &Banks::in_processes(Some(At::Pause("decision-handed-over", 1))).await;
+    let banks @ Banks { coordinator: c, .. } = &Banks::paused_at("decision-handed-over", 1).await;
     let transfer = banks.leave_open(9).await;
     let request = commit_request(&transfer);
     let mut client = TransactionsServiceClient::connect(c.url()).await.unwrap();
@@ -45,14 +44,12 @@ async fn a_transaction_whose_application_disappears_before_commit_is_aborted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retried_commit_is_answered_from_the_log_after_a_restart() {
     // A5.
-    let banks @ Banks { coordinator: c, .. } =
-        &Banks::in_processes(Some(At::Kill("decision-durable", 1))).await;
+    let banks @ Banks { coordinator: c, .. } = &Banks::killed_at("decision-durable", 1).await;
     let transfer = banks.leave_open(9).await;
     let request = commit_request(&transfer);
     let mut client = TransactionsServiceClient::connect(c.url()).await.unwrap();
     client.commit(request.clone()).await.unwrap_err();
-    c.died().await;
-    c.restart(None).await;
+    c.restart_after_death().await;
     for _ in 0..2 {
         let outcome = until("an answer", async || {
             let mut client = TransactionsServiceClient::connect(c.url()).await.ok()?;
@@ -67,8 +64,7 @@ async fn a_retried_commit_is_answered_from_the_log_after_a_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn decisions_reach_participants_that_were_dead_when_the_coordinator_restarted() {
     // A5, A6, C3.
-    let banks @ Banks { coordinator: c, a, b, .. } =
-        &Banks::in_processes(Some(At::Kill("decision-durable", 1))).await;
+    let banks @ Banks { coordinator: c, a, b, .. } = &Banks::killed_at("decision-durable", 1).await;
     let dying = async {
         c.died().await;
         a.role.kill().await;
@@ -84,8 +80,7 @@ async fn decisions_reach_participants_that_were_dead_when_the_coordinator_restar
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_process_of_the_resource_finishes_the_branch_of_a_dead_one() {
     // C5.
-    let banks @ Banks { coordinator: c, b, .. } =
-        &Banks::in_processes(Some(At::Pause("decision-durable", 1))).await;
+    let banks @ Banks { coordinator: c, b, .. } = &Banks::paused_at("decision-durable", 1).await;
     let replacing = async {
         c.paused().await;
         b.role.kill().await;

@@ -22,8 +22,7 @@ async fn prepared(books: &Books) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_branch_aborts_although_the_coordinator_dies_while_it_sends_aborts() {
     // A9: the third bank votes no. The coordinator dies when it has sent Abort to one of the others.
-    let banks @ Banks { coordinator: c, a, b, pactum } =
-        &Banks::in_processes(Some(At::Kill("decision-sent", 1))).await;
+    let banks @ Banks { coordinator: c, a, b, pactum } = &Banks::killed_at("decision-sent", 1).await;
     let refusing = BankProcess::start("bank-c", &[c], None).await;
     let key = fresh_key();
     let submit =
@@ -134,10 +133,7 @@ async fn a_dead_participant_does_not_delay_the_recovery_of_others() {
         b.role.paused().await;
         b.role.kill().await;
         let second = transfer(pactum, a, &d, "2", 7);
-        let dying = async {
-            c.died().await;
-            c.restart(None).await;
-        };
+        let dying = c.restart_after_death();
         let (second, ()) = futures::join!(second, dying);
         for books in [&a.books, &d.books] {
             until_eq("the second transaction", 1, async || books.entries_with(&second.key).await).await;

@@ -32,8 +32,7 @@ pub(super) async fn the_console_shows_why_a_branch_waits_and_refuses_to_abort_a_
     let gid = scene.in_doubt().await;
     browser.visit(scene.url(), Kind::DESK).await;
 
-    browser.go("/transactions?show=in-doubt").await;
-    browser.says("bank-b").await;
+    browser.page_says("/transactions?show=in-doubt", "bank-b").await;
     browser.screenshot("in-doubt").await;
     browser.click_on("[data-row]").await;
     browser.says("Waiting for").await;
@@ -49,8 +48,7 @@ pub(super) async fn the_console_shows_why_a_branch_waits_and_refuses_to_abort_a_
 
     // It is not offered, but somebody may have the link.
     assert!(!text.contains("Resolve"), "{text}");
-    browser.go(&format!("/act?do=resolve&gid={gid}")).await;
-    browser.says("It would be refused").await;
+    browser.page_says(&format!("/act?do=resolve&gid={gid}"), "It would be refused").await;
     let text = browser.text().await;
     assert!(text.contains("PACTUM-0007"), "{text}");
     assert!(text.contains("pactum tx resolve"), "the command to copy is shown: {text}");
@@ -71,13 +69,11 @@ pub(super) async fn an_undecided_transaction_is_resolved_and_the_audit_shows_the
     let pactum = scene.cluster.application().await;
     let (tx, gid) = scene.undecided(&pactum).await;
     browser.visit(scene.url(), Kind::DESK).await;
-    browser.go(&format!("/act?do=resolve&gid={gid}")).await;
-    browser.says("What would be done").await;
+    browser.page_says(&format!("/act?do=resolve&gid={gid}"), "What would be done").await;
     assert!(browser.text().await.contains("pactum tx resolve"));
     browser.screenshot("plan").await;
     // The plan alone has changed nothing.
-    browser.go(&format!("/transactions/{gid}")).await;
-    browser.says("active").await;
+    browser.page_says(&format!("/transactions/{gid}"), "active").await;
 
     // With a wrong confirmation nothing is done.
     browser.go(&format!("/act?do=resolve&gid={gid}")).await;
@@ -96,8 +92,7 @@ pub(super) async fn an_undecided_transaction_is_resolved_and_the_audit_shows_the
     browser.screenshot("done").await;
     drop(tx);
 
-    browser.go("/audit").await;
-    browser.says("resolve").await;
+    browser.page_says("/audit", "resolve").await;
     let text = browser.text().await;
     assert!(text.contains("the application is gone") && text.contains("night shift"), "{text}");
     assert!(text.contains("begun") && text.contains("done"), "{text}");
@@ -114,8 +109,7 @@ pub(super) async fn an_outdated_plan_is_refused_with_what_changed(browser: &mut 
     let pactum = scene.cluster.application().await;
     let (tx, gid) = scene.undecided(&pactum).await;
     browser.visit(scene.url(), Kind::DESK).await;
-    browser.go(&format!("/act?do=resolve&gid={gid}")).await;
-    browser.says("What would be done").await;
+    browser.page_says(&format!("/act?do=resolve&gid={gid}"), "What would be done").await;
     // Meanwhile the application commits. One branch cannot end yet, because bank-b has lost its database.
     scene.database.arm(Cut::Outage, "COMMIT PREPARED");
     let (outcome, ()) = futures::join!(async { tx.commit().wait_decision().await }, scene.database.fired(1));
@@ -135,8 +129,7 @@ pub(super) async fn the_console_works_without_javascript(browser: &mut Browser) 
     let pactum = scene.cluster.application().await;
     let (tx, gid) = scene.undecided(&pactum).await;
     browser.visit(scene.url(), Kind { javascript: false, ..Kind::DESK }).await;
-    browser.go("/transactions").await;
-    browser.says(tail(&gid)).await;
+    browser.page_says("/transactions", tail(&gid)).await;
     // No script runs: a button that needs one stays hidden.
     assert!(!browser.find("#pause").await.is_displayed().await.unwrap());
     browser.fill("#filter", "name=nothing-of-that-name").await;
@@ -164,8 +157,7 @@ pub(super) async fn an_open_page_updates_itself_and_can_be_paused(browser: &mut 
     let scene = Scene::start().await;
     let pactum = scene.cluster.application().await;
     browser.visit(scene.url(), Kind::DESK).await;
-    browser.go("/transactions").await;
-    browser.says("No transaction matches").await;
+    browser.page_says("/transactions", "No transaction matches").await;
     browser.run("window.untouched = true").await;
     let (first, gid) = scene.undecided(&pactum).await;
     browser.says(tail(&gid)).await;
@@ -219,8 +211,7 @@ pub(super) async fn a_viewer_sees_plans_and_cannot_act(browser: &mut Browser) {
     let guarded = Cluster::start_on(&scene.cluster.log_url, config).await;
     browser.visit(guarded.coordinator.admin_url(), Kind::DESK).await;
 
-    browser.go("/in-doubt").await;
-    browser.says("Log in").await;
+    browser.page_says("/in-doubt", "Log in").await;
     browser.screenshot("login").await;
     browser.fill("#token", "not-a-token-of-anybody-at-all-0123456789").await;
     browser.click("Log in").await;
@@ -243,8 +234,7 @@ pub(super) async fn a_viewer_sees_plans_and_cannot_act(browser: &mut Browser) {
     assert!(matches!(sent.as_u64(), Some(400..=499)), "{sent}");
 
     // This coordinator has no participant, and shows the incident that the other one sees.
-    browser.go("/").await;
-    browser.says("bank-b: database down").await;
+    browser.page_says("/", "bank-b: database down").await;
     browser.click("Retry all").await;
     browser.says("Give the command above to an operator").await;
     assert_eq!(browser.count("form[action='/act']").await, 0);
@@ -266,8 +256,7 @@ pub(super) async fn a_viewer_sees_plans_and_cannot_act(browser: &mut Browser) {
 
     browser.click("Log out").await;
     browser.says("Log in").await;
-    browser.go("/").await;
-    browser.says("Log in").await;
+    browser.page_says("/", "Log in").await;
     browser.leave().await;
     guarded.coordinator.stop().await.unwrap();
     scene.repair();

@@ -193,6 +193,12 @@ impl Browser {
         .await;
     }
 
+    /// Goes to the page at `path`, and waits until that page contains `text`.
+    pub(crate) async fn page_says(&self, path: &str, text: &str) {
+        self.go(path).await;
+        self.says(text).await;
+    }
+
     /// Waits for an element with this selector.
     pub(crate) async fn find(&self, css: &str) -> Element {
         until(css, async || self.client.find(Locator::Css(css)).await).await

@@ -43,8 +43,7 @@ async fn look_at(browser: &mut Browser, base: &str, name: &str) {
 pub(super) async fn a_dead_database_is_an_incident_with_its_host_until_it_is_back(browser: &mut Browser) {
     let scene = Scene::start().await;
     browser.visit(scene.url(), Kind::DESK).await;
-    browser.go("/").await;
-    browser.says("There is no incident").await;
+    browser.page_says("/", "There is no incident").await;
 
     // The page must show the new incident without being reloaded.
     let gid = scene.in_doubt().await;
@@ -190,8 +189,7 @@ pub(super) async fn the_first_page_shows_aborts_the_outbox_and_a_time_axis(brows
     sqlx::query(old_message).execute(pool).await.unwrap();
 
     browser.visit(scene.url(), Kind::DESK).await;
-    browser.go("/").await;
-    browser.says("destination mail").await;
+    browser.page_says("/", "destination mail").await;
     assert_eq!(browser.text_of("[aria-label=Outbox] [data-label=Messages]").await, "1");
     assert_eq!(browser.text_of("[aria-label=Aborts] [data-label=Reason]").await, "requested");
     assert_eq!(browser.text_of("[aria-label=Aborts] [data-label=Count]").await, "3");

@@ -79,37 +79,29 @@ pub(super) async fn the_demo_outage_can_be_resolved_with_the_console_alone(brows
     browser.screenshot("demo").await;
 
     // Committed, but its participant is gone. It cannot be aborted any more.
-    browser.go("/in-doubt").await;
-    browser.says("invoice").await;
-    browser.go(&format!("/transactions/{invoice}")).await;
-    browser.says("Waiting for").await;
+    browser.page_says("/in-doubt", "invoice").await;
+    browser.page_says(&format!("/transactions/{invoice}"), "Waiting for").await;
     let text = browser.text().await;
     assert!(text.contains("bank-b (not attached"), "{text}");
     assert!(text.contains("Start a process of bank-b."), "{text}");
     assert!(!text.contains("Resolve"), "an act that does not apply is not offered: {text}");
-    browser.go(&format!("/act?do=resolve&gid={invoice}")).await;
-    browser.says("It would be refused").await;
+    browser.page_says(&format!("/act?do=resolve&gid={invoice}"), "It would be refused").await;
     assert!(browser.text().await.contains("PACTUM-0007"));
 
     // Undecided, because a participant is gone. It can be aborted.
-    browser.go("/transactions").await;
-    browser.says("payroll").await;
-    browser.go(&format!("/transactions/{payroll}")).await;
-    browser.says("Waiting for").await;
+    browser.page_says("/transactions", "payroll").await;
+    browser.page_says(&format!("/transactions/{payroll}"), "Waiting for").await;
     let text = browser.text().await;
     assert!(text.contains("votes of bank-c"), "{text}");
     browser.click("Resolve").await;
     browser.says("What would be done").await;
     confirm(browser, "bank-c is down until noon").await;
     browser.says("Done").await;
-    browser.go(&format!("/act?do=resolve&gid={payroll}")).await;
-    browser.says("It would be refused").await;
+    browser.page_says(&format!("/act?do=resolve&gid={payroll}"), "It would be refused").await;
 
     // One branch was ended by hand against the decision. The record is dismissed after the data has been set right.
-    browser.go("/heuristics").await;
-    browser.says("bank-d").await;
-    browser.go(&format!("/transactions/{refund}")).await;
-    browser.says("mixed").await;
+    browser.page_says("/heuristics", "bank-d").await;
+    browser.page_says(&format!("/transactions/{refund}"), "mixed").await;
     browser.click("Forget").await;
     browser.says("What would be done").await;
     browser.go("/").await;
@@ -119,8 +111,7 @@ pub(super) async fn the_demo_outage_can_be_resolved_with_the_console_alone(brows
     browser.says("Done").await;
 
     // The audit is complete, in the console and when it is exported.
-    browser.go("/audit/verify").await;
-    browser.says("The audit is intact").await;
+    browser.page_says("/audit/verify", "The audit is intact").await;
     let export = "const get = new XMLHttpRequest(); get.open('GET', '/audit/export', false); get.send(); \
                   return get.responseText;";
     let export = browser.run(export).await.as_str().unwrap().to_owned();

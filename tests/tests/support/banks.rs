@@ -57,6 +57,16 @@ impl Banks<Role, BankProcess> {
         Self::around(coordinator(&new_log(), at).await, None).await
     }
 
+    /// Like [`Self::in_processes`]. The coordinator pauses when it reaches `step` for the nth time.
+    pub(crate) async fn paused_at(step: &'static str, nth: u32) -> Self {
+        Self::in_processes(Some(At::Pause(step, nth))).await
+    }
+
+    /// Like [`Self::in_processes`]. The coordinator kills itself when it reaches `step` for the nth time.
+    pub(crate) async fn killed_at(step: &'static str, nth: u32) -> Self {
+        Self::in_processes(Some(At::Kill(step, nth))).await
+    }
+
     /// Starts both banks as child processes, connected to a running coordinator. If `b_at` is given, `bank-b` kills or
     /// pauses itself at that point of the protocol.
     pub(crate) async fn around(coordinator: Role, b_at: Option<At>) -> Self {
@@ -118,6 +128,13 @@ impl<C, B: Teller> Banks<C, B> {
 
     pub(crate) async fn transfer(&self, account: &str, amount: i64) -> Transfer {
         self.transfer_within(TIMEOUT, account, amount).await
+    }
+
+    /// Makes one transfer, and checks that the application is told that it has committed.
+    pub(crate) async fn commit_transfer(&self, account: &str, amount: i64) -> Transfer {
+        let done = self.transfer(account, amount).await;
+        assert_eq!(done.told, Told::Committed, "{done:?}");
+        done
     }
 
     pub(crate) async fn transfer_within(&self, timeout: Duration, account: &str, amount: i64) -> Transfer {
