@@ -9,7 +9,7 @@ use pactum_conformance::{Conformance, Report, check, names};
 use pactum_process::free_port;
 use pactum_terminal::Output;
 use pactum_terminal::output::{Color, Format};
-use pactum_test_kit::postgres;
+use pactum_test_kit::{assert_fails, postgres};
 use pactum_tests::bank::Books;
 use pactum_tests::python;
 use tempfile::TempDir;
@@ -248,7 +248,6 @@ async fn a_wrong_database_and_work_without_a_branch_are_refused() {
         ("--database", shop().await.as_str(), "is not the database in which the work is done"),
         ("--work", not_found, "the command of --work enlisted no branch"),
     ] {
-        let error = breaking(&forks, "none", &[(option, value)]).await.unwrap_err();
-        assert!(error.contains(reason), "{error}");
+        assert_fails(breaking(&forks, "none", &[(option, value)]).await, reason);
     }
 }

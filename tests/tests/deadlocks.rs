@@ -11,9 +11,9 @@ use futures::future::{join_all, try_join_all};
 use pactum::application::Submit;
 use pactum::resource::Statement;
 use pactum::{AbortReason, BoxError, Context, Outcome, Pactum, PostgresResource, Transaction};
-use pactum_test_kit::postgres;
 use pactum_test_kit::proxy::{Cut, Direction, Inspector, Proxy, contains};
 use pactum_test_kit::wait::until;
+use pactum_test_kit::{assert_fails, postgres};
 use pactum_tests::bank::{APPLY, Bank, Entry, OPENING, Teller as _, apply};
 use pactum_tests::cluster::Cluster;
 use pactum_tests::history::fresh_key;
@@ -68,8 +68,7 @@ async fn of_two_transfers_in_opposite_order_one_commits_and_the_other_is_told_wh
         async { tokio::join!(town.b.apply(older.context(), &at_b), town.a.apply(younger.context(), &at_a)) };
     let (one, two) = timeout(SOON, both).await.expect("the deadlock is noticed");
     one.unwrap();
-    let problem = two.unwrap_err();
-    assert!(problem.contains("canceling statement"), "{problem}");
+    assert_fails(two, "canceling statement");
 
     let id = older.id();
     assert!(matches!(older.commit().await.unwrap(), Outcome::Committed { .. }));
@@ -362,8 +361,7 @@ async fn a_branch_that_was_aborted_during_its_begin_does_not_wait_for_a_second_c
     };
     let (begun, _taken) = tokio::join!(timeout(SOON, silent.begin(&context)), abort_and_fill_pool);
 
-    let error = begun.expect("the wait for the pool ends").unwrap_err();
-    assert!(error.to_string().contains("TRANSACTION_ENDED"), "{error}");
+    assert_fails(begun.expect("the wait for the pool ends"), "TRANSACTION_ENDED");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,9 +9,9 @@ use pactum::embedded::Config;
 use pactum::{Context, Pactum, PostgresResource, Statement, TransactionError};
 use pactum_coordinator::observe::{Observer, Step};
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
-use pactum_test_kit::Sql as _;
 use pactum_test_kit::postgres;
 use pactum_test_kit::wait::{SOON, until};
+use pactum_test_kit::{Sql as _, assert_fails};
 use pactum_tests::bank::{Books, Entry, apply};
 use pactum_tests::cluster::Cluster;
 use pactum_tests::history::fresh_key;
@@ -182,8 +182,7 @@ async fn decisions_can_be_stored_in_a_file() {
         let pactum = Pactum::embedded(&*log).await.unwrap();
         transfer(&pactum, &attach(&pactum, &databases).await, &key).await.unwrap();
         assert!(databases.settled(&key).await);
-        let second = Pactum::embedded(&*log).await.unwrap_err();
-        assert!(second.to_string().contains("in use"), "{second}");
+        assert_fails(Pactum::embedded(&*log).await, "in use");
         pactum.shutdown().await;
     }
 }
@@ -217,8 +216,7 @@ async fn operators_are_served_if_the_service_opens_an_address() {
     let pactum = Pactum::embedded_with(databases.log()).admin(free).start().await.unwrap();
     let mut admin = AdminServiceClient::connect(format!("http://{free}")).await.unwrap();
     admin.list_participants(pactum_proto::v1::ListParticipantsRequest::default()).await.unwrap();
-    let taken = Pactum::embedded_with(databases.log()).admin(free).start().await.unwrap_err();
-    assert!(taken.to_string().contains(&free.to_string()), "{taken}");
+    assert_fails(Pactum::embedded_with(databases.log()).admin(free).start().await, &free.to_string());
     pactum.shutdown().await;
 }
 
@@ -346,9 +344,7 @@ async fn mistakes_are_explained() {
     assert!(wrong.to_string().contains("sqlite:PATH"), "{wrong}");
     let pactum = Pactum::embedded(databases.log()).await.unwrap();
     pactum.postgres("bank-a", databases.books[0].pool().clone()).await.unwrap();
-    let twice = pactum.postgres("bank-a", databases.books[0].pool().clone()).await.unwrap_err();
-    assert!(twice.to_string().contains("added twice"), "{twice}");
-    let name = pactum.postgres("Bank A", databases.books[0].pool().clone()).await.unwrap_err();
-    assert!(name.to_string().contains("Bank A"), "{name}");
+    assert_fails(pactum.postgres("bank-a", databases.books[0].pool().clone()).await, "added twice");
+    assert_fails(pactum.postgres("Bank A", databases.books[0].pool().clone()).await, "Bank A");
     tokio::time::timeout(SOON, pactum.shutdown()).await.unwrap();
 }

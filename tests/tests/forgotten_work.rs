@@ -10,8 +10,8 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use pactum::resource::BeginOptions;
 use pactum::{Context, ContextLayer, Outcome, Transaction, TransactionError, WithTransaction as _};
-use pactum_test_kit::postgres;
 use pactum_test_kit::wait::until;
+use pactum_test_kit::{assert_fails, postgres};
 use pactum_tests::bank::{Entry, OPENING, Teller, apply};
 use pactum_tests::cluster::Cluster;
 use pactum_tests::history::fresh_key;
@@ -166,8 +166,7 @@ async fn a_closure_that_fails_changes_nothing() {
         apply(&mut *a.begin(&tx).await?, &entry(-2 * OPENING)).await?;
         Ok(())
     });
-    let error = overdrawn.await.unwrap_err();
-    assert!(error.to_string().contains("balance"), "{error}");
+    assert_fails(overdrawn.await, "balance");
 
     // The closure ignores the error of a statement.
     let hidden = banks.pactum.transaction(async |tx| {

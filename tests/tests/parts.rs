@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use pactum::resource::BeginOptions;
 use pactum::{BoxError, Context, Pactum, PostgresResource, Transaction, WithTransaction as _};
+use pactum_test_kit::assert_fails;
 use pactum_test_kit::wait::eventually;
 use pactum_tests::bank::{Bank, Entry, OPENING, apply};
 use pactum_tests::cluster::Cluster;
@@ -70,8 +71,7 @@ async fn a_read_only_part_sees_earlier_work_and_can_be_dropped() {
     assert_eq!(seen(&mut *begin(read_only).await).await, 5);
     assert_eq!(seen(&mut *begin(read_only.separate()).await).await, 0);
     let mut reader = begin(read_only).await;
-    let refused = apply(&mut reader, &Entry::new(&fresh_key(), "1", 100)).await.unwrap_err();
-    assert!(refused.to_string().contains("read-only"), "{refused}");
+    assert_fails(apply(&mut reader, &Entry::new(&fresh_key(), "1", 100)).await, "read-only");
     reader.leave().await;
     add(&bank.resource, tx.context(), 2).await.unwrap();
     assert_eq!(seen(&mut *begin(read_only).await).await, 7);
@@ -176,8 +176,7 @@ async fn a_closure_that_joins_ends_as_the_outer_one() {
         joined(100, Err("the inner one fails")).await.unwrap_err();
         Ok(())
     });
-    let error = inner_fails.await.unwrap_err();
-    assert!(error.to_string().contains("had joined it failed"), "{error}");
+    assert_fails(inner_fails.await, "had joined it failed");
     let twice = pactum.transaction(async |_tx| {
         joined(1000, Ok(())).await?;
         Ok(joined(1000, Ok(())).await?)

@@ -3,7 +3,7 @@
 use pactum::testing::{self, Fault};
 use pactum::{CommitError, Outcome, Pactum, PostgresResource, Standing, Statement};
 use pactum_postgres_server::{MysqlKind, MysqlServer};
-use pactum_test_kit::postgres;
+use pactum_test_kit::{assert_fails, postgres};
 use pactum_tests::bank::{Books, Entry, OPENING, apply};
 
 const FAULTS: [Fault; 3] = [Fault::Abort, Fault::UnknownCommitted, Fault::UnknownAborted];
@@ -99,8 +99,7 @@ async fn tests_side_by_side_get_their_own_faults_and_the_databases_agree() {
     let bank = for_tests.postgres("bank-a", books[0].pool().clone()).await.unwrap();
     // As before each later attach.
     pactum::Resource::check(&bank).await.unwrap();
-    let refused = Pactum::embedded("memory:").await.unwrap().attach(bank).await.unwrap_err();
-    assert!(refused.to_string().contains("fsync is off"), "{refused}");
+    assert_fails(Pactum::embedded("memory:").await.unwrap().attach(bank).await, "fsync is off");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -110,9 +109,10 @@ async fn a_mysql_server_that_is_not_durable_is_accepted_only_for_tests() {
         let server = MysqlServer::start_with(kind, &settings).unwrap();
         let pool = sqlx::MySqlPool::connect(&server.url("shop")).await.unwrap();
         sqlx::query("CREATE TABLE orders (id INT)").execute(&pool).await.unwrap();
-        let refused =
-            Pactum::embedded("memory:").await.unwrap().mysql("shop", pool.clone()).await.unwrap_err();
-        assert!(refused.to_string().contains("innodb_flush_log_at_trx_commit"), "{refused}");
+        assert_fails(
+            Pactum::embedded("memory:").await.unwrap().mysql("shop", pool.clone()).await,
+            "innodb_flush_log_at_trx_commit",
+        );
 
         let (pactum, faults) = testing::start().await.unwrap();
         let shop = pactum.mysql("shop", pool.clone()).await.unwrap();

@@ -10,10 +10,10 @@ use pactum_guards::address::Address;
 use pactum_guards::hosts::{Searches, first};
 use pactum_guards::parameters::known;
 use pactum_postgres_server::PostgresServer;
-use pactum_test_kit::Proxy;
 use pactum_test_kit::Psql as _;
 use pactum_test_kit::postgres;
 use pactum_test_kit::wait::{self, until};
+use pactum_test_kit::{Proxy, assert_fails};
 use pactum_tests::cluster::new_log;
 use pactum_tests::gateway;
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
@@ -76,8 +76,7 @@ async fn the_log_a_pool_and_the_gateway_follow_a_promotion() {
 
     // The last known primary is a standby, and there is no other. A client's pool would keep such a connection.
     proxy.redirect(new.port());
-    let refused = PgConnection::connect_with(front).await.unwrap_err().to_string();
-    assert!(refused.contains("database front has no primary"), "{refused}");
+    assert_fails(PgConnection::connect_with(front).await, "database front has no primary");
     proxy.redirect(old.port());
 
     // A paused server closes no connection, so nothing but its silence shows the failure.
@@ -100,8 +99,7 @@ async fn read_write_passes_over_a_read_only_primary_and_no_standby_is_taken() {
         follow_primary(PgPoolOptions::new(), &on([&first, &second], "postgres", attributes)).await
     };
     assert_eq!(follow("primary").await.unwrap().connect_options().get_port(), first.port());
-    let refused = follow("read-write").await.unwrap_err().to_string();
-    assert!(refused.contains("is a primary that takes writes"), "{refused}");
+    assert_fails(follow("read-write").await, "is a primary that takes writes");
     first.set("default_transaction_read_only", "off").unwrap();
     let pool = follow("read-write").await.unwrap();
 

@@ -2,8 +2,8 @@
 
 use pactum::Statement;
 use pactum::outbox::{self, Message};
-use pactum_test_kit::Sql as _;
 use pactum_test_kit::wait::until;
+use pactum_test_kit::{Sql as _, assert_fails};
 
 use crate::stand::{Memory, Shop, message};
 
@@ -63,8 +63,7 @@ async fn a_message_over_a_limit_is_refused_at_publish_and_its_transaction_aborts
         (Message::to("events", ""), "its topic"),
     ] {
         let ignoring = shop.pactum.transaction(async |tx| {
-            let error = shop.orders.begin(&tx).await?.publish(refused.clone()).await.unwrap_err();
-            assert!(error.to_string().contains(words), "{error}");
+            assert_fails(shop.orders.begin(&tx).await?.publish(refused.clone()).await, words);
             Ok(())
         });
         ignoring.await.unwrap_err();

@@ -102,6 +102,8 @@ async fn too_few_prepared_transactions_are_to_be_raised_at_the_standbys_first() 
     let (_server, bank) = Bank::on_own_server(&[("max_prepared_transactions", "0")]).await;
     assert_fails(bank.resource.check().await, "standbys first");
     let branch = bank.worked(1).await;
-    let reason = bank.resource.prepare(&branch, None).await.unwrap_err().to_string();
-    assert!(reason.contains("raise max_prepared_transactions, on the standbys first"), "{reason}");
+    assert_fails(
+        bank.resource.prepare(&branch, None).await,
+        "raise max_prepared_transactions, on the standbys first",
+    );
 }

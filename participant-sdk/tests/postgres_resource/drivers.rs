@@ -141,8 +141,10 @@ async fn a_url_that_is_not_that_of_the_pool_is_refused_at_the_start() {
     bank.run("CREATE ROLE only_works LOGIN PASSWORD 'x'").await;
     let works = bank.url_as("only_works:x");
     assert_fails(pactum.postgres_with("bank", diesel(&works), &bank.url).await, "TO only_works");
-    let error = pactum.sea_orm("bank", sea_orm::DatabaseConnection::default()).await.unwrap_err();
-    assert!(error.to_string().contains("not connected to PostgreSQL"), "{error}");
+    assert_fails(
+        pactum.sea_orm("bank", sea_orm::DatabaseConnection::default()).await,
+        "not connected to PostgreSQL",
+    );
     pactum.shutdown().await;
 }
 
@@ -153,8 +155,10 @@ async fn a_pool_behind_a_pooler_in_transaction_mode_is_refused_although_the_url_
     let pooler = PgBouncer::start(server(), PoolMode::Transaction, &[]).unwrap();
     let config = pooler.url(&bank.name).parse().unwrap();
     let pool = Pool::builder(Manager::new(config, NoTls)).max_size(2).build().unwrap();
-    let error = PostgresResource::with_driver("bank", pool, &bank.url).unwrap().check().await.unwrap_err();
-    assert!(error.to_string().contains("session mode"), "{error}");
+    assert_fails(
+        PostgresResource::with_driver("bank", pool, &bank.url).unwrap().check().await,
+        "session mode",
+    );
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pactum::resource::{BeginOptions, NoVote, PostgresResource, Resource};
 use pactum_core::coordinator::RegisterAnswer;
-use pactum_test_kit::{Psql as _, Sql as _};
+use pactum_test_kit::{Psql as _, Sql as _, assert_fails};
 use sqlx::AssertSqlSafe;
 
 use crate::postgres_resource::bank::{
@@ -108,8 +108,7 @@ async fn branches_of_a_common_role_are_ended_by_the_next_login() {
     let (first, second) = (role(&bank, "login one").await, role(&bank, "login two").await);
     let common = format!("\"common {:08x}\"", rand::random::<u32>());
     let name = common.trim_matches('"').to_owned();
-    let error = login(&bank, &first).branch_owner(&name).check().await.unwrap_err().to_string();
-    assert!(error.contains(&format!("CREATE ROLE {common}")), "{error}");
+    assert_fails(login(&bank, &first).branch_owner(&name).check().await, &format!("CREATE ROLE {common}"));
     bank.run(&format!("CREATE ROLE {common} NOLOGIN; GRANT {common} TO {second}")).await;
     let error = login(&bank, &first).branch_owner(&name).check().await.unwrap_err().to_string();
     // The statement in the error message must solve the problem.
