@@ -69,7 +69,7 @@ async fn run(server: &PostgresServer, log_url: &str, work: Work, urls: &[String;
     }
     for (number, work) in todo.into_iter().enumerate() {
         if work == Work::Commits {
-            let done = banks.commit_transfer("1", 1).await;
+            banks.commit_transfer("1", 1).await;
         } else if number % 2 == 0 {
             // One bank votes no.
             let entry = Entry::new(&fresh_key(), "1", 1);

@@ -60,7 +60,7 @@ async fn cut_at(statement: &str, cut: Cut, expected: Option<Told>) {
         assert_eq!(done.told, expected, "{done:?}");
     }
     banks.check([done]).await;
-    let next = banks.commit_transfer("2", 5).await;
+    banks.commit_transfer("2", 5).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -109,10 +109,8 @@ async fn a_mysql_server_that_is_not_durable_is_accepted_only_for_tests() {
         let server = MysqlServer::start_with(kind, &settings).unwrap();
         let pool = sqlx::MySqlPool::connect(&server.url("shop")).await.unwrap();
         sqlx::query("CREATE TABLE orders (id INT)").execute(&pool).await.unwrap();
-        assert_fails(
-            Pactum::embedded("memory:").await.unwrap().mysql("shop", pool.clone()).await,
-            "innodb_flush_log_at_trx_commit",
-        );
+        let refused = Pactum::embedded("memory:").await.unwrap().mysql("shop", pool.clone()).await;
+        assert_fails(refused, "innodb_flush_log_at_trx_commit");
 
         let (pactum, faults) = testing::start().await.unwrap();
         let shop = pactum.mysql("shop", pool.clone()).await.unwrap();

@@ -102,8 +102,6 @@ async fn too_few_prepared_transactions_are_to_be_raised_at_the_standbys_first() 
     let (_server, bank) = Bank::on_own_server(&[("max_prepared_transactions", "0")]).await;
     assert_fails(bank.resource.check().await, "standbys first");
     let branch = bank.worked(1).await;
-    assert_fails(
-        bank.resource.prepare(&branch, None).await,
-        "raise max_prepared_transactions, on the standbys first",
-    );
+    let vote = bank.resource.prepare(&branch, None).await;
+    assert_fails(vote, "raise max_prepared_transactions, on the standbys first");
 }

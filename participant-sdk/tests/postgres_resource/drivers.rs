@@ -141,10 +141,8 @@ async fn a_url_that_is_not_that_of_the_pool_is_refused_at_the_start() {
     bank.run("CREATE ROLE only_works LOGIN PASSWORD 'x'").await;
     let works = bank.url_as("only_works:x");
     assert_fails(pactum.postgres_with("bank", diesel(&works), &bank.url).await, "TO only_works");
-    assert_fails(
-        pactum.sea_orm("bank", sea_orm::DatabaseConnection::default()).await,
-        "not connected to PostgreSQL",
-    );
+    let unconnected = sea_orm::DatabaseConnection::default();
+    assert_fails(pactum.sea_orm("bank", unconnected).await, "not connected to PostgreSQL");
     pactum.shutdown().await;
 }
 
@@ -155,10 +153,8 @@ async fn a_pool_behind_a_pooler_in_transaction_mode_is_refused_although_the_url_
     let pooler = PgBouncer::start(server(), PoolMode::Transaction, &[]).unwrap();
     let config = pooler.url(&bank.name).parse().unwrap();
     let pool = Pool::builder(Manager::new(config, NoTls)).max_size(2).build().unwrap();
-    assert_fails(
-        PostgresResource::with_driver("bank", pool, &bank.url).unwrap().check().await,
-        "session mode",
-    );
+    let resource = PostgresResource::with_driver("bank", pool, &bank.url).unwrap();
+    assert_fails(resource.check().await, "session mode");
 }
 
 #[tokio::test]
