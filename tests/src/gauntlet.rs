@@ -47,7 +47,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser as _;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 pub use self::outcome::Outcome;
 
@@ -72,7 +72,7 @@ const VIOLATIONS_TOLD_MAX: usize = 20;
 /// The program. Exits with 0 only if there was no violation and nothing is left in doubt.
 pub fn main() -> ExitCode {
     let Arguments { run, mode } = Arguments::parse();
-    if let Some(Mode::Role { role }) = mode {
+    if let Some(Mode::Role(role)) = mode {
         return done(roles::run(role).map(|()| true));
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build() {
@@ -83,13 +83,13 @@ pub fn main() -> ExitCode {
         let work = async {
             match mode {
                 None => gauntlet("gauntlet", ONE, &run).await,
-                Some(Mode::Majority { run }) => gauntlet("majority-gauntlet", THREE, &run).await,
-                Some(Mode::LastBranch { run }) => gauntlet("last-branch-gauntlet", IN_BANK, &run).await,
-                Some(Mode::Gateway { run }) => gauntlet(WITH_GATEWAYS, ONE, &run).await,
+                Some(Mode::Majority(run)) => gauntlet("majority-gauntlet", THREE, &run).await,
+                Some(Mode::LastBranch(run)) => gauntlet("last-branch-gauntlet", IN_BANK, &run).await,
+                Some(Mode::Gateway(run)) => gauntlet(WITH_GATEWAYS, ONE, &run).await,
                 Some(Mode::Hosted { run, hosted }) => on_hosted(&run, hosted).await,
-                Some(Mode::RollingKill { run }) => rolling::run(&run).await,
+                Some(Mode::RollingKill(run)) => rolling::run(&run).await,
                 Some(Mode::RecoveryRate { transactions, output }) => rate::run(transactions, output).await,
-                Some(Mode::Role { .. }) => Ok(true),
+                Some(Mode::Role(_)) => Ok(true),
             }
         };
         // Dropping `work` ends everything that it has started.
@@ -160,17 +160,10 @@ struct Running {
     began: Instant,
     /// Set when the faults are to stop.
     enough: watch::Receiver<bool>,
-    progress: JoinHandle<anyhow::Result<()>>,
-    clock: JoinHandle<Recoveries>,
+    /// This task and the clock hold the stage, so both must end with the run.
+    progress: AbortOnDropHandle<anyhow::Result<()>>,
+    clock: AbortOnDropHandle<Recoveries>,
     stop_clock: watch::Sender<bool>,
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // These tasks hold the stage.
-        self.progress.abort();
-        self.clock.abort();
-    }
 }
 
 impl Running {
@@ -198,13 +191,13 @@ impl Running {
             tokio::spawn(reader::run(Arc::clone(&stage), enough.clone()));
         }
         let (began, followed) = (Instant::now(), Arc::clone(&stage));
-        let progress = tokio::spawn(async move {
+        let progress = AbortOnDropHandle::new(tokio::spawn(async move {
             let result = follow(&followed, end).await;
             stop.send_replace(true);
             result
-        });
+        }));
         let (stop_clock, stopped) = watch::channel(false);
-        let clock = tokio::spawn(Clock::new(Arc::clone(&stage)).run(stopped));
+        let clock = AbortOnDropHandle::new(tokio::spawn(Clock::new(Arc::clone(&stage)).run(stopped)));
         Ok(Self { mode, seed, stage, began, enough, progress, clock, stop_clock })
     }
 

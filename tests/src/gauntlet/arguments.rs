@@ -42,28 +42,16 @@ pub(crate) struct Run {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Mode {
     /// Kills the three coordinators in turn under load. There are no other faults.
-    RollingKill {
-        #[command(flatten)]
-        run: Run,
-    },
+    RollingKill(Run),
     /// The same faults with the log on three servers, of which one at a time is killed, paused, cut off, or replaced by an
     /// empty one. Prints the longest pause between two commits.
-    Majority {
-        #[command(flatten)]
-        run: Run,
-    },
+    Majority(Run),
     /// The same faults with the log in the first bank's database. The services' branches there commit together with the
     /// decision.
-    LastBranch {
-        #[command(flatten)]
-        run: Run,
-    },
+    LastBranch(Run),
     /// The same faults with a gateway in each process that reaches a bank in PostgreSQL. The services' transactions begin and
     /// commit there.
-    Gateway {
-        #[command(flatten)]
-        run: Run,
-    },
+    Gateway(Run),
     /// Makes transfers with the log and the first bank in empty databases of the caller, who also makes the faults. Ends when
     /// the standard input does. `tests/checks/patroni_run.py` uses it.
     Hosted {
@@ -84,10 +72,7 @@ pub(crate) enum Mode {
     },
     /// Runs one of the processes. For internal use.
     #[command(hide = true)]
-    Role {
-        #[command(flatten)]
-        role: RoleArguments,
-    },
+    Role(RoleArguments),
 }
 
 /// Databases with standbys that the caller runs. The processes get their addresses in turn, and the checks use the first,

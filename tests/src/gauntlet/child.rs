@@ -11,7 +11,7 @@ use pactum::Incarnation;
 use pactum_process::Signal;
 use tokio::process::Command;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::link::Link;
 use super::status::Status;
@@ -111,7 +111,8 @@ pub(crate) struct Child {
     pub(crate) directory: PathBuf,
     health: watch::Receiver<Health>,
     orders: mpsc::Sender<Order>,
-    keeper: JoinHandle<()>,
+    /// The process is killed with the task that holds it.
+    _keeper: AbortOnDropHandle<()>,
 }
 
 impl Child {
@@ -125,8 +126,8 @@ impl Child {
             .filter(|_| matches!(kind, Kind::Coordinator | Kind::Bank) && name != "coordinator-3");
         let program = released.map_or_else(std::env::current_exe, |path| Ok(path.into()))?;
         let keeper = Keeper { program, plan, tally, health: health_told, queue, lives: 0 };
-        let keeper = tokio::spawn(keeper.run());
-        Ok(Self { kind, name, directory, health, orders, keeper })
+        let keeper = AbortOnDropHandle::new(tokio::spawn(keeper.run()));
+        Ok(Self { kind, name, directory, health, orders, _keeper: keeper })
     }
 
     pub(crate) fn health(&self) -> Health {
@@ -152,13 +153,6 @@ impl Child {
     /// Waits until it serves.
     pub(crate) async fn up(&self) {
         drop(self.health.clone().wait_for(|health| *health == Health::Up).await);
-    }
-}
-
-impl Drop for Child {
-    fn drop(&mut self) {
-        // The process is killed with the task that holds it.
-        self.keeper.abort();
     }
 }
 
