@@ -17,6 +17,7 @@ mod service;
 mod teller;
 mod throttle;
 
+use std::fmt::Display;
 use std::io::{BufRead, Write};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -105,6 +106,20 @@ fn tell(line: &str) {
 
 fn ready(address: SocketAddr) {
     tell(&format!("ready {address}"));
+}
+
+/// Repeats `attempt` until it succeeds, and logs each error with this warning.
+async fn retried<T, E: Display, F: Future<Output = Result<T, E>>>(
+    warning: &str,
+    attempt: impl Fn() -> F,
+) -> T {
+    loop {
+        match attempt().await {
+            Ok(value) => return value,
+            Err(error) => tracing::warn!(%error, "{warning}"),
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
 }
 
 /// Runs the role until standard input ends or the order to end comes.

@@ -127,30 +127,29 @@ impl Daemon {
 
 impl Server {
     /// Starts several at once.
-    async fn start(names: &[&'static str], settings: &[(&str, &str)]) -> anyhow::Result<Vec<Self>> {
-        let settings: Vec<(String, String)> =
-            settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    async fn start(names: &[&'static str], settings: &[(&'static str, &str)]) -> anyhow::Result<Vec<Self>> {
+        let settings: Vec<(&str, String)> =
+            settings.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
         let starting = names.iter().map(|name| {
             let (name, settings) = (*name, settings.clone());
             tokio::task::spawn_blocking(move || {
-                let settings: Vec<(&str, &str)> =
-                    settings.iter().map(|(name, value)| (&**name, &**value)).collect();
+                let settings: Vec<_> = settings.iter().map(|(name, value)| (*name, &**value)).collect();
                 let daemon = Arc::new(Daemon::Postgres(PostgresServer::start_with(&settings)?));
                 anyhow::Ok(Self { name, daemon, crashing: Arc::default() })
             })
         });
-        let starting: Vec<_> = starting.collect();
-        let mut servers = Vec::new();
-        for server in starting {
-            servers.push(server.await??);
-        }
-        Ok(servers)
+        futures::future::try_join_all(starting).await?.into_iter().collect()
     }
 
-    async fn start_mariadb(name: &'static str) -> anyhow::Result<Self> {
-        let start = || MysqlServer::start_with(MysqlKind::MariaDb, &[("max_connections", "600")]);
-        let server = tokio::task::spawn_blocking(start).await??;
-        Ok(Self { name, daemon: Arc::new(Daemon::Mariadb(server)), crashing: Arc::default() })
+    /// Starts these servers of PostgreSQL, and then those of the banks in MariaDB.
+    async fn start_with_mariadb(names: &[&'static str]) -> anyhow::Result<Vec<Self>> {
+        let mut all = Self::start(names, SETTINGS).await?;
+        for &name in &BANKS[IN_POSTGRES..] {
+            let start = || MysqlServer::start_with(MysqlKind::MariaDb, &[("max_connections", "600")]);
+            let server = tokio::task::spawn_blocking(start).await??;
+            all.push(Self { name, daemon: Arc::new(Daemon::Mariadb(server)), crashing: Arc::default() });
+        }
+        Ok(all)
     }
 
     /// Makes an empty database, and returns its URL.
@@ -207,21 +206,15 @@ pub(crate) struct Servers {
 
 impl Servers {
     /// Starts the log's server and those of the banks in PostgreSQL, with these settings.
-    pub(crate) async fn start(settings: &[(&str, &str)]) -> anyhow::Result<Self> {
-        let mut names = vec!["the log"];
-        names.extend(&BANKS[..IN_POSTGRES]);
+    pub(crate) async fn start(settings: &[(&'static str, &str)]) -> anyhow::Result<Self> {
+        let names = [ONE, &BANKS[..IN_POSTGRES]].concat();
         Self::with(1, Server::start(&names, settings).await?).await
     }
 
     /// Starts all servers, and these for the log.
-    async fn start_mixed(logs: &[&'static str], settings: &[(&str, &str)]) -> anyhow::Result<Self> {
-        let mut names = logs.to_vec();
-        names.extend(&BANKS[..IN_POSTGRES]);
-        let mut all = Server::start(&names, settings).await?;
-        for name in &BANKS[IN_POSTGRES..] {
-            all.push(Server::start_mariadb(name).await?);
-        }
-        let servers = Self::with(logs.len(), all).await?;
+    async fn start_mixed(logs: &[&'static str]) -> anyhow::Result<Self> {
+        let names = [logs, &BANKS[..IN_POSTGRES]].concat();
+        let servers = Self::with(logs.len(), Server::start_with_mariadb(&names).await?).await?;
         for (place, name) in BANKS.iter().enumerate() {
             if let Some(other) = servers.instead_of(place) {
                 other.database(name).await?;
@@ -238,11 +231,7 @@ impl Servers {
 
     /// Starts the servers of all banks but the first.
     async fn start_beside(hosted: Hosted) -> anyhow::Result<Self> {
-        let mut all = Server::start(&BANKS[1..IN_POSTGRES], SETTINGS).await?;
-        for name in &BANKS[IN_POSTGRES..] {
-            all.push(Server::start_mariadb(name).await?);
-        }
-        let mut servers = Self::with(0, all).await?;
+        let mut servers = Self::with(0, Server::start_with_mariadb(&BANKS[1..IN_POSTGRES]).await?).await?;
         let books = Books::open(&hosted.banks[0])?;
         books.create().await?;
         // For the rows of `witnessed`.
@@ -335,7 +324,7 @@ impl Stage {
         let more = for_all(hosted.as_ref(), has_gateways);
         let servers = match hosted {
             Some(hosted) => Servers::start_beside(hosted).await?,
-            None => Servers::start_mixed(logs, SETTINGS).await?,
+            None => Servers::start_mixed(logs).await?,
         };
         let (mut fronts, mut log_links) = (Vec::new(), vec![Vec::new(); servers.logs.len()]);
         let mut bank_links = vec![Vec::new(); BANKS.len()];
@@ -373,18 +362,12 @@ impl Stage {
         let (coordinators, banks) = (start(coordinator_plans)?, start(bank_plans)?);
         let ready = futures::future::join_all(coordinators.iter().chain(&banks).map(|child| child.up()));
         tokio::time::timeout(START_MAX, ready).await.context("not everything serves in time")?;
-        let banks_given = ["--coordinators", &urls, "--banks", &bank_addresses.join(",")].map(String::from);
+        let bank_addresses = bank_addresses.join(",");
         let mut making_transfers = Vec::new();
         for number in 1..=APPLICATIONS {
             let name = format!("application-{number}");
-            making_transfers.push(transferring(
-                Kind::Application,
-                name,
-                seed,
-                number,
-                &directory,
-                &banks_given,
-            ));
+            let given = ["--coordinators", &urls, "--banks", &bank_addresses];
+            making_transfers.push(transferring(Kind::Application, name, seed, number, &directory, &given));
         }
         for number in 1..=SERVICES {
             let name = format!("service-{number}");
@@ -393,7 +376,7 @@ impl Stage {
             for place in 0..BANKS.len() {
                 urls.push(link_to_bank(&servers, place, &name, &mut bank_links).await?);
             }
-            let given = ["--database", &log_url, "--databases", &urls.join(" ")].map(String::from);
+            let given = ["--database", &log_url, "--databases", &urls.join(" ")];
             let number = APPLICATIONS + number;
             making_transfers.push(transferring(Kind::Service, name, seed, number, &directory, &given));
         }
@@ -505,30 +488,22 @@ fn directory(keep: Option<&Path>) -> anyhow::Result<(PathBuf, Option<TempDir>)> 
 }
 
 fn plan(kind: Kind, name: String, directory: &Path, arguments: &[&str], front: &Arc<Link>) -> Plan {
-    let arguments: Vec<String> = arguments.iter().copied().map(Into::into).collect();
+    let arguments: Vec<String> = ["role"].iter().chain(arguments).copied().map(Into::into).collect();
     let (directory, front) = (directory.join(&name), Some(Arc::clone(front)));
-    Plan { kind, name, directory, arguments: Box::new(as_role(move |_| arguments.clone())), front }
+    Plan { kind, name, directory, arguments: Box::new(move |_| arguments.clone()), front }
 }
 
 /// A process that makes transfers. It gets another seed each time that it is started.
-fn transferring(
-    kind: Kind,
-    name: String,
-    seed: u64,
-    number: u64,
-    directory: &Path,
-    given: &[String],
-) -> Plan {
+fn transferring(kind: Kind, name: String, seed: u64, number: u64, directory: &Path, given: &[&str]) -> Plan {
     let dice = Dice::new(seed).fork(1000 + number);
-    let fixed: Vec<String> = [kind.name(), "--name", &name].map(String::from).into();
-    let fixed: Vec<String> = fixed.into_iter().chain(given.iter().cloned()).collect();
-    let arguments = move |life: u64| {
+    let fixed: Vec<String> =
+        ["role", kind.name(), "--name", &name].iter().chain(given).copied().map(Into::into).collect();
+    let arguments = move |life: u64| -> Vec<String> {
         let seed = dice.fork(life).next();
         let more = ["--at-once".into(), AT_ONCE.to_string(), "--seed".into(), seed.to_string()];
         fixed.iter().cloned().chain(more).collect()
     };
-    let (directory, arguments) = (directory.join(&name), Box::new(as_role(arguments)));
-    Plan { kind, directory, name, arguments, front: None }
+    Plan { kind, directory: directory.join(&name), name, arguments: Box::new(arguments), front: None }
 }
 
 /// The arguments that every process gets.
@@ -540,11 +515,4 @@ fn for_all(hosted: Option<&Hosted>, has_gateways: bool) -> Vec<String> {
 fn with(plan: Plan, more: Vec<String>) -> Plan {
     let arguments = plan.arguments;
     Plan { arguments: Box::new(move |life| [arguments(life), more.clone()].concat()), ..plan }
-}
-
-/// The arguments with which this program runs a role.
-fn as_role(
-    arguments: impl Fn(u64) -> Vec<String> + Send + Sync,
-) -> impl Fn(u64) -> Vec<String> + Send + Sync {
-    move |life| std::iter::once("role".to_owned()).chain(arguments(life)).collect()
 }

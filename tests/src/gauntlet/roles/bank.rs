@@ -9,7 +9,7 @@ use pactum::participant::Participant;
 use tokio::net::TcpListener;
 
 use super::teller::Teller;
-use super::{Shared, ready};
+use super::{Shared, ready, retried};
 use crate::gauntlet::arguments::RoleArguments;
 use crate::gauntlet::work::Work;
 use crate::role::answer;
@@ -26,27 +26,14 @@ pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow
     let observer = observer(&shared);
     let (bank, participant) = if arguments.gateways && arguments.database.starts_with("postgres") {
         let pactum = Pactum::builder(arguments.coordinators.clone()).connect_lazy()?;
-        (
-            Teller::start_gateway(
-                &pactum,
-                (&arguments.name, &arguments.database),
-                CONNECTIONS_MAX,
-                &observer,
-            )
-            .await?,
-            None,
-        )
+        let database = (&*arguments.name, &*arguments.database);
+        (Teller::start_gateway(&pactum, database, CONNECTIONS_MAX, &observer).await?, None)
     } else {
         let bank = Teller::open(&arguments.name, &arguments.database, CONNECTIONS_MAX, &arguments).await?;
-        loop {
-            let builder = Participant::builder(arguments.coordinators.clone()).observer(observer.clone());
-            match bank.join(builder).start().await {
-                Ok(participant) => break (bank, Some(participant)),
-                // Its database may be restarting.
-                Err(error) => tracing::warn!(%error, "the participant cannot start yet"),
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let builder = || Participant::builder(arguments.coordinators.clone()).observer(observer.clone());
+        // Its database may be restarting.
+        let participant = retried("the participant cannot start yet", || bank.join(builder()).start()).await;
+        (bank, Some(participant))
     };
     let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
     ready(listener.local_addr()?);

@@ -7,7 +7,7 @@ use pactum_coordinator::observe::{Observer, Step};
 use pactum_coordinator::{Config, Coordinator, Listeners, open_log_with};
 use pactum_core::outcome::Decision;
 
-use super::{Shared, ready, tell};
+use super::{Shared, ready, retried, tell};
 use crate::gauntlet::arguments::RoleArguments;
 
 /// How often the status is updated.
@@ -23,14 +23,8 @@ pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow
         observer: Observer::new(move |step| on_step(&observer, step)),
         ..Config::default()
     };
-    let log = loop {
-        match open_log_with(&arguments.database, &config).await {
-            Ok(log) => break log,
-            // Its server may be restarting.
-            Err(error) => tracing::warn!(%error, "the log cannot be opened yet"),
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    };
+    // Its server may be restarting.
+    let log = retried("the log cannot be opened yet", || open_log_with(&arguments.database, &config)).await;
     let listeners = Listeners::bind(&config).await?;
     let coordinator = Coordinator::start(listeners, log, config)?;
     // Before it has an incarnation, it refuses requests and says when to try again. Clients must cope with that.

@@ -1,14 +1,13 @@
 //! A service that has all banks' databases and an embedded coordinator. It makes transfers like an application.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use pactum::embedded::Config;
 use pactum::{Pactum, Participant};
 
 use super::application::{Banks, transfer};
 use super::teller::Teller;
-use super::{Shared, bank, coordinator};
+use super::{Shared, bank, coordinator, retried};
 use crate::gauntlet::arguments::RoleArguments;
 use crate::gauntlet::ledger::{BANKS, IN_POSTGRES};
 
@@ -23,19 +22,12 @@ pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow
     for (name, url) in all.clone().skip(gateways) {
         banks.push(Teller::open(name, url, ALL_MAX.into(), &arguments).await?);
     }
-    let (pactum, participant) = loop {
-        match start(&arguments, &banks, &shared).await {
-            Ok(started) => break started,
-            // A database may be restarting.
-            Err(error) => tracing::warn!(%error, "the service cannot start yet"),
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    };
+    // A database may be restarting.
+    let (pactum, participant) =
+        retried("the service cannot start yet", || start(&arguments, &banks, &shared)).await;
     for (place, bank) in all.take(gateways).enumerate() {
-        banks.insert(
-            place,
-            Teller::start_gateway(&pactum, bank, ALL_MAX.into(), &bank::observer(&shared)).await?,
-        );
+        let gateway = Teller::start_gateway(&pactum, bank, ALL_MAX.into(), &bank::observer(&shared)).await?;
+        banks.insert(place, gateway);
     }
     transfer(arguments, Arc::clone(&shared), pactum.clone(), Banks::Own(banks.clone()), ALL_MAX.into())
         .await?;
