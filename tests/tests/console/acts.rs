@@ -54,8 +54,7 @@ pub(super) async fn the_console_shows_why_a_branch_waits_and_refuses_to_abort_a_
     assert!(text.contains("pactum tx resolve"), "the command to copy is shown: {text}");
     assert_eq!(browser.count("form[action='/act']").await, 0, "there is no form");
     browser.screenshot("plan-refused").await;
-    browser.click("PACTUM-0007").await;
-    browser.says("ALREADY_COMMITTED").await;
+    browser.click_shows("PACTUM-0007", "ALREADY_COMMITTED").await;
 
     scene.repair();
     assert_eq!(browser.problems().await, Vec::<String>::new());
@@ -97,8 +96,7 @@ pub(super) async fn an_undecided_transaction_is_resolved_and_the_audit_shows_the
     assert!(text.contains("the application is gone") && text.contains("night shift"), "{text}");
     assert!(text.contains("begun") && text.contains("done"), "{text}");
     browser.screenshot("audit").await;
-    browser.click("Verify the chain").await;
-    browser.says("The audit is intact").await;
+    browser.click_shows("Verify the chain", "The audit is intact").await;
     browser.screenshot("audit-verified").await;
     assert_eq!(browser.problems().await, Vec::<String>::new());
     scene.end(browser).await;
@@ -133,19 +131,15 @@ pub(super) async fn the_console_works_without_javascript(browser: &mut Browser) 
     // No script runs: a button that needs one stays hidden.
     assert!(!browser.find("#pause").await.is_displayed().await.unwrap());
     browser.fill("#filter", "name=nothing-of-that-name").await;
-    browser.click("Show").await;
-    browser.says("No transaction matches").await;
+    browser.click_shows("Show", "No transaction matches").await;
     browser.fill("#filter", "unknown-key=1").await;
-    browser.click("Show").await;
-    browser.says("PACTUM-0001").await;
+    browser.click_shows("Show", "PACTUM-0001").await;
     // The coordinator learns name and labels only with the request to commit.
     browser.fill("#filter", "resource=bank-a state=active").await;
-    browser.click("Show").await;
-    browser.says(tail(&gid)).await;
+    browser.click_shows("Show", tail(&gid)).await;
     browser.click_on("[data-row]").await;
     browser.says("What can be done").await;
-    browser.click("Ask the databases").await;
-    browser.says("open, not prepared").await;
+    browser.click_shows("Ask the databases", "open, not prepared").await;
     browser.click("Resolve").await;
     confirm(browser, "by hand, without a script").await;
     browser.says("Recorded as entry").await;
@@ -214,11 +208,9 @@ pub(super) async fn a_viewer_sees_plans_and_cannot_act(browser: &mut Browser) {
     browser.page_says("/in-doubt", "Log in").await;
     browser.screenshot("login").await;
     browser.fill("#token", "not-a-token-of-anybody-at-all-0123456789").await;
-    browser.click("Log in").await;
-    browser.says("This token is not known.").await;
+    browser.click_shows("Log in", "This token is not known.").await;
     browser.fill("#token", &viewer).await;
-    browser.click("Log in").await;
-    browser.says("In doubt").await;
+    browser.click_shows("Log in", "In doubt").await;
     assert_eq!(browser.path().await, "/transactions?show=in-doubt", "the page that was asked for");
     browser.go("/act?do=release").await;
     browser.screenshot("plan-viewer").await;
@@ -235,8 +227,7 @@ pub(super) async fn a_viewer_sees_plans_and_cannot_act(browser: &mut Browser) {
 
     // This coordinator has no participant, and shows the incident that the other one sees.
     browser.page_says("/", "bank-b: database down").await;
-    browser.click("Retry all").await;
-    browser.says("Give the command above to an operator").await;
+    browser.click_shows("Retry all", "Give the command above to an operator").await;
     assert_eq!(browser.count("form[action='/act']").await, 0);
     let mut plan = tonic::Request::new(v1::PlanProblemActRequest {
         problem: "database_down:bank-b".to_owned(),
@@ -254,8 +245,7 @@ pub(super) async fn a_viewer_sees_plans_and_cannot_act(browser: &mut Browser) {
     let answer = browser.run(&complete_form).await;
     assert!(answer.as_str().unwrap().contains("a viewer may not change anything"), "{answer}");
 
-    browser.click("Log out").await;
-    browser.says("Log in").await;
+    browser.click_shows("Log out", "Log in").await;
     browser.page_says("/", "Log in").await;
     browser.leave().await;
     guarded.coordinator.stop().await.unwrap();

@@ -220,6 +220,12 @@ impl Browser {
         until(text, async || self.client.find(Locator::XPath(&path)).await?.click().await).await;
     }
 
+    /// Clicks the link or button with this `label`, and waits until the page contains `text`.
+    pub(crate) async fn click_shows(&self, label: &str, text: &str) {
+        self.click(label).await;
+        self.says(text).await;
+    }
+
     /// Types into a field.
     pub(crate) async fn fill(&self, css: &str, text: &str) {
         until(css, async || {

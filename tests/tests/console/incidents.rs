@@ -87,8 +87,7 @@ pub(super) async fn eight_transactions_are_one_incident_with_one_audited_action(
     assert!(jam.gids.iter().all(|gid| text.contains(tail(gid))), "{text}");
     browser.screenshot("eight").await;
 
-    browser.click("Retry all").await;
-    browser.says("What would be done").await;
+    browser.click_shows("Retry all", "What would be done").await;
     assert!(browser.text().await.contains("pactum problem retry branches_failing:stock"));
     browser.screenshot("plan-all").await;
 
@@ -112,8 +111,7 @@ pub(super) async fn eight_transactions_are_one_incident_with_one_audited_action(
     assert_eq!(audit, [("done", "the disk has room again"), ("begun", "the disk has room again")]);
 
     jam.repair();
-    browser.click("Show the current state").await;
-    browser.says("There is no incident").await;
+    browser.click_shows("Show the current state", "There is no incident").await;
     assert_eq!(browser.problems().await, Vec::<String>::new());
     browser.leave().await;
     cluster.coordinator.stop().await.unwrap();
@@ -145,8 +143,7 @@ pub(super) async fn many_transactions_are_folded_and_can_be_searched(browser: &m
     assert_eq!(scrolled, 50);
     look_at(browser, &url, "many-unfolded").await;
 
-    browser.click("Unblock all").await;
-    browser.says("Risk").await;
+    browser.click_shows("Unblock all", "Risk").await;
     look_at(browser, &url, "many-plan").await;
 
     // `/stuck` and `/in-doubt` are paths from earlier versions. Both redirect to `/transactions`, with a matching
@@ -164,8 +161,7 @@ pub(super) async fn many_transactions_are_folded_and_can_be_searched(browser: &m
     browser.click("Find").await;
     browser.find(".callout.bad").await;
     browser.fill("#id", &oldest[oldest.len() - 12..]).await;
-    browser.click("Find").await;
-    browser.says(oldest).await;
+    browser.click_shows("Find", oldest).await;
     assert_eq!(browser.path().await, format!("/transactions/{oldest}"));
 
     jam.repair();

@@ -93,8 +93,7 @@ pub(super) async fn the_demo_outage_can_be_resolved_with_the_console_alone(brows
     browser.page_says(&format!("/transactions/{payroll}"), "Waiting for").await;
     let text = browser.text().await;
     assert!(text.contains("votes of bank-c"), "{text}");
-    browser.click("Resolve").await;
-    browser.says("What would be done").await;
+    browser.click_shows("Resolve", "What would be done").await;
     confirm(browser, "bank-c is down until noon").await;
     browser.says("Done").await;
     browser.page_says(&format!("/act?do=resolve&gid={payroll}"), "It would be refused").await;
@@ -102,11 +101,9 @@ pub(super) async fn the_demo_outage_can_be_resolved_with_the_console_alone(brows
     // One branch was ended by hand against the decision. The record is dismissed after the data has been set right.
     browser.page_says("/heuristics", "bank-d").await;
     browser.page_says(&format!("/transactions/{refund}"), "mixed").await;
-    browser.click("Forget").await;
-    browser.says("What would be done").await;
+    browser.click_shows("Forget", "What would be done").await;
     browser.go("/").await;
-    browser.click("Forget all").await;
-    browser.says("What would be done").await;
+    browser.click_shows("Forget all", "What would be done").await;
     confirm(browser, "booked again as 4711").await;
     browser.says("Done").await;
 
