@@ -57,6 +57,13 @@ impl Bank {
         bank
     }
 
+    /// Opens a bank with one branch that has written `key` and is prepared. Also returns that branch and its evidence.
+    pub(crate) async fn with_prepared(key: i64) -> (Self, BranchContext, Evidence) {
+        let bank = Self::open().await;
+        let (branch, evidence) = bank.prepared(key).await;
+        (bank, branch, evidence)
+    }
+
     /// Starts a separate server, which the test may stop or reconfigure, and creates the bank's database there.
     pub(crate) async fn on_own_server(settings: &[(&str, &str)]) -> (PostgresServer, Self) {
         let server = postgres::own(settings);

@@ -33,8 +33,7 @@ async fn waits(bank: &Bank, pid: i32) {
 
 #[tokio::test]
 async fn a_prepared_branch_is_shown_with_its_locks_and_whom_it_keeps_waiting() {
-    let bank = Bank::open().await;
-    let (branch, evidence) = bank.prepared(1).await;
+    let (bank, branch, evidence) = Bank::with_prepared(1).await;
     let (other, _) = bank.prepared(2).await;
     let (mut row, row_pid) = session(&bank, "waits-for-row").await;
     let (mut table, table_pid) = session(&bank, "waits-for-table").await;
@@ -115,8 +114,7 @@ async fn work_that_is_not_prepared_is_open_here_and_unknown_elsewhere() {
 /// H3
 #[tokio::test]
 async fn another_execution_than_the_one_asked_for_is_shown_and_said() {
-    let bank = Bank::open().await;
-    let (branch, first) = bank.prepared(1).await;
+    let (bank, branch, first) = Bank::with_prepared(1).await;
     bank.by_hand("COMMIT", &branch).await;
     let second = bank.prepared_again(&branch, 2).await;
     let found = shown(&bank.resource, &branch, Some(&first)).await;
@@ -148,8 +146,7 @@ async fn what_is_prepared_is_listed_oldest_first_and_page_by_page() {
 
 #[tokio::test]
 async fn branches_of_other_clusters_are_counted_and_named_apart() {
-    let bank = Bank::open().await;
-    let (branch, _) = bank.prepared(1).await;
+    let (bank, branch, _) = Bank::with_prepared(1).await;
     for (cluster, gid) in [("former", 1), ("former", 2), ("neighbour", 1), ("Not-A-Cluster", 1)] {
         let name = format!("pactum:{cluster}:{gid:032x}:{gid:032x}:{gid:016x}");
         let table = cluster.replace('-', "_");
@@ -165,8 +162,7 @@ async fn branches_of_other_clusters_are_counted_and_named_apart() {
 /// If the role may not see something, the rest is still reported.
 #[tokio::test]
 async fn what_the_role_may_not_see_is_said() {
-    let bank = Bank::open().await;
-    let (branch, evidence) = bank.prepared(1).await;
+    let (bank, branch, evidence) = Bank::with_prepared(1).await;
     bank.run("REVOKE SELECT ON pg_catalog.pg_locks FROM PUBLIC").await;
     let (_, looker) = bank.stranger().await;
     let found = shown(&looker, &branch, Some(&evidence)).await;
@@ -197,8 +193,7 @@ async fn a_marker_row_is_believed_and_none_proves_nothing() {
 /// Questions do not use the connections that end branches.
 #[tokio::test]
 async fn branches_are_looked_at_on_connections_of_their_own() {
-    let bank = Bank::open().await;
-    let (branch, evidence) = bank.prepared(1).await;
+    let (bank, branch, evidence) = Bank::with_prepared(1).await;
     let looked = resource(&format!("{}?application_name=looks", bank.url)).ending_connections(1);
     assert_eq!(shown(&looked, &branch, None).await.presence, BranchPresence::Prepared);
     assert_eq!(bank.sessions("application_name = 'looks'").await, 1);

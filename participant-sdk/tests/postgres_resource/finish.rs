@@ -57,8 +57,7 @@ async fn a_commit_waits_for_the_standby_whatever_was_set() {
 /// [C4, D3]
 #[tokio::test]
 async fn gone_and_committed_is_committed() {
-    let bank = Bank::open().await;
-    let (branch, evidence) = bank.prepared(1).await;
+    let (bank, branch, evidence) = Bank::with_prepared(1).await;
     bank.by_hand("COMMIT", &branch).await;
     for prepared in [Some(&evidence), None] {
         assert_eq!(bank.resource.commit(&branch, &evidence, prepared).await, COMMITTED);
@@ -70,8 +69,7 @@ async fn gone_and_committed_is_committed() {
 /// [D3, D8]
 #[tokio::test]
 async fn gone_and_rolled_back_by_hand_is_a_heuristic_abort() {
-    let bank = Bank::open().await;
-    let (branch, evidence) = bank.prepared(1).await;
+    let (bank, branch, evidence) = Bank::with_prepared(1).await;
     bank.by_hand("ROLLBACK", &branch).await;
     for prepared in [Some(&evidence), None] {
         assert_eq!(bank.resource.commit(&branch, &evidence, prepared).await, LOST);
@@ -94,8 +92,7 @@ async fn gone_and_in_progress_is_no_outcome() {
 /// [D3, E7]
 #[tokio::test]
 async fn gone_and_too_old_or_never_assigned_is_a_hazard() {
-    let bank = Bank::open().await;
-    let (branch, evidence) = bank.prepared(1).await;
+    let (bank, branch, evidence) = Bank::with_prepared(1).await;
     bank.by_hand("ROLLBACK", &branch).await;
     for xid in [3, u64::MAX >> 8] {
         let outcome = bank.resource.commit(&branch, &with_xid(&evidence, xid), None).await;
@@ -105,8 +102,7 @@ async fn gone_and_too_old_or_never_assigned_is_a_hazard() {
 
 #[tokio::test]
 async fn evidence_that_cannot_be_read_ends_nothing() {
-    let bank = Bank::open().await;
-    let (branch, evidence) = bank.prepared(1).await;
+    let (bank, branch, evidence) = Bank::with_prepared(1).await;
     let strange = Evidence::new("strange", "strange");
     bank.resource.commit(&branch, &strange, None).await.unwrap_err();
     bank.resource.commit(&branch, &strange, Some(&evidence)).await.unwrap_err();
@@ -177,8 +173,7 @@ async fn a_commit_found_by_evidence_is_acknowledged_only_once_replicated() {
 /// [D11]
 #[tokio::test]
 async fn the_wrong_role_is_told_what_to_do() {
-    let bank = Bank::open().await;
-    let (branch, evidence) = bank.prepared(1).await;
+    let (bank, branch, evidence) = Bank::with_prepared(1).await;
     let (_, other) = bank.stranger().await;
     for error in [
         other.commit(&branch, &evidence, Some(&evidence)).await.unwrap_err(),
@@ -193,8 +188,7 @@ async fn the_wrong_role_is_told_what_to_do() {
 /// A scan lists only names in the exact form that this cluster writes.
 #[tokio::test]
 async fn names_of_others_are_not_listed() {
-    let bank = Bank::open().await;
-    let (ours, evidence) = bank.prepared(1).await;
+    let (bank, ours, evidence) = Bank::with_prepared(1).await;
     for gid in ["by hand", "pactum:test:", "pactum:testing:1", "pactum:test:x:y:z"] {
         let sql = format!("BEGIN; CREATE TABLE \"{gid}\" (); PREPARE TRANSACTION '{gid}'");
         bank.run(&sql).await;

@@ -31,8 +31,7 @@ fn from_elsewhere(evidence: &Evidence) -> [Evidence; 2] {
 /// The xid counts as committed, but may belong to another transaction.
 #[tokio::test]
 async fn a_branch_gone_from_a_database_that_went_back_is_a_hazard() {
-    let bank = Bank::open().await;
-    let (branch, evidence) = bank.prepared(1).await;
+    let (bank, branch, evidence) = Bank::with_prepared(1).await;
     bank.by_hand("COMMIT", &branch).await;
     for void in from_before_a_restore(&evidence) {
         for prepared in [Some(&void), None] {

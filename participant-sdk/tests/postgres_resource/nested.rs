@@ -83,6 +83,12 @@ impl Shop {
         self.banks[place].outside.column("SELECT amount FROM ledger ORDER BY key").await
     }
 
+    /// Checks that the transaction has committed, and that the outer database has these amounts.
+    async fn assert_committed(&self, done: Done, amounts: &[i64]) {
+        done.unwrap();
+        assert_eq!(self.amounts(OUTER).await, amounts);
+    }
+
     async fn assert_refused(&self, done: Done, words: &str) {
         let error = done.expect_err(words).to_string();
         assert!(error.contains(words), "{error}");

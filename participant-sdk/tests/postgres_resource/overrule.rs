@@ -11,8 +11,7 @@ use crate::postgres_resource::bank::{ABORTED, Bank, COMMITTED, LOST};
 /// D8: a later decision finds out how the branch ended.
 #[tokio::test]
 async fn a_branch_is_ended_either_way_and_its_decision_finds_out() {
-    let bank = Bank::open().await;
-    let (branch, evidence) = bank.prepared(1).await;
+    let (bank, branch, evidence) = Bank::with_prepared(1).await;
     let stands = bank.restarted().overrule(&branch, &evidence, true).await;
     assert_eq!(stands, Ok(BranchPresence::Committed));
     assert!(bank.sees(1).await);
@@ -34,8 +33,7 @@ async fn a_branch_is_ended_either_way_and_its_decision_finds_out() {
 /// H3
 #[tokio::test]
 async fn another_execution_than_the_one_meant_is_left_alone() {
-    let bank = Bank::open().await;
-    let (branch, first) = bank.prepared(1).await;
+    let (bank, branch, first) = Bank::with_prepared(1).await;
     bank.by_hand("ROLLBACK", &branch).await;
     let second = bank.prepared_again(&branch, 2).await;
     for commit in [true, false] {
@@ -74,8 +72,7 @@ async fn a_branch_that_ended_before_is_told_as_it_ended() {
 /// D11
 #[tokio::test]
 async fn the_wrong_role_is_told_that_nothing_was_done() {
-    let bank = Bank::open().await;
-    let (branch, evidence) = bank.prepared(1).await;
+    let (bank, branch, evidence) = Bank::with_prepared(1).await;
     let (_, other) = bank.stranger().await;
     for commit in [true, false] {
         let error = other.overrule(&branch, &evidence, commit).await.unwrap_err().to_string();

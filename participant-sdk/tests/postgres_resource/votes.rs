@@ -188,8 +188,7 @@ async fn a_full_server_votes_no_and_names_the_setting() {
 /// [D12]
 #[tokio::test]
 async fn a_name_that_is_prepared_already_votes_no_and_leaves_the_first_alone() {
-    let bank = Bank::open().await;
-    let (branch, evidence) = bank.prepared(1).await;
+    let (bank, branch, evidence) = Bank::with_prepared(1).await;
     let mut work = bank.begin(&branch).await;
     write(&mut work, 2).await;
     work.enlist().await.unwrap();

@@ -87,8 +87,7 @@ async fn a_call_with_a_header_by_hand_sees_the_statements_of_at_commit() {
         tx.record_response(&called.response_headers());
         Ok(())
     });
-    done.await.unwrap();
-    assert_eq!(shop.amounts(OUTER).await, [1]);
+    shop.assert_committed(done.await, &[1]).await;
 }
 
 #[tokio::test]
@@ -103,6 +102,5 @@ async fn serializable_protects_a_writer_that_continues_a_reader() {
         }
         shop.helper(OUTER, &tx, "INSERT INTO ledger SELECT 2, count(*) FROM ledger").await
     });
-    done.await.unwrap();
-    assert_eq!(shop.amounts(OUTER).await, [0, 1]);
+    shop.assert_committed(done.await, &[0, 1]).await;
 }

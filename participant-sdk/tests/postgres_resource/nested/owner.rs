@@ -20,8 +20,7 @@ async fn helpers_and_calls_at_once_take_turns() {
         try_join_all((0..70).map(|_| shop.called(OUTER, ADD))).await?;
         Ok(())
     });
-    Box::pin(done).await.unwrap();
-    assert_eq!(shop.amounts(OUTER).await, [75]);
+    shop.assert_committed(Box::pin(done).await, &[75]).await;
 }
 
 #[tokio::test]
@@ -97,8 +96,7 @@ async fn statements_run_before_later_work() {
             }
             if second_is_called { shop.called(OUTER, ADD).await } else { shop.helper(OUTER, &tx, ADD).await }
         });
-        done.await.unwrap();
-        assert_eq!(shop.amounts(OUTER).await, [1]);
+        shop.assert_committed(done.await, &[1]).await;
         shop.banks[OUTER].run("DELETE FROM ledger").await;
     }
 }
@@ -141,8 +139,7 @@ async fn a_call_by_hand_without_work_does_not_hinder_a_later_call() {
         tx.record_response(&call.response_headers());
         shop.called(INNER, INSERT).await
     });
-    done.await.unwrap();
-    assert_eq!(shop.amounts(OUTER).await, [0]);
+    shop.assert_committed(done.await, &[0]).await;
     assert_eq!(shop.amounts(INNER).await, [0]);
 }
 
@@ -156,8 +153,7 @@ async fn a_stream_of_rows_can_be_left_early() {
         order.fetch(slow).try_next().await?;
         Ok(())
     });
-    done.await.unwrap();
-    assert_eq!(shop.amounts(OUTER).await, [0]);
+    shop.assert_committed(done.await, &[0]).await;
 }
 
 #[tokio::test]
@@ -217,8 +213,7 @@ async fn a_reader_can_call_a_helper_that_reads_without_a_wait() {
         drop(outer);
         shop.helper(OUTER, &tx, INSERT).await
     });
-    done.await.unwrap();
-    assert_eq!(shop.amounts(OUTER).await, [0]);
+    shop.assert_committed(done.await, &[0]).await;
 }
 
 #[tokio::test]
@@ -258,8 +253,7 @@ async fn the_reader_of_the_same_level_is_continued() {
         shop.resources[OUTER].begin_with(&tx, repeatable).await?.execute(INSERT).await?;
         Ok(())
     });
-    done.await.unwrap();
-    assert_eq!(shop.amounts(OUTER).await, [0]);
+    shop.assert_committed(done.await, &[0]).await;
 }
 
 #[cfg(feature = "outbox")]

@@ -43,8 +43,7 @@ async fn without_strict_mode_the_oldest_work_is_continued() {
             tokio::try_join!(shop.joined("TABLE ledger"), shop.joined("TABLE ledger"))?;
             shop.joined(ADD).await
         });
-        done.await.unwrap();
-        assert_eq!(shop.amounts(OUTER).await, [1]);
+        shop.assert_committed(done.await, &[1]).await;
         shop.banks[OUTER].run("DELETE FROM ledger").await;
     }
 }
