@@ -73,10 +73,8 @@ async fn every_page_forbids_what_it_does_not_need() {
     {
         let answer = get(address, path, &[HTML]).await;
         let policy = answer.header("content-security-policy");
-        assert!(
-            policy.contains("default-src 'none'") && policy.contains("script-src 'self';"),
-            "{path}: {policy}"
-        );
+        assert!(policy.contains("default-src 'none'"), "{path}: {policy}");
+        assert!(policy.contains("script-src 'self';"), "{path}: {policy}");
         assert!(policy.contains("frame-ancestors 'none'") && !policy.contains("unsafe"), "{path}: {policy}");
         assert_eq!(answer.header("x-content-type-options"), "nosniff", "{path}");
         assert_eq!(answer.header("referrer-policy"), "same-origin", "{path}");
@@ -342,10 +340,8 @@ async fn tokens_that_cannot_be_read_stop_the_start_and_say_which_file() {
     let listeners = Listeners::bind(&config).await.unwrap();
     let error = Coordinator::start(listeners, Arc::new(MemoryLog::new()), config).unwrap_err();
     let source = std::error::Error::source(&error).unwrap().to_string();
-    assert!(
-        error.to_string().contains("tokens") && source.contains("/nowhere/tokens.toml"),
-        "{error}: {source}"
-    );
+    assert!(error.to_string().contains("tokens"), "{error}");
+    assert!(source.contains("/nowhere/tokens.toml"), "{source}");
 }
 
 /// A certificate for 127.0.0.1 in files, and a root store that trusts it.

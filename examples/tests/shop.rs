@@ -50,10 +50,8 @@ fn without_postgresql_it_says_what_is_missing_and_what_runs_without() {
         Command::new(env!("CARGO_BIN_EXE_shop")).env("PACTUM_POSTGRES_BIN", empty.path()).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(
-        error.contains("there is no postgres") && error.contains("cargo run -- demo transfer"),
-        "{error}"
-    );
+    assert!(error.contains("there is no postgres"), "{error}");
+    assert!(error.contains("cargo run -- demo transfer"), "{error}");
 }
 
 #[test]

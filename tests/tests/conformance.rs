@@ -159,10 +159,8 @@ async fn the_python_sdk_keeps_all_rules() {
     std::fs::write(&service, adapted(&program).replace("\napp.run(", MORE_WORK)).unwrap();
     let words = words(&adapted(&command));
     let (options, started) = words.split_at(words.iter().position(|word| word == "--").unwrap());
-    assert_eq!(
-        (options[0].as_str(), started),
-        ("conformance", &["--", "python", "service.py"].map(str::to_owned)[..])
-    );
+    assert_eq!(options[0], "conformance");
+    assert_eq!(started, ["--", "python", "service.py"]);
     let mut arguments = options[1..].to_vec();
     arguments.extend([
         "--failing-work".into(),

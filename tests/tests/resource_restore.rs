@@ -172,11 +172,8 @@ async fn the_decision_of_an_unfinished_transaction_cannot_be_deleted() {
     let deleting = async {
         let log = pactum_coordinator::open_log(c.log_url()).await.unwrap();
         let floor = log.raise_floor(Gid::from_uuid(uuid::Uuid::max())).await.unwrap();
-        assert_eq!(
-            (floor, log.delete_below_floor(100).await.unwrap()),
-            (Gid::NIL, 0),
-            "a commit is unfinished"
-        );
+        assert_eq!(floor, Gid::NIL, "a commit is unfinished");
+        assert_eq!(log.delete_below_floor(100).await.unwrap(), 0, "a commit is unfinished");
     };
     let done = banks.transfer_with_pause(deleting).await;
     assert_eq!(banks.check([done]).await, (1, 0));

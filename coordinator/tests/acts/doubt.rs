@@ -28,10 +28,8 @@ async fn b5_nothing_is_closed_while_its_owner_is_in_doubt_and_a_release_ends_tha
     assert!(plan.risk.contains("if the log has lost a commit"), "{}", plan.risk);
     assert_eq!(plan.command, format!("pactum quarantine release --incarnation {owner} --reason TEXT"));
     assert!(plan.risk.contains("is a copy") && plan.risk.contains("pactum log fork"), "{plan:?}");
-    assert!(
-        plan.risk.contains("shows only the branches of") && plan.risk.contains("branch list"),
-        "{plan:?}"
-    );
+    assert!(plan.risk.contains("shows only the branches of"), "{plan:?}");
+    assert!(plan.risk.contains("branch list"), "{plan:?}");
     let text = owner.as_uuid().simple().to_string();
     assert_eq!(plan.confirmation, text[26..]);
     let done = scene.node.perform(&plan, "the databases were compared").await.unwrap();
@@ -54,10 +52,8 @@ async fn all_doubts_are_released_at_once_those_of_lost_rows_too() {
     let (scene, owner, _) = Scene::doubted().await;
     let plan = scene.node.plan(release(None)).await.unwrap();
     assert_eq!(plan.refusal, None);
-    assert_eq!(
-        (plan.confirmation.as_str(), plan.command.as_str()),
-        ("release", "pactum quarantine release --all --reason TEXT")
-    );
+    assert_eq!(plan.confirmation, "release");
+    assert_eq!(plan.command, "pactum quarantine release --all --reason TEXT");
     assert!(plan.facts.iter().any(|fact| fact.contains(&owner.to_string())), "{:?}", plan.facts);
     assert!(plan.steps.iter().any(|step| step.contains("whose rows the log lost")), "{:?}", plan.steps);
     scene.node.perform(&plan, "the copy is whole").await.unwrap();

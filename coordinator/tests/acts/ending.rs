@@ -186,10 +186,8 @@ async fn participants_drain_and_resume() {
     assert_eq!(node.refusal_of(resume("bank-a")).await, Some(ErrorCode::NothingToDo));
     assert_eq!(node.refusal_of(drain("bank-c")).await, Some(ErrorCode::ParticipantSilent));
     let plan = node.plan(drain("bank-a")).await.unwrap();
-    assert_eq!(
-        (plan.confirmation.as_str(), plan.command.as_str()),
-        ("bank-a", "pactum participant drain bank-a --reason TEXT")
-    );
+    assert_eq!(plan.confirmation, "bank-a");
+    assert_eq!(plan.command, "pactum participant drain bank-a --reason TEXT");
     node.perform(&plan, "an update").await.unwrap();
     let draining = async || {
         node.participants()

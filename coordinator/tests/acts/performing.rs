@@ -28,10 +28,8 @@ async fn the_audit_tells_who_did_what_why_and_how_it_was_before_and_after() {
         assert_eq!((entry.who.as_str(), entry.act.as_str()), ("olga", "resolve"));
         let origin = &entry.origin;
         assert!(origin.starts_with("127.0.0.1:") && origin.ends_with(" grpc"), "{origin}");
-        assert_eq!(
-            (entry.target.as_str(), entry.reason.as_str()),
-            (&*acts::digits(&id.gid), "bank-b does not vote")
-        );
+        assert_eq!(entry.target, acts::digits(&id.gid));
+        assert_eq!(entry.reason, "bank-b does not vote");
         assert_eq!(entry.incarnation, id.incarnation);
     }
     assert!(begun.plan.contains(&plan.title) && begun.plan.contains(&plan.hash), "{}", begun.plan);

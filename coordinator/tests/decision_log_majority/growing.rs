@@ -33,11 +33,8 @@ async fn a_log_of_one_server_grows_with_all_that_it_has() {
     assert!(refused.to_string().contains("in use by the coordinator at here"), "{refused}");
 
     let cluster = found(options(&urls)).await.unwrap();
-    assert_eq!(
-        (&cluster, &found(options(&urls)).await.unwrap()),
-        (single.cluster(), &cluster),
-        "it is repeatable"
-    );
+    assert_eq!(&cluster, single.cluster());
+    assert_eq!(found(options(&urls)).await.unwrap(), cluster, "it is repeatable");
     // A coordinator that was only paused can neither commit nor start again.
     assert_eq!(writer.write(old, &[commit(old, gid(3), 2)]).await, [ProposalResult::Fenced]);
     assert!(matches!(single.start_incarnation("here").await, Err(DecisionLogError::Database(_))));

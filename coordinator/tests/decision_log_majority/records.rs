@@ -60,10 +60,8 @@ async fn all_records_outlive_the_servers() {
     }
 
     let audit = settled(async || fixture.log.whole_audit(0, 100).await).await;
-    assert!(
-        verify(audit.iter(), None).is_ok() && entries.iter().all(|entry| audit.contains(entry)),
-        "{audit:?}"
-    );
+    assert!(verify(audit.iter(), None).is_ok(), "{audit:?}");
+    assert!(entries.iter().all(|entry| audit.contains(entry)), "{audit:?}");
     assert_eq!(settled(async || fixture.log.unended_audits().await).await, audit);
     let mut chains: Vec<u64> = Vec::new();
     for place in [1, 2, 0] {

@@ -53,11 +53,8 @@ async fn it_is_rolled_back_if_it_or_another_branch_or_the_log_refuses() {
             client.run(end).await;
         }
         let answers = a.ask("COMMIT").await;
-        assert!(
-            answers[0].starts_with(error) && answers[1..] == ["Z I"],
-            "{at_root}: {answers:?} {}",
-            a.report
-        );
+        assert!(answers[0].starts_with(error), "{at_root}: {answers:?} {}", a.report);
+        assert_eq!(answers[1..], ["Z I"], "{at_root}: {}", a.report);
         assert_eq!(stand.items().await, NONE);
     }
 }

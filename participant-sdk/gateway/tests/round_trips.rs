@@ -222,11 +222,8 @@ async fn after_a_failed_bind_the_rest_is_skipped_as_by_the_server() {
         a.insert(1).await;
         let later = extended("INSERT INTO items VALUES (2)");
         let answers = a.exchange(&[parse("", text), prepared("", Some("too many")), later, sync()]).await;
-        assert_eq!(
-            (&answers[..2], answers.len()),
-            (&["1", "E 08P01"].map(String::from)[..], 3),
-            "{text}: {answers:?}"
-        );
+        assert_eq!(answers[..2], ["1", "E 08P01"], "{text}: {answers:?}");
+        assert_eq!(answers.len(), 3, "{text}: {answers:?}");
         a.ask("ROLLBACK").await;
     }
     a.commit_item(3).await;

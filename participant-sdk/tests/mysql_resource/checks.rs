@@ -83,10 +83,8 @@ async fn a_filter_of_the_binary_log_is_refused() {
         let (log, read) = log(tracing::Level::WARN);
         let registration = resource(&url).check().with_subscriber(log).await.unwrap();
         let not_checked = &registration.settings["not_checked"];
-        assert!(
-            not_checked.contains("binary log") && not_checked.contains("replica"),
-            "{kind}: {not_checked}"
-        );
+        assert!(not_checked.contains("binary log"), "{kind}: {not_checked}");
+        assert!(not_checked.contains("replica"), "{kind}: {not_checked}");
         assert!(read().contains(not_checked), "{kind}: {}", read());
         bank.run(not_checked.split_once("run ").unwrap().1).await;
         let refused = resource(&url).check().await.unwrap_err().to_string();

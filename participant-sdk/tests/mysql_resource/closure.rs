@@ -112,11 +112,8 @@ async fn a_setting_of_the_pool_works_or_is_refused_at_the_start() {
                     anyhow::ensure!(commits);
                     Ok(())
                 });
-                assert_eq!(
-                    (done.await.is_ok(), bank.sees(entry).await),
-                    (commits, commits),
-                    "{kind}: {setting}"
-                );
+                assert_eq!(done.await.is_ok(), commits, "{kind}: {setting}");
+                assert_eq!(bank.sees(entry).await, commits, "{kind}: {setting}");
             }
         }
     }

@@ -182,10 +182,8 @@ async fn what_was_not_done_is_told_with_how_the_branch_stands() {
     assert!(answer.problem.contains("already been committed"), "{answer:?}");
     let elsewhere = v1::Branch { resource: "bank-z".into(), ..branch };
     let answer = world.stream.ask(overrule(4, &id, &elsewhere, "x1", false)).overruled().await;
-    assert!(
-        answer.presence() == Presence::Unknown && answer.problem.starts_with("nothing was done"),
-        "{answer:?}"
-    );
+    assert_eq!(answer.presence(), Presence::Unknown, "{answer:?}");
+    assert!(answer.problem.starts_with("nothing was done"), "{answer:?}");
 }
 
 /// Law 5: without an answer the result is unknown.

@@ -90,10 +90,8 @@ async fn a_server_that_hides_its_log_is_refused_at_the_start_with_the_setting() 
     )
     .await;
     let error = bank.resource.check().await.unwrap_err().to_string();
-    assert!(
-        error.contains("set wal_level to logical") && error.contains("rds.logical_replication"),
-        "{error}"
-    );
+    assert!(error.contains("set wal_level to logical"), "{error}");
+    assert!(error.contains("rds.logical_replication"), "{error}");
     assert!(!error.contains("max_prepared_transactions"), "{error}");
 }
 

@@ -195,10 +195,8 @@ async fn names_and_times_outside_of_their_limits_are_refused() {
 async fn leases_need_their_own_table_and_nothing_else() {
     let bank = Bank::open().await;
     let error = Lease::acquire(&bank.outside, NAME, PATIENCE).await.unwrap_err();
-    assert!(
-        matches!(&error, LeaseError::Unknown(_)) && error.to_string().contains("Lease::install"),
-        "{error}"
-    );
+    assert!(matches!(&error, LeaseError::Unknown(_)), "{error}");
+    assert!(error.to_string().contains("Lease::install"), "{error}");
     for _ in 0..2 {
         Lease::install(&bank.outside).await.unwrap();
     }

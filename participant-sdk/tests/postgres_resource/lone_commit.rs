@@ -63,11 +63,8 @@ impl Shop {
 
     async fn assert_told(&self, result: Result<(), TransactionError>, words: &str, case: &str) {
         let error = result.unwrap_err();
-        assert_eq!(
-            (self.debits().await, error.certainty()),
-            (1, Certainty::MayHaveHappened),
-            "{case}: {error}"
-        );
+        assert_eq!(self.debits().await, 1, "{case}: {error}");
+        assert_eq!(error.certainty(), Certainty::MayHaveHappened, "{case}: {error}");
         assert!(error.to_string().contains(words), "{case}: {error}");
     }
 }

@@ -141,11 +141,8 @@ async fn a_transaction_inside_another_commits_alone_and_is_warned_of_once() {
             Err::<(), _>("the outer one fails".into())
         });
         let logged = warnings(async { drop(outer.await.unwrap_err()) }).await;
-        assert_eq!(
-            (logged.contains("`Pactum::participate`"), bank.sees(key).await),
-            (warns, !joins),
-            "{key}"
-        );
+        assert_eq!(logged.contains("`Pactum::participate`"), warns, "{key}");
+        assert_eq!(bank.sees(key).await, !joins, "{key}");
     }
     pactum.shutdown().await;
 }

@@ -84,10 +84,8 @@ fn without_one_of_the_new_servers_the_commands_say_that_they_cannot_tell() {
     let (scene, name) = survivor();
     scene.server.sql("postgres", A_IS_AWAY);
     let refused = scene.finish(&[&gid(&name)]);
-    assert!(
-        refused.stderr.contains("too few of its servers can tell") && scene.is_prepared(&name),
-        "{refused:?}"
-    );
+    assert!(refused.stderr.contains("too few of its servers can tell"), "{refused:?}");
+    assert!(scene.is_prepared(&name), "{refused:?}");
     run(&["log", "status", "--log", &scene.log_url]).prints("not known until every server answers");
     scene.wait(async {
         let node = Node::over(config(), Arc::clone(&scene.log), MemoryLog::new()).await;
