@@ -43,6 +43,20 @@ impl Scene {
         Self::on(MemoryLog::new()).await
     }
 
+    /// A new scene with a transaction that is [committing](Self::committing).
+    async fn with_committing() -> (Self, v1::TransactionId) {
+        let mut scene = Self::new().await;
+        let id = scene.committing().await;
+        (scene, id)
+    }
+
+    /// A new scene with a transaction that is [undecided](Self::undecided).
+    async fn with_undecided() -> (Self, v1::TransactionId, Pending) {
+        let mut scene = Self::new().await;
+        let (id, commit) = scene.undecided().await;
+        (scene, id, commit)
+    }
+
     async fn on(log: MemoryLog) -> Self {
         Self::at(Node::with(config(), log).await).await
     }

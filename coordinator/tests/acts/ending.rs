@@ -39,8 +39,7 @@ async fn a_retry_has_unfinished_branches_tried_at_once() {
 
 #[tokio::test]
 async fn a_retry_elsewhere_drives_an_unfinished_commit_by_its_record() {
-    let mut scene = Scene::new().await;
-    let id = scene.committing().await;
+    let (scene, id) = Scene::with_committing().await;
     let another = scene.another().await;
     let plan = another.node.plan(acts::retry(&id.gid)).await.unwrap();
     assert!(plan.steps[0].contains("by its record in the log"), "{:?}", plan.steps);
@@ -92,8 +91,7 @@ async fn what_cannot_be_retried_is_told_with_what_to_do() {
 
 #[tokio::test]
 async fn g1_a_resolve_closes_an_undecided_transaction_and_says_why_it_may_not() {
-    let mut scene = Scene::new().await;
-    let (id, commit) = scene.undecided().await;
+    let (mut scene, id, commit) = Scene::with_undecided().await;
     let done = scene.node.act(acts::resolve(&id.gid), "bank-b does not vote").await.unwrap();
     assert!(done.audit_number > 0 && done.summary.contains("abort"), "{done:?}");
     let outcome = answer(commit).await;
@@ -120,8 +118,7 @@ async fn g1_a_resolve_closes_an_undecided_transaction_and_says_why_it_may_not() 
 
 #[tokio::test]
 async fn a_transaction_is_resolved_from_another_coordinator_while_its_owner_lives() {
-    let mut scene = Scene::new().await;
-    let (id, commit) = scene.undecided().await;
+    let (mut scene, id, commit) = Scene::with_undecided().await;
     scene.recorded(&id).await;
     let another = scene.another().await;
     let plan = another.node.plan(acts::resolve(&id.gid)).await.unwrap();

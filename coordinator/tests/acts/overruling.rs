@@ -42,19 +42,14 @@ enum Expected {
 /// A transaction in that state, with branch 2 prepared at `bank-b`.
 async fn prepared(decided: Decided) -> (Scene, v1::TransactionId) {
     match decided {
-        Decided::Commit => {
-            let mut scene = Scene::new().await;
-            let id = scene.committing().await;
-            (scene, id)
-        }
+        Decided::Commit => Scene::with_committing().await,
         Decided::Abort => {
             let mut scene = Scene::new().await;
             let id = scene.aborted().await;
             (scene, id)
         }
         Decided::Nothing => {
-            let mut scene = Scene::new().await;
-            let (id, commit) = scene.undecided().await;
+            let (scene, id, commit) = Scene::with_undecided().await;
             drop(commit);
             scene.b.put(&id, 2, Presence::Prepared);
             (scene, id)
@@ -148,8 +143,7 @@ async fn g2_what_may_be_ended_by_hand_follows_from_what_the_log_says() {
 
 #[tokio::test]
 async fn what_a_person_ended_is_kept_beside_the_decision_until_it_is_forgotten() {
-    let mut scene = Scene::new().await;
-    let id = scene.committing().await;
+    let (scene, id) = Scene::with_committing().await;
     scene.node.act(acts::overrule(&id.gid, "bank-b", false), "its disk is lost").await.unwrap();
     // The participant reports this when the decision reaches it. Then the transaction has ended.
     scene.ended(&id, v1::TransactionState::Committed).await;
@@ -163,8 +157,7 @@ async fn what_a_person_ended_is_kept_beside_the_decision_until_it_is_forgotten()
 
 #[tokio::test]
 async fn a_branch_must_be_prepared_by_its_participants_own_answer() {
-    let mut scene = Scene::new().await;
-    let id = scene.committing().await;
+    let (scene, id) = Scene::with_committing().await;
     // Otherwise the next delivery would report the branch's end.
     scene.b.habits(|habits| habits.hears = false);
     let refused = async |scene: &Scene| scene.node.refusal_of(acts::overrule(&id.gid, "bank-b", false)).await;
@@ -215,8 +208,7 @@ async fn of_several_branches_at_one_resource_one_must_be_named() {
 
 #[tokio::test]
 async fn a_participants_no_is_a_refusal_and_its_silence_is_unknown() {
-    let mut scene = Scene::new().await;
-    let id = scene.committing().await;
+    let (scene, id) = Scene::with_committing().await;
     let act = || acts::overrule(&id.gid, "bank-b", false);
     scene.b.habits(|habits| habits.overrules = Overrules::No);
     let status = scene.node.act(act(), "please").await.unwrap_err();

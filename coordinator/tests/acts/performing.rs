@@ -14,8 +14,7 @@ use crate::common::{soon, until};
 
 #[tokio::test]
 async fn the_audit_tells_who_did_what_why_and_how_it_was_before_and_after() {
-    let mut scene = Scene::new().await;
-    let (id, commit) = scene.undecided().await;
+    let (scene, id, commit) = Scene::with_undecided().await;
     let plan = scene.node.plan(acts::resolve(&id.gid)).await.unwrap();
     let done = scene.node.perform(&plan, "bank-b does not vote").await.unwrap();
     commit.await.unwrap().unwrap();
@@ -46,8 +45,7 @@ async fn the_audit_tells_who_did_what_why_and_how_it_was_before_and_after() {
 
 #[tokio::test]
 async fn g5_an_act_on_another_state_than_was_planned_for_is_told_what_has_changed() {
-    let mut scene = Scene::new().await;
-    let (id, commit) = scene.undecided().await;
+    let (scene, id, commit) = Scene::with_undecided().await;
     let stale = scene.node.plan(acts::resolve(&id.gid)).await.unwrap();
     scene.b.put(&id, 2, Presence::Prepared);
     let status = scene.node.perform(&stale, "stuck").await.unwrap_err();
@@ -66,8 +64,7 @@ async fn g5_an_act_on_another_state_than_was_planned_for_is_told_what_has_change
 
 #[tokio::test]
 async fn g5_of_two_operators_at_two_coordinators_at_once_one_acts() {
-    let mut scene = Scene::new().await;
-    let id = scene.committing().await;
+    let (scene, id) = Scene::with_committing().await;
     let another = scene.another().await;
     for round in 1..=3 {
         scene.b.put(&id, 2, Presence::Prepared);
@@ -90,8 +87,7 @@ async fn g5_of_two_operators_at_two_coordinators_at_once_one_acts() {
 
 #[tokio::test]
 async fn without_its_beginning_in_the_audit_nothing_is_done() {
-    let mut scene = Scene::new().await;
-    let (id, commit) = scene.undecided().await;
+    let (scene, id, commit) = Scene::with_undecided().await;
     let plan = scene.node.plan(acts::resolve(&id.gid)).await.unwrap();
     let gid = pactum_core::id::Gid::from_slice(&id.gid).unwrap();
     let faults = scene.node.log.faults();
@@ -114,8 +110,7 @@ async fn without_its_beginning_in_the_audit_nothing_is_done() {
 
 #[tokio::test]
 async fn an_end_that_cannot_be_written_is_written_later_and_once() {
-    let mut scene = Scene::new().await;
-    let id = scene.committing().await;
+    let (scene, id) = Scene::with_committing().await;
     let plan = scene.node.plan(acts::overrule(&id.gid, "bank-b", false)).await.unwrap();
     scene.b.habits(|habits| habits.overrules = Overrules::Not);
     let performing = scene.node.start_act(&plan, "please", "");
@@ -135,8 +130,7 @@ async fn an_end_that_cannot_be_written_is_written_later_and_once() {
 
 #[tokio::test]
 async fn an_act_ends_although_its_caller_has_hung_up() {
-    let mut scene = Scene::new().await;
-    let id = scene.committing().await;
+    let (scene, id) = Scene::with_committing().await;
     let plan = scene.node.plan(acts::overrule(&id.gid, "bank-b", false)).await.unwrap();
     scene.b.habits(|habits| habits.overrules = Overrules::Not);
     let caller = scene.node.start_act(&plan, "please", "");

@@ -12,8 +12,7 @@ use crate::common::until;
 
 #[tokio::test]
 async fn a_plan_says_what_is_known_what_would_be_done_and_by_which_command() {
-    let mut scene = Scene::new().await;
-    let (id, commit) = scene.undecided().await;
+    let (scene, id, commit) = Scene::with_undecided().await;
     let gid = digits(&id.gid);
     let part = Act::Resolve(v1::ResolveAct { gid: gid[24..].to_owned() });
     let plan = scene.node.plan(part).await.unwrap();
@@ -44,8 +43,7 @@ async fn a_plan_says_what_is_known_what_would_be_done_and_by_which_command() {
 
 #[tokio::test]
 async fn a_hash_is_the_same_while_only_time_passes_and_at_every_coordinator() {
-    let mut scene = Scene::new().await;
-    let id = scene.committing().await;
+    let (scene, id) = Scene::with_committing().await;
     let another = scene.another().await;
     let hash = scene.node.plan(acts::retry(&id.gid)).await.unwrap().hash;
     let attempts = async || {
@@ -64,8 +62,7 @@ async fn a_hash_is_the_same_while_only_time_passes_and_at_every_coordinator() {
 
 #[tokio::test]
 async fn a_hash_is_another_one_for_another_act_and_once_the_state_has_changed() {
-    let mut scene = Scene::new().await;
-    let (id, commit) = scene.undecided().await;
+    let (scene, id, commit) = Scene::with_undecided().await;
     let hash = async |act| scene.node.plan(act).await.unwrap().hash;
     let resolve = hash(acts::resolve(&id.gid)).await;
     assert_ne!(resolve, hash(acts::retry(&id.gid)).await);

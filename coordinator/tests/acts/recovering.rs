@@ -53,8 +53,7 @@ async fn what_was_ended_by_hand_is_found_and_kept_by_another_coordinator() {
 
 #[tokio::test]
 async fn an_order_that_did_not_arrive_is_found_as_such_and_is_not_repeated() {
-    let mut scene = Scene::new().await;
-    let id = scene.committing().await;
+    let (scene, id) = Scene::with_committing().await;
     scene.b.habits(|habits| habits.hears = false);
     let another = died_over(scene, &id, Overrules::Not).await;
     another.b.habits(|habits| habits.answers = true);
@@ -68,8 +67,7 @@ async fn an_order_that_did_not_arrive_is_found_as_such_and_is_not_repeated() {
 
 #[tokio::test]
 async fn two_coordinators_that_live_write_one_end() {
-    let mut scene = Scene::new().await;
-    let id = scene.committing().await;
+    let (scene, id) = Scene::with_committing().await;
     scene.b.habits(|habits| habits.hears = false);
     let third = scene.another().await;
     let another = died_over(scene, &id, Overrules::Silently).await;
