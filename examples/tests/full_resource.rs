@@ -9,7 +9,6 @@ mod evidence;
 mod writes;
 
 use std::path::PathBuf;
-use std::process::Command;
 
 use pactum::resource::{BranchContext, Operation};
 use pactum::testing::{Fixture, contract};
@@ -144,9 +143,7 @@ fn a_name_that_leads_out_of_the_directory_is_refused() {
 
 #[test]
 fn the_example_shows_what_it_says() {
-    let output = Command::new(env!("CARGO_BIN_EXE_full_resource")).output().unwrap();
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{}:\n{out}\n{err}", output.status);
+    let out = crate::output_of(env!("CARGO_BIN_EXE_full_resource"));
     for line in [
         "   committed\n     left   published: soup 4.00\n     right  published: soup 4.00\n",
         "   aborted: right: menu.txt has 127 bytes, and this directory takes 64 at most\n",

@@ -229,12 +229,9 @@ async fn installing_again_mends_the_released_functions_and_keeps_their_keys() {
     assert!(commits < 4 && searches >= 100, "{commits} {searches}");
 
     let mut running = shop.pool.begin().await.unwrap();
-    sqlx::query("SELECT pactum_participant.claim_key('me', 'b', '')").execute(&mut *running).await.unwrap();
+    running.run("SELECT pactum_participant.claim_key('me', 'b', '')").await;
     idempotency::install(&shop.pool).await.unwrap();
-    sqlx::query("SELECT pactum_participant.store_result('me', 'b', '')")
-        .execute(&mut *running)
-        .await
-        .unwrap();
+    running.run("SELECT pactum_participant.store_result('me', 'b', '')").await;
     running.commit().await.unwrap();
     // A released service starts afterwards.
     shop.pool.run(RELEASED).await;

@@ -8,6 +8,7 @@ use futures::future::join_all;
 use pactum::idempotency::{self, Key, KeyError};
 use pactum::resource::BeginOptions;
 use pactum::{BoxError, Context, Pactum, PostgresResource, Statement};
+use pactum_test_kit::Sql as _;
 use pactum_test_kit::wait::until;
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgExecutor, PgPool};
@@ -36,10 +37,7 @@ impl Service {
         PostgresResource::install(&PgPool::connect(&urls[1]).await.unwrap()).await.unwrap();
         let service = Self::at(urls, connections).await;
         for resource in [&service.orders, &service.stock] {
-            sqlx::raw_sql("CREATE TABLE counter AS SELECT 0 AS n")
-                .execute(resource.own_pool())
-                .await
-                .unwrap();
+            resource.own_pool().run("CREATE TABLE counter AS SELECT 0 AS n").await;
         }
         idempotency::install(&service.outside).await.unwrap();
         service
