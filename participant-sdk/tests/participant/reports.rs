@@ -78,7 +78,7 @@ async fn a_resource_that_no_longer_passes_its_check_is_reported_until_it_does() 
             panic!("not one problem")
         };
         assert_eq!(problem.text, "bank-a cannot take part: the store is locked: unlock it");
-        assert_eq!(problem.kind(), v1::ReportKind::Database);
+        assert_eq!(problem.kind, i32::from(v1::ReportKind::Database));
         assert_eq!(problem.concern(), v1::Concern::Critical);
     }
 

@@ -85,7 +85,7 @@ async fn each_state_in_which_branches_fail_is_reported_until_it_is_cured() {
         sql(fault);
         let problem = attached.until_reported(words).await;
         assert!(problem.text.starts_with(&format!("bank cannot take part at {host}: ")), "{problem:?}");
-        assert_eq!(problem.kind(), v1::ReportKind::Database);
+        assert_eq!(problem.kind, i32::from(v1::ReportKind::Database));
         assert_eq!(problem.concern(), v1::Concern::Critical);
 
         sql(cure);
