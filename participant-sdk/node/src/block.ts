@@ -53,10 +53,11 @@ export class Block {
   async run<T>(work: Work<T>): Promise<T> {
     try {
       const result = await runIn({ block: this }, work);
+      // Report an abort first, because it can be the reason why a statement is still running, as after a timeout.
+      this.transaction.check(this.#saved);
       if (this.#running > 0) {
         throw new UsageError("the block has ended while a statement, call or nested block was running: await it");
       }
-      this.transaction.check(this.#saved);
       this.#state = "succeeded";
       return result;
     } catch (error) {

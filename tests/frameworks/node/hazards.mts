@@ -192,10 +192,13 @@ test("each form of a transaction of Knex is a nested block", async () => {
 
 test("a query that Knex cancels commits nothing", async () => {
   const slow = orders.raw("SELECT pg_sleep(20)").timeout(50, { cancel: true });
-  await assert.rejects(
-    atomic(() => both(1).then(() => slow.catch(() => {}))),
-    /cancelled/,
-  );
+  const work = async () => {
+    await both(1);
+    // The error must name the cancellation even if some work is still running when the block ends.
+    void callService(() => new Promise<Response>(() => {}));
+    await slow.catch(() => {});
+  };
+  await assert.rejects(atomic(work), /cancelled/);
 });
 
 test("a savepoint of Drizzle covers all databases", async () => {
