@@ -30,6 +30,7 @@ jobs:
         with:
           node-version: 22
       - run: .ci/run
+      - run: tests/run scenarios
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

@@ -59,6 +59,7 @@ LAYERS = {
     ),
     "cuts": Layer("every cut on every way", f"{SEEDED} {TEST} system ::cuts -- --include-ignored --test-threads 5"),
     "repetitions": Layer("the variants, rounds and seeds that tests/run leaves out", "tests/checks/repetitions"),
+    "scenarios": Layer("the runbooks, the browser and the other jobs that CI leaves out", "tests/run scenarios"),
     "ways_mutant": Layer("the suite finds faults that are put in", "tests/checks/ways_mutant"),
     "combined_mutant": Layer("its random programs find faults between features", "tests/checks/combined_mutant"),
     "serial": Layer("concurrent programs with locks in any database", "tests/checks/serial --seed $SEED --rounds 200"),
@@ -145,7 +146,7 @@ FOR_RELEASE = {
     **{name: LAYERS[name] for name in ("features", "lean", "brokers", "oldest_rust", "dependencies")},
     **{name: LAYERS[name] for name in ("package", "release", "tutorial", "rustdoc", "book", "traffic")},
     **{name: LAYERS[name] for name in ("serial", "serial_released", "image", "incidents")},
-    **{name: LAYERS[name] for name in ("gateway_clients", "copied_helpers", "cargo_test")},
+    **{name: LAYERS[name] for name in ("gateway_clients", "copied_helpers", "cargo_test", "scenarios")},
     # CI runs only a sample of these.
     **{name: LAYERS[name] for name in ("simulation", "full_stack", "ways", "cuts", "repetitions")},
     # At full size, a single gauntlet takes up to an hour.

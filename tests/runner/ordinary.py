@@ -68,6 +68,8 @@ def must_count(layer: str, selected: Sequence[jobs.Job], words: Sequence[str]) -
     """Whether the run must reach a layer's minimums."""
     if layer in plan.ONLY_IN_FULL:
         return False
+    if f"system/{layer}" in plan.SCENARIOS and ("rest" in words or "scenarios" in words):
+        return "scenarios" in words
     if "quick" in words or "rest" in words:
         return (layer in quick.LAYERS) == ("quick" in words)
     whole = [job for job in selected if any(plan.is_selected(job.name, word) for word in words)]
@@ -119,7 +121,8 @@ def main() -> int:
     """Returns the exit status."""
     parser = argparse.ArgumentParser("tests/run", description=__doc__)
     groups = (
-        f"quick, the default; rest, which is all else; all; {', '.join(plan.GROUPS)}; tests, which is all but lints; "
+        "quick, the default; scenarios, which CI leaves out; rest, which is all else; all; "
+        f"{', '.join(plan.GROUPS)}; tests, which is all but lints; "
         "a job such as system/takeover; or those of its tests whose names contain a text, as in system/takeover::killed"
     )
     parser.add_argument("words", nargs="*", metavar="GROUP", default=["quick"], help=groups)
@@ -134,7 +137,7 @@ def main() -> int:
     for word in arguments.words:
         if word in ("quick", "rest") and len(arguments.words) > 1:
             parser.error(f"{word} cannot be combined with other groups")
-        if "/" not in word and word not in ["quick", "rest", "all", "tests", *plan.GROUPS]:
+        if "/" not in word and word not in ["quick", "rest", "scenarios", "all", "tests", *plan.GROUPS]:
             parser.error(f"there is no group {word}. Choose from {groups}")
     selected = find_jobs(arguments.words)
     if arguments.list:

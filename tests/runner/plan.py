@@ -37,6 +37,14 @@ GROUPS = {
     "tools": ["*"],
 }
 
+#: Long jobs that combine features which other jobs test one by one. `.ci/run` leaves them out to save time, and every
+#: release must pass them. Each also belongs to one of the groups above.
+SCENARIOS = [
+    "cli/runbooks.*",
+    *(f"system/{module}" for module in ("conformance", "console", "sql_mutants")),
+    *(f"system/{module}" for module in ("effects_gauntlet", "keys_gauntlet", "rolling_kill")),
+]
+
 #: The packages that tests/frameworks judges.
 CLIENT_PACKAGES = ["spring", "go", "node", "sqlalchemy"]
 
@@ -88,8 +96,10 @@ def group(name: str) -> str:
 
 def is_selected(name: str, word: str) -> bool:
     """Whether a word of the command line asks for this whole job."""
-    if word in ("all", "quick", "rest"):
+    if word in ("all", "quick"):
         return True
+    if word in ("rest", "scenarios"):
+        return matches(name, SCENARIOS) == (word == "scenarios")
     return (
         group(name) != "lints"
         if word == "tests"

@@ -1,4 +1,4 @@
-"""Divides all tests between the group `quick`, which a plain `tests/run` runs, and the group `rest`.
+"""Divides the tests of CI between the group `quick`, which a plain `tests/run` runs, and the group `rest`.
 
 `quick` needs no server but PostgreSQL, and its tests should take about three minutes on two slow cores.
 """
@@ -32,7 +32,7 @@ EXCEPT = ["*mariadb*"]
 
 LEFT_OUT = """\
 Left out: lints, the command, the console, Python, MariaDB, NATS, PgBouncer, the examples, most unit tests, simulations,
-failovers, gauntlets, and the suite of all ways. To run these:  tests/run rest    The long checks:  tests/full"""
+failovers, gauntlets, and the suite of all ways. To run these:  tests/run all    The long checks:  tests/full"""
 
 
 def quick(job: str, tests: Sequence[str]) -> list[str]:

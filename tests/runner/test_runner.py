@@ -107,6 +107,13 @@ class Runner(unittest.TestCase):
             self.assertEqual([len(ordinary.run([], Path(), [group])[1]) for group in ("quick", "rest")], [1, 0])
         self.assertFalse(full.run("layer", full.Layer("", "true"), 7, Path())[0])
 
+    def test_the_scenarios_are_left_out_of_rest_together_with_their_minimums(self):
+        groups = ("rest", "scenarios", "all")
+        for job, selected in ("cli/runbooks.move", [False, True, True]), ("cli/log", [True, False, True]):
+            self.assertEqual([plan.is_selected(job, group) for group in groups], selected)
+        with mock.patch("plan.SCENARIOS", ["system/layer"]):
+            self.assertEqual([len(ordinary.run([], Path(), [group])[1]) for group in groups], [0, 1, 1])
+
     def test_each_test_is_in_quick_or_in_rest(self):
         for job, tests, in_quick, in_rest in [
             ("gateway/commits", ["a", "on_mariadb"], ["a"], ["on_mariadb"]),
