@@ -16,18 +16,22 @@ groups:
       - record: pactum:problem_age_seconds:max
         expr: max by (kind, part, host, severity) (pactum_problem_age_seconds)
 
-      # The problems that deserve an alert, by the four parts of the rule:
+      # The problems that deserve an alert, by the five parts of the rule:
       #   1. those that have lasted for a minute, unless they show only for a moment, as when another problem ends;
       #   2. those that always need an operator;
       #   3. those that had an alert and were listed within the last minute, which bridges a restart. An outbox needs no bridge,
       #      and its alert must end before that of the outage which has filled it;
-      #   4. those that had an alert, while no coordinator can tell that they are gone, since none runs or has its log.
+      #   4. those that had an alert, while no coordinator can tell that they are gone, since none runs or has its log;
+      #   5. those that had an alert, while their part has another problem that is too new for one. An outage can change its
+      #      kind, and must not seem to be over meanwhile.
       - record: pactum:problem_age_seconds:alerting
         expr: >-
           (pactum:problem_age_seconds:max > 60 and pactum:problem_age_seconds:max offset 30s)
           or pactum:problem_age_seconds:max{kind=~"heuristic|rows_suspect|violation|log_history|recovery_stuck"}
           or (max_over_time(pactum:problem_age_seconds:max{kind!="messages_waiting"}[1m]) and pactum:problem_age_seconds:alerting)
           or (pactum:problem_age_seconds:alerting unless on () (pactum_log_available == 1 and pactum_log_available offset 1m == 1))
+          or (pactum:problem_age_seconds:alerting{kind!="messages_waiting"}
+              and on (part, severity) (pactum:problem_age_seconds:max unless pactum:problem_age_seconds:alerting))
 
       # The coordinators choose the label `severity`.
       - alert: PactumProblem

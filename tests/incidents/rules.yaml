@@ -101,6 +101,23 @@ tests:
       - expr: ALERTS{alertname="PactumProblem"}
         eval_time: 33m
 
+  - name: an outage keeps an alert when it gets another kind a while after a restart of all coordinators
+    interval: 15s
+    input_series:
+      - { series: 'pactum_log_available{instance="a"}', values: 1x15 stale _ 1x40 }
+      - series: pactum_problem_age_seconds{instance="a",kind="database_down",part="stock",severity="page"}
+        values: 0+15x15 stale
+      - series: pactum_problem_age_seconds{instance="a",kind="database_unfit",part="stock",severity="page"}
+        values: _x19 10+15x20 stale
+    promql_expr_test:
+      - expr: max_over_time(absent(ALERTS{alertname="PactumProblem"})[7m:15s])
+        eval_time: 9m
+      - expr: count by (kind) (ALERTS{alertname="PactumProblem"})
+        eval_time: 9m
+        exp_samples: [{ labels: '{kind="database_unfit"}', value: 1 }]
+      - expr: ALERTS{alertname="PactumProblem"}
+        eval_time: 12m
+
   - name: a coordinator that restarts is not taken for dead
     interval: 1m
     input_series:
