@@ -143,4 +143,4 @@ def test_a_swallowed_deadlock_commits_nothing(app, stage, db):
             close_circle = stage.visit(lambda: threads.submit(joined.execute, lock(db)["text"]))
             deadlock = lock(other(db)), close_circle, caught(transaction(db, lock(db)))
             app.run(atomic(*both_now(1), *deadlock, *map(caught, both_now(2) * 2), retries=0))
-    assert "deadlock" in failure.value.notes[0]
+    assert "deadlock" in "".join(failure.value.notes[:1]), failure.value
