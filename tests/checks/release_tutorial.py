@@ -1,6 +1,7 @@
 """Follows docs/tutorial-django.md word for word in an empty folder, and prints how many outputs it has compared.
 
-Arguments: the folder of a release, and that of PostgreSQL's programs.
+Arguments: the folder of a release, and that of PostgreSQL's programs. An optional third argument is a `pactum` command
+that was installed in another way. It takes the place of the command's wheel.
 
 The blocks `sh` run in one shell. A block `python` is a file, named in its first line. A block `text` is the standard
 output of the block before it.
@@ -119,13 +120,16 @@ def follow(script: str, home: Path, environment: dict[str, str]) -> None:
             print(f"{log.name}:\n{log.read_text()}", file=sys.stderr)
 
 
-def main(release: Path, postgres: Path) -> None:
+def main(release: Path, postgres: Path, command: Path | None = None) -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     os.umask(0o022)
     script, shown = translate(PAGE.read_text(encoding="utf-8"))
     with tempfile.TemporaryDirectory(prefix="pactum-tutorial-") as folder:
         home = Path(folder)
         environment = prepare(home, release, postgres)
+        if command:
+            shutil.copy(command, home / "bin")
+            script = script.replace('"$RELEASE"/pactum_cli-*.whl', "")
         check_ports_are_free("the tutorial needs it.")
         follow(script, home, environment)
         for number, text in shown.items():

@@ -5,7 +5,7 @@ use std::fs::read_to_string;
 
 use pactum_test_kit::postgres;
 
-use crate::support::page::{all_blocks, blocks, run_script, with_addresses};
+use crate::support::page::{all_blocks, block_after, blocks, run_script, with_addresses};
 use crate::support::{build_example, in_repository, path_with, programs, read};
 
 /// Stands in for `git clone`, `cargo install` and `cargo build`. The workspace has built the command, and the page's
@@ -20,6 +20,19 @@ cargo() {
         diff "$file" "$REPOSITORY/examples/src/tutorial/$name.rs" >&2
         ln -sf "$PROGRAMS/tutorial" "target/debug/$name"
     done
+}"#;
+
+/// Makes `cargo` take the SDK and the command from the files in `$RELEASE`. The function `unpack_crates` must exist.
+const FROM_RELEASE: &str = r#"
+unset CARGO_TARGET_DIR
+cargo() {
+    if [ "$1" = install ]; then
+        mkdir bin && tar -xzf "$RELEASE"/pactum-*-linux.tar.gz --strip-components 1 -C bin
+        return
+    fi
+    [ -d vendor ] || unpack_crates
+    sed -i "s|git = \"[^\"]*\"|path = \"$(echo vendor/pactum-[0-9]*)\"|" Cargo.toml
+    command cargo "$@"
 }"#;
 
 /// Ends the page's loop if its condition never comes true.
@@ -37,6 +50,14 @@ fn its_commands_print_what_it_shows() {
 #[ignore = "tests/full tutorial"]
 fn its_project_builds_outside_the_workspace() {
     follow("unset CARGO_TARGET_DIR");
+}
+
+#[test]
+#[ignore = "tests/full release"]
+fn a_release_has_all_that_its_project_needs() {
+    let install = read("docs/install.md");
+    let commands = block_after(&install, "## The Rust crates of a release", "sh");
+    follow(&format!("unpack_crates() {{\n{commands}}}\n{FROM_RELEASE}"));
 }
 
 /// `setup` runs in the shell before the page.
