@@ -79,7 +79,7 @@ def prepare(home: Path, release: Path, postgres: Path) -> dict[str, str]:
     for folder in "bin", "dist", "empty":
         (home / folder).mkdir()
     for wheel in release.glob("*.whl"):
-        shutil.copy(wheel, home / "dist")
+        shutil.copyfile(wheel, home / "dist" / wheel.name)
     python = readers_python()
     (home / "bin/python3").symlink_to(python)
     for name in *PROGRAMS, "initdb", "pg_ctl", "psql":
