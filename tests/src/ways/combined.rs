@@ -39,7 +39,7 @@ const ROUND: u64 = 1000;
 const FEW_SEEDS: u64 = 200;
 
 /// Later seeds that have found a fault. They run with each placement of the drivers.
-const KEPT: [u64; 1] = [3635];
+const KEPT: [u64; 2] = [3635, 82_583_369_394_269];
 
 enum Verdict {
     /// With the name of its counter.

@@ -22,7 +22,7 @@ pub(super) struct Ending {
     pub(super) commits: bool,
     /// It does something that the guide lists as refused in strict mode.
     pub(super) may_be_refused: bool,
-    /// A call with the program's own headers gets past statements that wait, so Pactum may abort the first run.
+    /// A call with the program's own headers gets past statements that wait, so Pactum may abort one run.
     pub(super) may_run_again: bool,
 }
 
@@ -65,6 +65,8 @@ struct Run {
     /// With Pactum, statements of `at_commit` would not have run yet.
     statements_wait: bool,
     overtakes_statements: bool,
+    /// A call that has overtaken statements has returned with its work. Only that answer shows the overtaking to Pactum.
+    has_seen_overtaking: bool,
     may_be_refused: bool,
 }
 
@@ -79,14 +81,15 @@ impl Nested {
         Ok(Self { connections, rival })
     }
 
-    /// With `aborts_first`, the first run is rolled back at its end, as after a conflict.
-    pub(super) async fn run(&mut self, program: &Program, mut aborts_first: bool) -> anyhow::Result<Ending> {
+    /// With `aborts_once`, the first run that has seen a call overtake statements is rolled back at its end, as after a
+    /// conflict.
+    pub(super) async fn run(&mut self, program: &Program, mut aborts_once: bool) -> anyhow::Result<Ending> {
         loop {
             self.rival.note_run().await?;
             let mut run = Run::default();
             let worked = self.perform(program, &program.steps, &mut run).await;
-            let worked =
-                if std::mem::take(&mut aborts_first) { worked.and(Err(Stop::Conflict)) } else { worked };
+            let aborts = run.has_seen_overtaking && std::mem::take(&mut aborts_once);
+            let worked = if aborts { worked.and(Err(Stop::Conflict)) } else { worked };
             let ending = Ending {
                 commits: worked.is_ok() && !program.fails,
                 may_be_refused: run.may_be_refused,
@@ -137,6 +140,7 @@ impl Nested {
                     run.is_called = true;
                     Box::pin(self.perform(program, steps, run)).await?;
                     run.is_called = false;
+                    run.has_seen_overtaking = run.overtakes_statements;
                 }
                 Step::Together(ref calls) => Box::pin(self.perform(program, calls, run)).await?,
             }
