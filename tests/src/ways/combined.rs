@@ -14,6 +14,7 @@ mod services;
 mod shrink;
 
 use std::fmt::Write as _;
+use std::iter::once;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
@@ -39,7 +40,7 @@ const ROUND: u64 = 1000;
 const FEW_SEEDS: u64 = 200;
 
 /// Later seeds that have found a fault. They run with each placement of the drivers.
-const KEPT: [u64; 2] = [3635, 82_583_369_394_269];
+const KEPT: [u64; 3] = [3635, 82_583_369_394_114, 82_583_369_394_269];
 
 enum Verdict {
     /// With the name of its counter.
@@ -100,25 +101,31 @@ impl Stage {
         let answer = tokio::time::timeout(SOON, self.services.run(program)).await.context("no answer")?;
         let effect = self.rival.effect().await?;
         let mut how = String::new();
-        for serial in program.serial_orders() {
-            self.rival.reset(program).await?;
-            let mut local = self.nested.run(&serial, false).await?;
-            let mut expected = self.rival.effect().await?;
-            if local.may_run_again && effect != expected {
+
+        // Concurrent calls may take any order, and another one in the run that follows an overtaking.
+        let orders = program.serial_orders();
+        for serial in &orders {
+            for rerun in once(None).chain(orders.iter().map(Some)) {
                 self.rival.reset(program).await?;
-                local = self.nested.run(&serial, true).await?;
-                expected = self.rival.effect().await?;
-            }
-            match &answer {
-                Answer::Committed if local.commits && effect == expected => {
-                    return Ok(Verdict::Right("combined_committed"));
+                let local = self.nested.run(serial, rerun).await?;
+                let expected = self.rival.effect().await?;
+                match &answer {
+                    Answer::Committed if local.commits && effect == expected => {
+                        return Ok(Verdict::Right("combined_committed"));
+                    }
+                    Answer::Failed(_) if effect.is_empty() && (!local.commits || local.may_be_refused) => {
+                        return Ok(Verdict::Right("combined_refused"));
+                    }
+                    Answer::Committed | Answer::Failed(_) | Answer::Unknown(_) => {
+                        write!(
+                            how,
+                            "\n  the answer is {answer:?}, and nested transactions end with {local:?}"
+                        )?;
+                        how.push_str(&effect.differences(&expected));
+                    }
                 }
-                Answer::Failed(_) if effect.is_empty() && (!local.commits || local.may_be_refused) => {
-                    return Ok(Verdict::Right("combined_refused"));
-                }
-                Answer::Committed | Answer::Failed(_) | Answer::Unknown(_) => {
-                    write!(how, "\n  the answer is {answer:?}, and nested transactions end with {local:?}")?;
-                    how.push_str(&effect.differences(&expected));
+                if rerun.is_none() && !local.may_run_again {
+                    break;
                 }
             }
         }

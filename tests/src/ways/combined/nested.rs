@@ -81,15 +81,21 @@ impl Nested {
         Ok(Self { connections, rival })
     }
 
-    /// With `aborts_once`, the first run that has seen a call overtake statements is rolled back at its end, as after a
-    /// conflict.
-    pub(super) async fn run(&mut self, program: &Program, mut aborts_once: bool) -> anyhow::Result<Ending> {
+    /// If `rerun` is given, the first run that has seen a call overtake statements is rolled back at its end, as after a
+    /// conflict. The later runs then follow `rerun`, which is the same program with its concurrent calls in some order.
+    pub(super) async fn run<'a>(
+        &mut self,
+        mut program: &'a Program,
+        mut rerun: Option<&'a Program>,
+    ) -> anyhow::Result<Ending> {
         loop {
             self.rival.note_run().await?;
             let mut run = Run::default();
-            let worked = self.perform(program, &program.steps, &mut run).await;
-            let aborts = run.has_seen_overtaking && std::mem::take(&mut aborts_once);
-            let worked = if aborts { worked.and(Err(Stop::Conflict)) } else { worked };
+            let mut worked = self.perform(program, &program.steps, &mut run).await;
+            if let Some(later) = rerun.take_if(|_| run.has_seen_overtaking) {
+                worked = worked.and(Err(Stop::Conflict));
+                program = later;
+            }
             let ending = Ending {
                 commits: worked.is_ok() && !program.fails,
                 may_be_refused: run.may_be_refused,
