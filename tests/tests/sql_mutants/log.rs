@@ -136,8 +136,8 @@ async fn no_commit_follows_the_end(front: &Front, commits: u64) -> Verdict {
         decisions(&direct).await
     });
     until("the end of the incarnation, or its wait for the writer", async || {
-        let blocked = postgres::sessions(&log.direct, postgres::WAITS_FOR_LOCK).await;
-        ending.is_finished() || blocked.len() >= 2
+        let in_queue = postgres::sessions(&log.direct, postgres::WAITS_FOR_LOCK).await;
+        ending.is_finished() || in_queue.len() >= 2
     })
     .await;
     blocker.rollback().await.unwrap();
