@@ -30,7 +30,8 @@ jobs:
         with:
           node-version: 22
       - run: .ci/run
-      - run: tests/run scenarios
+      # With the same setting as in .ci/run, nothing is compiled again.
+      - run: CARGO_INCREMENTAL=0 tests/run scenarios
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

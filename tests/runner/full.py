@@ -59,7 +59,7 @@ LAYERS = {
     ),
     "cuts": Layer("every cut on every way", f"{SEEDED} {TEST} system ::cuts -- --include-ignored --test-threads 5"),
     "repetitions": Layer("the variants, rounds and seeds that tests/run leaves out", "tests/checks/repetitions"),
-    "scenarios": Layer("the runbooks, the browser and the other jobs that CI leaves out", "tests/run scenarios"),
+    "scenarios": Layer("most runbooks, the browser and the other jobs that CI leaves out", "tests/run scenarios"),
     "ways_mutant": Layer("the suite finds faults that are put in", "tests/checks/ways_mutant"),
     "combined_mutant": Layer("its random programs find faults between features", "tests/checks/combined_mutant"),
     "serial": Layer("concurrent programs with locks in any database", "tests/checks/serial --seed $SEED --rounds 200"),

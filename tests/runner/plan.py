@@ -37,10 +37,11 @@ GROUPS = {
     "tools": ["*"],
 }
 
-#: Long jobs that combine features which other jobs test one by one. `.ci/run` leaves them out to save time, and every
-#: release must pass them. Each also belongs to one of the groups above.
+#: Long jobs that `.ci/run` leaves out to save time. Every release must pass them. Each also belongs to one of the
+#: groups above. The runbooks for a full disk and for sinks with TLS are not listed, because they are cheap.
 SCENARIOS = [
-    "cli/runbooks.*",
+    *(f"cli/runbooks.{name}" for name in ("backup", "restore", "move", "replacement", "snapshots", "tools")),
+    *(f"cli/runbooks.{name}" for name in ("failover", "two_primaries", "outages", "order", "on_call")),
     *(f"system/{module}" for module in ("conformance", "console", "sql_mutants")),
     *(f"system/{module}" for module in ("effects_gauntlet", "keys_gauntlet", "rolling_kill")),
 ]

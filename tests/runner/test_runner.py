@@ -109,7 +109,7 @@ class Runner(unittest.TestCase):
 
     def test_the_scenarios_are_left_out_of_rest_together_with_their_minimums(self):
         groups = ("rest", "scenarios", "all")
-        for job, selected in ("cli/runbooks.move", [False, True, True]), ("cli/log", [True, False, True]):
+        for job, selected in ("cli/runbooks.move", [False, True, True]), ("cli/runbooks.sinks", [True, False, True]):
             self.assertEqual([plan.is_selected(job, group) for group in groups], selected)
         with mock.patch("plan.SCENARIOS", ["system/layer"]):
             self.assertEqual([len(ordinary.run([], Path(), [group])[1]) for group in groups], [0, 1, 1])
