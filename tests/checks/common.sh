@@ -2,6 +2,7 @@
 # What the scripts in this directory share. Each of them is one layer of tests/full, and can also run alone.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+checkout=$PWD
 
 # The test kit, for the Pythons that tests/python/environment has not made.
 export PYTHONPATH=$PWD/tests/python${PYTHONPATH:+:$PYTHONPATH}
@@ -91,6 +92,28 @@ in_release() (
     cd "$target/released/tree"
     CARGO_TARGET_DIR=$target/released/build CARGO_INCREMENTAL=0 "${@:2}"
 )
+
+# Gives the sources in the current directory the Cargo profiles of the checkout. With equal profiles, the builds of
+# several releases share their compiled dependencies.
+use_profiles_of_checkout() {
+    sed -i '/^\[profile/,$d' Cargo.toml
+    sed -n '/^\[profile/,$p' "$checkout/Cargo.toml" >>Cargo.toml
+}
+
+# build_release COMMIT: builds the programs that the layers need of a release, and keeps them in $target/released/COMMIT.
+# Of older releases they need only the program of the tests' roles.
+build_release() {
+    local programs=(pactum-tests-role)
+    [ "$1" != "${releases[-1]}" ] || programs=(gauntlet pactum pactum-tests-role)
+    [ -x "$target/released/$1/pactum-tests-role" ] || in_release "$1" keep_programs "$target/released/$1" "${programs[@]}"
+}
+
+keep_programs() {
+    use_profiles_of_checkout
+    local programs=("${@:2}")
+    run cargo build --locked --package pactum-tests --package pactum-cli "${programs[@]/#/--bin=}"
+    mv "${programs[@]/#/$CARGO_TARGET_DIR/debug/}" "$1"
+}
 
 # find_kafka: sets PACTUM_KAFKA_JARS to a directory with Kafka's broker, which it gets with Maven if necessary.
 find_kafka() {

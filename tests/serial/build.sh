@@ -2,8 +2,6 @@
 # Builds the test services of tests/serial with another version of the SDKs, such as a release. Source this file after
 # tests/checks/common.sh.
 
-checkout=$PWD
-
 # build_sdks FOLDER: builds the Rust test service with the SDK in the current directory. Then puts the executable and
 # that directory's Python SDK into FOLDER, which can be passed to `tests/checks/serial --sdks`. The current directory
 # must be a copy of the sources, because this function changes its Cargo.toml.
@@ -20,10 +18,8 @@ build_sdks() {
         echo 'pactum = { workspace = true, features = ["diesel", "embedded-lean", "mysql", "sea-orm", "tokio-postgres"] }'
     } >serial/Cargo.toml
 
-    # Add the crate to the workspace, and use the working tree's Cargo profiles. With equal profiles, the builds for all
-    # SDK versions can share their compiled dependencies.
-    sed -i 's/^members = \[/&"serial",/; /^\[profile/,$d' Cargo.toml
-    sed -n '/^\[profile/,$p' "$checkout/Cargo.toml" >>Cargo.toml
+    sed -i 's/^members = \[/&"serial",/' Cargo.toml
+    use_profiles_of_checkout
 
     # Adapt the service to the SDK of version 0.2.0. There, `participate` is called `join_once`, and a called service
     # works only behind the middleware `ContextLayer`.
