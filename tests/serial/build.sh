@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2154
 # Builds the test services of tests/serial with another version of the SDKs, such as a release. Source this file after
 # tests/checks/common.sh.
 
