@@ -38,15 +38,31 @@ jobs:
           name: output
           path: target/tests-run
 
-  full:
+  layers:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        working-directory: tests/runner
+        run: python3 -c 'import full, json; print("names=" + json.dumps(list(full.LAYERS)))' >>"$GITHUB_OUTPUT"
+
+  # Each layer is a job of its own, because all together take longer than GitHub's limit of six hours.
+  full:
+    needs: layers
+    strategy:
+      fail-fast: false
+      matrix:
+        layer: ${{ fromJSON(needs.layers.outputs.names) }}
     runs-on: ubuntu-24.04
     container: *debian
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
         with:
-          # Two layers build the released commits.
+          # Some layers build the released commits.
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # For Oracle's MySQL.
@@ -57,9 +73,9 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 22
-      - run: tests/full
+      - run: tests/full ${{ matrix.layer }}
       - if: always()
         uses: actions/upload-artifact@v4
         with:
-          name: report
+          name: report-${{ matrix.layer }}
           path: target/tests-full
