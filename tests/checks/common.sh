@@ -104,10 +104,11 @@ use_profiles_of_checkout() {
 # Of older releases they need only the program of the tests' roles.
 build_release() {
     local programs=(pactum-tests-role)
-    [ "$1" != "${releases[-1]}" ] || programs=(gauntlet pactum pactum-tests-role)
-    [ -x "$target/released/$1/pactum-tests-role" ] || in_release "$1" keep_programs "$target/released/$1" "${programs[@]}"
+    [ "$1" != "${releases[-1]}" ] || programs+=(gauntlet pactum)
+    [ -x "$target/released/$1/${programs[-1]}" ] || in_release "$1" keep_programs "$target/released/$1" "${programs[@]}"
 }
 
+# keep_programs FOLDER PROGRAM...: builds these programs from the current directory, and moves them into the folder.
 keep_programs() {
     use_profiles_of_checkout
     local programs=("${@:2}")
