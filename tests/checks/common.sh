@@ -96,12 +96,13 @@ in_release() (
 # Gives the sources in the current directory the Cargo profiles of the checkout. With equal profiles, the builds of
 # several releases share their compiled dependencies.
 use_profiles_of_checkout() {
+    [ "$PWD" != "$checkout" ] || stop "This step changes Cargo.toml, so it needs a copy of the sources."
     sed -i '/^\[profile/,$d' Cargo.toml
     sed -n '/^\[profile/,$p' "$checkout/Cargo.toml" >>Cargo.toml
 }
 
 # build_release COMMIT: builds the programs that the layers need of a release, and keeps them in $target/released/COMMIT.
-# Of older releases they need only the program of the tests' roles.
+# pactum-tests-role plays a coordinator or a bank. Only the newest release also needs the gauntlet and the command.
 build_release() {
     local programs=(pactum-tests-role)
     [ "$1" != "${releases[-1]}" ] || programs+=(gauntlet pactum)

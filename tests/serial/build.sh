@@ -6,7 +6,7 @@
 # that directory's Python SDK into FOLDER, which can be passed to `tests/checks/serial --sdks`. The current directory
 # must be a copy of the sources, because this function changes its Cargo.toml.
 build_sdks() {
-    [ "$PWD" != "$checkout" ] || stop "build_sdks needs a copy of the sources"
+    use_profiles_of_checkout
 
     # Put the service into a crate of its own, so that cargo need not compile all the other tests.
     mkdir serial
@@ -19,7 +19,6 @@ build_sdks() {
     } >serial/Cargo.toml
 
     sed -i 's/^members = \[/&"serial",/' Cargo.toml
-    use_profiles_of_checkout
 
     # Adapt the service to the SDK of version 0.2.0. There, `participate` is called `join_once`, and a called service
     # works only behind the middleware `ContextLayer`.
