@@ -111,7 +111,7 @@ fn run_share(seeds: impl Iterator<Item = u64>, failed: &AtomicBool) -> Result<(C
             break;
         }
         let (result, counts, pairs) = run_seed(seed, &Faults::default(), false);
-        if let Err(what) = result {
+        if let Err(what) = result.and_then(|()| pairs.check_possible()) {
             failed.store(true, Ordering::Relaxed);
             return Err(format!("{what}\n{}", replay_line(seed)));
         }
@@ -169,9 +169,9 @@ fn replay() {
         {
             println!("this is simulator {SIMULATOR}, not {other}: the seed gives another run here");
         }
-        let (result, counts, _) = run_seed(seed.parse().unwrap(), &Faults::default(), true);
+        let (result, counts, pairs) = run_seed(seed.parse().unwrap(), &Faults::default(), true);
         println!("{counts:?}");
-        result.unwrap();
+        result.and_then(|()| pairs.check_possible()).unwrap();
         return;
     }
     for seed in 0..20 {

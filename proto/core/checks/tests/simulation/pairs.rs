@@ -39,42 +39,53 @@ impl Pairs {
         AT_COORDINATORS.iter().chain(&AT_PARTICIPANTS).map(|row| row.required.len() as u64).sum()
     }
 
-    /// Prints how often each pair was met. Returns the smallest count of a required pair, and what is wrong:
-    /// required pairs that were met fewer than `least` times, and pairs that should never be met.
+    /// Each pair of a message and a state, and how often it was met.
+    fn counts(&self) -> impl Iterator<Item = (&'static Row, &'static str, u64)> {
+        fn of<const STATES: usize>(
+            rows: &'static [Row],
+            states: [&'static str; STATES],
+            table: &[[u64; STATES]],
+        ) -> impl Iterator<Item = (&'static Row, &'static str, u64)> {
+            let pairs = rows.iter().flat_map(move |row| states.map(|state| (row, state)));
+            pairs.zip(table.as_flattened()).map(|((row, state), count)| (row, state, *count))
+        }
+        let at_coordinators = of(&AT_COORDINATORS, Coordinator::STATES, &self.0.at_coordinators);
+        at_coordinators.chain(of(&AT_PARTICIPANTS, Participant::STATES, &self.0.at_participants))
+    }
+
+    /// Fails if a message has arrived in a state in which it should never arrive.
+    pub(crate) fn check_possible(&self) -> Result<(), String> {
+        for (row, state, count) in self.counts() {
+            if count > 0 && !row.required.contains(&state) && !row.rare.contains(&state) {
+                return Err(format!("{} met \"{state}\", but {}", row.message, row.never_because));
+            }
+        }
+        Ok(())
+    }
+
+    /// Prints how often each pair was met. Returns the smallest count of a required pair, and the required pairs
+    /// that were met fewer than `least` times.
     pub(crate) fn judge(&self, least: u64) -> (u64, Vec<String>) {
         let mut wrong = Vec::new();
         let mut smallest = u64::MAX;
-        let mut look = |row: &Row, state: &str, count: u64| {
+        for (row, state, count) in self.counts() {
             println!("met: {} | {state} | {count}", row.message);
             if row.required.contains(&state) {
                 smallest = smallest.min(count);
                 if count < least {
                     wrong.push(format!("{} met \"{state}\" {count} times, fewer than {least}", row.message));
                 }
-            } else if !row.rare.contains(&state) && count > 0 {
-                wrong.push(format!(
-                    "{} met \"{state}\" {count} times, but {}",
-                    row.message, row.never_because
-                ));
             }
-        };
-        for ((row, message), counts) in AT_COORDINATORS.iter().zip(TO_COORDINATOR).zip(self.0.at_coordinators)
-        {
-            assert_eq!(row.message, message, "the list must have the order of the table");
-            Coordinator::STATES.iter().zip(counts).for_each(|(state, count)| look(row, state, count));
-        }
-        for ((row, message), counts) in AT_PARTICIPANTS.iter().zip(TO_PARTICIPANT).zip(self.0.at_participants)
-        {
-            assert_eq!(row.message, message, "the list must have the order of the table");
-            Participant::STATES.iter().zip(counts).for_each(|(state, count)| look(row, state, count));
         }
         (smallest, wrong)
     }
 }
 
-/// Each row names existing states, and none twice.
+/// The rows have the order of the table that counts the pairs. Each row names existing states, and none twice.
 #[test]
 fn the_lists_of_pairs_name_existing_states_once() {
+    assert_eq!(AT_COORDINATORS.map(|row| row.message), TO_COORDINATOR);
+    assert_eq!(AT_PARTICIPANTS.map(|row| row.message), TO_PARTICIPANT);
     for (rows, states) in
         [(&AT_COORDINATORS[..], &Coordinator::STATES[..]), (&AT_PARTICIPANTS[..], &Participant::STATES[..])]
     {
