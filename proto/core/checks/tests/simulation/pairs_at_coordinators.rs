@@ -180,7 +180,7 @@ pub(crate) const AT_COORDINATORS: [Row; 26] = [
             "ended committed",
             "ended aborted",
         ],
-        rare: &[],
+        rare: &["ended forgotten"],
         never_because: "a vote goes to the run that asked for it, which remembers the transaction",
     },
     Row {
@@ -195,13 +195,13 @@ pub(crate) const AT_COORDINATORS: [Row; 26] = [
             "ended read-only",
             "ended aborted",
         ],
-        rare: &["held"],
+        rare: &["held", "ended forgotten"],
         never_because: "a vote goes to the run that asked for it, which remembers the transaction",
     },
     Row {
         message: "vote no",
         required: &["preparing", "proposing", "closing", "aborting", "ended aborted"],
-        rare: &["held"],
+        rare: &["held", "ended forgotten"],
         never_because: "a vote goes to the run that asked for it, which remembers the transaction; a no prevents the commit",
     },
     Row {

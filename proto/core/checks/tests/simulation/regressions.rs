@@ -5,7 +5,7 @@ use std::time::Duration;
 use pactum_core_checked::time::Timestamp;
 
 use super::world::participants::HookEnd;
-use super::world::{Held, Message, Scope, ToCoordinator, ToParticipant, World, gid, invariants};
+use super::world::{Held, Message, Request, Scope, ToCoordinator, ToParticipant, World, gid, invariants};
 
 const NOW: Timestamp = Timestamp::ORIGIN;
 
@@ -119,4 +119,27 @@ fn a_branch_prepared_after_its_transaction_was_forgotten_waits_for_an_operator()
     assert!(matches!(held(&world, 0), Some(Held::Prepared(_))), "{:?}", held(&world, 0));
     assert!(world.participants[0].hooks.is_empty());
     assert_invariants(&world);
+}
+
+/// B8: a late commit request starts a transaction whose gid the floor has passed, at an owner that has not
+/// heard of that floor. An operator resolves it during the vote, and the log answers *forgotten*. The votes
+/// that are still under way must not lead to a decision.
+#[test]
+fn a_vote_that_arrives_after_its_transaction_was_forgotten_decides_nothing() {
+    for end in [HookEnd::Done, HookEnd::ReadOnly, HookEnd::Fails] {
+        let mut world = begun(Scope::default());
+        world.raise_floor(gid(0), false, NOW);
+        deliver(&mut world, false, commit_request);
+        deliver(&mut world, false, to_participant(0, prepare));
+        world.finish_hook(0, 0, end, NOW);
+        let what = Request::Resolve { named: false };
+        world.deliver(&Message::Ask { to: 0, transaction: 0, what }, true, NOW);
+        world.log_applies(0, true, NOW);
+
+        deliver(&mut world, false, |message| matches!(message, Message::ToCoordinator { .. }));
+        let core = world.coordinators[0].core.as_ref().unwrap();
+        assert_eq!(core.state_of(world.transactions[0].id), "ended forgotten");
+        assert!(!world.network.keys().any(to_participant(0, |_| true)), "{:?}", world.network);
+        assert_invariants(&world);
+    }
 }
