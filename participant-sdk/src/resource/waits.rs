@@ -89,9 +89,12 @@ pub(super) fn by_branch<S: Copy + Eq + Hash>(edges: &[Edge<S>]) -> Vec<LockWait>
     let mut waits = BTreeSet::new();
     for edge in edges {
         let Some((gid, branch)) = edge.branch else { continue };
+        let own_session = edge.session;
         let (mut ahead, mut seen) = (vec![edge], HashSet::new());
         while let Some(edge) = ahead.pop() {
             let holder = match (edge.holder, edge.holder_session) {
+                // The database sees a circle of its own sessions, and ends it as an ordinary deadlock.
+                (_, Some(session)) if session == own_session => continue,
                 (Some((gid, _)), _) => LockHolder::Transaction(gid),
                 (None, Some(session)) => {
                     if seen.insert(session) {
@@ -140,6 +143,16 @@ mod tests {
         assert!(waits.iter().all(|wait| wait.gid == gid(1)));
         let holders: Vec<String> = waits.iter().map(|wait| wait.holder.to_string()).collect();
         assert_eq!(holders, ["transaction 00000000000000000000000000000003", "process 2", "process 4"]);
+    }
+
+    #[test]
+    fn a_deadlock_with_a_plain_session_is_none_with_itself() {
+        let waits_for_itself = |holder_session| {
+            let edges = [edge(1, Some(gid(1)), Some(2), None), edge(2, None, holder_session, Some(gid(1)))];
+            by_branch(&edges).iter().any(|wait| wait.holder == LockHolder::Transaction(gid(1)))
+        };
+        assert!(!waits_for_itself(Some(1)));
+        assert!(waits_for_itself(Some(3)), "the database cannot see that two sessions belong together");
     }
 
     #[test]
