@@ -12,13 +12,13 @@ import os
 from functools import cache
 from pathlib import Path
 
-from kit import INHERITED, Process, free_port, request, run
+from kit import INHERITED, Process, free_port, request, run, temporary_directory
 
 HERE = Path(__file__).resolve().parent
 
-#: For each installable package, the variants of its driver. CI runs only the first variant of each package.
+#: For each installable package, the variants of its driver. conftest.py says which of them CI runs.
 PACKAGES = {
-    "sqlalchemy": ["sync", "async"],
+    "sqlalchemy": ["sync", "async", "session", "async_session"],
     "go": ["gorm", "pgx", "sql"],
     "node": ["knex", "drizzle", "pg"],
     "spring": ["jpa", "jdbc"],
@@ -68,7 +68,8 @@ class Driver(Process):
             "STOCK": "stock",
         }
         command = task(self.client, "start", built(self.client), self.variant)
-        super().__init__(command, ready=self.port, ready_within=START_WITHIN, env=environment | variables)
+        output = temporary_directory() / "driver.log"
+        super().__init__(command, output, ready=self.port, ready_within=START_WITHIN, env=environment | variables)
         self.name = name
         self.start()
 

@@ -17,10 +17,13 @@ from steps import atomic, both_now  # noqa: E402
 MODES = ("readme", "speed")
 FIRST_VARIANTS = [f"{package}:{variants[0]}" for package, variants in PACKAGES.items()]
 
+#: What CI runs. SQLAlchemy's sessions and blocks are two ways of taking part.
+SAMPLE = [*FIRST_VARIANTS, "sqlalchemy:session"]
+
 
 def pytest_addoption(parser):
     parser.addoption("--client", action="append", help="a client such as go, or a variant such as go:gorm")
-    parser.addoption("--first-variants", action="store_true", help="one variant of each package")
+    parser.addoption("--first-variants", action="store_true", help="only the variants that CI runs")
     parser.addoption("--readme", action="store_true", help="install the packages, and run their READMEs' programs")
     parser.addoption("--speed", action="store_true", help="compare the packages with the same calls by hand")
 
@@ -34,7 +37,7 @@ def chosen(config):
     words = config.option.client or CLIENTS
     if unknown := set(words) - {*names, *CLIENTS}:
         raise pytest.UsageError(f"There is no client {unknown.pop()}. Choose from {', '.join(names)}.")
-    return [name for name in (FIRST_VARIANTS if config.option.first_variants else names) if is_among(name, words)]
+    return [name for name in (SAMPLE if config.option.first_variants else names) if is_among(name, words)]
 
 
 def chosen_packages(config):
@@ -91,7 +94,9 @@ def driver(variant, stage):
 @pytest.fixture
 def app(driver, stage):
     """Yields a driver. After the test, checks that no unexpected row exists, and that the driver can still commit."""
+    earlier = len(driver.printed())
     yield driver
+    print(driver.printed()[earlier:])
     stage.restore()
     stage.expect()
     driver.run(atomic(*both_now(9), retries=0))

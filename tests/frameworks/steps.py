@@ -26,6 +26,11 @@ def atomic(*steps, **options):
     return {"op": "atomic", "steps": steps, **options}
 
 
+def once(*steps):
+    """Returns a step that runs a transaction in the form that the package's README teaches."""
+    return {"op": "once", "steps": steps}
+
+
 def transaction(db, *steps):
     return {"op": "transaction", "db": db, "steps": steps}
 

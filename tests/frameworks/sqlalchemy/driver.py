@@ -18,7 +18,7 @@ import httpx
 import uvicorn
 from fastapi import FastAPI
 from fastapi.concurrency import run_in_threadpool
-from pactum_sqlalchemy import Key, Pactum
+from pactum_sqlalchemy import Key, Pactum, without_gateway
 from pactum_sqlalchemy.asgi import JoinMiddleware
 from pactum_sqlalchemy.asyncio import AsyncPactum
 from pactum_sqlalchemy.httpx import AsyncTransport, Transport
@@ -27,9 +27,10 @@ from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import declarative_base, sessionmaker
 from sqlalchemy.util import await_only, greenlet_spawn
 
-IS_ASYNC = sys.argv[1] == "async"
+IS_ASYNC = sys.argv[1].startswith("async")
 DBAPI = os.environ.get("DBAPI", "asyncpg" if IS_ASYNC else "psycopg")
 URL = f"postgresql+{DBAPI}://me:secret@127.0.0.1:{os.environ['GATEWAY_PORT']}/"
+without_gateway("WITHOUT_GATEWAY" in os.environ)
 
 
 def new_model():
@@ -104,6 +105,10 @@ class Program:
         match step["op"]:
             case "atomic":
                 self.atomic(step)
+            case "once":
+                self.atomic(step | {"retries": 0})
+            case "stray":
+                within(engines[db].begin(), lambda connection: wait(connection.execute(text(step["text"]))))
             case "transaction" if sessions is None:
                 within(session().begin_nested(), lambda _: self.run(steps, None))
             case "transaction" | "own_session":
@@ -194,33 +199,33 @@ class Program:
             wait(sessions[db].close())
 
 
-app = FastAPI()
-app.add_middleware(JoinMiddleware, pactum=pactum, prefix="/join")
-offload = greenlet_spawn if IS_ASYNC else run_in_threadpool
+def serve(pactum, new_program):
+    app = FastAPI()
+    app.add_middleware(JoinMiddleware, pactum=pactum, prefix="/join")
+    offload = greenlet_spawn if IS_ASYNC else run_in_threadpool
+
+    @app.post("/run")
+    async def run(steps: list[dict]):
+        program = new_program()
+        try:
+            await offload(program.run, steps, {})
+        except Exception as error:
+            return {"notes": program.notes, "error": describe(error), "receipt": getattr(error, "receipt", None)}
+        return {"notes": program.notes}
+
+    @app.post("/join")
+    async def join(steps: list[dict]):
+        return await offload(new_program().run, steps, None, {})
+
+    def route(steps: list[dict]):
+        return new_program().run(steps, None, {})
+
+    async def async_route(steps: list[dict]):
+        return await greenlet_spawn(route, steps)
+
+    app.post("/decorated")(pactum.atomic()(async_route if IS_ASYNC else route))
+    uvicorn.run(app, host="127.0.0.1", port=int(os.environ["PORT"]), log_level="warning")
 
 
-@app.post("/run")
-async def run(steps: list[dict]):
-    program = Program()
-    try:
-        await offload(program.run, steps, {})
-    except Exception as error:
-        return {"notes": program.notes, "error": describe(error), "receipt": getattr(error, "receipt", None)}
-    return {"notes": program.notes}
-
-
-@app.post("/join")
-async def join(steps: list[dict]):
-    return await offload(Program().run, steps, None, {})
-
-
-def route(steps: list[dict]):
-    return Program().run(steps, None, {})
-
-
-async def async_route(steps: list[dict]):
-    return await greenlet_spawn(route, steps)
-
-
-app.post("/decorated")(pactum.atomic()(async_route if IS_ASYNC else route))
-uvicorn.run(app, host="127.0.0.1", port=int(os.environ["PORT"]), log_level="warning")
+if __name__ == "__main__":
+    serve(pactum, Program)

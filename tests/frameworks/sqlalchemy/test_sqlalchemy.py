@@ -22,6 +22,7 @@ from steps import (
     write,
 )
 
+pytestmark = pytest.mark.only("sqlalchemy:sync", "sqlalchemy:async")
 with_asyncio = pytest.mark.only("sqlalchemy:async")
 
 

@@ -5,7 +5,7 @@ The package's blocking code runs in a greenlet of the current task, as in `Async
 
 import asyncio
 import inspect
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, MutableMapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, MutableMapping
 from contextlib import asynccontextmanager
 from functools import partial, wraps
 from typing import Any, ParamSpec, TypeVar, cast
@@ -13,16 +13,18 @@ from typing import Any, ParamSpec, TypeVar, cast
 from greenlet import getcurrent  # type: ignore[import-untyped, unused-ignore]
 from sqlalchemy import Engine
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker
+from sqlalchemy.orm import sessionmaker
 from sqlalchemy.util import await_only, greenlet_spawn
 from typing_extensions import Unpack
 
-from . import blocks, statements
-from .arguments import check_arguments
+from . import blocks, keys, statements
+from .arguments import check_arguments, warn_of_unsaved_changes
 from .calls import Call
 from .databases import Databases, Maker, Question, ask_outcome
 from .errors import Refused
 from .keys import Key
 from .options import BlockOptions, JoinOptions, Options
+from .own_sessions import blocking_session
 from .sessions import BlockSession, new_session
 from .transactions import Transaction
 
@@ -34,10 +36,12 @@ S = TypeVar("S", bound=AsyncSession)
 class AsyncPactum:
     """The same as `Pactum`, for async_sessionmakers and coroutine functions."""
 
-    def __init__(self, first: async_sessionmaker[Any], *others: async_sessionmaker[Any]) -> None:
+    def __init__(
+        self, first: async_sessionmaker[Any], *others: async_sessionmaker[Any], independent: Iterable[Any] = ()
+    ) -> None:
         if not all(isinstance(maker, async_sessionmaker) for maker in (first, *others)):
             raise TypeError("AsyncPactum takes async_sessionmakers, and Pactum takes sessionmakers")
-        self.databases = AsyncDatabases((first, *others))
+        self.databases = AsyncDatabases((first, *others), independent)
         statements.listen()
 
     def atomic(
@@ -52,7 +56,13 @@ class AsyncPactum:
             @wraps(function)
             async def block(*arguments: P.args, **keywords: P.kwargs) -> T:
                 check_arguments(self.databases, [*arguments, *keywords.values()])
-                return await self.run(partial(function, *arguments, **keywords), **options)
+
+                async def work() -> T:
+                    result = await function(*arguments, **keywords)
+                    warn_of_unsaved_changes([*arguments, *keywords.values()])
+                    return result
+
+                return await self.run(work, **options)
 
             return block
 
@@ -81,10 +91,14 @@ class AsyncPactum:
         """Asks whether a transaction has committed. Returns `unknown` if no gateway answers within 10 s."""
         return await greenlet_spawn(self.databases.outcome, receipt)
 
+    async def once(self, session: AsyncSession, key: Key, work: Callable[[], Awaitable[T]]) -> T:
+        """Runs the function and commits the session. If the key has a result already, returns that instead."""
+        return await greenlet_spawn(lambda: keys.once(self.databases, blocking_session(session), key, blocking(work)))
+
     @asynccontextmanager
-    async def call(self) -> AsyncIterator[Call]:
-        """Wraps one request to another service, which then joins the current transaction."""
-        with await greenlet_spawn(Call, blocks.require_block()) as call:
+    async def call(self, session: AsyncSession | None = None) -> AsyncIterator[Call]:
+        """Wraps one request to another service, which then joins the session's or the block's transaction."""
+        with await greenlet_spawn(blocks.begin_call, session) as call:
             yield call
 
     async def join(
@@ -106,6 +120,32 @@ def blocking(work: Callable[[], Awaitable[T]]) -> Callable[[], T]:
     return lambda: await_only(work())
 
 
+def session_factory_of(maker: Maker) -> Any:
+    return maker.kw.get("sync_session_class") or maker.class_.sync_session_class
+
+
+def own_session_class(maker: Maker) -> Any:
+    """Gives the maker's blocking sessions a class of their own, so that listeners on it affect no other session."""
+    factory = session_factory_of(maker)
+    settings = {"class_": factory.class_, **factory.kw} if isinstance(factory, sessionmaker) else {"class_": factory}
+    own = sessionmaker(**settings)
+    maker.configure(sync_session_class=own)
+    return own
+
+
+class GreenletSignal:
+    """Like `threading.Event`, but the wait lets other tasks run."""
+
+    def __init__(self) -> None:
+        self.done = asyncio.get_running_loop().create_future()
+
+    def set(self) -> None:
+        self.done.get_loop().call_soon_threadsafe(self.done.set_result, None)
+
+    def wait(self, timeout: float) -> None:
+        await_only(asyncio.wait([self.done], timeout=timeout))
+
+
 class GreenletLock(asyncio.Lock):
     def __enter__(self) -> None:
         await_only(self.acquire())
@@ -123,12 +163,14 @@ class AsyncDatabases(Databases):
         return bool(done)
 
     def new_session(self, maker: Maker) -> tuple[Any, BlockSession]:
-        factory = maker.kw.get("sync_session_class") or maker.class_.sync_session_class
-        session = maker(sync_session_class=partial(new_session, factory))
+        session = maker(sync_session_class=partial(new_session, session_factory_of(maker)))
         return session, session.sync_session
 
     def new_lock(self) -> GreenletLock:
         return GreenletLock()
+
+    def new_signal(self) -> GreenletSignal:
+        return GreenletSignal()
 
     def sleep(self, seconds: float) -> None:
         await_only(asyncio.sleep(seconds))

@@ -2,8 +2,9 @@
 
 import inspect
 import json
+import logging
 import random
-from collections.abc import Callable, MutableMapping
+from collections.abc import Callable, Iterable, MutableMapping
 from functools import partial, wraps
 from typing import Any, ParamSpec, TypeVar, cast
 
@@ -11,12 +12,13 @@ from sqlalchemy.orm import Session, sessionmaker
 from typing_extensions import Unpack
 
 from . import ending, keys, statements
-from .arguments import check_arguments
+from .arguments import check_arguments, warn_of_unsaved_changes
 from .calls import Call
 from .databases import Databases
-from .errors import Aborted, OutcomeUnknown, Refused, is_conflict
+from .errors import Aborted, OutcomeUnknown, Refused, is_conflict, logger
 from .keys import Key
 from .options import BlockOptions, JoinOptions, Options
+from .own_sessions import blocking_session, shared_transaction
 from .results import load_result
 from .savepoints import Savepoint
 from .transactions import Transaction, current, inside
@@ -24,6 +26,8 @@ from .transactions import Transaction, current, inside
 P = ParamSpec("P")
 T = TypeVar("T")
 S = TypeVar("S", bound=Session)
+
+DEFAULT_RETRIES = 10
 
 UNFINISHED = "a block cannot yield, so decorate the route and not a dependency; for `async def`, use AsyncPactum"
 UNREPEATABLE = (
@@ -36,13 +40,13 @@ class Pactum:
     """Commits the work of several sessionmakers together. Their engines must connect to the gateway.
 
     The unit of work, called a block, is always a function. The body of a `with` statement could not be retried after a
-    conflict, and inside a FastAPI dependency it would commit only after the response was sent.
+    conflict. `commit_together` also returns this class, for keys, services and outcomes.
     """
 
-    def __init__(self, first: sessionmaker[Any], *others: sessionmaker[Any]) -> None:
+    def __init__(self, first: sessionmaker[Any], *others: sessionmaker[Any], independent: Iterable[Any] = ()) -> None:
         if not all(isinstance(maker, sessionmaker) for maker in (first, *others)):
             raise TypeError("Pactum takes sessionmakers, and AsyncPactum takes async_sessionmakers")
-        self.databases = Databases((first, *others))
+        self.databases = Databases((first, *others), independent)
         statements.listen()
 
     def atomic(self, **options: Unpack[BlockOptions]) -> Callable[[Callable[P, T]], Callable[P, T]]:
@@ -54,7 +58,13 @@ class Pactum:
             @wraps(function)
             def block(*arguments: P.args, **keywords: P.kwargs) -> T:
                 check_arguments(self.databases, [*arguments, *keywords.values()])
-                return self.run(partial(function, *arguments, **keywords), **options)
+
+                def work() -> T:
+                    result = function(*arguments, **keywords)
+                    warn_of_unsaved_changes([*arguments, *keywords.values()])
+                    return result
+
+                return self.run(work, **options)
 
             return block
 
@@ -77,9 +87,13 @@ class Pactum:
         """Asks whether a transaction has committed. Returns `unknown` if no gateway answers within 10 s."""
         return self.databases.outcome(receipt)
 
-    def call(self) -> Call:
-        """Returns a context manager for one request to another service, which then joins the current transaction."""
-        return Call(require_block())
+    def once(self, session: Session, key: Key, work: Callable[[], T]) -> T:
+        """Runs the function and commits the session. If the key has a result already, returns that instead."""
+        return keys.once(self.databases, blocking_session(session), key, partial(completed, work))
+
+    def call(self, session: Session | None = None) -> Call:
+        """Returns a context manager for one request to a service, which joins the session's or block's transaction."""
+        return begin_call(session)
 
     def join(
         self, context: str, work: Callable[[], T], reply: MutableMapping[str, str], **options: Unpack[JoinOptions]
@@ -111,6 +125,10 @@ def require_block() -> Transaction:
     return transaction
 
 
+def begin_call(session: Any) -> Call:
+    return Call(require_block() if session is None else shared_transaction(blocking_session(session)))
+
+
 def on_commit(hook: Callable[[], object]) -> None:
     transaction = require_block()
     transaction.check()
@@ -130,7 +148,7 @@ def run(databases: Databases, work: Callable[[], T], options: Options, key: Key 
         with Savepoint(outer):
             return work()
 
-    retries, pause_max = options.retries, 0.01
+    retries, pause_max = DEFAULT_RETRIES if options.retries is None else options.retries, 0.01
     while True:
         transaction = Transaction(databases, options)
         try:
@@ -153,6 +171,8 @@ def run(databases: Databases, work: Callable[[], T], options: Options, key: Key 
                 raise
             if transaction.has_outside_changes:
                 raise Aborted(UNREPEATABLE) from error
+            level = logging.WARNING if options.retries is None else logging.INFO
+            logger.log(level, "%s runs again after a conflict; with retries=0 it would fail", options.name or "a block")
 
         databases.sleep(random.uniform(0, pause_max))
         retries, pause_max = retries - 1, min(2 * pause_max, 1)
@@ -166,7 +186,8 @@ def run_once(transaction: Transaction, work: Callable[[], T], key: Key | None) -
     result = work()
     load_result(transaction, result)
     if key:
-        keys.store(transaction, key, result)
+        transaction.flush()
+        keys.store(next(iter(transaction.branches.values())).connection, key, result)
     ending.Commit(transaction).run()
     return result
 

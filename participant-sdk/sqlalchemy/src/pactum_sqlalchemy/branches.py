@@ -1,17 +1,24 @@
 """A branch, which is the part of a transaction in one database, and its calls to the gateway."""
 
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 from urllib.parse import urlencode
 
-from sqlalchemy import Engine, QueuePool, TextClause, text
+from sqlalchemy import Connection, Engine, QueuePool, TextClause, text
 
-from .errors import Refused, sqlstate
+from .errors import OTHER_DATABASES, Refused, sqlstate
+from .internals import ExecutionOptions
+
+DRIVERS = "psycopg", "psycopg2", "asyncpg"
 
 ENTER = text("SELECT pactum.enter(:options)")
 TURN = text("SELECT pactum.turn()")
 FINISH = text("SELECT pactum.finish(:branches)")
 OUTCOME = text("SELECT pactum.outcome(:receipt)")
+
+#: Begins a local transaction, and so finds a closed connection while it can still be replaced. It takes no snapshot.
+BEGIN = text("SHOW transaction_isolation")
 
 #: The name of the SQLAlchemy execution option that links a connection to its `Transaction`. Pactum's own statements set
 #: the option to `None`, so that the listeners in `statements.py` ignore them.
@@ -23,15 +30,37 @@ IDLE = 0
 
 
 class Branch:
-    def __init__(self, engine: Engine) -> None:
-        self.connection = engine.connect().execution_options(**UNWATCHED)
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection.execution_options(**UNWATCHED)
         self.driver: Any = self.connection.connection.driver_connection
         self.needs_turn = False
         #: SQLAlchemy's execution context of the running statement, or None if no statement is running.
         self.running: object = None
+        #: Whether a statement other than a `select()` has run. A called service resets this for each session.
+        self.may_have_written = False
 
     def ask(self, call: TextClause, **values: object) -> Any:
         return self.connection.scalar(call, values, execution_options=UNWATCHED)
+
+    def enter(self, options: dict[str, object]) -> str:
+        """Makes the local transaction a part of a global one. Returns the context, by which others join it."""
+        given = {name: value for name, value in options.items() if value is not None}
+        try:
+            return str(self.ask(ENTER, options=urlencode(given | {"savepoints": "sa_savepoint_"})))
+        except Exception as error:
+            problems = dict.fromkeys(("3F000", "42883"), "leads to PostgreSQL itself, or to a gateway older than 0.4.0")
+            if problem := (problems | {"25P01": "uses AUTOCOMMIT"}).get(sqlstate(error)):
+                raise Refused(f"{self.connection.engine.url} {problem}. {OTHER_DATABASES}") from error
+            raise
+
+    def configure(self, options: ExecutionOptions) -> None:
+        """Applies SQLAlchemy's execution options. It refuses another isolation level once the branch has begun."""
+        present = self.connection.get_execution_options()
+        if changed := {name: value for name, value in options.items() if present.get(name) != value}:
+            self.connection.execution_options(**changed)
+
+    def commit(self) -> None:
+        self.connection.commit()
 
     def is_open(self) -> bool:
         """Whether the local transaction is open. Asks the driver, since SQLAlchemy misses a ROLLBACK sent as text."""
@@ -43,6 +72,8 @@ class Branch:
 
     def close(self) -> None:
         """Rolls back, and returns the connection to the pool. If the rollback fails, the connection is discarded."""
+        if self.connection.closed:
+            return
         is_clean = False
         try:
             with suppress(Exception):
@@ -55,38 +86,72 @@ class Branch:
                     self.connection.invalidate()
 
 
-def enter(engine: Engine, isolation: str | None, options: dict[str, object]) -> tuple[Branch, str]:
-    """Opens a branch. Returns it with the transaction's context, the text by which others join the transaction."""
-    if engine.driver not in ("psycopg", "psycopg2", "asyncpg"):
-        raise Refused(f"Pactum needs the driver psycopg, psycopg2 or asyncpg, but the engine has {engine.driver}")
+class BranchWithoutGateway(Branch):
+    """A branch in an application's tests. On the open connection of a fixture, it is a savepoint."""
+
+    def __init__(self, bind: Engine | Connection, options: ExecutionOptions) -> None:
+        super().__init__(bind.connect() if isinstance(bind, Engine) else bind)
+        self.owns_connection = isinstance(bind, Engine)
+        is_nested, is_sqlite = self.connection.in_transaction(), bind.dialect.name == "sqlite"
+        self.configure(
+            {key: value for key, value in options.items() if key != "isolation_level" or not (is_nested or is_sqlite)}
+        )
+
+        outermost = None if is_nested else self.connection.begin()
+        # SQLite's driver sends BEGIN only before a write. The release of an earlier savepoint would then commit.
+        if is_sqlite and not self.driver.in_transaction:
+            self.connection.exec_driver_sql("BEGIN")
+        self.level = outermost or self.connection.begin_nested()
+
+    def ask(self, call: TextClause, **values: object) -> Any:
+        return "" if call in (TURN, FINISH) else super().ask(call, **values)
+
+    def is_open(self) -> bool:
+        return self.level.is_active
+
+    def commit(self) -> None:
+        self.connection.execution_options(**UNWATCHED)
+        self.level.commit()
+
+    def close(self) -> None:
+        if not self.connection.closed:
+            self.connection.execution_options(**UNWATCHED)
+            if self.level.is_active:
+                self.level.rollback()
+            if self.owns_connection:
+                self.connection.close()
+
+
+def connect(engine: Engine, options: ExecutionOptions, begin: Callable[[Branch], object]) -> Branch:
+    """Takes a connection, and runs `begin` on it. If the connection turns out to be closed, tries another one."""
+    if engine.driver not in DRIVERS:
+        raise Refused(
+            f"Pactum needs psycopg, psycopg2 or asyncpg, but the engine has {engine.driver}. {OTHER_DATABASES}"
+        )
 
     # Allow enough attempts to get past closed connections. Every connection in the pool may be closed, and even a new
     # one may reach a gateway that is shutting down.
     attempts = 3
     if isinstance(engine.pool, QueuePool):
         attempts += max(engine.pool.size(), engine.pool.checkedin())
-        if engine.pool.timeout() is None:
-            raise Refused("give the engine a pool_timeout, or blocks could wait for each other's connections for ever")
-
-    given = {name: value for name, value in options.items() if value is not None}
-    query = urlencode(given | {"savepoints": "sa_savepoint_"})
 
     while True:
-        branch = Branch(engine)
+        branch = Branch(engine.connect())
         try:
-            if isolation:
-                level: dict[str, Any] = {"isolation_level": isolation}
-                branch.connection.execution_options(**level)
-            return branch, branch.ask(ENTER, options=query)
+            branch.configure(options)
+            begin(branch)
+            return branch
         except BaseException as error:
             state = sqlstate(error)
-            is_closed = isinstance(error, Exception) and (state[:2] in ("", "08") or state == "57P01")
+            is_closed = (
+                isinstance(error, Exception)
+                and not isinstance(error, Refused)
+                and (state[:2] in ("", "08") or state == "57P01")
+            )
             if is_closed:
                 branch.connection.invalidate()
             branch.close()
 
-            if state in ("3F000", "42883"):
-                raise Refused(f"{engine.url} leads to PostgreSQL itself, or to a gateway older than 0.3.0") from error
             attempts -= 1
             if not (is_closed and attempts):
                 raise

@@ -4,21 +4,28 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from . import testing
 from .errors import Aborted
 from .traces import current_traceparent
 from .transactions import Transaction
+
+#: Whether `commit_together` was called. A request that names no session may then have missed its transaction.
+has_own_sessions = False
 
 
 class Call:
     """Wraps one request to a service. Send `headers` with the request, and pass the response to `accept`."""
 
-    def __init__(self, transaction: Transaction) -> None:
+    def __init__(self, transaction: Transaction | None) -> None:
+        self._transaction, self._has_response = None if testing.is_without_gateway else transaction, False
+        self.headers: dict[str, str] = {}
+        if not (transaction := self._transaction):
+            return
+
         transaction.check()
         if transaction.context is None:
-            transaction.branch(transaction.databases.engines()[0])
-        self._transaction, self._has_response = transaction, False
-
-        self.headers = {"pactum-context": str(transaction.context)}
+            transaction.branch(transaction.databases.first())
+        self.headers["pactum-context"] = str(transaction.context)
         if traceparent := current_traceparent() or transaction.traceparent:
             self.headers["traceparent"] = traceparent
         transaction.operations.append(self)
@@ -27,6 +34,8 @@ class Call:
         return self
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        if not self._transaction:
+            return
         self._transaction.note_work(None)
         self._transaction.operations.remove(self)
         if not (error_type or self._has_response):
@@ -35,6 +44,8 @@ class Call:
     def accept(self, status: int, headers: Mapping[str, str]) -> None:
         """Adds the work that the service's response reports to the transaction, or raises `Aborted`."""
         transaction, self._has_response = self._transaction, True
+        if not transaction:
+            return
         transaction.note_work(None)
         headers = {name.lower(): value for name, value in headers.items()}
 

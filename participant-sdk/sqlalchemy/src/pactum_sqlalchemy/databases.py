@@ -3,14 +3,16 @@
 import asyncio
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import AbstractContextManager, suppress
 from contextvars import copy_context
 from typing import Any, TypeVar
+from weakref import WeakKeyDictionary
 
-from sqlalchemy import Engine
+from sqlalchemy import Connection, Engine
 
+from .admission import Signal
 from .branches import OUTCOME, UNWATCHED
 from .errors import Refused
 from .sessions import BlockSession, new_session
@@ -34,12 +36,13 @@ TURN_SECONDS = 1
 threads = ThreadPoolExecutor(max_workers=4096, thread_name_prefix="pactum")
 
 
-def engines_of(maker: Maker) -> list[Engine]:
-    binds = [maker.kw.get("bind"), *(maker.kw.get("binds") or {}).values()]
-    engines = [bind.sync_engine if hasattr(bind, "sync_engine") else bind for bind in binds if bind]
-    if not engines or not all(isinstance(engine, Engine) for engine in engines):
-        raise Refused("each sessionmaker needs an engine as bind=, or engines in binds=")
-    return engines
+def blocking_bind(bind: Any) -> Any:
+    """Returns the engine or connection behind one for asyncio, and anything else unchanged."""
+    return getattr(bind, "sync_connection", None) or getattr(bind, "sync_engine", bind)
+
+
+def binds_of(maker: Maker) -> list[Engine | Connection]:
+    return [blocking_bind(bind) for bind in (maker.kw.get("bind"), *(maker.kw.get("binds") or {}).values()) if bind]
 
 
 def ask_outcome(engine: Engine, receipt: str) -> str | None:
@@ -56,12 +59,34 @@ class Databases:
     The package's logic is blocking code. `asyncio.py` runs it in a greenlet, and overrides the methods that wait.
     """
 
-    def __init__(self, makers: Sequence[Maker]) -> None:
+    def __init__(self, makers: Sequence[Maker], independent: Iterable[Any]) -> None:
         self.makers = makers
+        self.independent: list[Engine] = [blocking_bind(engine) for engine in independent]
+        if not all(isinstance(engine, Engine) for engine in self.independent):
+            raise TypeError("independent= takes engines")
+        #: The engines that the application's own sessions have used. A session may have binds that its maker lacks.
+        self.used: WeakKeyDictionary[Engine, None] = WeakKeyDictionary()
+
+    def add(self, engine: Engine) -> None:
+        self.used[engine] = None
+
+    def binds(self) -> list[Engine | Connection]:
+        """Returns all binds that take part. They are not cached, since `sessionmaker.configure()` may change them."""
+        binds = [bind for maker in self.makers for bind in binds_of(maker)]
+        binds += [engine for reference in self.used.keyrefs() if (engine := reference())]
+        return [bind for bind in binds if not self.is_independent(bind.engine)]
+
+    def first(self) -> Engine | Connection:
+        if not (binds := self.binds()):
+            raise Refused("each sessionmaker needs an engine as bind=, or engines in binds=")
+        return binds[0]
 
     def engines(self) -> list[Engine]:
-        """Returns all engines. They are not cached, since the application may call `sessionmaker.configure()` later."""
-        return list(dict.fromkeys(engine for maker in self.makers for engine in engines_of(maker)))
+        """Returns one engine for each pool."""
+        return list({bind.engine.pool: bind.engine for bind in self.binds()}.values())
+
+    def is_independent(self, engine: Engine) -> bool:
+        return any(engine.pool is other.pool for other in self.independent)
 
     def covers(self, engine: Engine) -> bool:
         return any(engine.pool is own.pool for own in self.engines())
@@ -116,6 +141,9 @@ class Databases:
 
     def new_lock(self) -> AbstractContextManager[object]:
         return threading.Lock()
+
+    def new_signal(self) -> Signal:
+        return threading.Event()
 
     def sleep(self, seconds: float) -> None:
         time.sleep(seconds)

@@ -2,8 +2,8 @@
 
 import time
 from asyncio import CancelledError
-from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 
 from sqlalchemy import event
 from sqlalchemy.orm import Session
@@ -15,6 +15,8 @@ from .transactions import Transaction, current
 #: How many seconds a rollback waits for a running statement before it discards that statement's connection.
 STATEMENT_SECONDS = 5
 
+NO_OUTCOME = "a called service never learns the outcome: use sessions without after_commit listeners"
+
 
 class Commit:
     """Commits a transaction that was begun in this process, as opposed to one that was joined."""
@@ -22,21 +24,14 @@ class Commit:
     def __init__(self, transaction: Transaction) -> None:
         self.transaction = transaction
         self.committing: list[Session] = []
-        self.receipt = ""
         self.has_committed = False
 
     def run(self) -> None:
-        try:
+        with reporting_cancellation(self.transaction):
             self._commit_sessions()
             close_sessions(self.transaction)
             for hook in self.transaction.hooks:
                 self._call(hook)
-        except CancelledError as error:
-            # The transaction may have committed, so raise OutcomeUnknown instead of the cancellation. `asyncio.timeout`
-            # would turn the cancellation into a TimeoutError, which looks like a rollback.
-            if self.receipt:
-                raise OutcomeUnknown(self.receipt) from error
-            raise
 
     def _commit_sessions(self) -> None:
         """Commits all sessions, with the databases' commit in the middle.
@@ -59,7 +54,7 @@ class Commit:
         if len(self.transaction.sessions) > count:
             return self._commit_sessions()
 
-        self._commit_branches()
+        commit_branches(self.transaction)
         self.has_committed = True
         current.set(None)
         for session in remaining:
@@ -73,29 +68,46 @@ class Commit:
                 raise
             logger.exception("the transaction has committed, but a hook or a listener has failed")
 
-    def _commit_branches(self) -> None:
-        transaction = self.transaction
-        branches = seal(transaction)
-        if not branches:
-            return
-        root, *others = branches
-        self.receipt = root.ask(FINISH, branches=prepare(others, transaction.enlisted))
 
-        try:
-            root.connection.commit()
-        except Exception as error:
-            # Only these errors, such as a lost connection or a cancelled statement, leave the outcome of the COMMIT
-            # unknown. Any other error means that the transaction has aborted.
-            state = sqlstate(error)
-            if state[:2] not in ("", "08", "57", "HY"):
-                raise
-            close_branches(transaction)
-            outcome = transaction.databases.outcome(self.receipt, repeats=state != "08007")
-            if outcome == "aborted":
-                raise Aborted("the connection was lost, and the transaction has aborted", is_conflict=True) from error
-            if outcome != "committed":
-                raise OutcomeUnknown(self.receipt) from error
+@contextmanager
+def reporting_cancellation(transaction: Transaction) -> Iterator[None]:
+    """Raises OutcomeUnknown instead of a cancellation, if the transaction may have committed.
+
+    `asyncio.timeout` would turn the cancellation into a TimeoutError, which looks like a rollback.
+    """
+    try:
+        yield
+    except CancelledError as error:
+        if transaction.receipt:
+            raise OutcomeUnknown(transaction.receipt) from error
+        raise
+
+
+def commit_branches(transaction: Transaction) -> None:
+    branches = seal(transaction)
+    if not (branches and transaction.is_global):
+        for branch in reversed(branches):
+            branch.commit()
+        return close_branches(transaction)
+
+    root, *others = branches
+    transaction.receipt = root.ask(FINISH, branches=prepare(others, transaction.enlisted))
+
+    try:
+        root.commit()
+    except Exception as error:
+        # Only these errors, such as a lost connection or a cancelled statement, leave the outcome of the COMMIT
+        # unknown. Any other error means that the transaction has aborted.
+        state = sqlstate(error)
+        if state[:2] not in ("", "08", "57", "HY"):
+            raise
         close_branches(transaction)
+        outcome = transaction.databases.outcome(transaction.receipt, repeats=state != "08007")
+        if outcome == "aborted":
+            raise Aborted("the connection was lost, and the transaction has aborted", is_conflict=True) from error
+        if outcome != "committed":
+            raise OutcomeUnknown(transaction.receipt) from error
+    close_branches(transaction)
 
 
 def check_end(transaction: Transaction) -> None:
@@ -112,7 +124,7 @@ def seal(transaction: Transaction) -> list[Branch]:
         transaction.refuse("another thread is still working in the block: wait for it before the block ends")
 
     branches = list(transaction.branches.values())
-    if not all(branch.is_open() for branch in branches):
+    if transaction.is_watched() and not all(branch.is_open() for branch in branches):
         raise Aborted("the transaction has aborted: one of its connections was rolled back or lost")
     return branches
 
@@ -121,7 +133,7 @@ def prepare(branches: list[Branch], enlisted: list[str]) -> str:
     names = ",".join(enlisted)
     for branch in branches:
         names = branch.ask(FINISH, branches=names)
-        branch.connection.commit()
+        branch.commit()
     return names
 
 
@@ -131,10 +143,12 @@ def prepare_service(transaction: Transaction) -> dict[str, str]:
         session.dispatch.before_commit(session)
     transaction.flush()
     if any(session.dispatch.after_commit for session in transaction.sessions):
-        transaction.refuse("a called service never learns the outcome: use sessions without after_commit listeners")
+        transaction.refuse(NO_OUTCOME)
+    for link in list(transaction.links):
+        link.refuse_open_work()
 
     if not transaction.branches and not transaction.enlisted:
-        transaction.branch(transaction.databases.engines()[0])
+        transaction.branch(transaction.databases.first())
     enlisted = prepare(seal(transaction), transaction.enlisted)
     close_branches(transaction)
     close_sessions(transaction)
@@ -171,9 +185,11 @@ def close_sessions(transaction: Transaction) -> None:
 
 
 def close_branches(transaction: Transaction) -> None:
-    branches = [branch for branch in transaction.branches.values() if not branch.connection.closed]
+    for link in list(transaction.links):
+        link.detach()
     with ExitStack() as closing:
-        for branch in branches:
+        closing.callback(transaction.ticket.release)
+        for branch in transaction.branches.values():
             closing.callback(branch.close)
 
 

@@ -1,8 +1,18 @@
 """The package's exceptions, and functions that classify the errors of drivers."""
 
 import logging
+from functools import lru_cache
 
 logger = logging.getLogger("pactum_sqlalchemy")
+
+OTHER_DATABASES = (
+    "Use an engine that leads to the gateway, or list it in independent=. In tests, call without_gateway()."
+)
+
+
+@lru_cache(maxsize=256)
+def warn_once(text: str) -> None:
+    logger.warning(text)
 
 
 class PactumError(Exception):
@@ -43,4 +53,5 @@ def sqlstate(error: BaseException) -> str:
 
 
 def is_conflict(error: BaseException) -> bool:
+    """Whether the error is a deadlock or a similar conflict. Nothing has committed, and another attempt can succeed."""
     return error.is_conflict if isinstance(error, Aborted) else sqlstate(error) in ("40001", "40P01")

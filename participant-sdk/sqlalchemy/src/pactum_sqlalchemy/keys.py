@@ -1,15 +1,21 @@
 """Idempotency keys, with which a repeated request returns the first result instead of running again."""
 
 import json
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import timedelta
+from typing import Any, TypeVar, cast
 
-from sqlalchemy import text
+from sqlalchemy import Connection, Engine, text
 from sqlalchemy.exc import DBAPIError
+from sqlalchemy.orm import Session
 
-from .databases import Maker, engines_of
-from .errors import KeyReused, sqlstate
-from .transactions import Transaction
+from .databases import Databases, Maker, binds_of, blocking_bind
+from .errors import KeyReused, Refused, sqlstate
+from .own_sessions import shared_transaction
+from .transactions import Transaction, current
+
+T = TypeVar("T")
 
 CLAIM = text("SELECT pactum_participant.claim_key(:scope, :key, :request, :keep)")
 STORE = text("SELECT pactum_participant.store_result(:scope, :key, :result)")
@@ -26,16 +32,30 @@ class Key:
     key: str
     request: object
     keep: timedelta | None = None
-    #: The sessionmaker whose first engine stores the keys. The default is the first sessionmaker.
+    #: The engine that stores the keys, or a sessionmaker with that engine first. The default is the first engine.
     database: Maker = None
+
+
+def bind_of(key: Key, databases: Databases) -> Engine | Connection:
+    bind = blocking_bind(key.database or databases.first())
+    return bind if isinstance(bind, Engine | Connection) else binds_of(bind)[0]
 
 
 def claim(transaction: Transaction, key: Key) -> str | None:
     """Claims the idempotency key in its database. Returns the stored result if an earlier call has committed."""
-    root = transaction.branch(engines_of(key.database or transaction.databases.makers[0])[0])
+    root = transaction.branch(bind_of(key, transaction.databases))
+    return claim_with(root.ask, key) if has_keys(root.connection) else None
+
+
+def has_keys(connection: Connection) -> bool:
+    """Whether the database can store keys. Only tests without a gateway can use one that cannot."""
+    return connection.dialect.name != "sqlite"
+
+
+def claim_with(ask: Callable[..., Any], key: Key) -> str | None:
     request = key.request if isinstance(key.request, str) else json.dumps(key.request, sort_keys=True)
     try:
-        stored: str | None = root.ask(CLAIM, scope=key.scope, key=key.key, request=request, keep=key.keep)
+        stored: str | None = ask(CLAIM, scope=key.scope, key=key.key, request=request, keep=key.keep)
     except DBAPIError as error:
         if sqlstate(error) == "23505":
             raise KeyReused(f"the key {key.key!r} was already used for another request") from error
@@ -43,7 +63,40 @@ def claim(transaction: Transaction, key: Key) -> str | None:
     return stored
 
 
-def store(transaction: Transaction, key: Key, result: object) -> None:
-    transaction.flush()
-    root = next(iter(transaction.branches.values()))
-    root.connection.scalar(STORE, {"scope": key.scope, "key": key.key, "result": json.dumps(result)})
+def store(connection: Connection, key: Key, result: object) -> None:
+    values = {"scope": key.scope, "key": key.key, "result": json.dumps(result)}
+    if has_keys(connection):
+        connection.scalar(STORE, values)
+
+
+def once(databases: Databases, session: Session, key: Key, work: Callable[[], T]) -> T:
+    """Runs the work and commits the session, unless the key has a result already."""
+    if current.get() or "commit" in vars(session) or session.in_nested_transaction():
+        raise Refused("only the outermost transaction can have an idempotency key")
+    bind = session.bind if session.bind and not key.database else bind_of(key, databases)
+    if databases.is_independent(bind.engine):
+        raise Refused("an independent engine cannot store idempotency keys, since it commits alone")
+
+    shared_transaction(session)
+    native = session.get_transaction()
+    try:
+        connection = session.connection({"bind": bind})
+        stored = has_keys(connection) and claim_with(lambda call, **values: connection.scalar(call, values), key)
+        if stored:
+            session.rollback()
+            return cast(T, json.loads(stored))
+
+        # The key must commit together with its result, so a helper's commit() only flushes.
+        vars(session)["commit"] = session.flush
+        try:
+            result = work()
+        finally:
+            del vars(session)["commit"]
+        if session.get_transaction() is not native:
+            raise Refused("a rollback has released the idempotency key: use session.begin_nested() to undo a part")
+        store(connection, key, result)
+    except BaseException:
+        session.rollback()
+        raise
+    session.commit()
+    return result

@@ -22,6 +22,6 @@ class BlockOptions(JoinOptions, total=False):
 class Options:
     timeout: float | None = None
     name: str | None = None
-    retries: int = 10
+    retries: int | None = None
     isolation: Isolation | None = None
     traceparent: str | None = None

@@ -28,6 +28,7 @@ class Savepoint:
 
         transaction.savepoints.append(self)
         innermost.set(self)
+        transaction.refuse_mixed_forms()
         with transaction.essential():
             for session in transaction.sessions:
                 session.pactum.push()

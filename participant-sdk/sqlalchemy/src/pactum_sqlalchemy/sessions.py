@@ -131,10 +131,10 @@ class BlockSession(Session):
     def get_bind(self, *arguments: Any, **options: Any) -> Engine | Connection:
         bind = super().get_bind(*arguments, **options)
         transaction = self.pactum.transaction
-        if not transaction.databases.can_wait():
+        if not transaction.databases.can_wait() or transaction.databases.is_independent(bind.engine):
             return bind
 
-        connection = transaction.branch(bind.engine).connection
+        connection = transaction.branch(bind).connection
         if connection not in self.pactum.connections:
             if any(connection in other.pactum.connections for other in transaction.sessions):
                 transaction.refuse("two sessionmakers share an engine: use only one of them in a block")
@@ -142,6 +142,15 @@ class BlockSession(Session):
             with transaction.essential():
                 self.pactum.set_savepoints(connection)
         return connection
+
+    def connection(self, bind_arguments: Any = None, execution_options: Any = None) -> Connection:
+        """Applies the options to the branch. SQLAlchemy would ignore them, since `get_bind` has connected already."""
+        if execution_options:
+            bind = (bind_arguments or {}).get("bind") or super().get_bind(**bind_arguments or {})
+            if not self.pactum.transaction.databases.is_independent(bind.engine):
+                self.pactum.transaction.branch(bind, execution_options)
+                execution_options = None
+        return super().connection(bind_arguments, execution_options)
 
     def begin(self, nested: bool = False) -> SessionTransaction:
         """Begins a nested block, which covers all databases."""

@@ -15,7 +15,8 @@ from sqlalchemy.orm import Session, object_mapper
 from sqlalchemy.sql.expression import ReleaseSavepointClause, RollbackToSavepointClause, SavepointClause
 
 from .branches import OWNER, TURN
-from .errors import Aborted, is_conflict
+from .errors import Aborted, is_conflict, warn_once
+from .own_sessions import ServiceLink, link_of
 from .sessions import BlockSession
 from .transactions import Transaction, current
 
@@ -38,11 +39,20 @@ def refuse_bypass(engine: Engine) -> None:
         transaction.refuse("another session or connection would commit alone: in a block, use pactum.session(maker)")
 
 
+def warn_of_other_database(engine: Engine, context: Any) -> None:
+    transaction = current.get()
+    if transaction and not (transaction.is_over or is_select(context) or transaction.databases.is_independent(engine)):
+        warn_once(
+            f"a statement in {engine.url} is no part of the surrounding transaction, so it commits alone, once for "
+            "each run: move it to pactum.on_commit(), or list its engine in independent="
+        )
+
+
 def before_attach(session: Session, instance: object) -> None:
     if isinstance(session, BlockSession):
         if not session.pactum.is_restoring:
             session.pactum.transaction.check()
-    elif current.get():
+    elif current.get() and not isinstance(link_of(session), ServiceLink):
         with suppress(UnboundExecutionError):
             refuse_bypass(session.get_bind(object_mapper(instance)).engine)
 
@@ -51,17 +61,27 @@ def clause_of(context: Any) -> object:
     return getattr(context.compiled, "statement", None)
 
 
+def is_select(context: Any) -> bool:
+    return context is not None and bool(getattr(clause_of(context), "is_select", False))
+
+
 def before_statement(connection: Connection, _cursor: Any, _sql: str, _values: Any, context: Any, _many: bool) -> None:
     if context is None or OWNER not in context.execution_options:
-        return refuse_bypass(connection.engine)
+        refuse_bypass(connection.engine)
+        return warn_of_other_database(connection.engine, context)
     transaction: Transaction | None = context.execution_options[OWNER]
     if transaction is None:
+        return
+    if transaction.is_of_session:
+        refuse_bypass(connection.engine)
+        warn_of_other_database(connection.engine, context)
+    if not transaction.is_watched():
         return
 
     branch, clause = transaction.branches[connection.engine], clause_of(context)
     if branch.running:
         transaction.refuse("a session runs one statement at a time: wait for each before you send the next")
-    if isinstance(clause, SavepointClause):
+    if isinstance(clause, SavepointClause) and transaction.sessions:
         if not any(session.pactum.is_setting_savepoint for session in transaction.sessions):
             transaction.refuse("connection.begin_nested() covers only one database: use session.begin_nested()")
 
@@ -90,7 +110,7 @@ def after_error(error: ExceptionContext) -> None:
     if error.connection and (transaction := error.connection.get_execution_options().get(OWNER)):
         context = error.execution_context
         is_savepoint = context is not None and isinstance(clause_of(context), SAVEPOINT_CLAUSES)
-        if is_savepoint or is_conflict(error.original_exception):
+        if transaction.is_watched() and (is_savepoint or is_conflict(error.original_exception)):
             transaction.doom(error.sqlalchemy_exception or error.original_exception)
         note_end(error.connection, context)
 
@@ -105,5 +125,6 @@ def note_end(connection: Connection, context: Any) -> None:
         transaction.has_cursor = True
     if not isinstance(clause_of(context), SAVEPOINT_CLAUSES):
         transaction.note_work(branch)
+        branch.may_have_written |= not is_select(context)
     if branch.running is context:
         branch.running = None

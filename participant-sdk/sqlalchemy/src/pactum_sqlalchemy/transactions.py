@@ -1,21 +1,27 @@
-"""The state of a transaction. Each attempt to run a block (the application's function) has a new transaction."""
+"""The state of a transaction, which belongs to a session or to one run of a block (a function of the application)."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
-from sqlalchemy import Engine
+from sqlalchemy import Connection, Engine
 
-from .branches import OWNER, Branch, enter
+from . import testing
+from .admission import Ticket
+from .branches import BEGIN, OWNER, Branch, BranchWithoutGateway, connect
 from .databases import Databases, Maker
-from .errors import Aborted, Refused, is_conflict
+from .errors import OTHER_DATABASES, Aborted, Refused, is_conflict
+from .internals import ExecutionOptions
 from .options import Options
 from .savepoints import Savepoint, innermost
 from .sessions import BlockSession, Levels
 from .traces import current_traceparent
+
+if TYPE_CHECKING:
+    from .own_sessions import ServiceLink
 
 #: The maximum number of flushes in a row while listeners keep adding objects. SQLAlchemy has the same limit.
 FLUSHES_MAX = 100
@@ -34,17 +40,27 @@ def inside(transaction: Transaction | None) -> Iterator[None]:
 
 
 class Transaction:
-    def __init__(self, databases: Databases, options: Options, context: str | None = None) -> None:
+    def __init__(
+        self, databases: Databases, options: Options, context: str | None = None, *, is_of_session: bool = False
+    ) -> None:
         self.databases, self.options, self.context = databases, options, context
         self.is_joined = context is not None
+        self.is_of_session = is_of_session
+        #: Whether the gateway commits it. That of a session is an ordinary one until it uses a second database.
+        self.is_global = not (is_of_session or testing.is_without_gateway)
+        #: What `pactum.outcome` needs. It is set just before the COMMIT that decides.
+        self.receipt = ""
         self.traceparent = options.traceparent or current_traceparent()
 
         #: The local transaction (branch) in each database. The first is the root, whose COMMIT commits all others. If
         #: this service has joined its caller's transaction, the root is in the caller.
         self.branches: dict[Engine, Branch] = {}
+        self.ticket = Ticket()
         self.opening = databases.new_lock()
         self.sessions: list[BlockSession] = []
         self.sessions_by_maker: dict[Maker, Any] = {}
+        #: In a called service, the open transactions of the application's own sessions.
+        self.links: list[ServiceLink] = []
         self.savepoints: list[Savepoint] = []
         self.hooks: list[Callable[[], object]] = []
 
@@ -93,6 +109,10 @@ class Transaction:
         if innermost.get() is not (self.savepoints[-1] if self.savepoints else None):
             self.refuse("a nested block cannot run beside other work of its transaction: run them one after the other")
 
+    def is_watched(self) -> bool:
+        """Whether Pactum checks its statements. A session's transaction in one database runs as without Pactum."""
+        return self.is_global or not self.is_of_session
+
     def is_busy(self) -> bool:
         return bool(self.operations) or any(branch.running for branch in self.branches.values())
 
@@ -110,35 +130,73 @@ class Transaction:
             session.pactum = Levels(session, self)
             self.sessions.append(session)
             self.sessions_by_maker.setdefault(maker, public)
+            self.refuse_mixed_forms()
         return self.sessions_by_maker[maker]
 
-    def branch(self, engine: Engine) -> Branch:
+    def refuse_mixed_forms(self) -> None:
+        if self.links and (self.sessions or self.savepoints):
+            self.refuse("a called service uses either its own sessions, or blocks with pactum.session(maker)")
+
+    def branch(self, bind: Engine | Connection, options: ExecutionOptions | None = None) -> Branch:
+        """Returns the branch in a database, with these execution options of SQLAlchemy. The first use opens it."""
         self.check()
+        engine = bind.engine
         if engine not in self.branches:
             self.operations.append(engine)
             try:
                 with self.opening, self.essential():
                     self.check()
                     if engine not in self.branches:
-                        self._open(engine)
+                        self._open(bind, options or {})
             finally:
                 self.operations.remove(engine)
+        if options:
+            self.branches[engine].configure(options)
         return self.branches[engine]
 
-    def _open(self, engine: Engine) -> None:
-        if not self.databases.covers(engine):
-            self.refuse(f"{engine.url} is not in the bind= or binds= of the block's sessionmakers")
+    def make_global(self) -> None:
+        """Hands the transaction to the gateway, with the work that it has done in its first database."""
+        self.check()
+        if not self.is_global:
+            with self.essential():
+                for root in self.branches.values():
+                    self._enter(root)
+            self.is_global = True
 
+    def _enter(self, branch: Branch) -> None:
         options: dict[str, object] = {"context": self.context}
         if self.context is None:
             timeout_ms = None if self.options.timeout is None else round(self.options.timeout * 1000)
             options = {"timeout_ms": timeout_ms, "name": self.options.name, "traceparent": self.traceparent}
+        context = branch.enter(options)
+        self.context = self.context or context
+
+    def _connect(self, bind: Engine | Connection, options: ExecutionOptions) -> Branch:
+        if testing.is_without_gateway:
+            return BranchWithoutGateway(bind, options)
+        if isinstance(bind, Connection) and bind in self.databases.binds():
+            self.refuse(f"a sessionmaker is bound to an open connection. {OTHER_DATABASES}")
+
+        if self.branches:
+            self.make_global()
+        self.ticket.wait_for(bind.engine.pool, self.databases.new_signal())
+        try:
+            return connect(bind.engine, options, self._enter if self.is_global else lambda branch: branch.ask(BEGIN))
+        finally:
+            if self.is_over:
+                self.ticket.release()
+
+    def _open(self, bind: Engine | Connection, options: ExecutionOptions) -> None:
+        engine = bind.engine
+        if not self.databases.covers(engine):
+            self.refuse(f"{engine.url} is not in the bind= or binds= of the block's sessionmakers")
+        if self.options.isolation:
+            options = {"isolation_level": self.options.isolation, **options}
 
         ended_before = self.ended
-        branch, context = enter(engine, self.options.isolation, options)
+        branch = self._connect(bind, options)
         branch.needs_turn = self.ended != ended_before
         branch.connection.execution_options(**{OWNER: self})
-        self.context = self.context or context
         # Replace the dict instead of changing it, because another thread may be iterating over it.
         self.branches = self.branches | {engine: branch}
 

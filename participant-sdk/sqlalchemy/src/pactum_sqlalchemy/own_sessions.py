@@ -1,0 +1,205 @@
+"""Links the transactions of the application's own sessions to Pactum's, so that `session.commit()` covers all binds."""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+from sqlalchemy import Connection, Engine, event
+from sqlalchemy.orm import Session, SessionTransaction
+
+from . import ending, internals, testing
+from .branches import DRIVERS, Branch
+from .databases import Databases
+from .errors import OTHER_DATABASES, Aborted, Refused
+from .internals import ExecutionOptions
+from .options import Options
+from .sessions import BlockSession
+from .transactions import Transaction, current
+
+#: The attribute of a session's outermost `SessionTransaction` that holds its `Link`.
+LINK = "pactum_link"
+
+
+class Link:
+    """Gives one transaction of a session its connections, and ends with it."""
+
+    #: How the session joins the transactions of those connections, as SQLAlchemy's `join_transaction_mode`.
+    mode = "rollback_only"
+
+    def __init__(self, native: SessionTransaction, transaction: Transaction) -> None:
+        self.native, self.transaction = native, transaction
+        #: A bind that cannot take part. The session may use it only while it uses nothing else.
+        self.outsider: Engine | Connection | None = None
+        #: For each open savepoint, the number of services that had joined before it.
+        self.enlisted_before: dict[SessionTransaction, int] = {}
+        internals.supply_connections(native, self.supply, self.mode)
+        internals.after_last_flush(native, self.commit)
+
+    def supply(self, bind: Engine | Connection, options: ExecutionOptions) -> Connection | None:
+        transaction = self.transaction
+        if transaction.databases.is_independent(bind.engine):
+            return None
+
+        if bind is not self.outsider:
+            self.refuse_outsider()
+        if isinstance(bind, Engine) and bind.driver in DRIVERS:
+            transaction.databases.add(bind)
+            return self.branch(bind, options).connection
+
+        self.outsider = bind
+        if transaction.branches or transaction.is_global:
+            self.refuse_outsider()
+        return None
+
+    def refuse_outsider(self) -> None:
+        if bind := self.outsider:
+            why = "is bound as an open connection" if isinstance(bind, Connection) else f"has the driver {bind.driver}"
+            self.transaction.refuse(f"{bind.engine.url} would commit alone, since it {why}. {OTHER_DATABASES}")
+
+    def branch(self, engine: Engine, options: ExecutionOptions) -> Branch:
+        transaction = self.transaction
+        transaction.check()
+        try:
+            return transaction.branch(engine, options)
+        except Exception:
+            # A session that has got no connection yet may try again, as it may without Pactum.
+            if not transaction.branches:
+                transaction.failure = None
+                transaction.ticket.release()
+            raise
+
+    def share(self) -> Transaction:
+        """Returns the transaction for use with a service or a key, which need the gateway even with one database."""
+        self.refuse_outsider()
+        self.transaction.make_global()
+        if not self.transaction.branches and isinstance(bind := self.native.session.bind, Engine):
+            self.transaction.databases.add(bind)
+        return self.transaction
+
+    def watch(self, level: SessionTransaction) -> None:
+        self.enlisted_before[level] = len(self.transaction.enlisted)
+        if level.nested:
+            internals.after_last_flush(level, lambda: self.enlisted_before.pop(level))
+
+    def end(self, level: SessionTransaction) -> None:
+        enlisted = len(self.transaction.enlisted)
+        if self.enlisted_before.pop(level, enlisted) < enlisted:
+            self.transaction.doom(Aborted("no rollback to a savepoint can undo a call to a service"))
+        if level is self.native:
+            self.close()
+
+    def commit(self) -> None:
+        with ending.reporting_cancellation(self.transaction):
+            try:
+                ending.commit_branches(self.transaction)
+            finally:
+                self.close()
+
+    def detach(self) -> None:
+        for branch in self.transaction.branches.values():
+            internals.take_back(self.native, branch.connection)
+
+    def close(self) -> None:
+        self.transaction.is_over = True
+        self.detach()
+        ending.close_branches(self.transaction)
+
+
+class ServiceLink(Link):
+    """In a called service, each transaction of a session is a savepoint in the caller's transaction."""
+
+    mode = "create_savepoint"
+
+    def __init__(self, native: SessionTransaction, transaction: Transaction) -> None:
+        super().__init__(native, transaction)
+        #: The branches in which this session has its savepoint.
+        self.branches: set[Branch] = set()
+        transaction.links.append(self)
+
+    def branch(self, engine: Engine, options: ExecutionOptions) -> Branch:
+        self.transaction.refuse_mixed_forms()
+        branch = self.transaction.branch(engine, options)
+        for other in list(self.transaction.links):
+            other.hand_over(branch)
+        self.branches.add(branch)
+        branch.may_have_written = False
+        return branch
+
+    def hand_over(self, branch: Branch) -> None:
+        """Releases this session's savepoint, since a rollback to it would also undo the work of another session."""
+        if branch not in self.branches:
+            return
+        if branch.may_have_written or self.native.session.in_nested_transaction():
+            self.transaction.refuse("a called service has one connection to a database: end one session's work first")
+
+        self.branches.remove(branch)
+        internals.take_back(self.native, branch.connection)
+        if savepoint := branch.connection.get_nested_transaction():
+            savepoint.commit()
+
+    def share(self) -> Transaction:
+        if self.native not in self.enlisted_before:
+            self.watch(self.native)
+        return self.transaction
+
+    def commit(self) -> None:
+        if self.native.session.dispatch.after_commit:
+            self.transaction.refuse(ending.NO_OUTCOME)
+        self.enlisted_before.pop(self.native, None)
+
+    def refuse_open_work(self) -> None:
+        """Raises `Refused` if the session has work of which nobody knows yet whether it should commit."""
+        session = self.native.session
+        has_changes = session.new or session.deleted or any(map(session.is_modified, session.dirty))
+        if has_changes or self.enlisted_before or any(branch.may_have_written for branch in self.branches):
+            self.transaction.refuse(
+                "a called service must commit or roll back its session before it responds: "
+                'give a FastAPI dependency that does this scope="function"'
+            )
+
+    def close(self) -> None:
+        self.transaction.links.remove(self)
+
+
+def listen(sessions: Any, databases: Databases, options: Options) -> None:
+    """Gives each transaction of these sessions a `Link`."""
+
+    def begin(session: Session, level: SessionTransaction) -> None:
+        link = link_of(session)
+        if link and level.nested:
+            link.watch(level)
+        elif not (link or level.parent or testing.is_without_gateway or isinstance(session, BlockSession)):
+            outer = current.get()
+            vars(level)[LINK] = (
+                ServiceLink(level, outer)
+                if outer and outer.is_joined
+                else Link(level, Transaction(databases, options, is_of_session=True))
+            )
+
+    def end(session: Session, level: SessionTransaction) -> None:
+        if link := vars(level).pop(LINK, None) or link_of(session):
+            link.end(level)
+
+    event.listen(sessions, "after_transaction_create", begin, insert=True)
+    event.listen(sessions, "after_transaction_end", end, insert=True)
+
+
+def blocking_session(session: Any) -> Session:
+    """Returns the `Session` behind a scoped session or one for asyncio."""
+    session = session() if callable(session) else session
+    return cast(Session, getattr(session, "sync_session", session))
+
+
+def link_of(session: Session) -> Link | None:
+    return getattr(session.get_transaction(), LINK, None)
+
+
+def shared_transaction(session: Session) -> Transaction | None:
+    """Returns the session's transaction for use with a service or a key. There is none in tests without a gateway."""
+    if not session.in_transaction():
+        session.begin()
+    if link := link_of(session):
+        return link.share()
+    if not testing.is_without_gateway:
+        raise Refused("this session commits alone: pass its sessionmaker or its class to commit_together()")
+    return None

@@ -1,0 +1,66 @@
+"""`commit_together`, with which an application keeps its own sessions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, overload
+
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
+
+from . import calls, own_sessions
+from .blocks import Pactum
+from .options import Options
+
+if TYPE_CHECKING:
+    from sqlalchemy.ext.asyncio import async_scoped_session, async_sessionmaker
+
+    from .asyncio import AsyncPactum
+
+
+@overload
+def commit_together(
+    sessions: sessionmaker[Any] | scoped_session[Any] | type[Session],
+    *,
+    independent: Iterable[Any] = (),
+    timeout: float | None = None,
+    name: str | None = None,
+) -> Pactum: ...
+
+
+@overload
+def commit_together(
+    sessions: async_sessionmaker[Any] | async_scoped_session[Any],
+    *,
+    independent: Iterable[Any] = (),
+    timeout: float | None = None,
+    name: str | None = None,
+) -> AsyncPactum: ...
+
+
+def commit_together(
+    sessions: Any, *, independent: Iterable[Any] = (), timeout: float | None = None, name: str | None = None
+) -> Pactum | AsyncPactum:
+    """Makes the `commit()` of these sessions commit all of their binds, or none.
+
+    The engines in `independent` take no part, and commit by themselves. `timeout` is in seconds, and counts from a
+    transaction's first use of a second database. The result is needed only for keys, services and outcomes.
+    """
+    sessions = getattr(sessions, "session_factory", sessions)
+    pactum: Pactum | AsyncPactum
+    if isinstance(sessions, sessionmaker):
+        pactum = Pactum(sessions, independent=independent)
+    elif isinstance(sessions, type) and issubclass(sessions, Session):
+        pactum = Pactum(sessionmaker(class_=sessions), independent=independent)
+    elif hasattr(getattr(sessions, "class_", None), "sync_session_class"):
+        # This import needs greenlet, which only users of asyncio have.
+        from .asyncio import AsyncPactum, own_session_class
+
+        pactum, sessions = AsyncPactum(sessions, independent=independent), own_session_class(sessions)
+    else:
+        raise TypeError(
+            "commit_together takes a sessionmaker, an async_sessionmaker, a scoped session or a Session class"
+        )
+
+    own_sessions.listen(sessions, pactum.databases, Options(timeout=timeout, name=name))
+    calls.has_own_sessions = True
+    return pactum

@@ -1,0 +1,211 @@
+"""Tests the habits of existing SQLAlchemy applications. These tests are the application, so they need no driver."""
+
+import gc
+import itertools
+import time
+from contextlib import closing
+from types import SimpleNamespace
+from uuid import uuid4
+
+import httpx
+import pytest
+from kit import side_by_side
+from kit.sql import value
+from pactum_sqlalchemy import Key, Pactum, Refused, commit_together
+from pactum_sqlalchemy.httpx import Transport
+from sqlalchemy import Column, Integer, create_engine, exc, select, text
+from sqlalchemy.orm import Session, declarative_base, scoped_session, sessionmaker
+
+pytestmark = [pytest.mark.only("sqlalchemy:session"), pytest.mark.filterwarnings("error::sqlalchemy.exc.SAWarning")]
+
+
+def new_model():
+    class Note(declarative_base()):
+        __tablename__ = "notes"
+        id = Column(Integer, primary_key=True)
+        n = Column(Integer)
+
+    return Note
+
+
+MODELS = {db: new_model() for db in ("orders", "stock", "third")}
+Order, Item, Third = MODELS.values()
+
+
+def engine_for(stage, db, port=None, **options):
+    url = stage.url(db, port or stage.balancer.port)
+    return create_engine("postgresql+psycopg:" + url.partition(":")[2], **options)
+
+
+@pytest.fixture
+def shop(variant, stage):
+    binds = {model: engine_for(stage, db, pool_size=4, max_overflow=0) for db, model in MODELS.items()}
+    maker = sessionmaker(binds[Order], binds=binds)
+    yield SimpleNamespace(Session=maker, binds=binds, pactum=commit_together(maker))
+    assert [engine.pool.checkedout() for engine in binds.values()] == [0, 0, 0]
+    for engine in binds.values():
+        engine.dispose()
+    stage.expect()
+
+
+def test_a_session_goes_on_after_commits_and_rollbacks(shop, stage):
+    with shop.Session() as session:
+        session.add(user := Order(n=10))
+        session.commit()
+
+        user.n -= 5
+        session.add_all([Item(n=1), Item(n=1)])
+        with pytest.raises(exc.IntegrityError):
+            session.commit()
+        with pytest.raises(exc.InvalidRequestError):
+            session.commit()
+        session.rollback()
+
+        user.n -= 5
+        session.add(Item(n=1))
+        session.commit()
+        assert (user.n, session.get_bind()) == (5, shop.binds[Order])
+    stage.expect([5], [1])
+
+
+def test_a_commit_includes_a_savepoint_that_is_still_open(shop, stage):
+    with shop.Session.begin() as session:
+        session.begin_nested()
+        session.add_all([Order(n=1), Item(n=1)])
+    stage.expect([1], [1])
+
+
+@pytest.mark.parametrize("failing", [Order, Item])
+def test_a_class_and_a_scoped_session_commit_together(shop, failing):
+    for sessions in type("Own", (Session,), {}), scoped_session(sessionmaker()):
+        commit_together(sessions)
+        with sessions(binds=shop.binds) as session, pytest.raises(exc.IntegrityError):
+            session.add_all([Order(n=1), Item(n=1), failing(n=1)])
+            session.commit()
+
+
+def test_execution_options_apply_in_both_forms(shop, stage):
+    stage.direct["orders"].execute("CREATE SCHEMA tenant CREATE TABLE notes (id serial, n int)")
+
+    def sell(session):
+        options = {"schema_translate_map": {None: "tenant"}, "isolation_level": "SERIALIZABLE"}
+        session.connection(execution_options=options)
+        session.add(Order(n=1))
+        assert session.scalar(text("SHOW transaction_isolation")) == "serializable"
+
+    with shop.Session.begin() as session:
+        sell(session)
+    shop.pactum.run(lambda: sell(shop.pactum.session(shop.Session)))
+    assert value(stage.direct["orders"], "SELECT count(*) FROM tenant.notes") == 2
+
+
+@pytest.mark.parametrize("order", [(Order, Item), (Item, Order)])
+def test_another_database_is_refused_unless_it_is_independent(shop, stage, order):
+    def sell(other, **options):
+        commit_together(maker := sessionmaker(binds=shop.binds | {Item: other}), **options)
+        with maker.begin() as session:
+            for model in order:
+                session.add(model(n=1))
+                session.flush()
+
+    for other in create_engine("sqlite://"), engine_for(stage, "stock", stage.server.port):
+        Item.metadata.create_all(other)
+        with pytest.raises(Refused, match="independent="):
+            sell(other)
+        sell(other, independent=[other])
+        with other.begin() as connection:
+            assert connection.execute(text("DELETE FROM notes")).rowcount == 1
+        other.dispose()
+        stage.expect([1])
+
+
+def test_a_block_warns_of_work_that_it_does_not_commit(shop, stage, caplog):
+    other = create_engine("sqlite://")
+    with shop.Session(expire_on_commit=False) as session:
+        session.add(user := Order(n=10))
+        session.commit()
+
+    def sell(user, price):
+        if price:
+            user.n -= price
+        with other.begin() as connection:
+            connection.execute(text("CREATE TABLE IF NOT EXISTS visits (n)"))
+
+    Pactum(shop.Session, independent=[other]).atomic()(sell)(user, 0)
+    assert not caplog.text
+    shop.pactum.atomic()(sell)(user, 5)
+    assert "commits alone" in caplog.text and "does not commit the changes" in caplog.text
+    stage.expect([10])
+
+
+def test_a_helpers_commit_waits_for_the_result_of_its_key(shop, stage):
+    def sell(then):
+        session.add_all([Order(n=1), Item(n=1)])
+        session.commit()
+        return then()
+
+    key = Key("test", str(uuid4()), "lamp")
+    with shop.Session() as session:
+        with pytest.raises(Refused, match="rollback"):
+            shop.pactum.once(session, key, lambda: sell(session.rollback))
+        assert [shop.pactum.once(session, key, lambda: sell(list)) for _ in range(2)] == [[], []]
+    stage.expect([1], [1])
+
+
+def test_a_call_that_names_no_session_is_refused(shop):
+    client = httpx.Client(transport=Transport(httpx.MockTransport(lambda _: httpx.Response(204))))
+    with pytest.raises(Refused, match="extensions="):
+        client.get("http://warehouse.test")
+    assert client.get("http://warehouse.test", extensions={"session": None}).status_code == 204
+
+
+def serve(shop, stage, work):
+    """Runs the work as a called service, and lets its caller commit."""
+    with closing(stage.connect("fourth")) as root:
+        shop.pactum.join(value(root, "SELECT pactum.begin()"), work, reply := {})
+        assert stage.notes("orders") == []
+        value(root, "SELECT pactum.include(%s)", reply["pactum-enlisted"])
+        root.commit()
+
+
+def test_the_sessions_of_a_service_commit_and_roll_back_as_usual(shop, stage):
+    def work():
+        with shop.Session() as login:
+            login.scalar(select(Order))
+            for n, end in enumerate([session.commit, session.rollback, session.commit], 1):
+                session.add_all([Order(n=n), Item(n=n)])
+                session.flush()
+                end()
+        session.scalar(select(Item))
+
+    with shop.Session() as session:
+        serve(shop, stage, work)
+    stage.expect([1, 3], [1, 3])
+
+
+@pytest.mark.parametrize("then", ["get_bind", "flush"])
+def test_a_service_cannot_commit_after_its_response(shop, stage, then):
+    with shop.Session() as session, pytest.raises(Refused, match="before it responds"):
+        serve(shop, stage, lambda: (session.add(Order(n=1)), getattr(session, then)()))
+
+
+@pytest.mark.parametrize("stall", [0.2, 1.5])
+def test_three_pools_serve_all_orders(shop, stage, stall):
+    end = time.monotonic() + stall
+
+    def sell(n, order):
+        with shop.Session.begin() as session:
+            for model in order:
+                session.add(model(n=n))
+                session.flush()
+                time.sleep(max(0, end - time.monotonic()))
+
+    numbers = range(1, 19)
+    side_by_side(18, sell, numbers, itertools.cycle(itertools.permutations(MODELS.values())))
+    stage.expect(numbers, numbers, numbers)
+
+
+def test_sessions_that_were_never_closed_do_not_use_up_the_pool(shop):
+    for _ in range(5):
+        assert shop.Session().scalar(select(1)) == 1
+        gc.collect()
