@@ -12,7 +12,7 @@ import threading
 import pytest
 from clients import PACKAGES
 from kit import LIMIT, Clients, side_by_side
-from steps import atomic, both, both_now, caught, each_database, fails, hook, lock, note, transaction
+from steps import atomic, both, both_now, caught, each_database, fails, hook, insert, lock, note, transaction
 
 
 @each_database
@@ -29,6 +29,19 @@ def test_a_pool_full_of_closed_connections_fails_no_request(app, stage):
     stage.balancer.cut()
     assert app.run(atomic(note("run"), *both_now(9), retries=0)) == ["run"]
     stage.expect(range(1, 10), range(1, 10))
+
+
+@pytest.mark.packages
+def test_a_login_that_is_reset_fails_no_request(app, stage):
+    def reset(_database, _piece):
+        stage.balancer.before_request = None
+        stage.balancer.cut()
+
+    stage.balancer.cut()
+    stage.balancer.before_request = reset
+    app.run(atomic(insert("orders", 1), retries=0))
+    assert stage.balancer.before_request is None
+    stage.expect([1])
 
 
 def test_a_commit_whose_answer_is_lost_succeeds(app, stage):

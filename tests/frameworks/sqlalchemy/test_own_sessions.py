@@ -2,6 +2,7 @@
 
 import gc
 import itertools
+import threading
 import time
 from contextlib import closing
 from types import SimpleNamespace
@@ -9,11 +10,11 @@ from uuid import uuid4
 
 import httpx
 import pytest
-from kit import side_by_side
+from kit import LIMIT, side_by_side
 from kit.sql import value
-from pactum_sqlalchemy import Key, Pactum, Refused, commit_together
+from pactum_sqlalchemy import Aborted, Key, Pactum, Refused, commit_together, is_conflict
 from pactum_sqlalchemy.httpx import Transport
-from sqlalchemy import Column, Integer, create_engine, exc, select, text
+from sqlalchemy import Column, Integer, create_engine, event, exc, select, text
 from sqlalchemy.orm import Session, declarative_base, scoped_session, sessionmaker
 
 pytestmark = [pytest.mark.only("sqlalchemy:session"), pytest.mark.filterwarnings("error::sqlalchemy.exc.SAWarning")]
@@ -140,8 +141,9 @@ def test_a_block_warns_of_work_that_it_does_not_commit(shop, stage, caplog):
 
 def test_a_helpers_commit_waits_for_the_result_of_its_key(shop, stage):
     def sell(then):
-        session.add_all([Order(n=1), Item(n=1)])
+        session.add_all(rows := [Order(n=1), Item(n=1)])
         session.commit()
+        assert all("n" not in vars(row) for row in rows), "a commit expires the objects"
         return then()
 
     key = Key("test", str(uuid4()), "lamp")
@@ -171,7 +173,7 @@ def serve(shop, stage, work):
 def test_the_sessions_of_a_service_commit_and_roll_back_as_usual(shop, stage):
     def work():
         with shop.Session() as login:
-            login.scalar(select(Order))
+            login.connection(execution_options={"schema_translate_map": {None: "nowhere"}}).scalar(select(1))
             for n, end in enumerate([session.commit, session.rollback, session.commit], 1):
                 session.add_all([Order(n=n), Item(n=n)])
                 session.flush()
@@ -209,3 +211,44 @@ def test_sessions_that_were_never_closed_do_not_use_up_the_pool(shop):
     for _ in range(5):
         assert shop.Session().scalar(select(1)) == 1
         gc.collect()
+
+
+def test_each_sale_can_open_a_second_session_while_its_pools_are_full(shop, stage):
+    meeting = threading.Barrier(4, timeout=LIMIT)
+
+    def sell(n):
+        with shop.Session.begin() as session, shop.Session.begin() as audit:
+            session.add_all([Order(n=n), Item(n=n)])
+            session.flush()
+            meeting.wait()
+            audit.add(Third(n=n))
+
+    side_by_side(4, sell, numbers := range(1, 5))
+    stage.expect(numbers, numbers, numbers)
+
+
+def test_a_connection_may_stream_its_results(shop, stage):
+    with shop.Session.begin() as session:
+        assert session.connection(execution_options={"yield_per": 10}).scalar(select(1)) == 1
+        session.add(Item(n=1))
+    stage.expect(stock=[1])
+
+
+def test_the_savepoint_of_a_connection_cannot_undo_half_of_the_work(shop):
+    with pytest.raises(Aborted, match="only one database"), shop.Session.begin() as session:
+        savepoint = session.connection().begin_nested()
+        session.add_all([Order(n=1), Item(n=1)])
+        session.flush()
+        savepoint.rollback()
+
+
+def test_an_error_after_the_commit_is_no_conflict(shop, stage):
+    def fail(_):
+        raise Aborted("another transaction", is_conflict=True)
+
+    with pytest.raises(Aborted) as failure, shop.Session() as session:
+        event.listen(session, "after_commit", fail)
+        session.add_all([Order(n=1), Item(n=1)])
+        session.commit()
+    assert not is_conflict(failure.value)
+    stage.expect([1], [1])

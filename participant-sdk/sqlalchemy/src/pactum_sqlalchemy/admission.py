@@ -37,16 +37,16 @@ class Usage:
         #: The references are weak, because the pool takes back the connection of a session that was never closed.
         self.holders: WeakSet[Ticket] = WeakSet()
         self.queue: deque[Request] = deque()
-        #: The pools for which a holder of this one has ever asked.
+        #: The pools for which a transaction has ever asked that began in this one.
         self.leads_to: WeakSet[Usage] = WeakSet()
         self.calm_from = 0.0
 
-    def starters(self) -> int:
-        """Counts the transactions that have begun in this pool."""
-        return sum(holder.pools[0] is self for holder in self.holders)
+    def starters(self) -> set[Ticket]:
+        """Returns the transactions that have begun in this pool."""
+        return {holder for holder in self.holders if holder.pools[0] is self}
 
     def is_calm(self) -> bool:
-        return time.monotonic() >= self.calm_from and self.starters() > 0
+        return time.monotonic() >= self.calm_from and bool(self.starters())
 
 
 class Request(NamedTuple):
@@ -70,7 +70,9 @@ class Admission:
 
     def grant(self) -> None:
         while True:
-            awaited = sorted((pool for pool in self.pools.values() if pool.queue), key=Usage.starters)
+            awaited = sorted(
+                (pool for pool in self.pools.values() if pool.queue), key=lambda pool: len(pool.starters())
+            )
             request = next(filter(self.allows, [*self.further, *(pool.queue[0] for pool in awaited)]), None)
             if request is None:
                 return
@@ -96,9 +98,9 @@ class Admission:
         if ticket.pools:
             return True
 
-        rivals = [other for other in others if not other.leads_to or pool in other.leads_to]
-        counted = holders.union(*(other.holders for other in rivals if not (other.is_calm() or pool.is_calm())))
-        kept_back = any(not counted.issuperset(other.holders) for other in rivals)
+        rivals = [other for other in others if other.starters() and (not other.leads_to or pool in other.leads_to)]
+        counted = holders.union(*(other.starters() for other in rivals if not (other.is_calm() or pool.is_calm())))
+        kept_back = any(not counted.issuperset(other.starters()) for other in rivals)
         return len(counted) + kept_back <= max(each.size for each in [pool, *rivals])
 
 
@@ -123,7 +125,7 @@ class Ticket:
             pool = admission.pools.get(source) or admission.pools.setdefault(source, Usage(size))
             if pool in self.pools:
                 return
-            for held in self.pools:
+            for held in self.pools[:1]:
                 held.leads_to.add(pool)
                 held.calm_from = began + CALM_SECONDS
             request = Request(self, pool, granted)

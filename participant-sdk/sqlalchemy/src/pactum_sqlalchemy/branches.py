@@ -1,11 +1,12 @@
 """A branch, which is the part of a transaction in one database, and its calls to the gateway."""
 
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 from urllib.parse import urlencode
 
-from sqlalchemy import Connection, Engine, QueuePool, TextClause, text
+from sqlalchemy import Connection, Engine, QueuePool, TextClause, exc, text
 
 from .errors import OTHER_DATABASES, Refused, sqlstate
 from .internals import ExecutionOptions
@@ -25,8 +26,14 @@ BEGIN = text("SHOW transaction_isolation")
 OWNER = "pactum_transaction"
 UNWATCHED = {OWNER: None}
 
+#: The gateway would not recognise its calls inside a server-side cursor.
+OWN_CALL: dict[str, Any] = {**UNWATCHED, "stream_results": False, "yield_per": None}
+
 #: The status that libpq reports for a connection without an open transaction (PQTRANS_IDLE).
 IDLE = 0
+
+LOGINS_MAX = 3
+QUICK_FAILURE_SECONDS = 2
 
 
 class Branch:
@@ -38,9 +45,11 @@ class Branch:
         self.running: object = None
         #: Whether a statement other than a `select()` has run. A called service resets this for each session.
         self.may_have_written = False
+        #: The savepoints that cover this connection alone, and whether there was work elsewhere since.
+        self.lone_savepoints: dict[str, bool] = {}
 
     def ask(self, call: TextClause, **values: object) -> Any:
-        return self.connection.scalar(call, values, execution_options=UNWATCHED)
+        return self.connection.scalar(call, values, execution_options=OWN_CALL)
 
     def enter(self, options: dict[str, object]) -> str:
         """Makes the local transaction a part of a global one. Returns the context, by which others join it."""
@@ -122,6 +131,18 @@ class BranchWithoutGateway(Branch):
                 self.connection.close()
 
 
+def log_in(engine: Engine) -> Connection:
+    """A login that fails at once may have reached a gateway that stops, so it is tried again. A timeout is not."""
+    end = time.monotonic() + QUICK_FAILURE_SECONDS
+    for _ in range(LOGINS_MAX - 1):
+        try:
+            return engine.connect()
+        except Exception as error:
+            if isinstance(error, exc.TimeoutError) or time.monotonic() >= end:
+                raise
+    return engine.connect()
+
+
 def connect(engine: Engine, options: ExecutionOptions, begin: Callable[[Branch], object]) -> Branch:
     """Takes a connection, and runs `begin` on it. If the connection turns out to be closed, tries another one."""
     if engine.driver not in DRIVERS:
@@ -136,7 +157,7 @@ def connect(engine: Engine, options: ExecutionOptions, begin: Callable[[Branch],
         attempts += max(engine.pool.size(), engine.pool.checkedin())
 
     while True:
-        branch = Branch(engine.connect())
+        branch = Branch(log_in(engine))
         try:
             branch.configure(options)
             begin(branch)

@@ -13,7 +13,7 @@ from weakref import WeakKeyDictionary
 from sqlalchemy import Connection, Engine
 
 from .admission import Signal
-from .branches import OUTCOME, UNWATCHED
+from .branches import OUTCOME, OWN_CALL
 from .errors import Refused
 from .sessions import BlockSession, new_session
 
@@ -49,7 +49,7 @@ def ask_outcome(engine: Engine, receipt: str) -> str | None:
     """Returns the gateway's answer, or None after an error."""
     answer = None
     with suppress(Exception), engine.connect() as connection:
-        answer = str(connection.execution_options(**UNWATCHED).scalar(OUTCOME, {"receipt": receipt}))
+        answer = str(connection.execution_options(**OWN_CALL).scalar(OUTCOME, {"receipt": receipt}))
     return answer
 
 

@@ -2,8 +2,8 @@
 
 import time
 from asyncio import CancelledError
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
 
 from sqlalchemy import event
 from sqlalchemy.orm import Session
@@ -27,11 +27,17 @@ class Commit:
         self.has_committed = False
 
     def run(self) -> None:
-        with reporting_cancellation(self.transaction):
+        try:
             self._commit_sessions()
             close_sessions(self.transaction)
             for hook in self.transaction.hooks:
                 self._call(hook)
+        except CancelledError as error:
+            # The transaction may have committed, so raise OutcomeUnknown instead of the cancellation. `asyncio.timeout`
+            # would turn the cancellation into a TimeoutError, which looks like a rollback.
+            if self.transaction.receipt:
+                raise OutcomeUnknown(self.transaction.receipt) from error
+            raise
 
     def _commit_sessions(self) -> None:
         """Commits all sessions, with the databases' commit in the middle.
@@ -67,20 +73,6 @@ class Commit:
             if not self.has_committed:
                 raise
             logger.exception("the transaction has committed, but a hook or a listener has failed")
-
-
-@contextmanager
-def reporting_cancellation(transaction: Transaction) -> Iterator[None]:
-    """Raises OutcomeUnknown instead of a cancellation, if the transaction may have committed.
-
-    `asyncio.timeout` would turn the cancellation into a TimeoutError, which looks like a rollback.
-    """
-    try:
-        yield
-    except CancelledError as error:
-        if transaction.receipt:
-            raise OutcomeUnknown(transaction.receipt) from error
-        raise
 
 
 def commit_branches(transaction: Transaction) -> None:

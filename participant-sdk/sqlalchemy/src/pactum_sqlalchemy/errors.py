@@ -5,6 +5,9 @@ from functools import lru_cache
 
 logger = logging.getLogger("pactum_sqlalchemy")
 
+#: An attribute that marks the error of a listener or an independent engine, after the other databases have committed.
+AFTER_COMMIT = "pactum_after_commit"
+
 OTHER_DATABASES = (
     "Use an engine that leads to the gateway, or list it in independent=. In tests, call without_gateway()."
 )
@@ -54,4 +57,6 @@ def sqlstate(error: BaseException) -> str:
 
 def is_conflict(error: BaseException) -> bool:
     """Whether the error is a deadlock or a similar conflict. Nothing has committed, and another attempt can succeed."""
+    if hasattr(error, AFTER_COMMIT):
+        return False
     return error.is_conflict if isinstance(error, Aborted) else sqlstate(error) in ("40001", "40P01")

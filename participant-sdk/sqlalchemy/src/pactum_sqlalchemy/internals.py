@@ -10,6 +10,8 @@ from typing import Any
 from sqlalchemy import Connection, Engine, QueuePool
 from sqlalchemy.orm import SessionTransaction
 
+from .errors import AFTER_COMMIT
+
 ExecutionOptions = Mapping[str, Any]
 
 
@@ -61,6 +63,11 @@ def after_last_flush(native: SessionTransaction, step: Callable[[], object]) -> 
     def commit_with_step(**options: bool) -> None:
         native._prepare_impl()
         step()
-        commit(**options)
+        try:
+            commit(**options)
+        except Exception as error:
+            if not native.nested:
+                setattr(error, AFTER_COMMIT, True)
+            raise
 
     vars(native)["commit"] = commit_with_step

@@ -73,9 +73,15 @@ def once(databases: Databases, session: Session, key: Key, work: Callable[[], T]
     """Runs the work and commits the session, unless the key has a result already."""
     if current.get() or "commit" in vars(session) or session.in_nested_transaction():
         raise Refused("only the outermost transaction can have an idempotency key")
-    bind = session.bind if session.bind and not key.database else bind_of(key, databases)
+    is_configured = key.database or (not session.bind and binds_of(databases.makers[0]))
+    bind = bind_of(key, databases) if is_configured else session.bind or session.get_bind()
     if databases.is_independent(bind.engine):
         raise Refused("an independent engine cannot store idempotency keys, since it commits alone")
+
+    def flush_and_expire() -> None:
+        session.flush()
+        if session.expire_on_commit:
+            session.expire_all()
 
     shared_transaction(session)
     native = session.get_transaction()
@@ -87,7 +93,7 @@ def once(databases: Databases, session: Session, key: Key, work: Callable[[], T]
             return cast(T, json.loads(stored))
 
         # The key must commit together with its result, so a helper's commit() only flushes.
-        vars(session)["commit"] = session.flush
+        vars(session)["commit"] = flush_and_expire
         try:
             result = work()
         finally:

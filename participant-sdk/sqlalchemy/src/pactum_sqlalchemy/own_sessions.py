@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+from asyncio import CancelledError
 from typing import Any, cast
 
 from sqlalchemy import Connection, Engine, event
 from sqlalchemy.orm import Session, SessionTransaction
 
 from . import ending, internals, testing
-from .branches import DRIVERS, Branch
+from .branches import DRIVERS, OWNER, Branch
 from .databases import Databases
-from .errors import OTHER_DATABASES, Aborted, Refused
+from .errors import OTHER_DATABASES, Aborted, OutcomeUnknown, Refused, logger
 from .internals import ExecutionOptions
 from .options import Options
 from .sessions import BlockSession
@@ -40,6 +41,8 @@ class Link:
         if transaction.databases.is_independent(bind.engine):
             return None
 
+        if self.native.session.twophase:
+            transaction.refuse("the gateway prepares the databases: remove twophase=True from the session")
         if bind is not self.outsider:
             self.refuse_outsider()
         if isinstance(bind, Engine) and bind.driver in DRIVERS:
@@ -89,11 +92,15 @@ class Link:
             self.close()
 
     def commit(self) -> None:
-        with ending.reporting_cancellation(self.transaction):
-            try:
-                ending.commit_branches(self.transaction)
-            finally:
-                self.close()
+        try:
+            ending.commit_branches(self.transaction)
+        except CancelledError:
+            # The task must end, as it would without Pactum. So the receipt goes to the log.
+            if self.transaction.receipt:
+                logger.warning("a task was cancelled in its commit, and %s", OutcomeUnknown(self.transaction.receipt))
+            raise
+        finally:
+            self.close()
 
     def detach(self) -> None:
         for branch in self.transaction.branches.values():
@@ -114,11 +121,17 @@ class ServiceLink(Link):
         super().__init__(native, transaction)
         #: The branches in which this session has its savepoint.
         self.branches: set[Branch] = set()
+        self.options: dict[Engine, ExecutionOptions] = {}
         transaction.links.append(self)
 
     def branch(self, engine: Engine, options: ExecutionOptions) -> Branch:
         self.transaction.refuse_mixed_forms()
+        options = self.options[engine] = {**self.options.get(engine, {}), **options}
         branch = self.transaction.branch(engine, options)
+
+        # Reset the options of the connection's previous session, such as the schema of another tenant.
+        stale = branch.connection.get_execution_options().keys() - {*options, OWNER, "isolation_level"}
+        branch.configure({name: engine.get_execution_options().get(name) for name in stale})
         for other in list(self.transaction.links):
             other.hand_over(branch)
         self.branches.add(branch)
@@ -180,6 +193,14 @@ def listen(sessions: Any, databases: Databases, options: Options) -> None:
         if link := vars(level).pop(LINK, None) or link_of(session):
             link.end(level)
 
+    def note_savepoint(session: Session, level: SessionTransaction, connection: Connection) -> None:
+        """The connection's newest savepoint is that of the session, which sets one in each database that it uses."""
+        link = link_of(session)
+        branch = link.transaction.branches.get(connection.engine) if link else None
+        if branch and branch.lone_savepoints and (level.nested or isinstance(link, ServiceLink)):
+            branch.lone_savepoints.popitem()
+
+    event.listen(sessions, "after_begin", note_savepoint, insert=True)
     event.listen(sessions, "after_transaction_create", begin, insert=True)
     event.listen(sessions, "after_transaction_end", end, insert=True)
 

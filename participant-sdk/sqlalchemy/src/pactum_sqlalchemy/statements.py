@@ -15,11 +15,12 @@ from sqlalchemy.orm import Session, object_mapper
 from sqlalchemy.sql.expression import ReleaseSavepointClause, RollbackToSavepointClause, SavepointClause
 
 from .branches import OWNER, TURN
-from .errors import Aborted, is_conflict, warn_once
+from .errors import Aborted, Refused, is_conflict, warn_once
 from .own_sessions import ServiceLink, link_of
 from .sessions import BlockSession
 from .transactions import Transaction, current
 
+LONE_SAVEPOINT = "connection.begin_nested() covers only one database: use session.begin_nested()"
 SAVEPOINT_CLAUSES = (SavepointClause, ReleaseSavepointClause, RollbackToSavepointClause)
 
 
@@ -83,7 +84,7 @@ def before_statement(connection: Connection, _cursor: Any, _sql: str, _values: A
         transaction.refuse("a session runs one statement at a time: wait for each before you send the next")
     if isinstance(clause, SavepointClause) and transaction.sessions:
         if not any(session.pactum.is_setting_savepoint for session in transaction.sessions):
-            transaction.refuse("connection.begin_nested() covers only one database: use session.begin_nested()")
+            transaction.refuse(LONE_SAVEPOINT)
 
     # Set `branch.running` before checking the transaction. Another thread that ends the transaction at the same time
     # then either sees the running statement, or makes the check fail.
@@ -123,7 +124,13 @@ def note_end(connection: Connection, context: Any) -> None:
     branch = transaction.branches[connection.engine]
     if context.execution_options.get("stream_results"):
         transaction.has_cursor = True
-    if not isinstance(clause_of(context), SAVEPOINT_CLAUSES):
+    clause = clause_of(context)
+    if isinstance(clause, SavepointClause) and not transaction.sessions:
+        branch.lone_savepoints[clause.ident] = False
+    elif isinstance(clause, ReleaseSavepointClause | RollbackToSavepointClause):
+        if branch.lone_savepoints.pop(clause.ident, False) and isinstance(clause, RollbackToSavepointClause):
+            transaction.doom(Refused(LONE_SAVEPOINT))
+    elif not isinstance(clause, SavepointClause):
         transaction.note_work(branch)
         branch.may_have_written |= not is_select(context)
     if branch.running is context:

@@ -214,6 +214,7 @@ class Transaction:
         for branch in self.branches.values():
             if branch is not place:
                 branch.needs_turn = True
+                branch.lone_savepoints = dict.fromkeys(branch.lone_savepoints, True)
 
     def flush(self) -> None:
         for _ in range(FLUSHES_MAX):
