@@ -1,13 +1,15 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { Block } from "./block";
-import { isConflict, UsageError } from "./errors";
+import { isConflict, UsageError, warnOnce } from "./errors";
 import { type IdempotencyKey, runOnce } from "./idempotency";
 import { currentBlock, outside, type Work } from "./scope";
+import { watchDriver } from "./strays";
+import { testing } from "./testing";
 import { activeTraceparent } from "./trace";
 import { Transaction, type TransactionOptions } from "./transaction";
 
 export interface AtomicOptions extends TransactionOptions {
-  /** How often `atomic` runs the work again after a conflict, such as a deadlock. The default is 10. */
+  /** How often the work runs again after a conflict. The default is 0 for `transaction`, and 10 for `atomic`. */
   retries?: number | undefined;
   /**
    * An idempotency key. A repeated request with the same key does not run the work again. It gets the first request's
@@ -17,10 +19,20 @@ export interface AtomicOptions extends TransactionOptions {
 }
 
 /**
- * Runs the work, called a block, in one transaction across all databases, and retries it after a conflict. Inside
- * another block, it sets a savepoint instead, and the options of the outermost block apply.
+ * Runs the work, called a block, in one transaction across all databases. Inside another block, it sets a savepoint
+ * instead, and the options of the outermost block apply.
  */
-export async function atomic<T>(work: Work<T>, options: AtomicOptions = {}): Promise<T> {
+export function transaction<T>(work: Work<T>, options: AtomicOptions = {}): Promise<T> {
+  return runBlock(work, { ...options, retries: options.retries ?? 0 }, true);
+}
+
+/** Like `transaction`, but by default repeats the work after a conflict, and only warns of an unwrapped pool. */
+export function atomic<T>(work: Work<T>, options: AtomicOptions = {}): Promise<T> {
+  return runBlock(work, options, false);
+}
+
+async function runBlock<T>(work: Work<T>, options: AtomicOptions, isStrict: boolean): Promise<T> {
+  watchDriver();
   const { retries = 10, idempotency, traceparent = activeTraceparent() } = options;
 
   const outer = currentBlock();
@@ -29,6 +41,7 @@ export async function atomic<T>(work: Work<T>, options: AtomicOptions = {}): Pro
 
   for (let run = 0; ; run++) {
     const transaction = new Transaction({ ...options, traceparent });
+    transaction.isStrict = isStrict;
     const block = new Block(transaction);
 
     let result: T;
@@ -42,11 +55,19 @@ export async function atomic<T>(work: Work<T>, options: AtomicOptions = {}): Pro
       await transaction.close();
       if (!mayRepeat) throw error;
 
+      if (options.retries === undefined) {
+        console.warn(`pactum: ${options.name ?? "a block"} runs again after a conflict; transaction() would run once`);
+      }
       await sleep(Math.random() * Math.min(10 * 2 ** run, 1000));
       continue;
     }
 
     await transaction.close();
+    if (transaction.isEmpty && !testing.isWithoutGateway) {
+      warnOnce(
+        "a block has seen no statement. If it has used a database, that work has committed alone: wrap the pool",
+      );
+    }
     for (const hook of block.hooks) {
       await outside(hook).catch((error) => console.error("pactum: a hook has failed after the commit:", error));
     }
@@ -63,5 +84,6 @@ export function afterCommit(hook: Work<unknown>): void {
   }
 
   block.check();
+  block.transaction.steps++;
   block.hooks.push(hook);
 }

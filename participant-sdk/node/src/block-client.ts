@@ -3,7 +3,10 @@ import { escapeIdentifier, escapeLiteral, type QueryConfig, type QueryResult } f
 import type { Block } from "./block";
 import type { Database } from "./database";
 import { UsageError } from "./errors";
+import { controlOf, LibraryTransaction } from "./library-transaction";
+import { checkForPrisma } from "./prisma";
 import { currentBlock, scopes } from "./scope";
+import { shareClass } from "./shared";
 
 type Callback = (error: unknown, result?: QueryResult) => void;
 type Statement = string | (QueryConfig & { callback?: Callback; submit?: unknown });
@@ -17,6 +20,8 @@ export class BlockClient extends EventEmitter {
   readonly escapeLiteral = escapeLiteral;
   readonly source: Database;
   readonly #owner: Block;
+  /** The open transaction of a library on this client. After a failed BEGIN or COMMIT, a ROLLBACK may follow. */
+  #nested: LibraryTransaction | "failed" | undefined;
 
   constructor(owner: Block, source: Database) {
     super();
@@ -40,9 +45,7 @@ export class BlockClient extends EventEmitter {
     if (config.submit) throw new UsageError("a block cannot use streams or pg-cursor: use DECLARE and FETCH");
     if (config.callback) return this.query({ ...config, callback: undefined }, values, callback ?? config.callback);
 
-    const result = scopes.getStore()?.isMuted
-      ? Promise.resolve({ command: "", rowCount: null, oid: 0, fields: [], rows: [] })
-      : this.block.query(this.source, config, values);
+    const result = this.#send(config, values);
     if (!callback) return result;
 
     // Call the callback from a promise, so that it runs in its caller's async scope. The driver would run it in the
@@ -51,6 +54,38 @@ export class BlockClient extends EventEmitter {
     return undefined;
   }
 
+  async #send(config: QueryConfig, values?: unknown[]): Promise<QueryResult> {
+    if (scopes.getStore()?.isMuted) return emptyResult("");
+    const { block } = this;
+    const { command, isolation } = controlOf(config.text) ?? {};
+    const nested = this.#nested === "failed" ? undefined : this.#nested;
+
+    if (command === "BEGIN" && !nested) {
+      this.#nested = "failed";
+      block.checkIsolation(isolation);
+      this.#nested = new LibraryTransaction(block, this.source);
+    } else if (command === "SET" && nested) {
+      block.checkIsolation(isolation);
+    } else if (command === "COMMIT" && nested) {
+      this.#nested = "failed";
+      await nested.commit();
+      if (this.#nested === "failed") this.#nested = undefined;
+    } else if (command === "ROLLBACK" && this.#nested) {
+      this.#nested = undefined;
+      await nested?.rollBack();
+    } else {
+      checkForPrisma(block, config);
+      return nested ? nested.query(block, config, values) : block.query(this.source, config, values);
+    }
+    return emptyResult(command);
+  }
+
   /** Does nothing, because the transaction keeps the connection until it ends. */
   release(): void {}
+}
+
+shareClass("BlockClient", BlockClient);
+
+function emptyResult(command: string): QueryResult {
+  return { command, rowCount: null, oid: 0, fields: [], rows: [] };
 }

@@ -13,6 +13,8 @@ export class Block {
   /** The blocks from the outermost one to this one. */
   readonly path: Block[];
   readonly hooks: Work<unknown>[] = [];
+  /** Why this block cannot succeed. Unlike after a failure of the transaction, an outer block can still commit. */
+  failure: Error | undefined;
 
   #state: "open" | "succeeded" | "failed" = "open";
   /** How many statements, calls and nested blocks are still running in this block and in those nested in it. */
@@ -39,9 +41,13 @@ export class Block {
     return this.path.some((block) => block.#state === "failed");
   }
 
+  get isOpen(): boolean {
+    return this.path.every((block) => block.#state === "open");
+  }
+
   /** Throws if the block has ended, or the transaction has failed. */
   check(): void {
-    if (this.path.some((block) => block.#state !== "open")) {
+    if (!this.isOpen) {
       const error = new UsageError("the block has ended: await this work in the block, or start it with outside()");
       // This statement comes from a task that was not awaited. Abort the transaction, so that the task's earlier
       // statements do not commit without it.
@@ -55,6 +61,7 @@ export class Block {
       const result = await runIn({ block: this }, work);
       // Report an abort first, because it can be the reason why a statement is still running, as after a timeout.
       this.transaction.check(this.#saved);
+      if (this.failure) throw this.failure;
       if (this.#running > 0) {
         throw new UsageError("the block has ended while a statement, call or nested block was running: await it");
       }
@@ -80,9 +87,15 @@ export class Block {
   }
 
   query(database: Database, statement: string | QueryConfig, values?: unknown[]): Promise<QueryResult> {
+    return this.use(database, (branch) => branch.query(statement, values));
+  }
+
+  /** Runs one step on the transaction's connection to a database. */
+  use<T>(database: Database, statements: (branch: Connection) => Promise<T>): Promise<T> {
     const send = async (branch: Connection) => {
       await this.#setSavepoints(branch);
-      return branch.query(statement, values);
+      this.transaction.steps++;
+      return statements(branch);
     };
     const step = () => {
       this.check();
@@ -111,16 +124,21 @@ export class Block {
     if (this.#isRolledBack) {
       throw this.transaction.doom(new TransactionAborted("a service has worked for a block that was rolled back"));
     }
+    this.transaction.steps++;
     this.transaction.enlisted.push(branches);
     for (const block of this.path) block.#irreversible = "it has called a service";
   }
 
-  /** Runs a nested block. It first waits for nested blocks that started earlier, because savepoints cannot overlap. */
-  async nest<T>(work: (inner: Block) => T | PromiseLike<T>, isolation?: Isolation): Promise<T> {
+  checkIsolation(isolation: Isolation | undefined): void {
     const level = this.transaction.options.isolation ?? "read committed";
     if (isolation && ISOLATION_LEVELS.indexOf(isolation) > ISOLATION_LEVELS.indexOf(level)) {
       throw new UsageError(`a nested block cannot raise the isolation level: give the outermost one "${isolation}"`);
     }
+  }
+
+  /** Runs a nested block. It first waits for nested blocks that started earlier, because savepoints cannot overlap. */
+  async nest<T>(work: (inner: Block) => T | PromiseLike<T>, isolation?: Isolation): Promise<T> {
+    this.checkIsolation(isolation);
 
     const earlier = this.#children;
     const result = this.track(async () => {
@@ -148,6 +166,7 @@ export class Block {
   }
 
   async #endSavepoints(): Promise<void> {
+    this.transaction.steps++;
     const hasFailed = this.#state === "failed";
     if (hasFailed && this.#irreversible) {
       this.transaction.doom(new TransactionAborted(`a nested block cannot roll back, since ${this.#irreversible}`));

@@ -4,6 +4,7 @@ import type { Block } from "./block";
 import { firstDatabase } from "./database";
 import { TransactionAborted } from "./errors";
 import { currentBlock, outside } from "./scope";
+import { testing } from "./testing";
 import { activeTraceparent } from "./trace";
 
 export interface ServiceResponse {
@@ -41,7 +42,7 @@ export async function callService<R extends ServiceResponse>(
   send: (headers: Record<string, string>) => Promise<R>,
 ): Promise<R> {
   const block = currentBlock();
-  if (!block) return send({});
+  if (!block || testing.isWithoutGateway) return send({});
   const { transaction } = block;
 
   return block.track(async () => {

@@ -4,23 +4,32 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { ClientBase, QueryConfig, QueryResult } from "pg";
 import { waitUntil } from "./deadline";
 import { ignore, sqlState, UsageError } from "./errors";
-import { outside } from "./scope";
+import { outside, scopes } from "./scope";
+import { shared } from "./shared";
+import { testing } from "./testing";
+
+const LOGINS_MAX = 3;
+const QUICK_FAILURE_MS = 2000;
 
 interface Lease {
   client: ClientBase;
   release(mustClose: boolean): unknown;
 }
 
-/** Takes a connection from a pool of node-postgres or of Knex. */
-export type Database = () => Promise<Lease>;
+/** A pool of node-postgres, Knex or Sequelize. */
+export interface Database {
+  acquire(): Promise<Lease>;
+  /** How many connections the pool may open, and how long it lets a caller wait for one. */
+  limits(): { size: number | undefined; waitMs: number | undefined };
+}
 
-/** The open pools, in the order of their creation. The key is a wrapped pool or a Knex client. */
-export const databases = new Map<unknown, Database>();
+/** The open pools, in the order of their creation. The key is a wrapped pool, a Knex client or Sequelize. */
+export const databases = shared("databases", new Map<unknown, Database>());
 
-/** Finds the database of a wrapped pool, or of an instance of Knex or Drizzle. */
+/** Finds the database of a wrapped pool, or of an instance of Knex, Drizzle, Sequelize or TypeORM. */
 export function databaseOf(handle: unknown): Database {
-  const { client, $client } = Object(handle);
-  const database = databases.get($client ?? client ?? handle);
+  const { client, $client, driver } = Object(handle);
+  const database = databases.get($client ?? client ?? driver?.master ?? handle);
   if (!database) throw new UsageError("Pactum needs a database that was set up with wrapPool or PactumClient");
   return database;
 }
@@ -32,6 +41,8 @@ export function firstDatabase(): Database {
 export class Connection {
   /** Whether the connection is unusable, because it was closed or the driver has stopped waiting for an answer. */
   isBroken = false;
+  /** Whether the branch is an open savepoint in the transaction of a test's fixture. */
+  #isInFixture = false;
   #isBusy = false;
   #lease: Lease | undefined;
 
@@ -45,7 +56,12 @@ export class Connection {
     return this.#lease?.client.getTransactionStatus();
   }
 
-  async query(statement: string | QueryConfig, values?: unknown[]): Promise<QueryResult> {
+  /** Runs a statement outside of the async scope, so that strays.ts does not take it for one of another pool. */
+  query(statement: string | QueryConfig, values?: unknown[]): Promise<QueryResult> {
+    return scopes.run({}, () => this.#query(statement, values));
+  }
+
+  async #query(statement: string | QueryConfig, values?: unknown[]): Promise<QueryResult> {
     const client = this.#lease?.client;
     if (!client) throw new UsageError("the block of this statement has ended");
 
@@ -61,6 +77,18 @@ export class Connection {
     } finally {
       this.#isBusy = false;
     }
+  }
+
+  /** Begins the branch. In tests without a gateway, a fixture may have begun a transaction on this connection. */
+  async begin(isolation: string | undefined): Promise<void> {
+    this.#isInFixture = testing.isWithoutGateway && this.status === "T";
+    const begin = isolation ? `BEGIN ISOLATION LEVEL ${isolation}` : "BEGIN";
+    await this.query(this.#isInFixture ? "SAVEPOINT pactum" : begin);
+  }
+
+  async commit(): Promise<void> {
+    // In a fixture, set the savepoint again, so that the rollback in `release` undoes nothing.
+    await this.query(this.#isInFixture ? "RELEASE pactum; SAVEPOINT pactum" : "COMMIT");
   }
 
   /** Calls one of the gateway's SQL functions, such as `pactum.enter`, and returns its result. */
@@ -81,7 +109,8 @@ export class Connection {
 
     let mustClose = this.isBroken || this.#isBusy;
     try {
-      if (!mustClose && lease.client.getTransactionStatus() !== "I") await lease.client.query("ROLLBACK");
+      const rollback = this.#isInFixture ? "ROLLBACK TO pactum; RELEASE pactum" : "ROLLBACK";
+      if (!mustClose && lease.client.getTransactionStatus() !== "I") await outside(() => lease.client.query(rollback));
     } catch {
       mustClose = true;
     }
@@ -97,6 +126,18 @@ export function listenForErrors(client: ClientBase): void {
   client.off("error", ignore).on("error", ignore);
 }
 
+/** A login that fails at once may have reached a gateway that stops, so it is tried again. A timeout is not. */
+async function acquire(database: Database): Promise<Lease> {
+  const end = performance.now() + Math.min(QUICK_FAILURE_MS, (database.limits().waitMs || Infinity) / 2);
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await database.acquire();
+    } catch (error) {
+      if (attempt === LOGINS_MAX || performance.now() >= end) throw error;
+    }
+  }
+}
+
 /**
  * Takes a connection from the pool and runs `firstUse` on it. If the connection turns out to be broken, tries another,
  * until the deadline. The caller must release the returned connection.
@@ -105,7 +146,7 @@ export async function connect<T>(database: Database, deadline: number, firstUse:
   for (let skipped = 0; ; skipped++) {
     // Connect outside of the async scope of the current transaction. A new socket remembers the async scope in which it
     // was created, and would pass that scope to the callbacks of its later users.
-    const request = outside(database);
+    const request = outside(() => acquire(database));
     const lease = await waitUntil(deadline, "a connection from the pool", request).catch((error) => {
       outside(async () => (await request).release(false)).catch(ignore);
       throw error;

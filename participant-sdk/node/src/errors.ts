@@ -1,3 +1,5 @@
+import { shareClass, shared } from "./shared";
+
 /** The transaction or a nested `atomic()` was rolled back. Errors from a database are not wrapped in this class. */
 export class TransactionAborted extends Error {
   override readonly name = "TransactionAborted";
@@ -29,6 +31,17 @@ export class KeyReused extends Error {
 /** The program has used this package incorrectly, so a retry would fail too. */
 export class UsageError extends Error {
   override readonly name = "UsageError";
+}
+
+for (const [name, type] of Object.entries({ TransactionAborted, OutcomeUnknown, KeyReused, UsageError })) {
+  shareClass(name, type);
+}
+
+const warnings = shared("warnings", new Set<string>());
+
+export function warnOnce(text: string): void {
+  if (!warnings.has(text)) console.warn(`pactum: ${text}`);
+  warnings.add(text);
 }
 
 /**

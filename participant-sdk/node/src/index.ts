@@ -1,4 +1,4 @@
-export { type AtomicOptions, afterCommit, atomic } from "./atomic";
+export { type AtomicOptions, afterCommit, atomic, transaction } from "./atomic";
 export { callService, fetchInTransaction, type ServiceResponse } from "./caller";
 export { wrapDrizzle } from "./drizzle";
 export { KeyReused, OutcomeUnknown, TransactionAborted, UsageError } from "./errors";
@@ -6,6 +6,10 @@ export type { IdempotencyKey } from "./idempotency";
 export { type Joined, type JoinOptions, join } from "./join";
 export { joinCaller } from "./middleware";
 export { type Outcome, outcome } from "./outcome";
-export { wrapPool } from "./pool";
+export { wrapDriver, wrapPool } from "./pool";
+export { wrapPrisma } from "./prisma";
 export { outside } from "./scope";
+export { wrapSequelize } from "./sequelize";
+export { independent } from "./strays";
+export { withoutGateway } from "./testing";
 export type { Isolation } from "./transaction";

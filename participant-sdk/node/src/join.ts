@@ -4,6 +4,7 @@ import { Block } from "./block";
 import { firstDatabase } from "./database";
 import { isConflict, sqlState, UsageError } from "./errors";
 import type { Work } from "./scope";
+import { watchDriver } from "./strays";
 import { Transaction, type TransactionOptions } from "./transaction";
 
 export type JoinOptions = Pick<TransactionOptions, "isolation" | "traceparent">;
@@ -30,6 +31,7 @@ export async function join<T>(context: unknown, work: Work<T>, options: JoinOpti
     return { ok: false, error: new UsageError("the request needs a valid pactum-context"), headers: {} };
   }
 
+  watchDriver();
   const transaction = new Transaction(options, context);
   try {
     const value = await new Block(transaction).run(work);

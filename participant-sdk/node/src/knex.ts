@@ -67,13 +67,16 @@ class NestedTransaction extends BaseTransaction {
 export class PactumClient extends PostgresClient {
   // This field is not a #private one, because Knex copies its clients without calling their constructor, and such a
   // copy would lack a #private field.
-  private readonly source: Database = async () => {
-    const client = await super.acquireConnection();
-    const release = async (mustClose: boolean) => {
-      if (mustClose) await this.destroyRawConnection(client).catch(ignore);
-      await super.releaseConnection(client);
-    };
-    return { client, release };
+  private readonly source: Database = {
+    limits: () => ({ size: Object(this.pool).max, waitMs: Object(this.pool).acquireTimeoutMillis }),
+    acquire: async () => {
+      const client = await super.acquireConnection();
+      const release = async (mustClose: boolean) => {
+        if (mustClose) await this.destroyRawConnection(client).catch(ignore);
+        await super.releaseConnection(client);
+      };
+      return { client, release };
+    },
   };
 
   constructor(config: Knex.Config) {

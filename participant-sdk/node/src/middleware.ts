@@ -2,6 +2,10 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import { HeldResponse } from "./held-response";
 import { isContext, type JoinOptions, join } from "./join";
 import { currentBlock, runIn, scopes } from "./scope";
+import { testing } from "./testing";
+
+/** Without a gateway, callers send no context. This one names no transaction, and leaves 30 s. */
+const CONTEXT_OF_TESTS = "0-0-30000";
 
 /** Thrown to roll back the handler's database work when the handler has responded with a status of 400 or more. */
 const REFUSAL = Symbol();
@@ -12,7 +16,7 @@ const REFUSAL = Symbol();
  */
 export function joinCaller(options: Pick<JoinOptions, "isolation"> = {}) {
   return (request: IncomingMessage, response: ServerResponse, next: () => unknown): void => {
-    const context = request.headers["pactum-context"];
+    const context = request.headers["pactum-context"] ?? (testing.isWithoutGateway && CONTEXT_OF_TESTS);
     if (!isContext(context)) {
       response.writeHead(400, { "content-type": "text/plain" }).end("The request needs a valid pactum-context.\n");
       return;

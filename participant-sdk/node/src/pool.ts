@@ -4,12 +4,13 @@ import { type Database, databases, listenForErrors } from "./database";
 import { ignore } from "./errors";
 import { overlay } from "./overlay";
 import { currentBlock, refuseInBlock } from "./scope";
+import { shared } from "./shared";
 
 /**
  * The wrapper of each pool. A pool is wrapped only once, as two wrappers would open two local transactions in one
  * database.
  */
-const wrappers = new WeakMap<Pool, Pool>();
+const wrappers = shared("wrappers", new WeakMap<Pool, Pool>());
 
 /**
  * Wraps a pool, so that its statements inside `atomic()` or `join()` run in that transaction. Other statements run as
@@ -19,9 +20,12 @@ export function wrapPool(pool: Pool): Pool {
   const known = wrappers.get(pool);
   if (known) return known;
 
-  const database: Database = async () => {
-    const client = await pool.connect();
-    return { client, release: client.release };
+  const database: Database = {
+    limits: () => ({ size: pool.options?.max, waitMs: pool.options?.connectionTimeoutMillis }),
+    async acquire() {
+      const client = await pool.connect();
+      return { client, release: client.release };
+    },
   };
 
   const wrapper = overlay(pool, {
@@ -55,6 +59,12 @@ export function wrapPool(pool: Pool): Pool {
   wrappers.set(pool, wrapper).set(wrapper, wrapper);
   databases.set(wrapper, database);
   return wrapper;
+}
+
+/** Wraps the module `pg`, for a library such as TypeORM that makes its pools itself. Each new pool is then wrapped. */
+export function wrapDriver<D extends { Pool: typeof Pool }>(driver: D): D {
+  const wrapping = new Proxy(driver.Pool, { construct: (type, [config]) => wrapPool(new type(config)) });
+  return { ...driver, Pool: wrapping };
 }
 
 async function connectOutside(pool: Pool) {

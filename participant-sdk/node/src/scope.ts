@@ -4,6 +4,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { Block } from "./block";
 import { UsageError } from "./errors";
+import { shared } from "./shared";
 
 export type Work<T> = () => T | PromiseLike<T>;
 
@@ -14,11 +15,13 @@ interface Scope {
    * COMMIT or ROLLBACK is then not sent.
    */
   isMuted?: boolean;
+  /** Set for a query of Prisma that cannot be merged with those of other requests. */
+  hasOwnTick?: boolean;
   /** Set inside a transaction that Knex or Drizzle has begun outside of any block. Returns whether it is still open. */
   isInLocalTransaction?: () => boolean;
 }
 
-export const scopes = new AsyncLocalStorage<Scope>();
+export const scopes = shared("scopes", new AsyncLocalStorage<Scope>());
 
 export function currentBlock(): Block | undefined {
   return scopes.getStore()?.block;

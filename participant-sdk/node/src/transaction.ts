@@ -1,10 +1,12 @@
 // One attempt at a transaction: its branches (one local transaction in each database), the order of its statements, and
 // its commit.
 
+import { Ticket } from "./admission";
 import { type Connection, connect, type Database } from "./database";
-import { ignore, isConflict, sqlState, TransactionAborted, UsageError } from "./errors";
+import { ignore, isConflict, sqlState, TransactionAborted, UsageError, warnOnce } from "./errors";
 import { recoverOutcome } from "./outcome";
 import { scopes } from "./scope";
+import { testing } from "./testing";
 
 export const ISOLATION_LEVELS = ["read uncommitted", "read committed", "repeatable read", "serializable"] as const;
 export type Isolation = (typeof ISOLATION_LEVELS)[number];
@@ -36,6 +38,10 @@ export class Transaction {
   /** Why the transaction cannot commit, even if the application has caught the error. */
   failure: unknown;
   wasAbortedByService = false;
+  /** Whether it refuses work that may commit alone. Programs with `atomic` and `join` only get a warning. */
+  isStrict = false;
+  /** Counts its statements, calls, hooks and nested blocks. */
+  steps = 0;
   /**
    * The branch, if any, whose database is known to show all commits that the transaction may have seen elsewhere. That
    * holds until work in another database or service ends. Every other branch must wait for such commits with
@@ -43,6 +49,7 @@ export class Transaction {
    */
   upToDate: Connection | undefined;
 
+  readonly #ticket = new Ticket();
   readonly #branches = new Map<Database, Connection>();
   /** For each branch whose local transaction has failed, the error that caused the failure. */
   readonly #errors = new Map<Connection, unknown>();
@@ -71,6 +78,11 @@ export class Transaction {
   doom(error: unknown): unknown {
     this.failure ??= error;
     return error;
+  }
+
+  /** Reports work that may commit alone. Returns the error with which to refuse it, if the transaction is strict. */
+  objectTo(problem: string): unknown {
+    return this.isStrict ? this.doom(new UsageError(problem)) : warnOnce(problem);
   }
 
   /** Throws if the transaction cannot commit, or if one of these branches is in the failed state. */
@@ -102,7 +114,7 @@ export class Transaction {
     const hadFailed = branch.status === "E";
 
     try {
-      if (this.upToDate !== branch) await this.#turn(branch);
+      if (this.upToDate !== branch && !testing.isWithoutGateway) await this.#turn(branch);
       return await statements(branch);
     } catch (error) {
       if (!hadFailed) this.#errors.set(branch, error);
@@ -128,20 +140,21 @@ export class Transaction {
   async enter(database: Database): Promise<Connection> {
     const { isolation } = this.options;
     try {
+      if (!this.#isClosed) await this.#ticket.waitFor(database, this.deadline);
       const { connection } = await connect(database, this.deadline, async (branch) => {
-        await branch.query(isolation ? `BEGIN ISOLATION LEVEL ${isolation}` : "BEGIN");
+        await branch.begin(isolation);
         this.upToDate = branch;
-        const context = await branch.call("enter", this.#enterOptions());
+        const context = testing.isWithoutGateway ? undefined : await branch.call("enter", this.#enterOptions());
         if (this.#isClosed) throw new UsageError("the block of this statement has ended");
 
-        if (!this.context) this.deadline = deadlineOf(context);
+        if (context && !this.context) this.deadline = deadlineOf(context);
         this.context ??= context;
         this.#branches.set(database, branch);
       });
       return connection;
     } catch (cause) {
       if (!["3F000", "42883"].includes(sqlState(cause) ?? "")) throw this.doom(cause);
-      const problem = "the pool leads to PostgreSQL itself or to an old gateway, which lacks pactum.enter";
+      const problem = "the pool leads to PostgreSQL itself or to an old gateway: in tests, call withoutGateway()";
       throw this.doom(new UsageError(problem, { cause }));
     }
   }
@@ -163,17 +176,17 @@ export class Transaction {
    */
   async commit(): Promise<string> {
     const branches = [...this.#branches.values()];
-    const root = this.isJoined ? undefined : branches[0];
+    const root = this.isJoined || testing.isWithoutGateway ? undefined : branches[0];
     this.check(branches);
 
     let answer = this.enlisted.join(",");
     for (const branch of branches.toReversed()) {
-      answer = await branch.call("finish", answer);
+      if (!testing.isWithoutGateway) answer = await branch.call("finish", answer);
       // Check again, because a task that was not awaited may have tried a statement in the meantime.
       this.check();
 
       try {
-        await branch.query("COMMIT");
+        await branch.commit();
       } catch (error) {
         if (branch !== root) throw error;
         await this.close();
@@ -187,6 +200,7 @@ export class Transaction {
   async close(): Promise<void> {
     this.#isClosed = true;
     await Promise.all([...this.#branches.values()].map((branch) => branch.release()));
+    this.#ticket.release();
   }
 }
 

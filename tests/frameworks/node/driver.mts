@@ -2,7 +2,16 @@
 // instructions such as "insert a row", and the driver runs them. ../README.md describes the requests and the steps.
 
 import express from "express";
-import { afterCommit, atomic, fetchInTransaction, joinCaller, OutcomeUnknown, outcome } from "pactum-pg";
+import {
+  afterCommit,
+  atomic,
+  fetchInTransaction,
+  joinCaller,
+  OutcomeUnknown,
+  outcome,
+  transaction,
+  withoutGateway,
+} from "pactum-pg";
 import { openStore } from "./variants.mjs";
 
 interface Step {
@@ -20,6 +29,8 @@ interface Step {
   traceparent?: string;
   isolation?: "serializable";
 }
+
+withoutGateway("WITHOUT_GATEWAY" in process.env);
 
 const openStores = (usesPackage: boolean) => ({
   orders: openStore(`${process.argv[2]}`, `${process.env.ORDERS}`, usesPackage),
@@ -41,6 +52,10 @@ async function runStep(step: Step, state: State): Promise<unknown> {
   switch (step.op) {
     case "atomic":
       return runBlock(step, state);
+    case "once":
+      return transaction(() => run(steps, { ...state, isInBlock: true }));
+    case "stray":
+      return plainStores[db].sql(text);
     case "transaction":
       return state[db].transaction((inner) => run(steps, { ...state, [db]: inner }), state.isInBlock);
     case "write":

@@ -1,4 +1,4 @@
-"""Runs the Node.js tests in hazards.mts. They need JavaScript of their own, so they cannot be written in Python."""
+"""Runs the Node.js tests in hazards.mts and libraries.mts, which need JavaScript of their own."""
 
 import pytest
 from clients import built
@@ -6,10 +6,11 @@ from kit import INHERITED, run
 
 
 @pytest.mark.only("node:knex")
-def test_the_hazards_of_javascript(app, stage):
+@pytest.mark.parametrize("name", ["hazards", "libraries"])
+def test_in_javascript(app, stage, name):
     variables = {
         "GATEWAY_PORT": str(stage.balancer.port),
         "SERVER_PORT": str(stage.server.port),
         "CERTIFICATE": str(stage.folder / "cert.pem"),
     }
-    run(["node", "--test-reporter=spec", built("node") / "dist/hazards.mjs"], env=INHERITED | variables)
+    run(["node", "--test-reporter=spec", built("node") / f"dist/{name}.mjs"], env=INHERITED | variables, timeout=600)

@@ -21,7 +21,7 @@ export interface Store {
 export const notes = pgTable("notes", { id: serial().primaryKey(), n: integer() });
 
 export function settings(database: string) {
-  const ssl = { ca: readFileSync(`${process.env.CERTIFICATE}`, "utf8") };
+  const ssl = !process.env.WITHOUT_GATEWAY && { ca: readFileSync(`${process.env.CERTIFICATE}`, "utf8") };
   return { host: "127.0.0.1", port: Number(process.env.GATEWAY_PORT), user: "me", password: "secret", database, ssl };
 }
 

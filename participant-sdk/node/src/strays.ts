@@ -1,0 +1,62 @@
+// Notices the statements that a block sends through a pool that was not wrapped. They would commit alone. A library
+// can make its pool in private, so the check is in the driver's own classes.
+
+import { Client, Pool } from "pg";
+import { ignore } from "./errors";
+import { controlOf } from "./library-transaction";
+import { currentBlock, scopes } from "./scope";
+import { shared } from "./shared";
+
+const watchedDrivers = shared("watchedDrivers", new WeakSet<object>());
+const independentClients = shared("independentClients", new WeakSet<object>());
+/** The block, if any, in which a client has connected by itself. */
+const openedIn = new WeakMap<object, unknown>();
+
+/** Declares that a pool takes no part in blocks, such as that of a replica or of a session store. Returns the pool. */
+export function independent<P extends Pool>(pool: P): P {
+  return pool.on("acquire", (client) => independentClients.add(client));
+}
+
+export function watchDriver(): void {
+  // A test may have replaced the driver with a mock.
+  if (!Client?.prototype?.query || !Pool?.prototype?.connect || watchedDrivers.has(Client)) return;
+  watchedDrivers.add(Client);
+  connectOutsideOfBlocks(Client.prototype);
+  connectOutsideOfBlocks(Pool.prototype);
+
+  const { query } = Client.prototype;
+  Reflect.set(Client.prototype, "query", function (this: Client, ...parameters: unknown[]) {
+    const refusal = refusalOf(this, parameters[0]);
+    if (!refusal) return Reflect.apply(query, this, parameters);
+    // A library forgets a new connection whose setup has failed, so it would stay open.
+    if (openedIn.get(this) === currentBlock()) this.end().catch(ignore);
+
+    const { submit, callback = parameters.find((each) => typeof each === "function") } = Object(parameters[0]);
+    if (submit) throw refusal;
+    return callback ? process.nextTick(callback, refusal) : Promise.reject(refusal);
+  });
+}
+
+function refusalOf(client: Client, statement: unknown): unknown {
+  const block = currentBlock();
+  // The end of a transaction is let through, since a refusal would return an open transaction to its pool.
+  if (!block?.isOpen || independentClients.has(client) || controlOf(Object(statement).text ?? statement)) return;
+  return block.transaction.objectTo(
+    `a statement in the database "${client.database}" is no part of the block, and would commit alone: ` +
+      "wrap its pool as the README of pactum-pg shows, or use independent(pool) or outside()",
+  );
+}
+
+/**
+ * A socket keeps the async scope in which it was opened, and a pool serves a waiting caller in the scope of the one
+ * that has released a connection. Neither may make a statement look as if it came from another request's block.
+ */
+function connectOutsideOfBlocks(prototype: Client | Pool): void {
+  const { connect } = prototype;
+  Reflect.set(prototype, "connect", function (this: object, callback?: (...results: unknown[]) => void) {
+    const scope = scopes.getStore() ?? {};
+    if (this instanceof Client) openedIn.set(this, scope.block);
+    const parameters = callback ? [(...results: unknown[]) => scopes.run(scope, callback, ...results)] : [];
+    return scopes.run({}, () => Reflect.apply(connect, this, parameters));
+  });
+}

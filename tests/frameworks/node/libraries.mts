@@ -1,0 +1,218 @@
+// Tests Pactum's Node.js package with the libraries whose transactions it knows only from their statements, and with
+// two copies of the package, as a bundler makes them. test_node.py runs this file, and provides the gateway.
+
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+import { dirname } from "node:path";
+import { after, afterEach, test } from "node:test";
+import * as pactum from "pactum-pg";
+import pg from "pg";
+import { settings } from "./variants.mjs";
+
+const { atomic, independent, outside, transaction, withoutGateway, wrapDriver, wrapPool, wrapPrisma, wrapSequelize } =
+  pactum;
+
+// The libraries are loaded without their types, whose check would take longer than these tests.
+const require = createRequire(import.meta.url);
+const { Kysely, PostgresDialect } = require("kysely");
+const { PrismaClient } = require("../prisma");
+const { PrismaPg } = require("@prisma/adapter-pg");
+const { DataTypes, Sequelize } = require("sequelize");
+const { DataSource, EntitySchema } = require("typeorm");
+type Untyped = ReturnType<typeof require>;
+
+type Write = (n: number) => PromiseLike<unknown>;
+
+interface Library {
+  write: Write;
+  transaction(work: (write: Write) => Promise<unknown>): Promise<unknown>;
+}
+
+const closers: (() => unknown)[] = [];
+
+function newPool(database: string, options: pg.PoolConfig = {}) {
+  const pool = new pg.Pool({ ...settings(database), ...options });
+  closers.push(() => pool.end());
+  return pool;
+}
+
+const newPrisma = (pool: pg.Pool) => new PrismaClient({ adapter: new PrismaPg(pool) });
+
+const libraries: Record<string, (database: string, isWrapped: boolean) => Promise<Library>> = {
+  async Kysely(database, isWrapped) {
+    const pool = newPool(database);
+    const db = new Kysely({ dialect: new PostgresDialect({ pool: isWrapped ? wrapPool(pool) : pool }) });
+    const writer = (on: Untyped) => (n: number) => on.insertInto("notes").values({ n }).execute();
+    return { write: writer(db), transaction: (work) => db.transaction().execute((tx: Untyped) => work(writer(tx))) };
+  },
+
+  async Prisma(database, isWrapped) {
+    const db = isWrapped ? wrapPrisma(newPrisma(wrapPool(newPool(database)))) : newPrisma(newPool(database));
+    const writer = (on: Untyped) => (n: number) => on.notes.create({ data: { n } });
+    const options = { isolationLevel: "ReadCommitted", maxWait: 60_000, timeout: 60_000 };
+    return {
+      write: (n) => db.$transaction([writer(db)(n), db.notes.count()], options),
+      transaction: (work) => db.$transaction((tx: Untyped) => work(writer(tx)), options),
+    };
+  },
+
+  async Sequelize(database, isWrapped) {
+    const { ssl, user: username, ...rest } = settings(database);
+    const db = new Sequelize({ ...rest, username, dialect: "postgres", dialectOptions: { ssl }, logging: false });
+    if (isWrapped) wrapSequelize(db);
+    closers.push(() => db.close());
+    const Note = db.define("note", { n: DataTypes.INTEGER }, { timestamps: false });
+    const writer = (transaction?: Untyped) => (n: number) => Note.create({ n }, { transaction });
+    return { write: writer(), transaction: (work) => db.transaction((tx: Untyped) => work(writer(tx))) };
+  },
+
+  async TypeORM(database, isWrapped) {
+    const columns = { id: { type: Number, primary: true, generated: true }, n: { type: Number } };
+    const entities = [new EntitySchema({ name: "notes", columns })];
+    const driver = isWrapped ? wrapDriver(pg) : pg;
+    const db = await new DataSource({
+      ...settings(database),
+      username: "me",
+      type: "postgres",
+      driver,
+      entities,
+    }).initialize();
+    closers.push(() => db.destroy());
+    const writer = (on: Untyped) => (n: number) => on.save("notes", { n });
+    return { write: writer(db.manager), transaction: (work) => db.transaction((tx: Untyped) => work(writer(tx))) };
+  },
+};
+
+const [ordersPool, stockPool] = [wrapPool(newPool("orders")), wrapPool(newPool("stock"))];
+const insert = (pool: pg.Pool | pg.PoolClient, n: number) => pool.query("INSERT INTO notes (n) VALUES ($1)", [n]);
+const raise = () => Promise.reject(new Error("raised"));
+const ignore = () => {};
+
+async function expectRows(...expected: [number[], number[]]) {
+  const results = await Promise.all([ordersPool, stockPool].map((pool) => pool.query("DELETE FROM notes RETURNING n")));
+  assert.deepEqual(
+    results.map(({ rows }) => rows.map(({ n }) => n).sort((a, b) => a - b)),
+    expected,
+  );
+}
+
+afterEach(() => expectRows([], []));
+after(() => Promise.all(closers.map((close) => close())));
+
+for (const [name, open] of Object.entries(libraries)) {
+  test(name, async (t) => {
+    const [orders, stock] = [await open("orders", true), await open("stock", true)];
+    const sell = (n: number, then = async () => {}, [first, second] = [orders, stock]) =>
+      first.transaction(async (write) => {
+        await write(n);
+        await second.write(n);
+        await then();
+      });
+
+    await t.test("its transactions end with the block", async () => {
+      await transaction(() => Promise.all([sell(1), sell(2)]));
+      await assert.rejects(
+        transaction(() => sell(3).then(raise)),
+        /raised/,
+      );
+      await expectRows([1, 2], [1, 2]);
+    });
+
+    await t.test("its rollback undoes its own work", async () => {
+      await transaction(async () => {
+        await assert.rejects(orders.transaction(async (write) => write(1).then(() => write(-1))));
+        await assert.rejects(orders.transaction(async (write) => write(-1).then(ignore, ignore)));
+        await sell(2);
+      });
+      await expectRows([2], [2]);
+    });
+
+    await t.test("its rollback around other work fails the block", async () => {
+      await assert.rejects(
+        transaction(() => sell(1, raise).catch(ignore)),
+        /cannot undo/,
+      );
+      await transaction(() => transaction(() => sell(1, raise)).catch(() => sell(2)));
+      await expectRows([2], [2]);
+    });
+
+    await t.test("its default pools serve both orders", async () => {
+      const numbers = Array.from({ length: 24 }, (_, index) => index + 1);
+      await Promise.all(numbers.map((n) => transaction(() => sell(n, undefined, n % 2 ? [stock, orders] : undefined))));
+      await expectRows(numbers, numbers);
+    });
+
+    await t.test("it is refused if it was not wrapped", async () => {
+      const plain = await open("stock", false);
+      await assert.rejects(
+        transaction(() => orders.write(1).then(() => plain.write(1).then(ignore, ignore))),
+        /commit alone/,
+      );
+    });
+  });
+}
+
+test("Prisma keeps the queries of concurrent blocks apart", async () => {
+  const prisma = wrapPrisma(newPrisma(ordersPool));
+  const write = async (n: number) => prisma.$transaction([prisma.notes.create({ data: { n } })]);
+  await Promise.allSettled([transaction(() => write(1).then(raise)), transaction(() => write(2)), write(3)]);
+  await expectRows([2, 3], []);
+
+  await assert.rejects(
+    transaction(() => newPrisma(ordersPool).notes.findUnique({ where: { id: 1 } })),
+    /wrapPrisma/,
+  );
+});
+
+test("a library's savepoint cannot undo the work of others, and an unknown spelling commits nothing", async () => {
+  const work = (last: string) => async () => {
+    const client = await ordersPool.connect();
+    for (const text of ["begin;", "SAVEPOINT mine"]) await client.query(text);
+    await insert(ordersPool, 1);
+    for (const text of [last, "COMMIT"]) await client.query(text);
+  };
+  await assert.rejects(transaction(work("ROLLBACK TO mine")), /cannot undo/);
+  await assert.rejects(transaction(work("COMMIT AND NO CHAIN")));
+});
+
+test("an independent pool commits alone, and atomic() only warns of an unwrapped one", async (t) => {
+  const warn = t.mock.method(console, "warn", ignore);
+  const [declared, plain] = [independent(newPool("stock")), newPool("stock")];
+  const work = () => Promise.all([insert(declared, 1), outside(() => insert(plain, 2))]).then(raise);
+  await assert.rejects(transaction(work), /raised/);
+  assert.equal(warn.mock.callCount(), 0);
+
+  await atomic(() => insert(plain, 3));
+  assert.match(warn.mock.calls.map((call) => call.arguments).join(), /commit alone.*seen no statement/);
+  await expectRows([], [1, 2, 3]);
+});
+
+test("a second copy of the package shares blocks and errors", async () => {
+  const folder = dirname(require.resolve("pactum-pg"));
+  for (const file of Object.keys(require.cache)) if (file.startsWith(folder)) delete require.cache[file];
+  const copy: typeof pactum = require("pactum-pg");
+  assert.notEqual(copy.transaction, transaction);
+
+  await assert.rejects(
+    copy.transaction(() => insert(ordersPool, 1).then(raise)),
+    /raised/,
+  );
+  assert.equal(copy.wrapPool(ordersPool), ordersPool);
+  assert.ok(new copy.OutcomeUnknown("") instanceof pactum.OutcomeUnknown);
+  assert.ok(!(new copy.KeyReused() instanceof class extends pactum.KeyReused {}));
+});
+
+test("without a gateway, a fixture's transaction encloses the blocks", async (t) => {
+  withoutGateway();
+  t.after(() => withoutGateway(false));
+  const pool = wrapPool(newPool("orders", { port: Number(process.env.SERVER_PORT), ssl: false, max: 1 }));
+
+  await pool.query("BEGIN");
+  await transaction(() => insert(pool, 1));
+  await assert.rejects(
+    transaction(() => insert(pool, 2).then(raise)),
+    /raised/,
+  );
+  assert.deepEqual((await pool.query("SELECT n FROM notes")).rows, [{ n: 1 }]);
+  await pool.query("ROLLBACK");
+});
