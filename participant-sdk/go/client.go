@@ -1,14 +1,16 @@
 // Package pactum commits changes to several PostgreSQL databases together, through Pactum's gateway.
 //
-// [Client.SQL] and [Client.Pool] make a handle for each of the application's pools. [Client.Atomic] runs a
+// [Client.SQL] and [Client.Pool] make a handle for each of the application's pools. [Client.Run] runs a
 // function, called a block, in one transaction. The handles find that transaction in the context.
 package pactum
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"math/rand/v2"
+	"sync"
 	"time"
 )
 
@@ -25,10 +27,15 @@ type Client struct {
 	handles []any
 }
 
-// Atomic runs work in one transaction, which commits if work returns nil. After a conflict, work runs again.
-// Any error other than an [OutcomeUnknownError] means that nothing has committed.
+// Run runs work once, in one transaction, which commits if work returns nil. Any error other than an
+// [OutcomeUnknownError] means that nothing has committed.
 //
-// Inside another block, Atomic sets a savepoint in all databases instead, and the outer block's options apply.
+// Inside another block, Run sets a savepoint in all databases instead, and the outer block's options apply.
+func (c *Client) Run(ctx context.Context, work func(context.Context) error, options ...Option) error {
+	return c.Atomic(ctx, work, once(options)...)
+}
+
+// Atomic is like [Client.Run], but by default runs work up to 10 more times after a conflict.
 func (c *Client) Atomic(ctx context.Context, work func(context.Context) error, options ...Option) error {
 	settings := c.settings(ctx, options)
 	if outer := blockOf(ctx); outer != nil {
@@ -39,6 +46,13 @@ func (c *Client) Atomic(ctx context.Context, work func(context.Context) error, o
 		return inner.run(ctx, work)
 	}
 
+	if err := refuseForgottenContext(ctx); err != nil {
+		if settings.isStrict {
+			return err
+		}
+		warnOfSeparateBlock()
+	}
+
 	pauseLimit := 10 * time.Millisecond
 	for attempt := 0; ; attempt++ {
 		t := &transaction{client: c, settings: settings}
@@ -47,6 +61,9 @@ func (c *Client) Atomic(ctx context.Context, work func(context.Context) error, o
 			err = t.resolve(context.WithoutCancel(ctx))
 		}
 		if err == nil {
+			if t.id == "" && len(c.pools) > 0 && !isWithoutGateway.Load() {
+				warnOfEmptyBlock()
+			}
 			for _, hook := range t.hooks {
 				runHook(ctx, hook.run)
 			}
@@ -54,6 +71,9 @@ func (c *Client) Atomic(ctx context.Context, work func(context.Context) error, o
 		}
 		if attempt >= settings.retries || !t.hadConflict(err) {
 			return err
+		}
+		if !settings.hasRetries {
+			slog.WarnContext(ctx, "pactum: "+cmp.Or(t.name, "a block")+" runs again after a conflict; Run would run once")
 		}
 
 		select {
@@ -64,6 +84,15 @@ func (c *Client) Atomic(ctx context.Context, work func(context.Context) error, o
 		}
 	}
 }
+
+var (
+	warnOfEmptyBlock = sync.OnceFunc(func() {
+		slog.Warn("pactum: a block has seen no statement. Work on a pool commits alone: use the pool's handle")
+	})
+	warnOfSeparateBlock = sync.OnceFunc(func() {
+		slog.Warn("pactum: a block inside another one commits alone: pass that block's context, or pactum.Outside(ctx)")
+	})
+)
 
 type hook struct {
 	block *block

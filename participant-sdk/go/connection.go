@@ -2,7 +2,10 @@ package pactum
 
 import (
 	"context"
+	"database/sql"
+	"errors"
 	"fmt"
+	"net"
 	"time"
 )
 
@@ -21,9 +24,14 @@ const (
 type pool interface {
 	acquire(context.Context) (connection, error)
 	size() int
+	// limit returns how many connections the pool may open, or 0 if it has no limit.
+	limit() int
 }
 
 type connection interface {
+	begin(context.Context, sql.IsolationLevel) error
+	commit(context.Context) error
+	rollBack(context.Context) error
 	exec(ctx context.Context, query string) error
 	// text returns the query's only value, with "" for NULL.
 	text(ctx context.Context, query string, args ...any) (string, error)
@@ -37,8 +45,11 @@ type connection interface {
 // connect takes a connection from the pool, runs start on it, and returns the connection if start succeeds. If the
 // connection turns out to be closed, connect tries another one.
 func connect(ctx context.Context, p pool, start func(connection) error) (connection, error) {
-	for spare := p.size() + 1; ; spare-- {
+	for spare := p.size() + 2; ; spare-- {
 		conn, err := p.acquire(ctx)
+		if isInterruptedLogin(err) && spare > 0 && ctx.Err() == nil {
+			continue
+		}
 		if err != nil {
 			return nil, fmt.Errorf("no connection from the pool: %w", err)
 		}
@@ -53,11 +64,25 @@ func connect(ctx context.Context, p pool, start func(connection) error) (connect
 	}
 }
 
+// isInterruptedLogin reports whether a new connection may have reached a gateway that stops. A timeout does not count,
+// because another attempt would multiply the wait that the application has chosen.
+func isInterruptedLogin(err error) bool {
+	var network net.Error
+	return (isDisconnect(err) || hasState(err, "57P03")) && !(errors.As(err, &network) && network.Timeout())
+}
+
+func beginStatement(level sql.IsolationLevel) string {
+	if level == sql.LevelDefault {
+		return "BEGIN"
+	}
+	return "BEGIN ISOLATION LEVEL " + level.String()
+}
+
 func rollBackAndRelease(ctx context.Context, conn connection) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 
-	if conn.exec(ctx, "ROLLBACK") == nil {
+	if conn.rollBack(ctx) == nil {
 		conn.release()
 	} else {
 		conn.discard()

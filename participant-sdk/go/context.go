@@ -2,6 +2,8 @@ package pactum
 
 import (
 	"context"
+	"log/slog"
+	"sync"
 	"sync/atomic"
 )
 
@@ -9,22 +11,60 @@ import (
 // other.
 type contextKey struct{}
 
-type local struct{ openBlocks atomic.Int32 }
+// local marks a context whose work belongs to no block.
+type local struct {
+	// isGuarded is true for [Local], whose context is refused while openBlocks is not 0.
+	isGuarded  bool
+	openBlocks atomic.Int32
 
-// Local returns a context for work outside of any block (a call of Atomic or Join). With this context, a database
-// handle passes statements straight to its pool.
-//
-// While a block that was started from this context is running, statements that use this context are refused. Such a
-// statement probably comes from inside the block, which has used the outer ctx variable by mistake. So call Local
-// separately for each request, job or goroutine.
-func Local(ctx context.Context) context.Context {
+	// outer is the block in which Local was called, if any, and handlers the number of HTTP handlers at that call.
+	outer          *block
+	handlers       int
+	isOfMiddleware atomic.Bool
+}
+
+var warnOfLocal = sync.OnceFunc(func() {
+	slog.Warn("pactum: Local has left a block, so its work commits alone: remove that call, or use pactum.Outside")
+})
+
+// Outside returns a context whose work is no part of the surrounding block, and commits by itself.
+func Outside(ctx context.Context) context.Context {
 	return context.WithValue(ctx, contextKey{}, new(local))
+}
+
+// Local marks the context of one request or job. While a block that was started from this context is running,
+// statements that use this context are refused, also in other goroutines. Such a statement probably comes from inside
+// the block, which has used the outer ctx variable by mistake.
+//
+// Inside a block, Local leaves that block as [Outside] does, and logs a warning. But if a middleware passes the context
+// on to another http.Handler, that handler stays in the block.
+func Local(ctx context.Context) context.Context {
+	marker := &local{isGuarded: true, outer: blockOf(ctx)}
+	if marker.outer != nil {
+		_, marker.handlers = inspectStack()
+	}
+	return context.WithValue(ctx, contextKey{}, marker)
+}
+
+func (l *local) block() *block {
+	if l.outer == nil || l.isOfMiddleware.Load() {
+		return l.outer
+	}
+	if _, handlers := inspectStack(); handlers > l.handlers {
+		l.isOfMiddleware.Store(true)
+		return l.outer
+	}
+	warnOfLocal()
+	return nil
 }
 
 // InBlock reports whether ctx belongs to a block, which is a function that Atomic or Join runs in a transaction.
 func InBlock(ctx context.Context) bool { return blockOf(ctx) != nil }
 
 func blockOf(ctx context.Context) *block {
+	if marker, ok := ctx.Value(contextKey{}).(*local); ok {
+		return marker.block()
+	}
 	b, _ := ctx.Value(contextKey{}).(*block)
 	return b
 }
@@ -47,14 +87,23 @@ func (bound binding) route(ctx context.Context) (*block, error) {
 		return bound.block, nil
 	}
 
-	marker, isLocal := ctx.Value(contextKey{}).(*local)
-	switch {
-	case current != nil:
+	if current != nil {
 		return current, nil
-	case !isLocal:
-		return nil, ErrNoBlock
-	case marker.openBlocks.Load() > 0:
-		return nil, errOuterContext
 	}
-	return nil, nil
+	return nil, refuseForgottenContext(ctx)
+}
+
+// refuseForgottenContext returns an error if work inside a block uses a context that does not come from that block.
+func refuseForgottenContext(ctx context.Context) error {
+	marker, isMarked := ctx.Value(contextKey{}).(*local)
+	if isMarked && marker.isGuarded && marker.openBlocks.Load() > 0 {
+		return errOuterContext
+	}
+	if isMarked && marker.openBlocks.Load() == 0 {
+		return nil
+	}
+	if isInBlock, _ := inspectStack(); isInBlock {
+		return ErrNoBlock
+	}
+	return nil
 }

@@ -3,13 +3,14 @@ package pactum
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 )
 
 var (
-	// ErrNoBlock is returned for work whose context comes neither from a block (a call of Atomic or Join) nor from
-	// Local. Such work would commit by itself, probably by mistake.
-	ErrNoBlock = errors.New("pactum: pass the block's context, or pactum.Local(ctx) to work outside of a block")
+	// ErrNoBlock is returned for work inside a block (a call of Run, Atomic or Join) whose context does not come from
+	// that block. Such work would commit by itself, probably by mistake. AfterCommit and Call also return it outside.
+	ErrNoBlock = errors.New("pactum: pass the block's context, or pactum.Outside(ctx) to work outside of the block")
 	// ErrBlockEnded is returned for work that starts after its block (a call of Atomic or Join) has ended.
 	ErrBlockEnded = errors.New("pactum: the block has ended")
 	// ErrInvalidContext is returned in a called service if the request has no valid pactum-context header.
@@ -17,6 +18,7 @@ var (
 
 	errOuterContext = fmt.Errorf("%w: a running block began with this Local context", ErrNoBlock)
 	errNoPool       = errors.New("pactum: the database must be a handle from this client's SQL or Pool")
+	errAcquire      = errors.New("pactum: a connection from Acquire would commit alone: use the handle, or its Begin")
 	errNestedKey    = errors.New("pactum: only the outermost block can have an idempotency key")
 	errNestedJoin   = errors.New("pactum: a block cannot join another transaction")
 	errNestedMode   = errors.New("pactum: a transaction in a block cannot change the isolation level or mode")
@@ -33,7 +35,7 @@ var (
 	errNotJoined     = errors.New("a called service has not joined, and may have committed alone")
 	errRedirect      = errors.New("a transaction does not follow redirects")
 	errOverlap       = errors.New("the rollback of a Tx or nested block enclosed work that was not its own: " +
-		"put all that work into one nested Atomic, and use its context")
+		"put all that work into one nested Run, and use its context")
 )
 
 // errRollback is used internally to roll back a block that has no error to report.
@@ -71,13 +73,21 @@ func (e *KeyReusedError) Error() string {
 
 // hasState reports whether the error's SQLSTATE begins with one of these codes or classes.
 func hasState(err error, prefixes ...string) bool {
-	var reported interface{ SQLState() string }
-	for _, prefix := range prefixes {
-		if errors.As(err, &reported) && strings.HasPrefix(reported.SQLState(), prefix) {
-			return true
-		}
+	state := sqlState(err)
+	return state != "" && slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(state, prefix) })
+}
+
+// sqlState reads the SQLSTATE from an error of pgx or lib/pq, or from one of Bun's pgdriver.
+func sqlState(err error) string {
+	var withState interface{ SQLState() string }
+	var withFields interface{ Field(byte) string }
+	switch {
+	case errors.As(err, &withState):
+		return withState.SQLState()
+	case errors.As(err, &withFields):
+		return withFields.Field('C')
 	}
-	return false
+	return ""
 }
 
 func isDisconnect(err error) bool {

@@ -9,8 +9,8 @@ import (
 	"net/http"
 )
 
-// Transport is an http.RoundTripper that lets the called service join the transaction in the request's context. The
-// request's context must come from Atomic, Join or [Local].
+// Transport is an http.RoundTripper that lets the called service join the transaction in the request's context.
+// Outside of a block it changes nothing.
 type Transport struct {
 	// Base sends the requests. The default is http.DefaultTransport.
 	Base http.RoundTripper

@@ -22,8 +22,15 @@ type Key struct {
 	Database any
 }
 
-// Idempotent is like [Client.Atomic], but commits at most once for each key. It stores the result of work as
-// JSON, and a repeated call returns that result.
+// RunWithKey is like [Client.Run], but commits at most once for each key. It stores the result of work as JSON, and a
+// repeated call returns that result.
+func RunWithKey[T any](
+	ctx context.Context, c *Client, key Key, work func(context.Context) (T, error), options ...Option,
+) (T, error) {
+	return Idempotent(ctx, c, key, work, once(options)...)
+}
+
+// Idempotent is like [RunWithKey], but repeats work after a conflict as [Client.Atomic] does.
 func Idempotent[T any](
 	ctx context.Context, c *Client, key Key, work func(context.Context) (T, error), options ...Option,
 ) (T, error) {

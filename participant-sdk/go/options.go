@@ -14,6 +14,8 @@ type settings struct {
 	retries           int
 	isolation         sql.IsolationLevel
 	name, traceparent string
+	hasRetries        bool // Whether retries was chosen, and is not the default of Atomic.
+	isStrict          bool // Whether a forgotten context is refused. Atomic only warns of it.
 }
 
 // WithTimeout sets the time limit for each attempt to run the transaction. The default is set by the gateway, and is
@@ -23,8 +25,16 @@ func WithTimeout(timeout time.Duration) Option { return func(s *settings) { s.ti
 // WithName sets the name under which operators see the transaction, such as "checkout".
 func WithName(name string) Option { return func(s *settings) { s.name = name } }
 
-// WithRetries sets how often Atomic may run its function again after a conflict, such as a deadlock. The default is 10.
-func WithRetries(retries int) Option { return func(s *settings) { s.retries = retries } }
+// WithRetries sets how often a block may run again after a conflict, such as a deadlock. The default is 0 for Run, and
+// 10 for Atomic.
+func WithRetries(retries int) Option {
+	return func(s *settings) { s.retries, s.hasRetries = retries, true }
+}
+
+// once puts the defaults of Run before the options.
+func once(options []Option) []Option {
+	return append([]Option{WithRetries(0), func(s *settings) { s.isStrict = true }}, options...)
+}
 
 // WithIsolation sets the isolation level in all databases.
 func WithIsolation(level sql.IsolationLevel) Option { return func(s *settings) { s.isolation = level } }

@@ -1,6 +1,7 @@
 package pactum
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 
@@ -26,9 +27,46 @@ func (p *Pool) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, erro
 	return p.begin(ctx, options, func(ctx context.Context) (pgx.Tx, error) { return p.pool.BeginTx(ctx, options) })
 }
 
+// Acquire takes a connection from the pool. Inside a block it is refused, because the connection would commit alone.
+func (p *Pool) Acquire(ctx context.Context) (*pgxpool.Conn, error) {
+	if b, err := p.route(ctx); b != nil || err != nil {
+		return nil, cmp.Or(err, errAcquire)
+	}
+	return p.pool.Acquire(ctx)
+}
+
+// AcquireFunc runs a function with a connection from [Pool.Acquire].
+func (p *Pool) AcquireFunc(ctx context.Context, use func(*pgxpool.Conn) error) error {
+	conn, err := p.Acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Release()
+	return use(conn)
+}
+
+// Ping checks a connection of the pool.
+func (p *Pool) Ping(ctx context.Context) error { return p.pool.Ping(ctx) }
+
+// Stat returns the pool's statistics.
+func (p *Pool) Stat() *pgxpool.Stat { return p.pool.Stat() }
+
+// Config returns a copy of the pool's configuration.
+func (p *Pool) Config() *pgxpool.Config { return p.pool.Config() }
+
+// Reset closes the pool's connections, and leaves the pool open.
+func (p *Pool) Reset() { p.pool.Reset() }
+
+// Close closes the pool.
+func (p *Pool) Close() {
+	p.pool.Close()
+	admitted.forget(p.pool)
+}
+
 type pgxPool struct{ *pgxpool.Pool }
 
-func (p pgxPool) size() int { return int(p.Stat().TotalConns()) }
+func (p pgxPool) limit() int { return int(p.Stat().MaxConns()) }
+func (p pgxPool) size() int  { return int(p.Stat().TotalConns()) }
 
 func (p pgxPool) acquire(ctx context.Context) (connection, error) {
 	pooled, err := p.Acquire(ctx)
@@ -42,6 +80,13 @@ type pgxConnection struct {
 	pooled *pgxpool.Conn
 	conn   *pgx.Conn
 }
+
+func (c pgxConnection) begin(ctx context.Context, level sql.IsolationLevel) error {
+	return c.exec(ctx, beginStatement(level))
+}
+
+func (c pgxConnection) commit(ctx context.Context) error   { return c.exec(ctx, "COMMIT") }
+func (c pgxConnection) rollBack(ctx context.Context) error { return c.exec(ctx, "ROLLBACK") }
 
 func (c pgxConnection) exec(ctx context.Context, query string) error {
 	_, err := c.conn.Exec(ctx, query)

@@ -3,6 +3,7 @@ package pactum
 import (
 	"context"
 	"database/sql"
+	"reflect"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -117,7 +118,10 @@ func (r *pgxRouter) begin(
 	case options.AccessMode == pgx.ReadOnly || options.BeginQuery != "" || options.CommitQuery != "":
 		err = errNestedMode
 	default:
-		tx.block, err = b.nest(strictLevels[options.IsoLevel])
+		// Connect now, because Conn cannot report an error later.
+		if tx.branch, err = b.connect(ctx, r.pool); err == nil {
+			tx.block, err = b.nest(strictLevels[options.IsoLevel])
+		}
 	}
 
 	if err != nil {
@@ -129,6 +133,7 @@ func (r *pgxRouter) begin(
 type pgxTx struct {
 	pgxRouter
 	localTx pgx.Tx
+	branch  *branch
 }
 
 func (tx *pgxTx) Commit(ctx context.Context) error {
@@ -165,12 +170,29 @@ func (tx *pgxTx) Prepare(ctx context.Context, name, query string) (*pgconn.State
 	return description, s.end(err)
 }
 
-func (tx *pgxTx) Conn() *pgx.Conn                { return tx.mustBeLocal().Conn() }
-func (tx *pgxTx) LargeObjects() pgx.LargeObjects { return tx.mustBeLocal().LargeObjects() }
-
-func (tx *pgxTx) mustBeLocal() pgx.Tx {
-	if !tx.isLocalTx {
-		panic("pactum: Conn and LargeObjects would bypass the block: use the other methods of the Tx")
+// Conn returns the driver's connection. In a block, statements on it belong to this Tx.
+func (tx *pgxTx) Conn() *pgx.Conn {
+	if tx.isLocalTx {
+		return tx.localTx.Conn()
 	}
-	return tx.localTx
+
+	t := tx.block.transaction
+	t.mu.Lock()
+	tx.branch.isExposed = true
+	hasOwnRows := tx.branch.running != nil && tx.branch.running.block == tx.block
+	t.mu.Unlock()
+
+	// Set the savepoint and catch up, as for a statement. After an error the block cannot commit, and reports why.
+	if !hasOwnRows {
+		s, err := tx.block.start(t.ctx, tx.pool)
+		s.end(err)
+	}
+	return tx.branch.conn.(pgxConnection).conn
+}
+
+// LargeObjects returns large objects that send their statements through this Tx. pgx has no constructor for them.
+func (tx *pgxTx) LargeObjects() (objects pgx.LargeObjects) {
+	field := reflect.ValueOf(&objects).Elem().FieldByName("tx")
+	reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem().Set(reflect.ValueOf(tx))
+	return objects
 }

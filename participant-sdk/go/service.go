@@ -30,6 +30,10 @@ func Call(ctx context.Context, request http.Header, send func() (Reply, error)) 
 	if b == nil {
 		return ErrNoBlock
 	}
+	if isWithoutGateway.Load() {
+		_, err := send()
+		return err
+	}
 	if err := b.startCall(ctx, request); err != nil {
 		return err
 	}
@@ -98,7 +102,7 @@ func (c *Client) Join(
 	}
 	t := &transaction{client: c, settings: c.settings(ctx, options), isJoined: true}
 	t.traceparent = cmp.Or(t.traceparent, request.Get(traceHeader))
-	if err := t.adopt(strings.Join(request.Values(contextHeader), ",")); err != nil {
+	if err := t.adopt(strings.Join(request.Values(contextHeader), ",")); err != nil && !isWithoutGateway.Load() {
 		return err
 	}
 

@@ -1,6 +1,7 @@
 package pactum
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -10,20 +11,42 @@ import (
 )
 
 // SQL wraps a pool that connects to the gateway. Statements on the returned handle run in the transaction of their
-// context. The handle has no connections of its own, so set limits and read statistics on the pool. Closing the handle
-// closes the pool.
+// context. The handle has no connections of its own, so read statistics on the pool. SetMaxOpenConns on the handle
+// limits the pool, and closing the handle closes the pool.
 func (c *Client) SQL(pool *sql.DB) *sql.DB {
-	handle := sql.OpenDB(sqlPool{pool})
+	connector := &sqlConnector{sqlPool: sqlPool{pool}}
+	handle := sql.OpenDB(connector)
+	connector.handle = handle
 	c.pools, c.handles = append(c.pools, sqlPool{pool}), append(c.handles, handle)
 	return handle
 }
 
-// sqlPool wraps the application's *sql.DB. It is also the driver.Connector behind the second *sql.DB, which Client.SQL
-// returns for that pool.
+// sqlConnector is the driver.Connector behind the handle that Client.SQL returns.
+type sqlConnector struct {
+	sqlPool
+	handle *sql.DB
+}
+
+// Connect moves a limit from the handle to the pool. The handle would count statements, so those that wait for a lock
+// could keep the holder of that lock from sending its next statement.
+func (c *sqlConnector) Connect(context.Context) (driver.Conn, error) {
+	if limit := c.handle.Stats().MaxOpenConnections; limit > 0 {
+		c.SetMaxOpenConns(min(limit, cmp.Or(c.limit(), limit)))
+		c.handle.SetMaxOpenConns(0)
+	}
+	return &sqlRouter{pool: c.sqlPool}, nil
+}
+
+func (c *sqlConnector) Close() error {
+	admitted.forget(c.sqlPool)
+	return c.DB.Close()
+}
+
+// sqlPool wraps the application's *sql.DB.
 type sqlPool struct{ *sql.DB }
 
-func (p sqlPool) Connect(context.Context) (driver.Conn, error) { return &sqlRouter{pool: p}, nil }
-func (p sqlPool) size() int                                    { return p.Stats().OpenConnections }
+func (p sqlPool) limit() int { return p.Stats().MaxOpenConnections }
+func (p sqlPool) size() int  { return p.Stats().OpenConnections }
 
 func (p sqlPool) acquire(ctx context.Context) (connection, error) {
 	conn, err := p.Conn(ctx)
@@ -34,6 +57,30 @@ type sqlConnection struct {
 	conn *sql.Conn
 	// inUse keeps discard from closing the connection just as another goroutine starts a statement.
 	inUse sync.Mutex
+	// testTx is the transaction in tests without a gateway. Mocks and fixtures recognise only the driver's own.
+	testTx *sql.Tx
+}
+
+func (c *sqlConnection) begin(ctx context.Context, level sql.IsolationLevel) (err error) {
+	if !isWithoutGateway.Load() {
+		return c.exec(ctx, beginStatement(level))
+	}
+	c.testTx, err = c.conn.BeginTx(context.WithoutCancel(ctx), &sql.TxOptions{Isolation: level})
+	return err
+}
+
+func (c *sqlConnection) commit(ctx context.Context) error {
+	if c.testTx != nil {
+		return c.testTx.Commit()
+	}
+	return c.exec(ctx, "COMMIT")
+}
+
+func (c *sqlConnection) rollBack(ctx context.Context) error {
+	if c.testTx != nil {
+		return c.testTx.Rollback()
+	}
+	return c.exec(ctx, "ROLLBACK")
 }
 
 func (c *sqlConnection) exec(ctx context.Context, query string) error {
@@ -64,5 +111,8 @@ func (c *sqlConnection) release() { c.conn.Close() }
 func (c *sqlConnection) discard() {
 	c.inUse.Lock()
 	defer c.inUse.Unlock()
+	if c.testTx != nil {
+		c.testTx.Rollback()
+	}
 	c.conn.Raw(func(any) error { return driver.ErrBadConn })
 }

@@ -12,6 +12,7 @@ type branch struct {
 	conn       connection
 	running    *statement
 	needsTurn  bool
+	isExposed  bool // Whether the application has the driver's connection, on which it can take locks unseen.
 	savepoints []*block
 }
 
@@ -22,6 +23,17 @@ type statement struct {
 	block  *block
 	branch *branch
 	ended  chan struct{}
+}
+
+// connect returns the transaction's branch in the pool's database, and opens it if necessary.
+func (b *block) connect(ctx context.Context, p pool) (*branch, error) {
+	b.transaction.mu.Lock()
+	defer b.transaction.mu.Unlock()
+
+	if err := b.refusal(); err != nil {
+		return nil, err
+	}
+	return b.transaction.branchIn(ctx, p)
 }
 
 // start reserves the transaction's connection to the pool's database for one statement of the application. If the
@@ -79,8 +91,10 @@ func (s *statement) prepare() error {
 	// after work in another database or service (needsTurn). Also call it while another database has open rows, since
 	// reading them can take new locks. And call it if the driver does not report the transaction status, since only the
 	// gateway can then tell whether the application has rolled the branch back.
-	othersRun := slices.ContainsFunc(t.branches, func(other *branch) bool { return other.running != nil })
-	if br.needsTurn || othersRun || status == statusUnknown {
+	othersRun := slices.ContainsFunc(t.branches, func(other *branch) bool {
+		return other.running != nil || other != br && other.isExposed
+	})
+	if (br.needsTurn || othersRun || status == statusUnknown) && !isWithoutGateway.Load() {
 		if _, err := br.conn.text(s.ctx, "SELECT pactum.turn()"); err != nil {
 			return err
 		}

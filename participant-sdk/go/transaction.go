@@ -3,7 +3,6 @@ package pactum
 import (
 	"cmp"
 	"context"
-	"database/sql"
 	"fmt"
 	"net/url"
 	"regexp"
@@ -36,6 +35,7 @@ type transaction struct {
 	deadline   time.Time
 	outermost  *block
 	branches   []*branch // The first is the root, whose COMMIT commits all, unless the transaction is joined.
+	ticket     ticket
 	hooks      []hook
 	enlisted   []string
 	savepoints int
@@ -119,12 +119,11 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 	ctx, cancel := t.bounded(ctx)
 	defer cancel()
 
-	begin := "BEGIN"
-	if t.isolation != sql.LevelDefault {
-		begin += " ISOLATION LEVEL " + t.isolation.String()
+	if err := admitted.wait(ctx, &t.ticket, p); err != nil {
+		return nil, t.fail(fmt.Errorf("no connection from the pool: %w", err))
 	}
 	conn, err := connect(ctx, p, func(conn connection) error {
-		if err := conn.exec(ctx, begin); err != nil {
+		if err := conn.begin(ctx, t.isolation); err != nil || isWithoutGateway.Load() {
 			return err
 		}
 		text, err := conn.text(ctx, "SELECT pactum.enter($1)", t.enterOptions())
@@ -134,7 +133,7 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 		return t.adopt(text)
 	})
 	if hasState(err, "3F000", "42883") {
-		err = fmt.Errorf("the pool leads to PostgreSQL itself, or to a gateway without pactum.enter: %w", err)
+		err = fmt.Errorf("the pool leads to PostgreSQL itself or to an old gateway (tests can call WithoutGateway): %w", err)
 	}
 	if err != nil {
 		return nil, t.fail(err)
@@ -154,6 +153,9 @@ func (t *transaction) enterFirst(ctx context.Context) error {
 }
 
 func (t *transaction) commit(ctx context.Context) (err error) {
+	if isWithoutGateway.Load() {
+		return t.commitEach(ctx)
+	}
 	if t.isJoined && len(t.branches)+len(t.enlisted) == 0 {
 		if err := t.enterFirst(ctx); err != nil {
 			return err
@@ -168,9 +170,24 @@ func (t *transaction) commit(ctx context.Context) (err error) {
 		if i == 0 && !t.isJoined {
 			err = t.commitRoot(ctx, br.conn)
 		} else {
-			err = br.conn.exec(ctx, "COMMIT")
+			err = br.conn.commit(ctx)
 		}
 		if err != nil {
+			return t.fail(err)
+		}
+		br.conn.release()
+		t.branches = t.branches[:i]
+	}
+	return nil
+}
+
+// commitEach commits the databases one after the other, for tests without a gateway.
+func (t *transaction) commitEach(ctx context.Context) error {
+	if slices.ContainsFunc(t.branches, func(br *branch) bool { return br.conn.status() == statusFailed }) {
+		return t.fail(errSwallowed)
+	}
+	for i, br := range slices.Backward(t.branches) {
+		if err := br.conn.commit(ctx); err != nil {
 			return t.fail(err)
 		}
 		br.conn.release()
@@ -185,7 +202,7 @@ func (t *transaction) commitRoot(ctx context.Context, conn connection) error {
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), t.deadline.Add(cleanupTimeout))
 	defer cancel()
 
-	err := conn.exec(ctx, "COMMIT")
+	err := conn.commit(ctx)
 	if isDisconnect(err) || hasState(err, "57", "HY") {
 		t.lostAnswer = err
 	}
@@ -203,4 +220,5 @@ func (t *transaction) close() {
 		}
 	}
 	t.branches = nil
+	admitted.release(&t.ticket)
 }

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/jackc/pgx/v5"
 	"pactum.invalid/pactum"
 )
 
@@ -25,6 +26,7 @@ func (p program) goStep(ctx context.Context, s step) (err error) {
 			"outer":      p.outer,
 			"kept":       p.kept,
 			"local":      pactum.Local(ctx),
+			"outside":    pactum.Outside(ctx),
 		}
 		return p.run(contexts[s.Text], s.Steps)
 	case "cancellable":
@@ -52,8 +54,23 @@ func (p program) goStep(ctx context.Context, s step) (err error) {
 		return p.databases[s.DB].leaveRowsOpen(ctx)
 	case "write_otherwise":
 		return p.databases[s.DB].writeOtherwise(ctx, s.N)
+	case "raw_connection":
+		return pgx.BeginFunc(ctx, p.databases[s.DB].(withPgx).db, func(tx pgx.Tx) error {
+			must(tx.Conn().Exec(ctx, insert, s.N))
+			objects := tx.LargeObjects()
+			must(0, objects.Unlink(ctx, must(objects.Create(ctx, 0))))
+			return p.run(ctx, s.Steps)
+		})
+	case "conflict_of_bun":
+		return bunError{'C': "40001"}
 	default:
 		return fmt.Errorf("unknown step %q", s.Op)
 	}
 	return nil
 }
+
+// bunError reports its fields as the errors of Bun's pgdriver do.
+type bunError map[byte]string
+
+func (e bunError) Error() string          { return e['C'] }
+func (e bunError) Field(kind byte) string { return e[kind] }

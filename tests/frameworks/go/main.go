@@ -21,11 +21,14 @@ var (
 )
 
 func main() {
+	if os.Getenv("WITHOUT_GATEWAY") != "" {
+		pactum.WithoutGateway()
+	}
 	handles["orders"], pools["orders"] = open(os.Args[1], os.Getenv("ORDERS"))
 	handles["stock"], pools["stock"] = open(os.Args[1], os.Getenv("STOCK"))
 
 	http.HandleFunc("POST /run", func(w http.ResponseWriter, r *http.Request) {
-		notes, err := serve(r.WithContext(pactum.Local(r.Context())))
+		notes, err := serve(r)
 		answer := map[string]any{"notes": notes}
 		if err != nil {
 			answer["error"] = fmt.Sprintf("%T: %v", err, err)
@@ -36,12 +39,16 @@ func main() {
 		}
 		json.NewEncoder(w).Encode(answer)
 	})
-	http.Handle("POST /join", client.Middleware()(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	service := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, err := serve(r); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 		} else {
 			fmt.Fprint(w, "{}")
 		}
+	})
+	http.Handle("POST /join", client.Middleware()(service))
+	http.Handle("POST /join/local", client.Middleware()(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		service.ServeHTTP(w, r.WithContext(pactum.Local(r.Context())))
 	})))
 	log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), nil))
 }

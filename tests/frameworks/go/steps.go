@@ -65,6 +65,10 @@ func (p program) step(ctx context.Context, s step) (err error) {
 	switch s.Op {
 	case "atomic":
 		return p.atomic(ctx, s)
+	case "once":
+		return client.Run(ctx, func(ctx context.Context) error { return p.run(ctx, s.Steps) })
+	case "stray":
+		return p.databases[s.DB].exec(p.outer, s.Text)
 	case "transaction":
 		// Inside a block, wrap the Tx in a nested block, so that a rollback also undoes the work in other databases. A
 		// Tx alone cannot do that, because it has no context.Context that other statements could use.

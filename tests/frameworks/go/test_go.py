@@ -8,8 +8,9 @@ balancer. A *block* is the code that runs in one Pactum transaction.
 import threading
 
 import pytest
+from clients import Driver
 from kit import LIMIT
-from steps import RAISE, atomic, both, both_now, call, caught, fails, hook, insert, note, repeat, sql, write
+from steps import RAISE, atomic, both, both_now, call, caught, fails, hook, insert, note, once, repeat, sql, write
 
 
 def op(name, *steps, **fields):
@@ -32,10 +33,48 @@ def test_a_forgotten_context_is_refused(app, context):
             app.run(atomic(write("orders", 1), with_context(context, step)))
 
 
-def test_a_local_context_leaves_the_block_on_purpose(app, stage):
+@pytest.mark.parametrize("context", ["outside", "local"])
+def test_a_context_leaves_the_block_on_purpose(app, stage, context):
     with fails("raised"):
-        app.run(atomic(*both(1), with_context("local", write("stock", 2)), RAISE))
+        app.run(atomic(*both(1), with_context(context, write("stock", 2)), RAISE))
     stage.expect(stock=[2])
+    assert context == "outside" or "use pactum.Outside" in app.printed()
+
+
+def test_a_middleware_with_local_stays_in_the_callers_transaction(app):
+    with fails("raised"):
+        app.run(once(write("orders", 1), call(f"{app.url}/join/local", write("stock", 1)), RAISE))
+
+
+def test_local_finds_the_outer_context_in_a_goroutine(app):
+    stray = op("together", with_context("kept", write("stock", 1)))
+    with fails("pass the block's context"):
+        app.run(with_context("local", op("keep_context"), once(write("orders", 1), stray)))
+
+
+def test_a_block_with_a_forgotten_context_is_refused(app):
+    with fails("pass the block's context"):
+        app.run(once(with_context("outer", once(*both(1)))))
+
+
+def test_a_handle_acts_as_its_pool_beside_a_block(app, stage):
+    beside = stage.visit(lambda: app.run(with_context("background", write("stock", 2))))
+    with fails("raised"):
+        app.run(once(*both(1), beside, RAISE))
+    stage.expect(stock=[2])
+
+
+def test_the_connection_and_the_large_objects_of_a_tx_belong_to_it(variant, stage):
+    first, second = op("raw_connection", RAISE, db="stock", n=1), op("raw_connection", db="stock", n=2)
+    with Driver("go:pgx", stage) as app:
+        app.run(caught(once(second, RAISE)), once(write("orders", 2), caught(first), second))
+    stage.expect([2], [2])
+
+
+def test_a_conflict_of_buns_driver_is_repeated(app):
+    with fails("40001") as failure:
+        app.run(atomic(note("run"), op("conflict_of_bun"), retries=1))
+    assert failure.value.notes == ["run", "run"]
 
 
 def test_the_context_of_an_ended_block_is_refused(app):

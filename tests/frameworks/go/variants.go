@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -35,18 +36,25 @@ type database interface {
 func open(variant, name string) (handle, plain database) {
 	url := fmt.Sprintf("postgres://me:secret@127.0.0.1:%s/%s?sslmode=verify-full&sslrootcert=%s",
 		os.Getenv("GATEWAY_PORT"), name, os.Getenv("CERTIFICATE"))
+	if os.Getenv("WITHOUT_GATEWAY") != "" {
+		url = strings.Replace(url, "verify-full", "disable", 1)
+	}
 	if variant == "pgx" {
 		pool := must(pgxpool.New(context.Background(), url+"&pool_max_conns=8"))
 		return withPgx{client.Pool(pool)}, withPgx{pool}
 	}
 
 	pool := must(sql.Open("pgx", url))
-	pool.SetMaxOpenConns(8)
 	pool.SetMaxIdleConns(8)
 	if variant == "sql" {
+		pool.SetMaxOpenConns(8)
 		return withSQL{client.SQL(pool)}, withSQL{pool}
 	}
-	return openGorm(client.SQL(pool)), openGorm(pool)
+
+	// Users of GORM set the limit on db.DB(), which is the handle.
+	wrapped := client.SQL(pool)
+	wrapped.SetMaxOpenConns(8)
+	return openGorm(wrapped), openGorm(pool)
 }
 
 type withGorm struct{ db *gorm.DB }
