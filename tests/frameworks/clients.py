@@ -63,6 +63,7 @@ class Driver(Process):
         environment = INHERITED | {
             "PORT": str(self.port),
             "GATEWAY_PORT": str(port or stage.balancer.port),
+            "DIRECT_PORT": str(stage.server.port),
             "CERTIFICATE": str(stage.folder / "cert.pem"),
             "ORDERS": "orders",
             "STOCK": "stock",

@@ -97,9 +97,64 @@ def test_retryable_repeats_an_annotated_method(app, stage, failing):
     stage.expect([1], [1])
 
 
-def test_a_conflict_after_the_commit_repeats_nothing(app, stage):
-    assert app.run(atomic(*both(1), step("synchronization", conflict("stock", 1)))) == ["committed"]
+@pytest.mark.parametrize(
+    ("failing", "error"), [(RAISE, "^[\\w.]+: raised"), (conflict("stock", 1), "AfterCommitException")]
+)
+def test_an_error_after_the_commit_is_passed_on_and_repeats_nothing(app, stage, failing, error):
+    with fails(error) as failure:
+        app.run(atomic(*both(1), step("synchronization", failing)))
+    assert failure.value.notes == ["committed"]
     stage.expect([1], [1])
+
+
+def test_a_connection_of_a_bean_joins_unless_it_begins_its_own_transaction(app, stage):
+    stray, wrapper, own = (
+        insert("stock", n) | {"op": op} for n, op in enumerate(["stray", "wrapper", "own_transaction"], 1)
+    )
+    app.run(caught(atomic(write("orders", 1), stray, wrapper, own, RAISE)), atomic(write("orders", 2), stray, wrapper))
+    assert "commits alone" in app.printed()
+    stage.expect([2], [1, 2, 3])
+
+
+def test_a_database_without_the_gateway_can_be_read_but_written_only_alone(app, stage):
+    read = sql("direct", "SELECT 1")
+    app.run(atomic(read, *both_now(1), read), atomic(insert("orders", 2), read, insert("orders", 3)))
+    hidden_write = sql("direct", "INSERT INTO notes (n) VALUES (4) RETURNING n")
+    with fails("pactum.independent"):
+        app.run(atomic(hidden_write, write("orders", 4)))
+    app.run(atomic(sql("orders", "SELECT 1"), insert("direct", 5)))
+    stage.expect([1, 2, 3], [1], [5])
+
+
+def test_an_independent_database_commits_alone(app, stage):
+    app.run(caught(atomic(*both(1), insert("audit", 1), RAISE)), atomic(*both(2), insert("audit", 2)))
+    stage.expect([2], [2], fourth=[1, 2])
+
+
+def test_a_forgotten_manager_is_named_at_the_start(app):
+    assert "'forgottenManager' covers only one database" in app.printed()
+
+
+def test_a_service_refuses_only_the_synchronizations_that_need_the_outcome(app, context):
+    assert app.join(context, *both(1), step("synchronization")).status == 500
+    assert app.join(context, *both(1), step("cleanup")).status == 200
+
+
+def test_the_template_fits_jpa(app, stage):
+    with fails("stale") as failure:
+        app.run(atomic(note("run"), step("stale"), retries=1))
+    assert failure.value.notes == ["run", "run"]
+    app.run(atomic(*both(1), atomic(*both(2), retries=0)))
+    stage.expect([1, 2], [1, 2])
+
+
+@with_jpa
+def test_open_in_view_shares_its_entities_with_each_transaction(app, stage):
+    stage.direct["stock"].execute("INSERT INTO notes VALUES (0, 1)")
+    failed = caught(atomic(insert("orders", 2), step("change", db="stock", n=3)))
+    request = step("change", db="stock", n=2), step("read_only"), atomic(write("orders", 2)), failed, atomic(*both(4))
+    assert app.run(step("in_view", *request, step("find", db="stock"), db="stock"))[-1] == "2"
+    stage.expect([2, 4], [2, 4])
 
 
 def test_a_synchronization_learns_of_an_abort_and_of_an_unknown_outcome(app, stage):

@@ -2,7 +2,9 @@ package pactum.spring;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.Map;
 import java.util.Objects;
+import java.util.concurrent.ConcurrentHashMap;
 import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
@@ -16,7 +18,13 @@ import org.springframework.transaction.TransactionDefinition;
 final class Branch {
     private static final Log LOG = LogFactory.getLog(Branch.class);
 
+    /** For each JDBC URL, whether it leads to a gateway. The key is not the pool, since that may route to several. */
+    private static final Map<String, Boolean> GATEWAYS = new ConcurrentHashMap<>();
+
     final DataSource pool;
+
+    /** Whether JDBC has reported a statement without rows, which may have written. */
+    boolean hasUpdated;
 
     /**
      * Whether the transaction has used another database or service since this branch last called pactum.turn(). If so,
@@ -50,9 +58,42 @@ final class Branch {
     }
 
     void connect() throws SQLException {
-        connection = pool.getConnection();
-        previousAutoCommit = connection.getAutoCommit();
-        driver = connection.isWrapperFor(BaseConnection.class) ? connection.unwrap(BaseConnection.class) : null;
+        // The pool may wrap another bean, which must not answer with this transaction's connection.
+        JoiningDataSources.with(DataSource::getConnection, () -> {
+            connection = pool.getConnection();
+            previousAutoCommit = connection.getAutoCommit();
+            driver = connection.isWrapperFor(BaseConnection.class) ? connection.unwrap(BaseConnection.class) : null;
+        });
+    }
+
+    /** Whether the connection leads to a gateway. Call this before {@link #begin}. */
+    boolean isAtGateway() throws SQLException {
+        if (driver == null) {
+            return false;
+        }
+
+        var url = driver.getMetaData().getURL();
+        if (!GATEWAYS.containsKey(url)) {
+            try {
+                connection().setAutoCommit(true);
+                call("SELECT pactum.catch_up('')");
+                GATEWAYS.put(url, true);
+            } catch (SQLException error) {
+                if (!Errors.hasState(error, "3F", "42")) {
+                    throw error;
+                }
+                GATEWAYS.put(url, false);
+            }
+        }
+        return GATEWAYS.get(url);
+    }
+
+    /** Asks PostgreSQL whether the branch has written. Throws if a later error has discarded such a write. */
+    boolean hasWritten() throws SQLException {
+        if (driver == null || driver.getTransactionState() == TransactionState.FAILED && !hasUpdated) {
+            return hasUpdated;
+        }
+        return call("SELECT txid_current_if_assigned()") != null;
     }
 
     void begin(TransactionDefinition definition, boolean entersNext) throws SQLException {
@@ -76,16 +117,18 @@ final class Branch {
         try {
             return call("SELECT pactum.enter(?)", options);
         } catch (SQLException error) {
-            if (driver == null || Errors.hasState(error, "3F000", "42883")) {
+            if (Errors.hasState(error, "3F000", "42883")) {
                 throw new SQLException(pool + " must connect to a Pactum gateway that has pactum.enter", error);
             }
             throw error;
         }
     }
 
-    String call(String sql, String argument) throws SQLException {
+    String call(String sql, String... arguments) throws SQLException {
         try (var statement = connection().prepareStatement(sql)) {
-            statement.setString(1, argument);
+            for (int index = 0; index < arguments.length; index++) {
+                statement.setString(index + 1, arguments[index]);
+            }
             var rows = statement.executeQuery();
             rows.next();
             return rows.getString(1);

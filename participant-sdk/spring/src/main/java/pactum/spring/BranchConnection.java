@@ -5,6 +5,7 @@ import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.sql.Connection;
+import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Statement;
 import org.jspecify.annotations.Nullable;
@@ -68,7 +69,9 @@ final class BranchConnection implements InvocationHandler {
                     "executeLargeBatch" -> {
                 checkAccess(resources.isClosed || isInTransaction && transaction.isOver);
                 branch.hasHiddenWork |= statement.getFetchSize() > 0;
-                yield execute(statement, method, arguments);
+                var result = execute(statement, method, arguments);
+                branch.hasUpdated |= !(result instanceof ResultSet || Boolean.TRUE.equals(result));
+                yield result;
             }
             default -> forward(statement, method, arguments);
         });
@@ -121,7 +124,7 @@ final class BranchConnection implements InvocationHandler {
         throw transaction.fail("only the transaction manager may call " + method.getName());
     }
 
-    private static @Nullable Object forward(Object target, Method method, Object[] arguments) throws Throwable {
+    static @Nullable Object forward(Object target, Method method, Object[] arguments) throws Throwable {
         try {
             return method.invoke(target, arguments);
         } catch (InvocationTargetException error) {
@@ -129,7 +132,7 @@ final class BranchConnection implements InvocationHandler {
         }
     }
 
-    private static <T> T proxy(Class<T> type, InvocationHandler handler) {
+    static <T> T proxy(Class<T> type, InvocationHandler handler) {
         return type.cast(Proxy.newProxyInstance(Branch.class.getClassLoader(), new Class<?>[] {type}, handler));
     }
 }

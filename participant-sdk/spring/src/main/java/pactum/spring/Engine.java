@@ -13,6 +13,7 @@ import org.springframework.transaction.support.AbstractPlatformTransactionManage
 import org.springframework.transaction.support.DefaultTransactionDefinition;
 import org.springframework.transaction.support.DefaultTransactionStatus;
 import org.springframework.transaction.support.ResourceHolderSupport;
+import org.springframework.transaction.support.ResourceTransactionManager;
 import org.springframework.transaction.support.SmartTransactionObject;
 import org.springframework.transaction.support.TransactionSynchronizationUtils;
 import org.springframework.util.Assert;
@@ -25,17 +26,33 @@ final class Engine extends AbstractPlatformTransactionManager {
             .of("jakarta.persistence.EntityManager", "org.springframework.orm.jpa.EntityManagerHolder")
             .allMatch(name -> ClassUtils.isPresent(name, Engine.class.getClassLoader()));
 
+    final Admission admission = new Admission();
+    final Settings settings;
     final List<DataSource> pools;
     private final List<JpaUnit> units;
 
     Engine(ListableBeanFactory beans) {
-        units = HAS_JPA ? JpaUnit.findAll(beans) : List.of();
+        settings = Settings.of(beans);
+        units = HAS_JPA ? JpaUnit.findAll(beans, settings) : List.of();
         var declared = beans.getBeansOfType(DataSource.class).values().stream().map(Resources::poolOf);
-        pools = Stream.concat(declared, units.stream().map(unit -> unit.pool)).distinct().toList();
+        pools = Stream.concat(declared, units.stream().map(unit -> unit.pool))
+                .filter(pool -> !settings.isIndependent(pool)).distinct().toList();
         Assert.state(!pools.isEmpty(), "Pactum needs a DataSource bean");
 
         setNestedTransactionAllowed(true);
         beans.getBeanProvider(TransactionExecutionListener.class).orderedStream().forEach(this::addListener);
+    }
+
+    /** Warns of other transaction managers. They are not refused, since they are safe for one database. */
+    void warnOfOtherManagers(ListableBeanFactory beans) {
+        beans.getBeansOfType(ResourceTransactionManager.class, false, false).forEach((name, manager) -> {
+            var pool = Resources.poolBehind(manager.getResourceFactory());
+            if (pool != null && pools.contains(pool)) {
+                logger.warn("The transaction manager '" + name + "' covers only one database, so a method that names "
+                        + "it can commit half of its work. Remove that bean, and its name from each @Transactional "
+                        + "and transactionManagerRef.");
+            }
+        });
     }
 
     @Override
@@ -53,7 +70,7 @@ final class Engine extends AbstractPlatformTransactionManager {
         var definition = new DefaultTransactionDefinition(given);
         definition.setTimeout(determineTimeout(given));
 
-        var resources = new Resources(new Transaction(definition, pools), units);
+        var resources = new Resources(new Transaction(definition, this), units);
         resources.bind();
         ((Handle) handle).resources = resources;
     }

@@ -22,5 +22,5 @@ interface Entities {
 
     void rollBack();
 
-    void close();
+    void close(boolean hasCommitted);
 }

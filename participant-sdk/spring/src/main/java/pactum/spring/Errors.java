@@ -1,10 +1,13 @@
 package pactum.spring;
 
+import jakarta.persistence.OptimisticLockException;
 import java.sql.SQLException;
 import java.util.Objects;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.springframework.dao.ConcurrencyFailureException;
+import org.springframework.dao.OptimisticLockingFailureException;
+import org.springframework.dao.TransientDataAccessException;
 import org.springframework.jdbc.support.SQLExceptionTranslator;
 import org.springframework.jdbc.support.SQLStateSQLExceptionTranslator;
 
@@ -23,8 +26,18 @@ final class Errors {
     }
 
     static boolean isConflict(@Nullable Throwable error) {
-        return Stream.iterate(error, Objects::nonNull, Throwable::getCause)
-                .anyMatch(cause -> cause instanceof SQLException sql && hasState(sql, "40001", "40P01"));
+        return causes(error).anyMatch(cause -> cause instanceof SQLException sql && hasState(sql, "40001", "40P01")
+                || cause instanceof OptimisticLockingFailureException
+                || Engine.HAS_JPA && cause instanceof OptimisticLockException);
+    }
+
+    /** Whether the error would make PactumTemplate or a usual retry policy run the transaction again. */
+    static boolean invitesRetry(Throwable error) {
+        return isConflict(error) || causes(error).anyMatch(TransientDataAccessException.class::isInstance);
+    }
+
+    private static Stream<Throwable> causes(@Nullable Throwable error) {
+        return Stream.iterate(error, Objects::nonNull, Throwable::getCause);
     }
 
     static RuntimeException conflict(String reason) {

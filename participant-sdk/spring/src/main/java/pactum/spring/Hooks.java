@@ -1,14 +1,17 @@
 package pactum.spring;
 
+import java.sql.SQLException;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
+import org.postgresql.PGConnection;
 import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.util.ClassUtils;
 
 /** Manages a transaction's hooks: its Spring synchronizations, which include transactional event listeners. */
 final class Hooks implements TransactionSynchronization {
@@ -33,8 +36,18 @@ final class Hooks implements TransactionSynchronization {
         }
     }
 
-    boolean exist() {
-        return all().stream().anyMatch(hook -> hook != this);
+    /**
+     * Whether a hook acts on the outcome. One that can be suspended only looks after a resource of the thread, as that
+     * of MyBatis does, and its afterCompletion cleans up.
+     */
+    boolean needOutcome() {
+        return all().stream().anyMatch(hook -> overrides(hook, "afterCommit")
+                || overrides(hook, "afterCompletion", int.class) && !overrides(hook, "suspend"));
+    }
+
+    private static boolean overrides(TransactionSynchronization hook, String name, Class<?>... parameters) {
+        var method = ClassUtils.getMethod(hook.getClass(), name, parameters);
+        return method.getDeclaringClass() != TransactionSynchronization.class;
     }
 
     /**
@@ -45,16 +58,15 @@ final class Hooks implements TransactionSynchronization {
         all().stream().filter(hook -> !older.contains(hook)).forEach(undone::add);
     }
 
-    /**
-     * Wraps all hooks so that their exceptions after the commit are only logged. Otherwise the commit would look as if
-     * it had failed, and the application might repeat the work.
-     */
+    /** Wraps all hooks after the commit, so that each learns the outcome of its own work. */
     void protect() {
         var hooks = all();
         TransactionSynchronizationManager.clearSynchronization();
         TransactionSynchronizationManager.initSynchronization();
         for (var hook : hooks) {
-            TransactionSynchronizationManager.registerSynchronization(new Protected(hook, undone.contains(hook)));
+            var outcome = resources.transaction.isJoined ? STATUS_UNKNOWN : STATUS_COMMITTED;
+            TransactionSynchronizationManager.registerSynchronization(
+                    new Protected(hook, undone.contains(hook) ? STATUS_ROLLED_BACK : outcome));
         }
     }
 
@@ -89,7 +101,8 @@ final class Hooks implements TransactionSynchronization {
         TransactionSynchronizationManager.getResourceMap().forEach((key, holder) -> {
             var isDatabase = holder instanceof ConnectionHolder || Engine.HAS_JPA && JpaUnit.isResource(key, holder);
             var owner = key instanceof DataSource source ? Resources.poolOf(source) : key;
-            if (isDatabase && !resources.holders.containsValue(TransactionSynchronizationManager.getResource(owner))) {
+            if (isDatabase && !resources.holders.containsValue(TransactionSynchronizationManager.getResource(owner))
+                    && !resources.transaction.settings.isIndependent(key) && !isHarmless(holder)) {
                 var problem = "Pactum does not manage " + key + ", so work there may have committed alone. "
                         + "Use a DataSource bean or a shared EntityManager, or the propagation NOT_SUPPORTED.";
                 LOG.error(problem);
@@ -98,17 +111,35 @@ final class Hooks implements TransactionSynchronization {
         });
     }
 
-    private record Protected(TransactionSynchronization hook, boolean isUndone) implements TransactionSynchronization {
+    /** Whether a connection has joined through a bean that it wraps, or cannot write, as on a standby server. */
+    private static boolean isHarmless(Object holder) {
+        if (!(holder instanceof ConnectionHolder jdbc) || jdbc.getConnectionHandle() == null) {
+            return false;
+        }
+        try {
+            var connection = jdbc.getConnection();
+            return connection.isWrapperFor(JoiningConnection.class)
+                    || "on".equals(connection.unwrap(PGConnection.class).getParameterStatus("in_hot_standby"));
+        } catch (SQLException notPostgres) {
+            return false;
+        }
+    }
+
+    private record Protected(TransactionSynchronization hook, int outcome) implements TransactionSynchronization {
         @Override
         public void afterCommit() {
-            if (!isUndone) {
-                logFailure(hook::afterCommit);
+            try {
+                if (outcome == STATUS_COMMITTED) {
+                    hook.afterCommit();
+                }
+            } catch (RuntimeException error) {
+                throw Errors.invitesRetry(error) ? new AfterCommitException(error) : error;
             }
         }
 
         @Override
         public void afterCompletion(int status) {
-            hook.afterCompletion(isUndone ? STATUS_ROLLED_BACK : status);
+            hook.afterCompletion(outcome);
         }
     }
 }

@@ -43,7 +43,12 @@ public final class IncomingCall implements AutoCloseable {
      * respond.
      */
     public void prepare() {
-        manager.commit(status);
+        try {
+            manager.commit(status);
+        } catch (RuntimeException error) {
+            transaction.fail(error);
+            throw error;
+        }
         isPrepared = true;
     }
 

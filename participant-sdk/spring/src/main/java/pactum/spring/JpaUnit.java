@@ -12,8 +12,11 @@ import org.hibernate.Session;
 import org.hibernate.SessionFactory;
 import org.hibernate.cfg.AvailableSettings;
 import org.hibernate.engine.spi.SessionFactoryImplementor;
+import org.hibernate.engine.spi.SessionImplementor;
 import org.hibernate.event.spi.EventType;
+import org.jspecify.annotations.Nullable;
 import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.core.InfrastructureProxy;
 import org.springframework.dao.support.DataAccessUtils;
 import org.springframework.orm.jpa.EntityManagerFactoryInfo;
 import org.springframework.orm.jpa.EntityManagerFactoryUtils;
@@ -21,6 +24,7 @@ import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.orm.jpa.JpaDialect;
 import org.springframework.orm.jpa.vendor.HibernateJpaDialect;
 import org.springframework.transaction.support.ResourceHolderSupport;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** A JPA persistence unit. Only this file uses JPA, so an application without JPA needs none of JPA's libraries. */
 final class JpaUnit {
@@ -49,8 +53,13 @@ final class JpaUnit {
         hasCache = sessions.getStatistics().getSecondLevelCacheRegionNames().length > 0;
     }
 
-    static List<JpaUnit> findAll(ListableBeanFactory beans) {
-        return beans.getBeansOfType(EntityManagerFactory.class).values().stream().map(JpaUnit::new).toList();
+    static List<JpaUnit> findAll(ListableBeanFactory beans, Settings settings) {
+        return beans.getBeansOfType(EntityManagerFactory.class).values().stream()
+                .filter(factory -> !settings.isIndependent(factory)).map(JpaUnit::new).toList();
+    }
+
+    static @Nullable DataSource sourceOf(@Nullable Object factory) {
+        return factory instanceof EntityManagerFactoryInfo info ? info.getDataSource() : null;
     }
 
     /**
@@ -86,15 +95,43 @@ final class JpaUnit {
     final class Context implements Entities {
         private final Branch branch;
         private final Session session;
+        private final FlushMode flushMode;
+
+        /** The holder of the request's EntityManager, which open-in-view provides, and this transaction borrows. */
+        private final @Nullable EntityManagerHolder ofRequest = takeFromRequest();
 
         Context(Branch branch, Connection connection, boolean isReadOnly) {
             this.branch = branch;
-            session = sessions.withOptions().connection(connection).openSession();
+            if (ofRequest == null) {
+                session = sessions.withOptions().connection(connection).openSession();
+                session.setDefaultReadOnly(isReadOnly);
+            } else {
+                session = ofRequest.getEntityManager().unwrap(SessionImplementor.class);
+            }
+
+            flushMode = session.getHibernateFlushMode();
             if (isReadOnly) {
-                session.setDefaultReadOnly(true);
                 session.setHibernateFlushMode(FlushMode.MANUAL);
             }
-            session.beginTransaction();
+            JoiningDataSources.with(pool -> connection, session::beginTransaction);
+        }
+
+        private @Nullable EntityManagerHolder takeFromRequest() {
+            // Only a wrapped bean can give the transaction's connection to a session that is open already.
+            if (!(TransactionSynchronizationManager.getResource(factory) instanceof EntityManagerHolder holder)
+                    || holder.getEntityManager().getTransaction().isActive()
+                    || !(sourceOf(factory) instanceof InfrastructureProxy)) {
+                return null;
+            }
+            disconnect(holder);
+            TransactionSynchronizationManager.unbindResource(factory);
+            return holder;
+        }
+
+        /** Makes the session give up its connection. It asks its DataSource for another one when it needs one. */
+        private static void disconnect(EntityManagerHolder holder) {
+            var jdbc = holder.getEntityManager().unwrap(SessionImplementor.class).getJdbcCoordinator();
+            jdbc.getLogicalConnection().manualDisconnect();
         }
 
         ResourceHolderSupport newHolder() {
@@ -148,8 +185,20 @@ final class JpaUnit {
         }
 
         @Override
-        public void close() {
-            EntityManagerFactoryUtils.closeEntityManager(session);
+        public void close(boolean hasCommitted) {
+            if (ofRequest == null) {
+                EntityManagerFactoryUtils.closeEntityManager(session);
+                return;
+            }
+
+            TransactionSynchronizationManager.bindResource(factory, ofRequest);
+            if (!hasCommitted) {
+                // A later transaction of the request must not write the changes of this one.
+                rollBack();
+                session.clear();
+            }
+            session.setHibernateFlushMode(flushMode);
+            disconnect(ofRequest);
         }
 
         private void translating(Runnable step) {

@@ -19,6 +19,9 @@ public final class OutgoingCall {
         var resources = Resources.current();
         Assert.state(resources != null, "There is no transaction to pass on");
         transaction = resources.transaction;
+        if (transaction.settings.isWithoutGateway()) {
+            return;
+        }
         headers.put("pactum-context", transaction.context());
         headers.compute("traceparent", (name, absent) -> Traces.orCurrent(transaction.traceparent));
     }
@@ -55,7 +58,7 @@ public final class OutgoingCall {
         var branches = String.join(",", response.apply("pactum-enlisted"));
         if (!branches.isBlank()) {
             transaction.enlisted.add(branches);
-        } else if (isSuccess) {
+        } else if (isSuccess && !transaction.settings.isWithoutGateway()) {
             throw transaction.fail("a called service has not joined, so it may have committed alone");
         }
     }

@@ -1,17 +1,22 @@
 package pactum.spring;
 
 import java.time.temporal.ChronoUnit;
+import javax.sql.DataSource;
 import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.AnyNestedCondition;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.convert.DurationStyle;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Primary;
 import org.springframework.core.env.Environment;
 
 /**
- * Replaces Spring Boot's transaction manager. The list names the auto-configurations that must run after this one:
- * first with their names in Spring Boot 4, and then with those in Spring Boot 3.
+ * Replaces Spring Boot's transaction manager. The lists name the auto-configurations that run after and before this
+ * one: first with their names in Spring Boot 4, and then with those in Spring Boot 3.
  */
 @AutoConfiguration(beforeName = {
     "org.springframework.boot.hibernate.autoconfigure.HibernateJpaAutoConfiguration",
@@ -20,8 +25,35 @@ import org.springframework.core.env.Environment;
     "org.springframework.boot.autoconfigure.orm.jpa.HibernateJpaAutoConfiguration",
     "org.springframework.boot.autoconfigure.jdbc.DataSourceTransactionManagerAutoConfiguration",
     "org.springframework.boot.autoconfigure.transaction.TransactionAutoConfiguration",
+}, afterName = {
+    "org.springframework.boot.jdbc.autoconfigure.DataSourceAutoConfiguration",
+    "org.springframework.boot.autoconfigure.jdbc.DataSourceAutoConfiguration",
 })
+@Conditional(PactumAutoConfiguration.HasDatabase.class)
 public final class PactumAutoConfiguration {
+    /** Without a database, as in a test of the web layer, the package does nothing. */
+    static final class HasDatabase extends AnyNestedCondition {
+        HasDatabase() {
+            super(ConfigurationPhase.REGISTER_BEAN);
+        }
+
+        @ConditionalOnBean(DataSource.class)
+        static final class Jdbc {}
+
+        @ConditionalOnBean(type = "jakarta.persistence.EntityManagerFactory")
+        static final class Jpa {}
+    }
+
+    @Bean
+    static JoiningDataSources pactumDataSources() {
+        return new JoiningDataSources();
+    }
+
+    @Bean
+    SmartInitializingSingleton pactumStartupCheck(PactumTransactionManager manager, ListableBeanFactory beans) {
+        return () -> manager.engine.warnOfOtherManagers(beans);
+    }
+
     /**
      * Creates the primary transaction manager, even if the application has a manager of another type. Under that other
      * manager, the databases would commit separately.

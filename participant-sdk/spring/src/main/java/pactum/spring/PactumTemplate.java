@@ -1,10 +1,13 @@
 package pactum.spring;
 
+import java.util.Objects;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
 import org.jspecify.annotations.Nullable;
 import org.springframework.dao.ConcurrencyFailureException;
 import org.springframework.transaction.TransactionDefinition;
@@ -20,22 +23,23 @@ import tools.jackson.databind.json.JsonMapper;
  * returns a new one.
  */
 public final class PactumTemplate {
+    private static final Log LOG = LogFactory.getLog(PactumTemplate.class);
     private static final int DEFAULT_RETRIES = 10;
     private static final long FIRST_PAUSE_MS = 10;
     private static final long LONGEST_PAUSE_MS = 1000;
 
     private final PactumTransactionManager manager;
     private final TransactionTemplate template;
-    private final int retries;
+    /** Null if the application has not chosen a number. */
+    private final @Nullable Integer retries;
     private final @Nullable String traceparent;
 
     public PactumTemplate(PactumTransactionManager manager) {
-        this(manager, new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_NESTED),
-                DEFAULT_RETRIES, null);
+        this(manager, new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_NESTED), null, null);
     }
 
     private PactumTemplate(PactumTransactionManager manager, TransactionDefinition definition,
-            int retries, @Nullable String traceparent) {
+            @Nullable Integer retries, @Nullable String traceparent) {
         this.manager = manager;
         this.template = new TransactionTemplate(manager, definition);
         this.retries = retries;
@@ -106,7 +110,9 @@ public final class PactumTemplate {
         var outer = Resources.current();
         if (outer != null) {
             outer.transaction.demandIsolation(template.getIsolationLevel());
-            return template.execute(status -> block.get());
+            // A savepoint cannot restore entities. With them, the block joins the transaction, as in Spring's template.
+            var canNest = outer.contexts.stream().allMatch(Entities::isEmpty);
+            return (canNest ? template : new TransactionTemplate(manager)).execute(status -> block.get());
         }
 
         var pauseLimit = FIRST_PAUSE_MS;
@@ -117,12 +123,16 @@ public final class PactumTemplate {
                 if (!Errors.isConflict(error)) {
                     throw error;
                 }
-                if (run >= retries || Thread.currentThread().isInterrupted()) {
+                if (run >= (retries == null ? DEFAULT_RETRIES : retries) || Thread.currentThread().isInterrupted()) {
                     throw error instanceof ConcurrencyFailureException
                             ? error : new ConcurrencyFailureException(error.getMessage(), error);
                 }
             }
 
+            if (retries == null) {
+                LOG.warn(Objects.requireNonNullElse(template.getName(), "A block")
+                        + " runs again after a conflict. With withRetries(0) it would run once.");
+            }
             LockSupport.parkNanos(ThreadLocalRandom.current().nextLong(TimeUnit.MILLISECONDS.toNanos(pauseLimit)));
             pauseLimit = Math.min(2 * pauseLimit, LONGEST_PAUSE_MS);
         }

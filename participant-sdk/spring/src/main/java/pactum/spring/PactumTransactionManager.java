@@ -12,7 +12,7 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
  * only one database commits as an ordinary local transaction.
  */
 public final class PactumTransactionManager implements PlatformTransactionManager {
-    private final Engine engine;
+    final Engine engine;
 
     /** Manages each DataSource and each EntityManagerFactory among these beans. */
     public PactumTransactionManager(ListableBeanFactory beans) {

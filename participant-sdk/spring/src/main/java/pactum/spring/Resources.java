@@ -1,6 +1,5 @@
 package pactum.spring;
 
-import io.opentelemetry.context.Context;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.Iterator;
@@ -11,6 +10,7 @@ import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.jspecify.annotations.Nullable;
+import org.springframework.core.InfrastructureProxy;
 import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
 import org.springframework.transaction.IllegalTransactionStateException;
@@ -60,14 +60,23 @@ final class Resources {
     }
 
     static DataSource poolOf(DataSource source) {
-        return source instanceof TransactionAwareDataSourceProxy proxy ? proxy.getTargetDataSource() : source;
+        if (source instanceof InfrastructureProxy proxy && proxy.getWrappedObject() instanceof DataSource pool) {
+            return pool;
+        }
+        return source instanceof TransactionAwareDataSourceProxy proxy ? poolOf(proxy.getTargetDataSource()) : source;
+    }
+
+    /** Returns the pool of a DataSource or an EntityManagerFactory, and null for anything else. */
+    static @Nullable DataSource poolBehind(@Nullable Object resource) {
+        var source = resource instanceof DataSource own ? own : Engine.HAS_JPA ? JpaUnit.sourceOf(resource) : null;
+        return source == null ? null : poolOf(source);
     }
 
     private void add(Object key, ResourceHolderSupport holder) {
         if (TransactionSynchronizationManager.hasResource(key)) {
             close();
             throw new IllegalTransactionStateException(key + " is already in use on this thread. Remove other "
-                    + "transaction managers, and set spring.jpa.open-in-view=false.");
+                    + "transaction managers. With spring.jpa.open-in-view, its DataSource must be a bean.");
         }
 
         holder.setSynchronizedWithTransaction(true);
@@ -158,9 +167,9 @@ final class Resources {
 
     private void commitDatabases() {
         hooks.refuseUnmanagedWork();
-        if (transaction.isJoined && (hooks.exist() || contexts.stream().anyMatch(Entities::needsOutcome))) {
-            transaction.fail("a called service never learns the outcome, so it cannot have transaction "
-                    + "synchronizations, post-commit listeners or a second-level cache");
+        if (transaction.isJoined && (hooks.needOutcome() || contexts.stream().anyMatch(Entities::needsOutcome))) {
+            transaction.fail("a called service never learns the outcome, so it cannot have after-commit "
+                    + "hooks, post-commit listeners or a second-level cache");
         }
         if (isRollbackOnly()) {
             transaction.fail("it was marked as rollback-only");
@@ -191,7 +200,7 @@ final class Resources {
 
     void close() {
         end();
-        contexts.forEach(Entities::close);
+        contexts.forEach(context -> context.close(hasCommitted));
         isClosed = true;
     }
 }

@@ -9,7 +9,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.stream.Stream;
-import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionSystemException;
@@ -26,11 +25,13 @@ final class Transaction {
     private static final Duration RECONNECT_TIME = Duration.ofSeconds(30);
 
     final DefaultTransactionDefinition definition;
+    final Settings settings;
     final List<Branch> branches;
+    final Outsiders outsiders = new Outsiders(this);
 
     /**
-     * The branches in the order of their first use. The first is the root, whose COMMIT commits all others. In a called
-     * service, the root is in the caller.
+     * The branches at the gateway, in the order of their first use. The first is the root, whose COMMIT commits all
+     * others. In a called service, the root is in the caller.
      */
     final List<Branch> used = new ArrayList<>();
 
@@ -61,13 +62,16 @@ final class Transaction {
     boolean isJoined;
     boolean isOver;
 
+    private final Admission.Ticket ticket;
     private final long began = System.nanoTime();
     private @Nullable String context;
     private boolean wasEndedByHand;
 
-    Transaction(DefaultTransactionDefinition definition, List<DataSource> pools) {
+    Transaction(DefaultTransactionDefinition definition, Engine engine) {
         this.definition = definition;
-        this.branches = pools.stream().map(Branch::new).toList();
+        settings = engine.settings;
+        branches = engine.pools.stream().map(Branch::new).toList();
+        ticket = engine.admission.new Ticket();
     }
 
     void join(String callersContext) {
@@ -106,7 +110,7 @@ final class Transaction {
      */
     void demandIsolation(int level) {
         if (level != TransactionDefinition.ISOLATION_DEFAULT && level != definition.getIsolationLevel()) {
-            Assert.state(used.isEmpty(), "The transaction has already begun with another isolation level");
+            Assert.state(opened().isEmpty(), "The transaction has already begun with another isolation level");
             definition.setIsolationLevel(level);
         }
     }
@@ -118,7 +122,7 @@ final class Transaction {
         isGlobal = true;
         check();
         if (context == null && used.isEmpty()) {
-            open(branches.get(0));
+            openAny();
         } else if (context == null) {
             try {
                 context = used.get(0).enter(options());
@@ -129,18 +133,30 @@ final class Transaction {
         return context;
     }
 
+    private List<Branch> opened() {
+        return branches.stream().filter(Branch::isConnected).toList();
+    }
+
+    /** Opens the first database that is behind the gateway. */
+    private void openAny() {
+        for (var branch : branches) {
+            open(branch);
+            if (!used.isEmpty()) {
+                return;
+            }
+        }
+        throw fail(branches.get(0).pool + " " + Outsiders.CURE);
+    }
+
     void open(Branch branch) {
         check();
         if (branch.isConnected()) {
             return;
         }
-        if (!used.isEmpty()) {
-            context();
-        }
 
         try {
+            ticket.waitFor(branch.pool);
             begin(branch);
-            used.add(branch);
             for (var name : savepoints) {
                 branch.execute("SAVEPOINT " + name);
             }
@@ -157,10 +173,20 @@ final class Transaction {
         while (true) {
             try {
                 branch.connect();
+                if (settings.isWithoutGateway() || !branch.isAtGateway()) {
+                    branch.begin(definition, false);
+                    outsiders.branches.add(branch);
+                    return;
+                }
+
+                if (!used.isEmpty()) {
+                    context();
+                }
                 branch.begin(definition, isGlobal);
                 if (isGlobal) {
                     context = branch.enter(options());
                 }
+                used.add(branch);
                 return;
             } catch (SQLException error) {
                 var wasDead = branch.isConnected() && Errors.hasState(error, "08", "57P01", "57P02", "57P05");
@@ -206,6 +232,9 @@ final class Transaction {
     }
 
     void afterStatement(Branch branch) {
+        if (!used.contains(branch)) {
+            return;
+        }
         wasEndedByHand |= branch.hasEnded();
         for (var other : used) {
             if (other != branch) {
@@ -221,7 +250,7 @@ final class Transaction {
      */
     void executeEverywhere(String sql) {
         try {
-            for (var branch : used) {
+            for (var branch : opened()) {
                 branch.execute(sql);
             }
         } catch (SQLException error) {
@@ -232,10 +261,11 @@ final class Transaction {
     /** Commits the transaction. A called service only prepares its branches. */
     void commit() {
         check();
-        if (isJoined && used.isEmpty() && enlisted.isEmpty()) {
-            open(branches.get(0));
+        if (isJoined && used.isEmpty() && enlisted.isEmpty() && !settings.isWithoutGateway()) {
+            openAny();
         }
 
+        outsiders.endReaders();
         finished = String.join(",", enlisted);
         for (int index = used.size() - 1; index >= 0; index--) {
             var branch = used.get(index);
@@ -253,6 +283,7 @@ final class Transaction {
                 recover(error);
             }
         }
+        outsiders.commitWriters();
     }
 
     /** Finds out the outcome after the answer to COMMIT was lost. Returns only if the transaction has committed. */
@@ -261,7 +292,7 @@ final class Transaction {
             throw new TransactionSystemException("The answer to COMMIT was lost", lost);
         }
 
-        end();
+        used.forEach(Branch::release);
         var pools = Stream.concat(used.stream(), branches.stream()).distinct().map(branch -> branch.pool).toList();
         var outcome = Outcomes.ask(pools, finished, !Errors.hasState(lost, "08007"));
         if (outcome.equals("aborted")) {
@@ -276,5 +307,6 @@ final class Transaction {
     void end() {
         isOver = true;
         branches.forEach(Branch::release);
+        ticket.release();
     }
 }

@@ -6,6 +6,7 @@ import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.boot.web.servlet.FilterRegistrationBean;
 import org.springframework.context.annotation.Bean;
+import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.resilience.annotation.EnableResilientMethods;
 import pactum.spring.PactumFilter;
 import pactum.spring.PactumTransactionManager;
@@ -23,8 +24,12 @@ public class Driver {
     }
 
     static HikariDataSource pool(String database) {
+        return pool(System.getenv("GATEWAY_PORT"), database);
+    }
+
+    private static HikariDataSource pool(String port, String database) {
         var pool = new HikariDataSource();
-        pool.setJdbcUrl("jdbc:postgresql://127.0.0.1:" + System.getenv("GATEWAY_PORT") + "/" + database);
+        pool.setJdbcUrl("jdbc:postgresql://127.0.0.1:" + port + "/" + database);
         pool.setUsername("me");
         pool.setPassword("secret");
         pool.setMaximumPoolSize(8);
@@ -39,6 +44,23 @@ public class Driver {
     @Bean
     DataSource stock() {
         return pool(System.getenv("STOCK"));
+    }
+
+    /** Bypasses the gateway, as a replica would. */
+    @Bean
+    HikariDataSource direct() {
+        return pool(System.getenv("DIRECT_PORT"), "third");
+    }
+
+    /** The property pactum.independent names this bean. */
+    @Bean
+    DataSource audit() {
+        return pool(System.getenv("DIRECT_PORT"), "fourth");
+    }
+
+    @Bean
+    JdbcTransactionManager forgottenManager(HikariDataSource direct) {
+        return new JdbcTransactionManager(direct);
     }
 
     @Bean

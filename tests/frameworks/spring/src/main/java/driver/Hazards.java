@@ -5,6 +5,7 @@ import io.opentelemetry.api.trace.SpanContext;
 import io.opentelemetry.api.trace.TraceFlags;
 import io.opentelemetry.api.trace.TraceState;
 import io.opentelemetry.context.Context;
+import jakarta.persistence.OptimisticLockException;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.ArrayList;
@@ -19,10 +20,15 @@ import org.hibernate.persister.entity.EntityPersister;
 import org.springframework.http.HttpStatus;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceUtils;
+import org.springframework.jdbc.datasource.DelegatingDataSource;
+import org.springframework.orm.jpa.support.OpenEntityManagerInViewInterceptor;
 import org.springframework.stereotype.Component;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.web.client.RestClient;
+import org.springframework.web.context.request.RequestContextHolder;
+import org.springframework.web.context.request.ServletRequestAttributes;
+import org.springframework.web.context.request.ServletWebRequest;
 import org.springframework.web.server.ResponseStatusException;
 
 /**
@@ -81,9 +87,51 @@ class Hazards {
                     entities.createNativeQuery(step.text()).executeUpdate();
                 }
             }
+            case "stray", "own_transaction" -> useConnection(step);
+            case "wrapper" -> new JdbcTemplate(new DelegatingDataSource(databases.pool(step.db()))).execute(step.text());
+            case "stale" -> throw new OptimisticLockException("stale");
+            case "cleanup" -> cleanUpLater();
+            case "in_view" -> inView(step, inner);
             case "listener" -> listen(step, inner);
             default -> throw new IllegalArgumentException("unknown step " + step.op());
         }
+    }
+
+    private void useConnection(Step step) {
+        try (var connection = databases.pool(step.db()).getConnection()) {
+            connection.setAutoCommit(step.op().equals("stray"));
+            execute(connection, step.text());
+            if (!connection.getAutoCommit()) {
+                connection.commit();
+            }
+        } catch (SQLException error) {
+            throw new IllegalStateException(error);
+        }
+    }
+
+    /** Runs the work inside the interceptor that spring.jpa.open-in-view turns on. */
+    private void inView(Step step, Runnable work) {
+        var attributes = (ServletRequestAttributes) RequestContextHolder.currentRequestAttributes();
+        var request = new ServletWebRequest(attributes.getRequest());
+        var interceptor = new OpenEntityManagerInViewInterceptor();
+        interceptor.setEntityManagerFactory(databases.entities(step.db()).getEntityManagerFactory());
+        interceptor.preHandle(request);
+        try {
+            work.run();
+        } finally {
+            interceptor.afterCompletion(request, null);
+        }
+    }
+
+    /** Registers a synchronization of the kind with which MyBatis closes its session. */
+    private static void cleanUpLater() {
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+            @Override
+            public void suspend() {}
+
+            @Override
+            public void afterCompletion(int status) {}
+        });
     }
 
     private static void execute(Connection connection, String sql) {

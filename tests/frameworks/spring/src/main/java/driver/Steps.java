@@ -78,7 +78,7 @@ class Steps {
         Runnable inner = () -> runAll(step.steps(), notes);
         switch (step.op()) {
             case "atomic" -> atomic(step, inner, notes);
-            case "transaction" -> methods.required(inner);
+            case "transaction", "once" -> methods.required(inner);
             case "write" -> databases.write(step.db(), step.n());
             case "sql" -> databases.jdbc(step.db()).execute(step.text());
             case "note" -> notes.add(step.text());
