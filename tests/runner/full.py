@@ -94,6 +94,7 @@ LAYERS = {
         f"{FROM_SEED} {TEST} gateway && {LARGE} {TEST} cli gateway:: {ALOUD} --include-ignored",
     ),
     "gateway_clients": Layer("all clients of the gateway, and their READMEs", "tests/checks/gateway_clients"),
+    "released_clients": Layer("programs that were written for the packages of 0.4.0", "tests/checks/released_clients"),
     "copied_helpers": Layer("the helpers that users have copied from earlier versions", "tests/checks/copied_helpers"),
     "client_speed": Layer(
         "each package beside the same calls by hand",
@@ -146,7 +147,8 @@ FOR_RELEASE = {
     **{name: LAYERS[name] for name in ("features", "lean", "brokers", "oldest_rust", "dependencies")},
     **{name: LAYERS[name] for name in ("package", "release", "tutorial", "rustdoc", "book", "traffic")},
     **{name: LAYERS[name] for name in ("serial", "serial_released", "image", "incidents")},
-    **{name: LAYERS[name] for name in ("gateway_clients", "copied_helpers", "cargo_test", "scenarios")},
+    **{name: LAYERS[name] for name in ("gateway_clients", "released_clients", "copied_helpers")},
+    **{name: LAYERS[name] for name in ("cargo_test", "scenarios")},
     # CI runs only a sample of these.
     **{name: LAYERS[name] for name in ("simulation", "full_stack", "ways", "cuts", "repetitions")},
     # At full size, a single gauntlet takes up to an hour.
