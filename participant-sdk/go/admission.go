@@ -36,7 +36,7 @@ type usage struct {
 	holders  []*ticket
 	starters int // How many of the holders have begun in this pool.
 	queue    []*request
-	leadsTo  map[*usage]bool // The pools for which a starter has ever asked.
+	leadsTo  map[*usage]bool // The other pools that its finished starters have used.
 	calmFrom time.Time
 }
 
@@ -81,7 +81,7 @@ func (a *admission) enqueue(t *ticket, p pool, size int) (r *request) {
 			r.pool.queue = append(r.pool.queue, r)
 			return
 		}
-		t.pools[0].leadsTo[r.pool], t.pools[0].calmFrom = true, time.Now().Add(calmAfter)
+		t.pools[0].calmFrom = time.Now().Add(calmAfter)
 		a.further = append(a.further, r)
 	})
 	return r
@@ -97,6 +97,8 @@ func (a *admission) release(t *ticket) {
 			u.holders = without(u.holders, t)
 			if i == 0 {
 				u.starters--
+			} else {
+				t.pools[0].leadsTo[u] = true
 			}
 		}
 		t.pools = nil

@@ -22,7 +22,7 @@ class Usage {
   calmFrom = 0;
   readonly holders = new Set<Ticket>();
   readonly queue = new Set<Request>();
-  /** The pools for which the transactions that began in this one have asked, if any has. */
+  /** The other pools that its finished starters have used, if any. */
   leadsTo: WeakSet<Usage> | undefined;
 
   /** The transactions that have begun in this pool. */
@@ -98,10 +98,7 @@ export class Ticket {
     usages.set(database, pool);
     busy.add(pool);
     pool.size = size;
-    for (const held of this.pools.slice(0, 1)) {
-      held.leadsTo = (held.leadsTo ?? new WeakSet()).add(pool);
-      held.calmFrom = performance.now() + CALM_MS;
-    }
+    for (const held of this.pools.slice(0, 1)) held.calmFrom = performance.now() + CALM_MS;
 
     const granted = new Promise<void>((proceed) => {
       this.#request = { ticket: this, pool, proceed };
@@ -117,6 +114,8 @@ export class Ticket {
 
   release(): void {
     if (this.#request) withdraw(this.#request);
+    const [first, ...later] = this.pools;
+    if (first) for (const pool of later) first.leadsTo = (first.leadsTo ?? new WeakSet()).add(pool);
     for (const pool of this.pools.splice(0)) pool.holders.delete(this);
     grant();
   }

@@ -37,7 +37,7 @@ class Usage:
         #: The references are weak, because the pool takes back the connection of a session that was never closed.
         self.holders: WeakSet[Ticket] = WeakSet()
         self.queue: deque[Request] = deque()
-        #: The pools for which a transaction has ever asked that began in this one.
+        #: The other pools that finished transactions have used, if they began in this one.
         self.leads_to: WeakSet[Usage] = WeakSet()
         self.calm_from = 0.0
 
@@ -126,7 +126,6 @@ class Ticket:
             if pool in self.pools:
                 return
             for held in self.pools[:1]:
-                held.leads_to.add(pool)
                 held.calm_from = began + CALM_SECONDS
             request = Request(self, pool, granted)
             admission.queue_of(request).append(request)
@@ -150,6 +149,8 @@ class Ticket:
         with admission.lock:
             # Another task of this transaction may still wait. It then finds that the transaction has ended.
             admission.further = deque(request for request in admission.further if request.ticket is not self)
+            for later in self.pools[1:]:
+                self.pools[0].leads_to.add(later)
             while self.pools:
                 self.pools.pop().holders.discard(self)
             admission.grant()

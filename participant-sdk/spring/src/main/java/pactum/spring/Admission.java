@@ -46,7 +46,7 @@ final class Admission {
         final Set<Ticket> holders = new HashSet<>();
         final Queue<Request> queue = new ArrayDeque<>();
 
-        /** The holders that have begun in this pool, and the pools for which such a holder has ever asked. */
+        /** The holders that have begun in this pool, and the other pools that such holders had used at their end. */
         final Set<Ticket> starters = new HashSet<>();
         final Set<Usage> leadsTo = new HashSet<>();
 
@@ -96,6 +96,7 @@ final class Admission {
                     pool.holders.remove(this);
                     pool.starters.remove(this);
                 }
+                held.stream().skip(1).forEach(later -> held.get(0).leadsTo.add(later));
                 held.clear();
                 grant();
             }
@@ -106,7 +107,6 @@ final class Admission {
         var pool = pools.computeIfAbsent(source, key -> new Usage());
         pool.size = size;
         if (!ticket.held.isEmpty()) {
-            ticket.held.get(0).leadsTo.add(pool);
             ticket.held.get(0).stirredAt = System.nanoTime();
         }
 
