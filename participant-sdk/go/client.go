@@ -46,9 +46,9 @@ func (c *Client) Atomic(ctx context.Context, work func(context.Context) error, o
 		return inner.run(ctx, work)
 	}
 
-	if err := refuseForgottenContext(ctx); err != nil {
+	if err := checkContext(ctx); err != nil {
 		if settings.isStrict {
-			return err
+			return abortStrict(err)
 		}
 		warnOfSeparateBlock()
 	}

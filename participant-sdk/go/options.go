@@ -15,7 +15,7 @@ type settings struct {
 	isolation         sql.IsolationLevel
 	name, traceparent string
 	hasRetries        bool // Whether retries was chosen, and is not the default of Atomic.
-	isStrict          bool // Whether a forgotten context is refused. Atomic only warns of it.
+	isStrict          bool // Whether all work that would commit alone aborts the block. Atomic tolerates some.
 }
 
 // WithTimeout sets the time limit for each attempt to run the transaction. The default is set by the gateway, and is

@@ -1,6 +1,7 @@
 package pactum
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"reflect"
@@ -114,7 +115,7 @@ func (r *pgxRouter) begin(
 		return nil, err
 	case b == nil:
 		tx.localTx, err = beginLocal(ctx)
-		tx.outside, tx.isLocalTx = tx.localTx, true
+		tx.outside, tx.plain = tx.localTx, cmp.Or(r.plain, &plainTx{transactionOfGoroutine(), tx.execLocal})
 	case options.AccessMode == pgx.ReadOnly || options.BeginQuery != "" || options.CommitQuery != "":
 		err = errNestedMode
 	default:
@@ -136,15 +137,20 @@ type pgxTx struct {
 	branch  *branch
 }
 
+func (tx *pgxTx) execLocal(ctx context.Context, query string) error {
+	_, err := tx.localTx.Exec(ctx, query)
+	return err
+}
+
 func (tx *pgxTx) Commit(ctx context.Context) error {
-	if tx.isLocalTx {
+	if tx.plain != nil {
 		return tx.localTx.Commit(ctx)
 	}
 	return asTxError(tx.block.end(ctx.Err()))
 }
 
 func (tx *pgxTx) Rollback(ctx context.Context) error {
-	if tx.isLocalTx {
+	if tx.plain != nil {
 		return tx.localTx.Rollback(ctx)
 	}
 	return asTxError(tx.block.cancel())
@@ -159,7 +165,7 @@ func asTxError(err error) error {
 }
 
 func (tx *pgxTx) Prepare(ctx context.Context, name, query string) (*pgconn.StatementDescription, error) {
-	if tx.isLocalTx {
+	if tx.plain != nil {
 		return tx.localTx.Prepare(ctx, name, query)
 	}
 	ctx, target, s, err := tx.start(ctx)
@@ -172,7 +178,7 @@ func (tx *pgxTx) Prepare(ctx context.Context, name, query string) (*pgconn.State
 
 // Conn returns the driver's connection. In a block, statements on it belong to this Tx.
 func (tx *pgxTx) Conn() *pgx.Conn {
-	if tx.isLocalTx {
+	if tx.plain != nil {
 		return tx.localTx.Conn()
 	}
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"slices"
 	"sync"
 
 	"github.com/jackc/pgx/v5"
@@ -14,6 +15,9 @@ import (
 // context. The handle has no connections of its own, so read statistics on the pool. SetMaxOpenConns on the handle
 // limits the pool, and closing the handle closes the pool.
 func (c *Client) SQL(pool *sql.DB) *sql.DB {
+	if slices.Contains(c.handles, any(pool)) {
+		return pool
+	}
 	connector := &sqlConnector{sqlPool: sqlPool{pool}}
 	handle := sql.OpenDB(connector)
 	connector.handle = handle

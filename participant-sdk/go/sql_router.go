@@ -30,8 +30,7 @@ func (r *sqlRouter) IsValid() bool { return false }
 // CheckNamedValue leaves the conversion of arguments to the real driver.
 func (r *sqlRouter) CheckNamedValue(*driver.NamedValue) error { return nil }
 
-func (r *sqlRouter) Prepare(query string) (driver.Stmt, error) { return sqlStmt{r, query}, nil }
-func (r *sqlRouter) Begin() (driver.Tx, error)                 { return nil, ErrNoBlock }
+func (r *sqlRouter) Begin() (driver.Tx, error) { return nil, ErrNoBlock }
 
 func (r *sqlRouter) Ping(ctx context.Context) error {
 	return r.borrow(ctx, func() error { return r.borrowed.PingContext(ctx) })
@@ -67,10 +66,12 @@ func (r *sqlRouter) send(ctx context.Context, use func(context.Context, sqlTarge
 	switch {
 	case err != nil:
 		return nil, err
-	case r.isLocalTx:
+	case r.plain != nil:
 		return nil, use(ctx, r.localTx)
 	case b == nil:
 		return nil, r.borrow(ctx, func() error { return use(ctx, r.borrowed) })
+	case r.borrowed != nil && b.transaction.isStrict:
+		return nil, b.transaction.lockAndFail(errForeignConn)
 	}
 
 	s, err := b.start(ctx, r.pool)
@@ -126,7 +127,9 @@ func (r *sqlRouter) BeginTx(ctx context.Context, options driver.TxOptions) (driv
 			r.localTx, err = r.borrowed.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: options.ReadOnly})
 			return err
 		})
-		r.isLocalTx = err == nil
+		if err == nil {
+			r.plain = &plainTx{transactionOfGoroutine(), (&sqlConnection{conn: r.borrowed}).exec}
+		}
 	case options.ReadOnly:
 		err = errNestedMode
 	default:
@@ -137,7 +140,7 @@ func (r *sqlRouter) BeginTx(ctx context.Context, options driver.TxOptions) (driv
 
 func (r *sqlRouter) Commit() error {
 	defer r.unbind()
-	if r.isLocalTx {
+	if r.plain != nil {
 		return r.localTx.Commit()
 	}
 	return r.block.end(nil)
@@ -145,30 +148,10 @@ func (r *sqlRouter) Commit() error {
 
 func (r *sqlRouter) Rollback() error {
 	defer r.unbind()
-	if r.isLocalTx {
+	if r.plain != nil {
 		return r.localTx.Rollback()
 	}
 	return r.block.cancel()
 }
 
 func (r *sqlRouter) unbind() { r.binding = binding{} }
-
-// sqlStmt is a prepared statement that stores only its SQL text, because each use may go to a different connection. pgx
-// prepares and caches the statement on that connection.
-type sqlStmt struct {
-	router *sqlRouter
-	query  string
-}
-
-func (s sqlStmt) Close() error                               { return nil }
-func (s sqlStmt) NumInput() int                              { return -1 }
-func (s sqlStmt) Exec([]driver.Value) (driver.Result, error) { return nil, ErrNoBlock }
-func (s sqlStmt) Query([]driver.Value) (driver.Rows, error)  { return nil, ErrNoBlock }
-
-func (s sqlStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
-	return s.router.ExecContext(ctx, s.query, args)
-}
-
-func (s sqlStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	return s.router.QueryContext(ctx, s.query, args)
-}

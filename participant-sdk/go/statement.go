@@ -12,6 +12,7 @@ type branch struct {
 	conn       connection
 	running    *statement
 	needsTurn  bool
+	hadError   bool // Whether PostgreSQL has refused one of its statements.
 	isExposed  bool // Whether the application has the driver's connection, on which it can take locks unseen.
 	savepoints []*block
 }
@@ -82,25 +83,37 @@ func (s *statement) prepare() error {
 		}
 	}
 
-	status := br.conn.status()
-	if status == statusIdle {
-		return errBranchEnded
+	if err := br.checkOpen(s.ctx); err != nil {
+		return err
 	}
 
 	// pactum.turn() waits until this database shows all commits that the transaction may have seen elsewhere. Call it
 	// after work in another database or service (needsTurn). Also call it while another database has open rows, since
-	// reading them can take new locks. And call it if the driver does not report the transaction status, since only the
-	// gateway can then tell whether the application has rolled the branch back.
+	// reading them can take new locks.
 	othersRun := slices.ContainsFunc(t.branches, func(other *branch) bool {
 		return other.running != nil || other != br && other.isExposed
 	})
-	if (br.needsTurn || othersRun || status == statusUnknown) && !isWithoutGateway.Load() {
+	if (br.needsTurn || othersRun) && !isWithoutGateway.Load() {
 		if _, err := br.conn.text(s.ctx, "SELECT pactum.turn()"); err != nil {
 			return err
 		}
 		br.needsTurn = false
 	}
 	return s.block.setSavepoints(s.ctx, br)
+}
+
+// checkOpen returns an error if the local transaction has ended, since a statement would then commit alone.
+func (br *branch) checkOpen(ctx context.Context) error {
+	switch status := br.conn.status(); {
+	case status == statusIdle:
+		return errBranchEnded
+	case status == statusUnknown && !isWithoutGateway.Load():
+		// SAVEPOINT fails outside of a transaction. 25P02 means a failed transaction, which ROLLBACK TO can still save.
+		if err := br.conn.exec(ctx, "SAVEPOINT pactum; RELEASE pactum"); !hasState(err, "25P02") {
+			return err
+		}
+	}
+	return nil
 }
 
 // end releases the branch's connection for the next statement, and returns err unchanged. It is safe to call end twice,
@@ -115,6 +128,7 @@ func (s *statement) end(err error) error {
 
 	if s.branch.running == s {
 		s.branch.running = nil
+		s.branch.hadError = s.branch.hadError || hasState(err, "")
 		s.block.unfinished--
 		s.cancel()
 		close(s.ended)

@@ -56,6 +56,7 @@ func (t *transaction) run(ctx context.Context, work func(context.Context) error)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	t.ctx, t.outermost = ctx, &block{transaction: t}
+	defer t.labelGoroutine()()
 	return t.outermost.run(ctx, work)
 }
 
@@ -183,7 +184,10 @@ func (t *transaction) commit(ctx context.Context) (err error) {
 
 // commitEach commits the databases one after the other, for tests without a gateway.
 func (t *transaction) commitEach(ctx context.Context) error {
-	if slices.ContainsFunc(t.branches, func(br *branch) bool { return br.conn.status() == statusFailed }) {
+	hasFailed := func(br *branch) bool {
+		return br.conn.status() == statusFailed || br.hadError && br.conn.exec(ctx, "SELECT 1") != nil
+	}
+	if slices.ContainsFunc(t.branches, hasFailed) {
 		return t.fail(errSwallowed)
 	}
 	for i, br := range slices.Backward(t.branches) {

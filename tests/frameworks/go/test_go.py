@@ -52,6 +52,25 @@ def test_local_finds_the_outer_context_in_a_goroutine(app):
         app.run(with_context("local", op("keep_context"), once(write("orders", 1), stray)))
 
 
+def test_an_ignored_refusal_aborts_the_block(app):
+    stray = with_context("background", write("stock", 1))
+    for step in stray, op("together", stray):
+        with fails("pass the block's context"):
+            app.run(once(write("orders", 1), caught(step)))
+
+
+def test_a_tx_from_outside_is_refused_without_a_context_too(app):
+    with fails("began outside"):
+        app.run(begin(once(write("stock", 1), with_context("background", write("orders", 1)))))
+
+
+def test_without_a_gateway_a_block_is_a_savepoint_in_the_tx_of_a_fixture(variant, stage):
+    with Driver(variant, stage, stage.server.port, WITHOUT_GATEWAY="1") as direct:
+        direct.run(begin(once(write("orders", 1)), caught(once(write("orders", 2), RAISE))))
+        direct.run(caught(begin(once(write("orders", 3)), RAISE)))
+    stage.expect([1])
+
+
 def test_a_block_with_a_forgotten_context_is_refused(app):
     with fails("pass the block's context"):
         app.run(once(with_context("outer", once(*both(1)))))
