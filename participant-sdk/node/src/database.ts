@@ -30,7 +30,10 @@ export const databases = shared("databases", new Map<unknown, Database>());
 export function databaseOf(handle: unknown): Database {
   const { client, $client, driver } = Object(handle);
   const database = databases.get($client ?? client ?? driver?.master ?? handle);
-  if (!database) throw new UsageError("Pactum needs a database that was set up with wrapPool or PactumClient");
+  if (!database)
+    throw new UsageError(
+      "Pactum needs a database that was set up with wrapPool or PactumClient: for Prisma or Kysely, pass the pool",
+    );
   return database;
 }
 

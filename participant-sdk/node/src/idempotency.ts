@@ -4,7 +4,7 @@ import { KeyReused } from "./errors";
 import type { Work } from "./scope";
 
 export interface IdempotencyKey {
-  /** The wrapped pool, or the instance of Knex or Drizzle, whose database stores the keys. */
+  /** The wrapped pool, or the instance of Knex, Drizzle, Sequelize or TypeORM, whose database stores the keys. */
   database: object;
   /** The owner of the key, such as a customer's id. Keys of different scopes are independent. */
   scope: string;

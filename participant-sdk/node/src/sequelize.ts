@@ -5,6 +5,7 @@ import { BlockClient } from "./block-client";
 import { type Database, databases } from "./database";
 import { UsageError } from "./errors";
 import { currentBlock } from "./scope";
+import { testing } from "./testing";
 
 /** The part of Sequelize's connection manager that is used here. */
 interface Manager {
@@ -15,10 +16,23 @@ interface Manager {
   close(): unknown;
 }
 
+interface Sequelize {
+  connectionManager: object;
+  getDialect(): string;
+  getQueryInterface(): object;
+}
+
+interface Inserter {
+  insert(row: unknown, table: unknown, values: unknown, options?: { exception?: boolean }): Promise<unknown>;
+}
+
 /** Makes the queries of a Sequelize instance belong to the surrounding block. Returns that instance. */
-export function wrapSequelize<S extends { connectionManager: object; getDialect(): string }>(sequelize: S): S {
+export function wrapSequelize<S extends Sequelize>(sequelize: S): S {
   if (databases.has(sequelize)) return sequelize;
-  if (sequelize.getDialect() !== "postgres") throw new UsageError("wrapSequelize needs the dialect postgres");
+  if (sequelize.getDialect() !== "postgres") {
+    if (testing.isWithoutGateway) return sequelize;
+    throw new UsageError("wrapSequelize needs the dialect postgres: in tests, call withoutGateway() first");
+  }
 
   const manager = sequelize.connectionManager as Manager;
   const { getConnection, releaseConnection, destroyConnection, close } = manager;
@@ -44,6 +58,20 @@ export function wrapSequelize<S extends { connectionManager: object; getDialect(
     return close.call(manager);
   };
 
+  avoidTemporaryFunctions(sequelize.getQueryInterface() as Inserter);
   databases.set(sequelize, database);
   return sequelize;
+}
+
+/**
+ * `findOrCreate` survives a duplicate key by inserting in a temporary function, after which PostgreSQL cannot prepare
+ * the transaction. A savepoint has the same effect.
+ */
+function avoidTemporaryFunctions(inserter: Inserter): void {
+  const insert = inserter.insert.bind(inserter);
+  inserter.insert = (row, table, values, options) => {
+    const block = currentBlock();
+    if (!block || !options?.exception) return insert(row, table, values, options);
+    return block.nest(() => insert(row, table, values, { ...options, exception: false }));
+  };
 }

@@ -1,12 +1,16 @@
 // Notices the statements that a block sends through a pool that was not wrapped. They would commit alone. A library
 // can make its pool in private, so the check is in the driver's own classes.
 
-import { Client, Pool } from "pg";
+import type { Client, Pool } from "pg";
+import * as driver from "pg";
 import { ignore } from "./errors";
 import { controlOf } from "./library-transaction";
 import { currentBlock, scopes } from "./scope";
 import { shared } from "./shared";
 
+const DRIVER_PATH = /[\\/]pg[\\/]lib[\\/]index\.js$/;
+
+let isWatching = false;
 const watchedDrivers = shared("watchedDrivers", new WeakSet<object>());
 const independentClients = shared("independentClients", new WeakSet<object>());
 /** The block, if any, in which a client has connected by itself. */
@@ -17,7 +21,18 @@ export function independent<P extends Pool>(pool: P): P {
   return pool.on("acquire", (client) => independentClients.add(client));
 }
 
+/** Watches our copy of the driver, and all others that are loaded by now. pg-promise brings its own, for example. */
 export function watchDriver(): void {
+  if (isWatching) return;
+  isWatching = true;
+
+  watch(driver);
+  for (const [path, loaded] of Object.entries(require.cache ?? {})) {
+    if (DRIVER_PATH.test(path)) watch(Object(loaded?.exports));
+  }
+}
+
+function watch({ Client, Pool }: typeof driver): void {
   // A test may have replaced the driver with a mock.
   if (!Client?.prototype?.query || !Pool?.prototype?.connect || watchedDrivers.has(Client)) return;
   watchedDrivers.add(Client);
@@ -26,6 +41,8 @@ export function watchDriver(): void {
 
   const { query } = Client.prototype;
   Reflect.set(Client.prototype, "query", function (this: Client, ...parameters: unknown[]) {
+    if (independentClients.has(this)) return Reflect.apply(query, this, parameters.map(keepScope));
+
     const refusal = refusalOf(this, parameters[0]);
     if (!refusal) return Reflect.apply(query, this, parameters);
     // A library forgets a new connection whose setup has failed, so it would stay open.
@@ -40,7 +57,7 @@ export function watchDriver(): void {
 function refusalOf(client: Client, statement: unknown): unknown {
   const block = currentBlock();
   // The end of a transaction is let through, since a refusal would return an open transaction to its pool.
-  if (!block?.isOpen || independentClients.has(client) || controlOf(Object(statement).text ?? statement)) return;
+  if (!block?.isOpen || controlOf(Object(statement).text ?? statement)) return;
   return block.transaction.objectTo(
     `a statement in the database "${client.database}" is no part of the block, and would commit alone: ` +
       "wrap its pool as the README of pactum-pg shows, or use independent(pool) or outside()",
@@ -54,9 +71,15 @@ function refusalOf(client: Client, statement: unknown): unknown {
 function connectOutsideOfBlocks(prototype: Client | Pool): void {
   const { connect } = prototype;
   Reflect.set(prototype, "connect", function (this: object, callback?: (...results: unknown[]) => void) {
-    const scope = scopes.getStore() ?? {};
-    if (this instanceof Client) openedIn.set(this, scope.block);
-    const parameters = callback ? [(...results: unknown[]) => scopes.run(scope, callback, ...results)] : [];
+    openedIn.set(this, currentBlock());
+    const parameters = callback ? [keepScope(callback)] : [];
     return scopes.run({}, () => Reflect.apply(connect, this, parameters));
   });
+}
+
+/** Makes a callback run in the current async scope. The driver would run it in that of its socket. */
+function keepScope(parameter: unknown): unknown {
+  if (typeof parameter !== "function") return parameter;
+  const scope = scopes.getStore() ?? {};
+  return (...results: unknown[]) => scopes.run(scope, () => parameter(...results));
 }

@@ -28,12 +28,27 @@ interface Library {
   transaction(work: (write: Write) => Promise<unknown>): Promise<unknown>;
 }
 
+/** Loads a module again, as if it were installed twice. */
+function requireCopy(name: string): Untyped {
+  const folder = dirname(require.resolve(name));
+  for (const file of Object.keys(require.cache)) if (file.startsWith(folder)) delete require.cache[file];
+  return require(name);
+}
+
+const otherPg: typeof pg = requireCopy("pg");
 const closers: (() => unknown)[] = [];
 
 function newPool(database: string, options: pg.PoolConfig = {}) {
   const pool = new pg.Pool({ ...settings(database), ...options });
   closers.push(() => pool.end());
   return pool;
+}
+
+function newSequelize(database: string) {
+  const { ssl, user: username, ...rest } = settings(database);
+  const db = new Sequelize({ ...rest, username, dialect: "postgres", dialectOptions: { ssl }, logging: false });
+  closers.push(() => db.close());
+  return db;
 }
 
 const newPrisma = (pool: pg.Pool) => new PrismaClient({ adapter: new PrismaPg(pool) });
@@ -57,10 +72,7 @@ const libraries: Record<string, (database: string, isWrapped: boolean) => Promis
   },
 
   async Sequelize(database, isWrapped) {
-    const { ssl, user: username, ...rest } = settings(database);
-    const db = new Sequelize({ ...rest, username, dialect: "postgres", dialectOptions: { ssl }, logging: false });
-    if (isWrapped) wrapSequelize(db);
-    closers.push(() => db.close());
+    const db = isWrapped ? wrapSequelize(newSequelize(database)) : newSequelize(database);
     const Note = db.define("note", { n: DataTypes.INTEGER }, { timestamps: false });
     const writer = (transaction?: Untyped) => (n: number) => Note.create({ n }, { transaction });
     return { write: writer(), transaction: (work) => db.transaction((tx: Untyped) => work(writer(tx))) };
@@ -164,6 +176,30 @@ test("Prisma keeps the queries of concurrent blocks apart", async () => {
   );
 });
 
+test("Sequelize's findOrCreate creates a row once", async () => {
+  const Note = wrapSequelize(newSequelize("orders")).define("note", { n: DataTypes.INTEGER }, { timestamps: false });
+  const work = (n: number) =>
+    Note.findOrCreate({ where: { id: -1 }, defaults: { n: 1 } }).then(() => insert(stockPool, n));
+  await Promise.all([1, 2, 3].map((n) => transaction(() => work(n))));
+  await expectRows([1], [1, 2, 3]);
+});
+
+test("a pool of another copy of the driver is refused", async (t) => {
+  assert.notEqual(otherPg.Client, pg.Client);
+  const pool = new otherPg.Pool(settings("stock"));
+  t.after(() => pool.end());
+  await assert.rejects(
+    transaction(() => insert(pool, 1)),
+    /commit alone/,
+  );
+});
+
+test("the callback of an independent pool stays in its block", async () => {
+  const replica = independent(newPool("orders"));
+  const work = () => new Promise((done) => replica.query("SELECT 1", () => done(insert(stockPool, 1)))).then(raise);
+  await assert.rejects(transaction(work), /raised/);
+});
+
 test("a library's savepoint cannot undo the work of others, and an unknown spelling commits nothing", async () => {
   const work = (last: string) => async () => {
     const client = await ordersPool.connect();
@@ -188,9 +224,7 @@ test("an independent pool commits alone, and atomic() only warns of an unwrapped
 });
 
 test("a second copy of the package shares blocks and errors", async () => {
-  const folder = dirname(require.resolve("pactum-pg"));
-  for (const file of Object.keys(require.cache)) if (file.startsWith(folder)) delete require.cache[file];
-  const copy: typeof pactum = require("pactum-pg");
+  const copy: typeof pactum = requireCopy("pactum-pg");
   assert.notEqual(copy.transaction, transaction);
 
   await assert.rejects(
