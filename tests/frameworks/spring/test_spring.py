@@ -111,9 +111,33 @@ def test_a_connection_of_a_bean_joins_unless_it_begins_its_own_transaction(app, 
     stray, wrapper, own = (
         insert("stock", n) | {"op": op} for n, op in enumerate(["stray", "wrapper", "own_transaction"], 1)
     )
-    app.run(caught(atomic(write("orders", 1), stray, wrapper, own, RAISE)), atomic(write("orders", 2), stray, wrapper))
+    app.run(caught(atomic(write("orders", 1), own, stray, wrapper, RAISE)), atomic(write("orders", 2), stray, wrapper))
     assert "commits alone" in app.printed()
     stage.expect([2], [1, 2, 3])
+
+
+def test_an_own_transaction_after_joined_work_is_a_savepoint(app, stage):
+    def own(text):
+        return sql("stock", text) | {"op": "own_transaction"}
+
+    stray = insert("stock", 1) | {"op": "stray"}
+    work = stray, own("UPDATE notes SET n = 2"), caught(own("UPDATE notes SET n = -1")), write("orders", 2)
+    app.run(caught(atomic(*work, RAISE)), atomic(*work))
+    stage.expect([2], [2])
+
+
+def test_a_caught_error_of_a_joined_connection_is_no_commit(app):
+    with fails("its error was caught"):
+        app.run(atomic(insert("stock", 1), caught(insert("stock", -1) | {"op": "stray"})))
+
+
+@with_jpa
+def test_the_template_does_not_repeat_with_the_entities_of_a_request(app, stage):
+    stage.direct["stock"].execute("INSERT INTO notes VALUES (0, 1)")
+    with fails("stale") as failure:
+        app.run(step("in_view", step("find", db="stock"), atomic(note("run"), step("stale"), retries=1), db="stock"))
+    assert failure.value.notes == ["1", "run"]
+    stage.expect(stock=[1])
 
 
 def test_a_database_without_the_gateway_can_be_read_but_written_only_alone(app, stage):

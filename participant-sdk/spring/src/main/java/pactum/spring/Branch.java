@@ -26,6 +26,12 @@ final class Branch {
     /** Whether JDBC has reported a statement without rows, which may have written. */
     boolean hasUpdated;
 
+    /** Whether code that calls getConnection itself has used this branch. */
+    boolean isShared;
+
+    /** Where the pool led when the branch connected, if it is a routing DataSource. */
+    @Nullable DataSource route;
+
     /**
      * Whether the transaction has used another database or service since this branch last called pactum.turn(). If so,
      * the branch must call it again before its next statement. The call waits until this database shows all commits
@@ -58,6 +64,7 @@ final class Branch {
     }
 
     void connect() throws SQLException {
+        route = Routes.current(pool);
         // The pool may wrap another bean, which must not answer with this transaction's connection.
         JoiningDataSources.with(DataSource::getConnection, () -> {
             connection = pool.getConnection();
@@ -90,7 +97,7 @@ final class Branch {
 
     /** Asks PostgreSQL whether the branch has written. Throws if a later error has discarded such a write. */
     boolean hasWritten() throws SQLException {
-        if (driver == null || driver.getTransactionState() == TransactionState.FAILED && !hasUpdated) {
+        if (driver == null || hasFailed() && !hasUpdated) {
             return hasUpdated;
         }
         return call("SELECT txid_current_if_assigned()") != null;
@@ -107,6 +114,10 @@ final class Branch {
             execute(isReadOnly ? "BEGIN READ ONLY" : "BEGIN");
         }
         connection().setAutoCommit(false);
+    }
+
+    boolean hasFailed() {
+        return driver != null && driver.getTransactionState() == TransactionState.FAILED;
     }
 
     boolean hasEnded() {

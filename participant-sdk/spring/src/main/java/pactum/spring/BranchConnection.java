@@ -16,12 +16,15 @@ import org.springframework.transaction.support.DefaultTransactionDefinition;
  * real connection to the database (the branch). It tells the Transaction before and after each statement.
  */
 final class BranchConnection implements InvocationHandler {
+    /** How many statements have gone through this connection. */
+    int steps;
+
     private final Thread owner = Thread.currentThread();
     private final Resources resources;
     private final Transaction transaction;
     private final Branch branch;
 
-    private BranchConnection(Resources resources, Branch branch) {
+    BranchConnection(Resources resources, Branch branch) {
         this.resources = resources;
         this.transaction = resources.transaction;
         this.branch = branch;
@@ -29,6 +32,11 @@ final class BranchConnection implements InvocationHandler {
 
     static Connection of(Resources resources, Branch branch) {
         return proxy(Connection.class, new BranchConnection(resources, branch));
+    }
+
+    /** Counts the transaction's statements and calls that have not gone through this connection. */
+    int stepsOfOthers() {
+        return transaction.steps + transaction.enlisted.size() - steps;
     }
 
     @Override
@@ -108,6 +116,8 @@ final class BranchConnection implements InvocationHandler {
 
         branch.hasHiddenWork |= method.getName().equals("unwrap");
         transaction.beforeStatement(branch);
+        transaction.steps++;
+        steps++;
         try {
             return forward(target, method, arguments);
         } catch (SQLException error) {

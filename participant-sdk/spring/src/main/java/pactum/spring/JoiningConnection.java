@@ -4,8 +4,10 @@ import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Method;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.sql.Savepoint;
 import java.sql.Statement;
-import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
@@ -14,29 +16,49 @@ import org.jspecify.annotations.Nullable;
 /**
  * What a DataSource bean's getConnection returns during a transaction. Its statements belong to that transaction.
  *
- * <p>Code that first begins a transaction of its own gets a real connection instead. Generators of ids and locks for
- * schedulers do that, and are correct only if their commit is final.
+ * <p>A transaction that the code begins on it becomes a savepoint, or gets a real connection: see {@link #nests}.
  */
 final class JoiningConnection implements InvocationHandler {
     private static final Log LOG = LogFactory.getLog(JoiningConnection.class);
-    private static final AtomicBoolean HAS_WARNED = new AtomicBoolean();
+    private static final Set<String> WARNINGS = ConcurrentHashMap.newKeySet();
 
     private final Resources resources;
+    private final Branch branch;
+    private final BranchConnection handler;
     private final Connection shared;
     private final DataSource pool;
     private @Nullable Connection own;
+    private @Nullable Savepoint savepoint;
+    private int stepsOfOthers;
+    private int stepsAtSavepoint;
     private boolean hasJoined;
     private boolean isAutoCommit = true;
     private boolean isClosed;
 
-    private JoiningConnection(Resources resources, Connection shared, DataSource pool) {
+    private JoiningConnection(Resources resources, Branch branch, DataSource pool) {
         this.resources = resources;
-        this.shared = shared;
+        this.branch = branch;
         this.pool = pool;
+        handler = new BranchConnection(resources, branch);
+        shared = BranchConnection.proxy(Connection.class, handler);
     }
 
-    static Connection of(Resources resources, Connection shared, DataSource pool) {
-        return BranchConnection.proxy(Connection.class, new JoiningConnection(resources, shared, pool));
+    static Connection of(Resources resources, Branch branch, DataSource pool) throws SQLException {
+        var route = Routes.current(pool);
+        if (route != null) {
+            resources.transaction.open(branch);
+            if (route != branch.route) {
+                warnOnce(pool + " has changed its target in a transaction. A target that is no bean commits alone.");
+                return pool.getConnection();
+            }
+        }
+        return BranchConnection.proxy(Connection.class, new JoiningConnection(resources, branch, pool));
+    }
+
+    private static void warnOnce(String warning) {
+        if (WARNINGS.add(warning)) {
+            LOG.warn(warning);
+        }
     }
 
     @Override
@@ -49,7 +71,10 @@ final class JoiningConnection implements InvocationHandler {
             return own == null;
         }
         if (own == null && (name.equals("close") || name.equals("isClosed"))) {
-            isClosed |= name.equals("close");
+            if (name.equals("close") && !isClosed) {
+                isClosed = true;
+                rollBack();
+            }
             return isClosed;
         }
         if (isClosed) {
@@ -68,22 +93,80 @@ final class JoiningConnection implements InvocationHandler {
         }
 
         var beginsOwn = !hasJoined && (method.equals("setTransactionIsolation")
-                || method.equals("setAutoCommit") && arguments[0].equals(false));
-        if (beginsOwn && !HAS_WARNED.getAndSet(true)) {
-            LOG.warn("A connection of " + pool + " has begun its own transaction inside Pactum's, so it commits alone. "
+                || method.equals("setAutoCommit") && arguments[0].equals(false) && !nests());
+        if (beginsOwn) {
+            warnOnce("A connection of " + pool + " has begun its own transaction inside Pactum's, so it commits alone. "
                     + "To make its work take part, leave the transaction to @Transactional.");
         }
         return beginsOwn;
     }
 
+    /**
+     * Whether a transaction that begins now becomes a savepoint. Generators of ids and locks for schedulers are correct
+     * only if their commit is final, so unknown code gets a connection of its own. But on that it would miss the rows
+     * that it has written in the branch, and wait for their locks.
+     */
+    private boolean nests() {
+        return !isCalledBy("org.hibernate.") && (branch.isShared || isCalledBy("org.jooq.") || isCalledBy("org.jdbi."));
+    }
+
+    private static boolean isCalledBy(String prefix) {
+        return StackWalker.getInstance().walk(frames -> frames.anyMatch(it -> it.getClassName().startsWith(prefix)));
+    }
+
+    /** Keeps the work so far, and begins the next transaction unless auto-commit is on. */
+    private void commit() throws SQLException {
+        // RELEASE would also remove the later savepoints of others.
+        if (isAlone()) {
+            shared.releaseSavepoint(savepoint);
+        }
+        savepoint = isAutoCommit ? null : shared.setSavepoint();
+        stepsOfOthers = handler.stepsOfOthers();
+        stepsAtSavepoint = handler.steps;
+    }
+
+    /** Undoes the work since the last commit. If others have worked meanwhile, the whole transaction aborts. */
+    private void rollBack() throws SQLException {
+        if (savepoint == null || resources.transaction.isOver || handler.steps == stepsAtSavepoint) {
+            return;
+        }
+        if (isAlone()) {
+            shared.rollback(savepoint);
+            stepsAtSavepoint = handler.steps;
+        } else {
+            shared.rollback();
+        }
+    }
+
+    private boolean isAlone() {
+        return savepoint != null && stepsOfOthers == handler.stepsOfOthers();
+    }
+
     private @Nullable Object join(Method method, Object[] arguments) throws Throwable {
+        if (method.getName().equals("rollback") && arguments == null && !isAutoCommit) {
+            rollBack();
+            return null;
+        }
+
         return switch (method.getName()) {
             case "getAutoCommit" -> isAutoCommit;
-            case "setAutoCommit" -> isAutoCommit = (Boolean) arguments[0];
-            case "commit", "setReadOnly" -> null;
+            case "setAutoCommit" -> {
+                if (!arguments[0].equals(isAutoCommit)) {
+                    isAutoCommit = !isAutoCommit;
+                    hasJoined = true;
+                    commit();
+                }
+                yield null;
+            }
+            case "commit" -> {
+                commit();
+                yield null;
+            }
+            case "setReadOnly" -> null;
             default -> {
                 var result = BranchConnection.forward(shared, method, arguments);
                 hasJoined |= result instanceof Statement;
+                branch.isShared |= hasJoined;
                 yield result;
             }
         };

@@ -4,6 +4,7 @@ import java.lang.reflect.Modifier;
 import java.lang.reflect.Proxy;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.List;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
@@ -14,7 +15,6 @@ import org.springframework.aop.RawTargetAccess;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.core.InfrastructureProxy;
-import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.ClassUtils;
@@ -92,9 +92,12 @@ final class JoiningDataSources implements BeanPostProcessor {
         }
 
         var resources = Resources.current();
-        var bound = TransactionSynchronizationManager.getResource(pool);
-        if (resources != null && bound instanceof ConnectionHolder holder && resources.holders.containsValue(holder)) {
-            return JoiningConnection.of(resources, holder.getConnection(), pool);
+        for (var branch : resources == null ? List.<Branch>of() : resources.transaction.branches) {
+            // Another manager may have suspended the branch.
+            var bound = TransactionSynchronizationManager.getResource(pool);
+            if (bound != null && bound == resources.holders.get(branch.pool)) {
+                return JoiningConnection.of(resources, branch, pool);
+            }
         }
         return pool.getConnection();
     }

@@ -3,6 +3,7 @@ package pactum.spring;
 import java.util.Objects;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
@@ -115,15 +116,23 @@ public final class PactumTemplate {
             return (canNest ? template : new TransactionTemplate(manager)).execute(status -> block.get());
         }
 
+        var limit = new AtomicInteger(Objects.requireNonNullElse(retries, DEFAULT_RETRIES));
         var pauseLimit = FIRST_PAUSE_MS;
         for (int run = 0; true; run++) {
             try {
-                return template.execute(status -> runGlobally(block));
+                return template.execute(status -> {
+                    // A rollback detaches the entities that open-in-view has loaded before. A repeat would lose its
+                    // changes to them.
+                    if (!Resources.current().contexts.stream().allMatch(Entities::isEmpty)) {
+                        limit.set(0);
+                    }
+                    return runGlobally(block);
+                });
             } catch (RuntimeException error) {
                 if (!Errors.isConflict(error)) {
                     throw error;
                 }
-                if (run >= (retries == null ? DEFAULT_RETRIES : retries) || Thread.currentThread().isInterrupted()) {
+                if (run >= limit.get() || Thread.currentThread().isInterrupted()) {
                     throw error instanceof ConcurrencyFailureException
                             ? error : new ConcurrencyFailureException(error.getMessage(), error);
                 }

@@ -1,6 +1,7 @@
 package pactum.spring;
 
 import java.util.List;
+import java.util.Objects;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
@@ -17,9 +18,12 @@ import org.springframework.core.env.StandardEnvironment;
 record Settings(boolean isWithoutGateway, List<DataSource> independent) {
     static Settings of(ListableBeanFactory beans) {
         var environment = beans.getBeanProvider(Environment.class).getIfUnique(StandardEnvironment::new);
-        var names = environment.getProperty("pactum.independent", String[].class, new String[0]);
+        var line = environment.getProperty("pactum.independent", String[].class, new String[0]);
+        var list = Stream.iterate(0, index -> index + 1)
+                .map(index -> environment.getProperty("pactum.independent[" + index + "]")).takeWhile(Objects::nonNull);
+        var names = Stream.concat(Stream.of(line), list);
         return new Settings(environment.getProperty("pactum.without-gateway", Boolean.class, false),
-                Stream.of(names).map(name -> Resources.poolOf(beans.getBean(name, DataSource.class))).toList());
+                names.map(name -> Resources.poolOf(beans.getBean(name, DataSource.class))).toList());
     }
 
     /** Whether a DataSource or an EntityManagerFactory takes no part. */

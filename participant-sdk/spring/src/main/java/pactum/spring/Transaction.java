@@ -58,6 +58,9 @@ final class Transaction {
      */
     String finished = "";
 
+    /** How many statements have run in all branches, including those for savepoints. */
+    int steps;
+
     boolean isGlobal;
     boolean isJoined;
     boolean isOver;
@@ -249,6 +252,7 @@ final class Transaction {
      * that it does not hide the exception that caused a rollback.
      */
     void executeEverywhere(String sql) {
+        steps++;
         try {
             for (var branch : opened()) {
                 branch.execute(sql);
@@ -265,6 +269,7 @@ final class Transaction {
             openAny();
         }
 
+        refuseLostWork();
         outsiders.endReaders();
         finished = String.join(",", enlisted);
         for (int index = used.size() - 1; index >= 0; index--) {
@@ -284,6 +289,16 @@ final class Transaction {
             }
         }
         outsiders.commitWriters();
+    }
+
+    /** After an error that the application has caught, the driver would roll back and report a commit. */
+    private void refuseLostWork() {
+        for (var branch : opened()) {
+            var mayHaveWritten = branch.hasUpdated || branch.isShared && steps > 1;
+            if (!isGlobal && mayHaveWritten && branch.hasFailed()) {
+                throw fail(new SQLException("a statement has failed, and its error was caught", "25P02"));
+            }
+        }
     }
 
     /** Finds out the outcome after the answer to COMMIT was lost. Returns only if the transaction has committed. */
