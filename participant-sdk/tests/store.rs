@@ -7,7 +7,7 @@ mod released;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pactum::resource::Evidence;
+use pactum::resource::{BranchPresence, Evidence};
 use pactum::testing::{branch_context, check_store};
 use pactum::{BoxError, Pactum, Participant, Resource as _, StoreResource, TransactionId};
 use sqlx::Executor as _;
@@ -67,7 +67,7 @@ async fn the_check_passes_a_sound_store_and_names_each_planted_fault() {
 }
 
 #[tokio::test]
-async fn changes_commit_in_their_order_and_a_refusal_leaves_only_the_labels() {
+async fn changes_commit_in_their_order_and_a_refusal_leaves_only_the_labels_and_marks() {
     let pactum = start().await;
     let good = pactum.store("good", Memory::open(&Arc::default(), Fault::None)).await.unwrap();
     let full = pactum.store("full", Memory::open(&Arc::default(), Fault::RefusesAfterSaving)).await.unwrap();
@@ -81,7 +81,7 @@ async fn changes_commit_in_their_order_and_a_refusal_leaves_only_the_labels() {
     run(&good).await.unwrap();
     assert!(run(&full).await.unwrap_err().to_string().contains("the shelf is full"));
 
-    let is_tidy = |store: &StoreResource<Memory>| store.store().disk().saved.len() == 1;
+    let is_tidy = |store: &StoreResource<Memory>| store.store().disk().saved.len() == 2;
     until("the aborts", async || is_tidy(&good) && is_tidy(&full)).await;
     assert_eq!(good.store().read("key"), [1, 2]);
 
@@ -155,4 +155,63 @@ async fn changes_arrive_in_the_order_of_a_lock_that_is_freed_before_the_store_co
     };
     tokio::join!(append(&slow, 1), second);
     assert_eq!(quick.store().read("key"), [1, 2]);
+}
+
+#[tokio::test]
+async fn two_stores_cannot_save_their_ids_in_one_place() {
+    let (pactum, disk) = (start().await, Arc::default());
+    let receipts = pactum.store("receipts", Memory::open(&disk, Fault::None)).await.unwrap();
+    let refused = pactum.store("invoices", Memory::open(&disk, Fault::None)).await.unwrap_err().to_string();
+    assert!(refused.contains("the same place as the store receipts"), "{refused}");
+    receipts.check().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_branch_that_an_operator_has_rolled_back_never_counts_as_committed() {
+    for (commit, presence, outcome, values) in [
+        (true, BranchPresence::Committed, COMMITTED, vec![1]),
+        (false, BranchPresence::Aborted, HAZARD, vec![]),
+    ] {
+        let disk = Arc::default();
+        let [store, successor] =
+            [(); 2].map(|()| StoreResource::new("shelf", Memory::open(&disk, Fault::None)).unwrap());
+        let vote = Evidence::new("store", store.check().await.unwrap().identity.as_str());
+        let branch = branch_context(&"test".parse().unwrap(), Duration::ZERO);
+        store.store().disk().saved.insert(branch.name.to_string().replace(':', "-"), vec![("key".into(), 1)]);
+
+        assert_eq!(store.overrule(&branch, &vote, commit).await, Ok(presence));
+        assert_eq!(store.overrule(&branch, &vote, !commit).await, Ok(BranchPresence::Unknown));
+        assert_eq!(successor.commit(&branch, &vote, None).await, outcome);
+        assert_eq!(store.store().read("key"), values);
+    }
+}
+
+#[tokio::test]
+async fn a_stuck_commit_holds_up_only_its_own_transaction_and_recovery_names_its_store() {
+    let (pactum, bank, disk) = (start().await, Bank::open().await, Arc::default());
+    let orders = pactum.postgres("orders", pool(&bank.url, 2)).await.unwrap();
+    let sell = async |store: &StoreResource<Memory>| {
+        let tx = pactum.begin().await.unwrap();
+        let mut branch = orders.begin(tx.context()).await.unwrap();
+        branch.execute("SELECT pg_current_xact_id()").await.unwrap();
+        branch.enlist().await.unwrap();
+        store.add(tx.context(), ("key".into(), 1)).await.unwrap();
+        let outcome = tx.commit().wait_decision().await.unwrap();
+        assert!(outcome.is_committed(), "{outcome:?}");
+    };
+    let (stuck, crashing) = copy(&pactum, &disk, Fault::HangsBeforeCommit).await;
+    for sales in 1..=2 {
+        sell(&stuck).await;
+        until("the commit hook", async || disk.lock().unwrap().hanging >= sales).await;
+    }
+
+    drop(crashing);
+    let _with_empty_disk = copy(&pactum, &Arc::default(), Fault::None).await;
+    until("the store's name", async || {
+        pactum.recovered(Duration::from_millis(500)).await.unwrap_err().to_string().contains("shelf")
+    })
+    .await;
+
+    let _with_its_disk = copy(&pactum, &disk, Fault::None).await;
+    pactum.recovered(Duration::from_mins(1)).await.unwrap();
 }

@@ -29,13 +29,13 @@ def test_a_store_keeps_its_label_and_finishes_its_commits(tmp_path: Path) -> Non
     shelf = Shelf(tmp_path / "shelf")
     for id in (sample / "ids.txt").read_text().split():
         shelf.prepare(id, [] if id == LABEL else [("lamp", 2)])
-    assert Contents.of(shelf.recover()) == ([LABEL], [LAMP])
+    assert Contents.of(shelf.recover()) == ([LABEL], [LAMP], set())
 
     store = pactum.Store("shelf", shelf)
     with Coordinator(sample) as coordinator, pactum.connect(coordinator.url, databases=[store], strict=True):
         # One of the two branches is gone. Its hook runs only if the evidence in the log names the store's label.
         eventually(lambda: len(committed) == 2)
-    assert (shelf.read("lamp"), shelf.recover()) == (2, [LABEL])
+    assert (shelf.read("lamp"), sorted(shelf.recover())) == (2, [LABEL, "pactum_store_shelf_owner"])
 
 
 def test_the_markers_of_the_first_version_are_read(coordinator: Coordinator) -> None:

@@ -23,7 +23,7 @@ import pactum
 from pactum._catch_up import CatchUp
 from pactum._control import HookError
 from pactum._examine import examine_store
-from pactum._store_ids import Contents, id_of, new_label
+from pactum._store_ids import Contents, id_of, new_label, overruled_mark
 from pactum.v1 import participants_pb2 as p
 from pactum.v1 import types_pb2 as types
 
@@ -62,7 +62,13 @@ def test_ids_are_those_of_the_rust_sdk() -> None:
     id = "pactum-my-log-00000000000000000000000000000007-00000000000000000000000000000009-000000000000000b"
     label = "pactum_store_019b76da00007000800000000000002a"
     assert id_of(NAME) == id
-    assert Contents.of([id, label, NAME, f"{id}.tmp", f"{label}.tmp", f".{id}", id[:-1], ""]) == ([label], [NAME])
+    assert Contents.of([id, label, NAME, f"{id}.tmp", f"{label}.tmp", f".{id}", id[:-1], ""]) == (
+        [label],
+        [NAME],
+        set(),
+    )
+    assert Contents.of(["pactum_store_shelf_owner", "pactum_store_other_owner.tmp"]).owners() == {"shelf"}
+    assert overruled_mark(NAME) == "pactum_store_00000000000000000000000000000009_000000000000000b_overruled"
     assert uuid.UUID(new_label().removeprefix("pactum_store_")).version == 7
 
 
@@ -135,12 +141,12 @@ def test_a_late_commit_is_awaited(who: str, site: Site, monkeypatch: pytest.Monk
 
 def test_a_wiped_store_votes_no_and_gets_a_new_label(site: Site, orders: Database) -> None:
     site.sell("a")
-    (old,) = site.folder.recover()
+    (old,) = Contents.of(site.folder.recover()).labels
     site.folder.abort(old)
     with pytest.raises(pactum.Aborted, match="wiped"):
         site.sell("b")
 
-    (new,), (stream,) = site.folder.recover(), site.participant.streams
+    (new,), (stream,) = Contents.of(site.folder.recover()).labels, site.participant.streams
     eventually(lambda: stream._registered["files"].identity == new != old)
     site.sell("c")
     assert orders.keys() == ["a", "c"]
@@ -284,3 +290,17 @@ async def test_a_blocking_close_leaves_its_branch_to_the_next_start(
         assert await asyncio.to_thread(connection.wait_for_recovery, PATIENCE)
         assert folder.read("a") == 1
         await writing
+
+
+def test_two_stores_cannot_save_their_ids_in_one_place(site: Site, own_coordinator: Coordinator) -> None:
+    with pytest.raises(pactum.Refused, match="the same place as the store files"):
+        pactum.Pactum([own_coordinator.url], databases=[pactum.Store("invoices", site.folder)], strict=True)
+    site.sell("a")
+
+
+def test_a_branch_that_an_operator_has_rolled_back_never_counts_as_committed(tmp_path: Path) -> None:
+    store, successor = (pactum.Store("files", Folder(tmp_path))._new_resource() for _ in range(2))
+    vote = store.prepare(NAME, [("a", 1)], store.registration().identity)
+    assert store.overrule(NAME, vote, commit=False) and not store.overrule(NAME, vote, commit=True)
+    assert successor.commit(NAME, vote, False) == types.BRANCH_OUTCOME_HEURISTIC_HAZARD
+    assert (Folder(tmp_path).read("a"), Folder(tmp_path).branches()) == (None, [])

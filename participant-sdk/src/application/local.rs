@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all, try_join_all};
 use pactum_core::id::ResourceName;
-use pactum_timers::sdk::SHUTDOWN_WAIT;
+use pactum_timers::sdk::{CATCH_UP_ANSWER, SHUTDOWN_WAIT};
 use sqlx::PgPool;
 use tokio::time::timeout;
 use tonic::body::Body;
 use tower_service::Service;
 
-use super::Pactum;
+use super::{Outcome, Pactum, Standing};
 use crate::error::BoxError;
 use crate::members::Dialer;
 use crate::observe::Observer;
@@ -244,7 +244,22 @@ impl Pactum {
             let all: Vec<Recovery> =
                 self.shared.local().participants.iter().map(Participant::recovery).collect();
             let each: Vec<_> = all.iter().map(|recovery| recovery.wait(within)).collect();
-            try_join_all(each).await.map(drop)
+            let Err(mut error) = try_join_all(each).await else { return Ok(()) };
+            // The branch may be healthy, and only wait for its turn behind another resource.
+            if let Some(id) = error.waiting
+                && let Ok(Ok(Standing::Decided(Outcome::Committed { unfinished, .. }))) =
+                    timeout(CATCH_UP_ANSWER.get(), self.outcome(id, [])).await
+                && unfinished.iter().any(|branch| &branch.resource != error.resource())
+            {
+                let names: Vec<_> = unfinished.iter().map(|branch| branch.resource.as_str()).collect();
+                error.problem = format!(
+                    "{}, and its commit is unfinished in {}: see `pactum tx show {}`",
+                    error.problem,
+                    names.join(", "),
+                    id.gid
+                );
+            }
+            Err(error)
         })
     }
 

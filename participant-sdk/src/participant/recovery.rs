@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use pactum_core::id::{PreparedName, ResourceName};
+use pactum_core::id::{PreparedName, ResourceName, TransactionId};
 use pactum_core::participant::BranchKey;
 use pactum_timers::sdk::OTHER_LOGS_LOOK;
 use tokio::time::{Instant, sleep, timeout};
@@ -23,7 +23,9 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 #[error("resource {resource} is not recovered: {problem}")]
 pub struct RecoveryError {
     resource: ResourceName,
-    problem: String,
+    pub(crate) problem: String,
+    /// The transaction of a branch that is still prepared.
+    pub(crate) waiting: Option<TransactionId>,
 }
 
 impl RecoveryError {
@@ -48,8 +50,8 @@ impl Recovery {
 
     async fn wait_at(&self, resource: &dyn DynResource, within: Duration) -> Result<(), RecoveryError> {
         let mut waits_for = String::from("no coordinator is attached");
-        let began = Instant::now();
-        let ended = timeout(within, self.ended(resource, &mut waits_for)).await;
+        let (began, mut left) = (Instant::now(), None);
+        let ended = timeout(within, self.ended(resource, &mut left, &mut waits_for)).await;
         let ended = ended.unwrap_or(Err(waits_for));
         if let (Ok(()), Some(cluster)) = (&ended, self.shared.cluster()) {
             // No error: it holds no lock, and a service must be able to start while a remote system is down.
@@ -60,7 +62,8 @@ impl Recovery {
             }
             timeout(OTHER_LOGS_LOOK.get(), self.warn_of_others(resource)).await.ok();
         }
-        ended.map_err(|problem| RecoveryError { resource: resource.name().clone(), problem })
+        let waiting = left.and_then(|left| Some(left.first()?.id));
+        ended.map_err(|problem| RecoveryError { resource: resource.name().clone(), problem, waiting })
     }
 
     /// The branches of another log keep their locks too, and no coordinator of ours ends them.
@@ -75,10 +78,14 @@ impl Recovery {
         }
     }
 
-    async fn ended(&self, resource: &dyn DynResource, waits_for: &mut String) -> Result<(), String> {
+    async fn ended(
+        &self,
+        resource: &dyn DynResource,
+        left: &mut Option<BTreeSet<PreparedName>>,
+        waits_for: &mut String,
+    ) -> Result<(), String> {
         let cluster = Enlister::new(Arc::clone(&self.shared)).wait_for_cluster().await;
         "it has not listed its prepared branches".clone_into(waits_for);
-        let mut left: Option<BTreeSet<PreparedName>> = None;
         loop {
             if let Some(failure) = self.shared.failure.get() {
                 return Err(failure.clone());

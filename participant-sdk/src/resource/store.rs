@@ -38,7 +38,7 @@ pub trait Store: Send + Sync + 'static {
     /// Saves the changes under `id`, durably and without applying them. The changes are in the order in which they were
     /// added. Return an error here for any change that `commit` could not apply.
     ///
-    /// Save the id even if the list is empty. The SDK prepares one empty entry and never commits or aborts it. Its id
+    /// Save the id even if the list is empty. The SDK prepares a few empty entries and never commits or aborts them. One
     /// is the store's *label*, by which the SDK tells this store from others.
     ///
     /// # Errors

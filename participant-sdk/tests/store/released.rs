@@ -55,7 +55,7 @@ async fn a_store_keeps_its_label_and_finishes_its_commits() {
         let id = TransactionId { incarnation: INCARNATION.parse().unwrap(), gid: gid.parse().unwrap() };
         until(gid, async || is_finished(&pactum, id).await).await;
     }
-    assert_eq!(shelf.store().disk().saved.keys().collect::<Vec<_>>(), [LABEL]);
+    assert_eq!(shelf.store().disk().saved.keys().collect::<Vec<_>>(), [LABEL, "pactum_store_shelf_owner"]);
 
     pactum.shutdown().await;
     fs::remove_dir_all(folder).unwrap();

@@ -788,6 +788,11 @@ class Participant:
             wire = types.Branch(id=message.examine.call_id, resource=message.examine.resource)
             run = partial(self._examine, stream, message.examine)
             self._run(self._ending, stream, types.TransactionId(), wire, kind, run)
+        elif kind == "overrule" and isinstance(
+            store := self.databases.get(message.overrule.branch.resource), StoreResource
+        ):
+            run = partial(self._overrule, stream, store, message.overrule)
+            self._run(self._ending, stream, types.TransactionId(), message.overrule.branch, kind, run)
         elif kind == "overrule":
             problem = "this participant ends no branch by hand: use `pactum branch finish`"
             stream.send(overrule_answer=p.OverruleAnswer(call_id=message.overrule.call_id, problem=problem))
@@ -844,6 +849,16 @@ class Participant:
                 # If no thread can be started, the next repetition must count as new.
                 threads[wire.resource].start(run)
                 self._handling.setdefault(transaction, set()).add(message)
+
+    def _overrule(self, stream: Stream, store: StoreResource, asked: p.Overrule) -> None:
+        name, presence = self._name(asked.id, asked.branch.id), p.BRANCH_PRESENCE_UNKNOWN
+        log.warning("an operator ends %s by hand", name)
+        try:
+            if store.overrule(name, asked.evidence, asked.commit):
+                presence = p.BRANCH_PRESENCE_COMMITTED if asked.commit else p.BRANCH_PRESENCE_ABORTED
+        except HookError as error:
+            log.warning("%s may not have ended: %s", name, error)
+        stream.send(overrule_answer=p.OverruleAnswer(call_id=asked.call_id, presence=presence))
 
     def _examine(self, stream: Stream, asked: p.Examine) -> None:
         """Tells operators what is prepared. If they ask for all branches, the database's problems come first."""

@@ -19,7 +19,7 @@ from ._control import ANSWER_WAIT, HookError
 from ._log import log
 from ._postgres import _REPLACES_MAX, Prepared
 from ._store_hooks import HookCaller
-from ._store_ids import Contents, id_of, new_label
+from ._store_ids import Contents, id_of, new_label, overruled_mark, owner_mark
 from .errors import Refused
 from .v1 import types_pb2 as types
 from .v1.participants_pb2 import Registration
@@ -66,10 +66,37 @@ class StoreResource:
         Raises `HookError` if the store is down, and `Refused` if it cannot take part.
         """
         with self._checking:
-            labels = self.contents().labels or self._write_label()
+            contents = self.contents()
+            labels = contents.labels or self._write_label()
+            self._claim(contents)
             if self.labels and self.labels[0] not in labels:
                 log.error("store %s has lost its label %s, and probably its data", self.name, self.labels[0])
             self.labels = labels
+
+    def _mark(self, id: str) -> Contents:
+        """Saves a mark, and lists the store again. Another instance may save the same mark, so only the list counts."""
+        failure = HookError(f"`recover` does not list {id}, which was just prepared")
+        try:
+            self.hooks.call("prepare", id, [], seconds=ANSWER_WAIT)
+        except HookError as error:
+            failure = error
+        if id not in (contents := self.contents()).marks:
+            raise failure
+        return contents
+
+    def _claim(self, contents: Contents) -> None:
+        """Makes sure that no other resource saves its ids here.
+
+        An id does not name its resource, so after a crash each would commit the other's changes. Of two that start at
+        once, at least one sees the other's mark.
+        """
+        owners = contents.owners() or self._mark(owner_mark(self.name)).owners()
+        if other := min(owners - {self.name}, default=None):
+            raise Refused(
+                f"store {self.name} saves its ids in the same place as the store {other}, so they could commit each "
+                f"other's changes: give each its own place. If {other} is no longer there, delete the entry "
+                f"{owner_mark(other)}"
+            )
 
     def _write_label(self) -> list[str]:
         label = new_label()
@@ -118,7 +145,9 @@ class StoreResource:
         wiped since the vote.
         """
         contents = self.contents()
-        if name in contents.branches:
+        if overruled_mark(name) in contents.marks:
+            self.abort(name, None)
+        elif name in contents.branches:
             self.hooks.call("commit", id_of(name))
         elif decided.anchor in contents.labels:
             # The branch is gone, but run the `commit` hook again: an earlier attempt may have crashed before its effect
@@ -133,9 +162,25 @@ class StoreResource:
                 f'good, pass replaces=["{decided.anchor}"] to pactum.Store'
             )
 
-        if not set(contents.labels) <= set(self.contents().labels):
+        after = self.contents()
+        if not set(contents.labels) <= set(after.labels):
             raise HookError("the store has lost its data during the commit")
+        if overruled_mark(name) in contents.marks | after.marks:
+            # An attempt to commit may have applied some or all of the changes.
+            return types.BRANCH_OUTCOME_HEURISTIC_HAZARD
         return types.BRANCH_OUTCOME_COMMITTED
+
+    def overrule(self, name: str, prepared: types.Evidence, commit: bool) -> bool:
+        """Ends a branch as an operator asks. Returns whether it has ended so."""
+        if name not in self.contents().branches:
+            return False
+        if commit:
+            return self.commit(name, prepared, own=False) == types.BRANCH_OUTCOME_COMMITTED
+
+        # The mark comes first, because a branch that is simply gone counts as committed.
+        self._mark(overruled_mark(name))
+        self.abort(name, prepared)
+        return True
 
     def abort(self, name: str, prepared: types.Evidence | None) -> types.BranchOutcome:
         try:

@@ -16,7 +16,7 @@ use pactum_core::vote::{AbortCause, AbortKind, AbortReason, Evidence};
 use pactum_timers::sdk::SCAN_TIMEOUT;
 use tokio::time::{timeout, timeout_at};
 
-use super::ids::{Contents, id_of, new_label};
+use super::ids::{Contents, id_of, new_label, overruled_mark, owner_mark};
 use super::{Inner, Store, StoreResource};
 use crate::context::sightings::Used;
 use crate::error::BoxError;
@@ -24,6 +24,7 @@ use crate::participant::Enlister;
 use crate::resource::backlog::{AsListing, Backlog, Listing};
 use crate::resource::waiting::Wait;
 use crate::session::availability::Availability;
+use crate::session::examine::BranchPresence;
 use crate::session::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
 
 /// The execution id in every vote. Other resources need it to tell two runs of one branch apart. A store's branch is
@@ -38,6 +39,7 @@ impl<S: Store> Resource for StoreResource<S> {
     async fn check(&self) -> Result<Registration, HookError> {
         let contents = self.inner.list().await?;
         let label = self.inner.label.get_or_try_init(|| self.inner.find_label(&contents)).await?.clone();
+        self.inner.claim(&contents).await?;
 
         // A store has several labels if instances of the service started on it at the same time. Another instance may
         // have registered with a later label, so declare that our registration replaces the other labels too.
@@ -87,6 +89,12 @@ impl<S: Store> Resource for StoreResource<S> {
     ) -> Result<BranchOutcome, HookError> {
         let (inner, id, label) = (&*self.inner, id_of(&branch.name), &*decided.anchor);
         let contents = inner.list().await?;
+        let overruled = overruled_mark(&branch.name);
+        if contents.marks.contains(&overruled) {
+            // An earlier attempt may have applied some or all of the changes.
+            self.abort(branch, None).await?;
+            return Ok(BranchOutcome::Heuristic(HeuristicOutcome::Hazard));
+        }
         let is_gone = !contents.branches.contains(&branch.name);
 
         if is_gone && !contents.labels.contains(label) {
@@ -108,8 +116,12 @@ impl<S: Store> Resource for StoreResource<S> {
         }
 
         // If a label has vanished, the store was wiped meanwhile, and the hook may have had nothing to commit.
-        if !inner.list().await?.labels.is_superset(&contents.labels) {
+        let after = inner.list().await?;
+        if !after.labels.is_superset(&contents.labels) {
             return Err(HookError::new("the store has lost its data during the commit"));
+        }
+        if after.marks.contains(&overruled) {
+            return Ok(BranchOutcome::Heuristic(HeuristicOutcome::Hazard));
         }
         Ok(BranchOutcome::Committed)
     }
@@ -130,6 +142,33 @@ impl<S: Store> Resource for StoreResource<S> {
         let evidence = Evidence::new(EXECUTION, contents.labels.first().map_or("", String::as_str));
         let ours = contents.branches.iter().filter(|name| name.cluster == *cluster);
         Ok(ours.map(|name| PreparedBranch { name: name.clone(), evidence: evidence.clone() }).collect())
+    }
+
+    async fn overrule(
+        &self,
+        branch: &BranchContext,
+        prepared: &Evidence,
+        commit: bool,
+    ) -> Result<BranchPresence, HookError> {
+        if !self.inner.list().await?.branches.contains(&branch.name) {
+            return Ok(BranchPresence::Unknown);
+        }
+        let ended = async {
+            if commit {
+                return self.commit(branch, prepared, None).await;
+            }
+            // The mark comes first, because a branch that is simply gone counts as committed.
+            self.inner.mark(&overruled_mark(&branch.name)).await?;
+            self.abort(branch, None).await
+        };
+        Ok(match ended.await {
+            Ok(BranchOutcome::Committed) => BranchPresence::Committed,
+            Ok(BranchOutcome::Aborted) => BranchPresence::Aborted,
+            ended => {
+                tracing::warn!(branch = %branch.name, ?ended, "the store has not ended the branch as requested");
+                BranchPresence::Unknown
+            }
+        })
     }
 
     async fn check_reachable(&self) -> Result<(), HookError> {
@@ -164,6 +203,32 @@ impl<S: Store> Inner<S> {
             tracing::error!(resource = %self.name, "{problem}");
             HookError::new(problem)
         })
+    }
+
+    /// Saves a mark, and lists the store again. Another instance may save the same mark, so only the list counts.
+    async fn mark(&self, id: &str) -> Result<Arc<Contents>, HookError> {
+        let failure = self.store.prepare(id, Vec::new()).await.err().map(described);
+        let contents = self.list().await?;
+        if contents.marks.contains(id) {
+            return Ok(contents);
+        }
+        Err(failure.unwrap_or_else(|| {
+            HookError::new(format!("`recover` does not list {id}, which was just prepared"))
+        }))
+    }
+
+    /// Makes sure that no other resource saves its ids here. An id does not name its resource, so after a crash each
+    /// would commit the other's changes. Of two that start at once, at least one sees the other's mark.
+    async fn claim(&self, contents: &Arc<Contents>) -> Result<(), HookError> {
+        let name = self.name.as_str();
+        let is_claimed = contents.owners().next().is_some();
+        let contents = if is_claimed { Arc::clone(contents) } else { self.mark(&owner_mark(name)).await? };
+        let Some(other) = contents.owners().find(|owner| *owner != name) else { return Ok(()) };
+        Err(HookError::new(format!(
+            "it saves its ids in the same place as the store {other}, so they could commit each other's changes: give \
+             each its own place. If {other} is no longer there, delete the entry {}",
+            owner_mark(other)
+        )))
     }
 
     /// Returns the store's oldest label. Writes one if the store is new.
