@@ -15,7 +15,7 @@ from kit import LIMIT, cleanup, request, side_by_side, until
 from kit.runs import emptied
 
 from .checker import violations
-from .programs import Lock, Program, draw_locks, draw_program
+from .programs import Lock, draw_locks, draw_program
 from .sites import Service, Site
 from .steps import Step, Writer, show
 
@@ -44,6 +44,8 @@ class Round:
     #: The number of programs that have failed, not counting those that abort on purpose.
     failed: int
     is_serial: bool
+    #: Whether it is wrong only because a plain writer has kept the snapshot of a `read_only` report.
+    is_known_break: bool
     story: str
 
     @property
@@ -71,11 +73,12 @@ def _play(site: Site, seed: int, first_id: int, is_compared: bool) -> Round:
         site.databases[name].sql(f"INSERT INTO counters VALUES ({key}, 0)")
 
     drawn = _draw(dice, site, locks, is_compared)
-    answers = side_by_side(AT_ONCE, lambda each: _send(each[1], each[2]), drawn)
+    answers = side_by_side(AT_ONCE, lambda each: _send(each[0].front, each[1]), drawn)
     until("no branch is prepared", lambda: not any(database.prepared() for database in site.databases.values()))
 
     committed, failed, stories = [], 0, dict[str, list[str]]()
-    for (program, front, steps), answer in zip(drawn, answers, strict=True):
+    for (writer, steps), answer in zip(drawn, answers, strict=True):
+        program, front = writer.program, writer.front
         if isinstance(answer, list):
             committed.append((program, answer))
         elif answer != "the program gives up":
@@ -84,21 +87,22 @@ def _play(site: Site, seed: int, first_id: int, is_compared: bool) -> Round:
         stories.setdefault(text, []).append(f"    => {answer}")
 
     query = "SELECT value FROM {0.table} WHERE id = {0.id} ORDER BY value"
-    wrong = list(violations(committed, {item: site.databases[item.database].sql(query.format(item)) for item in items}))
+    rows = {item: site.databases[item.database].sql(query.format(item)) for item in items}
+    wrong = list(violations(committed, rows))
+    outdated = set.intersection(*(writer.outdated() for writer, _ in drawn))
+    is_known_break = bool(wrong) and not any(violations(committed, rows, outdated))
     lines = [f"{site.name}, seed {seed}:", *(f"  wrong: {line}" for line in wrong)]
     lines += [line for text, results in stories.items() for line in (text, *results)]
-    return Round(seed, len(committed), failed, not wrong, "\n".join(lines))
+    return Round(seed, len(committed), failed, not wrong, is_known_break, "\n".join(lines))
 
 
-def _draw(
-    dice: Random, site: Site, locks: Sequence[Lock], is_compared: bool
-) -> list[tuple[Program, Service, list[Step]]]:
+def _draw(dice: Random, site: Site, locks: Sequence[Lock], is_compared: bool) -> list[tuple[Writer, list[Step]]]:
     may_deadlock = site.name in WITH_DEADLOCKS and dice.random() < 0.1
     drawn = []
     for _ in range(1 if is_compared else AT_ONCE):
         program = draw_program(dice, dice.sample(locks, len(locks)) if may_deadlock else locks, site.mariadb)
         writer = Writer(dice, site, program, is_daring=is_compared)
-        drawn.append((program, writer.front, writer.write()))
+        drawn.append((writer, writer.write()))
     return drawn * AT_ONCE if is_compared else drawn
 
 

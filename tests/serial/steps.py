@@ -18,7 +18,7 @@ from collections.abc import Iterator, Sequence
 from random import Random
 from typing import Any
 
-from .programs import DATABASES, Action, Program
+from .programs import DATABASES, Action, Item, Program
 from .sites import Service, Site
 
 Step = dict[str, Any]
@@ -39,6 +39,8 @@ class Writer:
         self.front = dice.choice(site.services)
         self.level = dice.choice(LEVELS) if is_daring else LEVELS[0]
         self.begun: set[str] = set()
+        #: The databases with a `begin` that has no options.
+        self.plain: set[str] = set()
         self.has_declared = False
         self.reported: str | None = None
 
@@ -54,6 +56,15 @@ class Writer:
     def write(self) -> list[Step]:
         steps = [*self._report(), *Handler(self, self.front, ()).write()]
         return [*steps, {"do": "fail"}] if self.program.gives_up else steps
+
+    def outdated(self) -> set[Item]:
+        """Returns the items that the written program reads from the older snapshot of its report.
+
+        In strict mode, a plain `begin` continues the report's local transaction, and so keeps a snapshot from before
+        the program's locks. Version 0.2.0 began a new one. docs/upgrading.md describes this known break.
+        """
+        keeps_snapshot = self.site.is_strict and self.reported in self.plain
+        return {item for item in self.program.items("read") if keeps_snapshot and item.database == self.reported}
 
     def own(self, service: Service) -> list[str]:
         """Returns the databases that are assigned to this service, and in which it may open a branch at any time.
@@ -165,6 +176,8 @@ class Handler:
 
         self.held[name] = read_only
         writer.begun.add(name)
+        if not options:
+            writer.plain.add(name)
 
     def _end(self, name: str) -> Iterator[Step]:
         while name in self.held:

@@ -31,21 +31,28 @@ def compare(site: str, rounds: Sequence[Round], releases: Mapping[str, Sequence[
     """Compares a site's results with those of released SDKs, and prints the differences.
 
     Returns True if no round has wrong results, and each program that committed correctly with a release still does so.
+    The one known break is only counted.
     """
     has_passed = True
     for release, earlier in releases.items():
         promised = [now for now, then in zip(rounds, earlier, strict=True) if then.is_right and then.committed]
-        broken = [each for each in promised if not each.is_right]
+        broken = [each for each in promised if each.failed or not (each.is_serial or each.is_known_break)]
+        known = sum(each.is_known_break for each in promised)
         _show_shortest(broken)
 
         print(f"{site}: {len(promised)} of {len(rounds)} programs were right with {release}, {len(broken)} are broken")
+        if known:
+            print(f"known break: {known} programs of {release} at {site} keep the snapshot of a read_only report")
         count("serial_released", "programs", len(promised))
         has_passed &= not broken
 
     # The current SDK may refuse a program that no release could run either. But no program may commit wrong rows.
-    wrong = [each for each in rounds if not each.is_serial]
+    wrong = [each for each in rounds if not (each.is_serial or each.is_known_break)]
+    known = sum(each.is_known_break for each in rounds)
+    count("serial_released", "known_breaks", known)
     _show_shortest(wrong)
-    print(f"{site}: now {sum(each.failed > 0 for each in rounds)} programs fail, and {len(wrong)} are wrong")
+    failed = sum(each.failed > 0 for each in rounds)
+    print(f"{site}: now {failed} programs fail, {known} show the known break, and {len(wrong)} others are wrong")
     return has_passed and not wrong
 
 
