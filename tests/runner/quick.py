@@ -24,7 +24,7 @@ TESTS = [
     *(f"sdk/postgres_resource *::{module}::*" for module in ("at_commit", "begin", "contract", "lone_commit", "votes")),
     *(f"gateway/{module} *" for module in ("aborts", "bad_input", "commits", "several", "stopping")),
     *(f"relay/{module} *" for module in ("bad_days", "publishing", "webhook")),
-    *(f"system/{module} *" for module in ("atomicity", "closures", "crash_points")),
+    *(f"system/{module} *" for module in ("atomicity", "deprecated", "crash_points")),
 ]
 
 #: Those among them that need another server.

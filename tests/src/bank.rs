@@ -213,12 +213,21 @@ impl Bank {
     /// # Panics
     /// The participant cannot attach.
     pub async fn start(name: &str, url: &str, coordinator: &str, markers: bool) -> Self {
+        Box::pin(Self::start_with(Participant::builder_strict([coordinator]), name, url, markers)).await
+    }
+
+    /// Like [`Self::start`], with a participant that the test has configured.
+    ///
+    /// # Panics
+    /// The participant cannot attach.
+    pub async fn start_with(
+        builder: pactum::participant::ParticipantBuilder,
+        name: &str,
+        url: &str,
+        markers: bool,
+    ) -> Self {
         let resource = resource(name, url, markers).await;
-        let participant = Participant::builder([coordinator.to_owned()])
-            .resource(resource.clone())
-            .start()
-            .await
-            .expect("the participant starts");
+        let participant = builder.resource(resource.clone()).start().await.expect("the participant starts");
         crate::role::attached_everywhere(&participant).await;
         Self { resource, books: Books::open(url), participant }
     }

@@ -99,7 +99,8 @@ impl Cluster {
     /// # Panics
     /// It cannot connect.
     pub async fn impatient_application(&self) -> Pactum {
-        let builder = Pactum::builder([self.coordinator.public_url()]).grace(Duration::from_millis(500));
+        let builder =
+            Pactum::builder_strict([self.coordinator.public_url()]).grace(Duration::from_millis(500));
         builder.connect().await.expect("the application connects")
     }
 
@@ -108,6 +109,6 @@ impl Cluster {
     /// # Panics
     /// It cannot connect.
     pub async fn application(&self) -> Pactum {
-        Pactum::connect(self.coordinator.public_url()).await.expect("the application connects")
+        Pactum::connect_strict(self.coordinator.public_url()).await.expect("the application connects")
     }
 }

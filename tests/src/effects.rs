@@ -7,12 +7,15 @@
 //!  outbox ──▶ relay ──▶ NATS JetStream
 //! ```
 //!
+//! A shop is written as the README teaches: with owned sessions, turns between the databases, and a store with four hooks.
+//!
 //! Shops, relay, both database servers and the broker are killed in turn. Afterwards the orders are compared with the
-//! answers, the payments and the stream.
+//! answers, the receipts, the payments and the stream.
 
 mod checker;
 pub mod keys;
 mod provider;
+mod receipts;
 pub mod roles;
 
 use std::collections::BTreeMap;
@@ -20,13 +23,14 @@ use std::fs::File;
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _};
+use pactum::Store as _;
 use pactum_postgres_server::{Broker, PostgresServer};
 use pactum_process::Child;
 use pactum_relay::async_nats::{self, jetstream};
 use pactum_test_kit::postgres;
 use pactum_test_kit::wait::{SOON, until};
 use sqlx::PgPool;
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
 use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::task::block_in_place;
@@ -34,12 +38,15 @@ use tokio::time::{sleep, timeout};
 
 use self::checker::{Facts, Order};
 use self::provider::Provider;
-use self::roles::{CUSTOMERS, Setup};
+use self::receipts::Receipts;
+use self::roles::{CUSTOMERS, SHELVES, Setup};
 use crate::dice::Dice;
 use crate::process;
+use crate::rewrite::{Rewriter, Rule};
 
 const ORDERS: &str = "CREATE TABLE customers (id int PRIMARY KEY, orders int NOT NULL DEFAULT 0); \
-     CREATE TABLE orders (id text PRIMARY KEY, customer int NOT NULL, number int NOT NULL)";
+     CREATE TABLE orders (id text PRIMARY KEY, customer int NOT NULL, number int NOT NULL); \
+     CREATE TABLE tickets (shelf int, number int); CREATE INDEX ON tickets (shelf, number)";
 
 const UNFINISHED: &str = "SELECT (SELECT count(*) FROM pg_prepared_xacts), (SELECT count(*) FROM pactum_participant.outbox), \
      (SELECT count(*) FROM pactum_participant.journal WHERE ended_at IS NULL)";
@@ -70,6 +77,7 @@ struct Stage {
     /// What each child has said when it was ready: the address of a shop with keys.
     ready: watch::Sender<[String; 3]>,
     log: NamedTempFile,
+    receipts: TempDir,
 }
 
 /// Runs until so many transactions have got an answer, and all victims were killed. Returns counters.
@@ -101,6 +109,23 @@ pub async fn run(transactions: usize, seed: u64) -> anyhow::Result<BTreeMap<&'st
     Ok(counters)
 }
 
+/// Makes a few orders without kills, while a proxy changes the statements that go to `stock`.
+///
+/// # Errors
+/// A guarantee is broken, as it should be with a faulty statement.
+pub async fn run_with_fault(fault: Rule) -> anyhow::Result<()> {
+    let (provider, answers) = (Provider::start(0).await?, NamedTempFile::new()?);
+    let mut stage = Stage::new(&provider, &answers).await?;
+    let proxy = Rewriter::start(stage.servers[1].port(), &[fault]).await;
+    stage.setup.databases[1] = proxy.url(&stage.setup.databases[1]);
+    stage.start().await?;
+
+    let told = || std::fs::read_to_string(&answers);
+    let has_decided = |told: String| told.lines().filter(|line| !line.starts_with("failed")).count() >= 20;
+    until("answers", async || told().is_ok_and(has_decided)).await;
+    stage.finish(&provider, told).await?.check().map(drop)
+}
+
 impl Stage {
     async fn new(provider: &Provider, answers: &NamedTempFile) -> anyhow::Result<Self> {
         let (servers, broker) = ([(); 2].map(|()| postgres::own(&[])), Broker::nats()?);
@@ -110,6 +135,10 @@ impl Stage {
             &format!("{ORDERS}; INSERT INTO customers SELECT generate_series(0, {CUSTOMERS})"),
         )?;
         servers[1].psql("stock", "CREATE TABLE taken (id text PRIMARY KEY)")?;
+        servers[1]
+            .psql("stock", &format!("CREATE TABLE shelves AS SELECT generate_series(0, {SHELVES}) AS id"))?;
+        let receipts = TempDir::new()?;
+        Receipts(receipts.path().into()).create()?;
         // It must not hide the repetitions.
         let duplicate_window = std::time::Duration::from_millis(100);
         let stream =
@@ -120,6 +149,7 @@ impl Stage {
             provider: provider.url.clone(),
             broker: broker.address(),
             answers: answers.path().into(),
+            receipts: receipts.path().into(),
             has_keys: false,
         };
         Ok(Self {
@@ -129,6 +159,7 @@ impl Stage {
             children: Vec::new(),
             ready: watch::Sender::default(),
             log: NamedTempFile::new()?,
+            receipts,
         })
     }
 
@@ -201,6 +232,11 @@ impl Stage {
                 .with_context(|| format!("{left:?} and {prepared:?} are left:\n{}", self.tail()))
         })
         .await;
+        let receipts = Receipts(self.receipts.path().into());
+        until("the end of the store's branches", async || {
+            receipts.recover().await.is_ok_and(|ids| ids.iter().all(|id| id.starts_with("pactum_store_")))
+        })
+        .await;
         let mut stream =
             jetstream::new(async_nats::connect(&self.setup.broker).await?).get_stream("orders").await?;
         let count = usize::try_from(stream.info().await?.state.messages)?;
@@ -214,6 +250,12 @@ impl Stage {
         Ok(Facts {
             orders: rows.into_iter().map(|(id, customer, number)| (id, Order { customer, number })).collect(),
             taken: sqlx::query_scalar("SELECT id FROM taken").fetch_all(&stock).await?.into_iter().collect(),
+            tickets: sqlx::query_as("SELECT shelf, number FROM tickets")
+                .fetch_all(&orders)
+                .await?
+                .into_iter()
+                .collect(),
+            receipts: receipts.read()?,
             arrivals: timeout(SOON, arrivals.try_collect()).await??,
             payments: provider.payments(),
             told: told()?,

@@ -10,8 +10,6 @@
 //!
 //! `docs/failures.md` lists what can fail, and which tests show it. Comments cite its rows, as in "(D8)".
 
-#![expect(deprecated, reason = "released programs use these forms, which must keep working")]
-
 pub mod authority;
 pub mod bank;
 pub mod cluster;

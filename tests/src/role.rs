@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use pactum::Pactum;
 use pactum::context::Context;
 use pactum::participant::{Participant, SessionState, SessionStatus};
 use pactum::resource::PostgresResource;
+use pactum::{BoxError, Pactum};
 use pactum_coordinator::{Coordinator, Listeners, open_log};
 use pactum_process::{Signal, go_on, halt};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -125,7 +125,7 @@ async fn coordinator(arguments: Arguments) -> anyhow::Result<()> {
 async fn serve_bank(arguments: Arguments) -> anyhow::Result<()> {
     let resource = bank::resource(&arguments.name, &arguments.database, arguments.markers).await;
     let coordinators: Vec<String> = arguments.coordinator.split(',').map(Into::into).collect();
-    let mut builder = Participant::builder(coordinators).resource(resource.clone());
+    let mut builder = Participant::builder_strict(coordinators).resource(resource.clone());
     if let Some(trap) = arguments.trap {
         builder = builder.observer(pactum::observe::Observer::new(move |step| trap.spring(step.name())));
     }
@@ -146,7 +146,7 @@ async fn serve_bank(arguments: Arguments) -> anyhow::Result<()> {
 async fn serve_http_bank(arguments: Arguments) -> anyhow::Result<()> {
     let coordinator = std::env::var("PACTUM_COORDINATOR")?;
     let resource = bank::resource(&arguments.name, &arguments.database, arguments.markers).await;
-    let participant = Participant::builder([coordinator]).resource(resource.clone()).start().await?;
+    let participant = Participant::builder_strict([coordinator]).resource(resource.clone()).start().await?;
     let served = http_bank::serve(TcpListener::bind(&arguments.listen).await?, resource).await;
     participant.shutdown().await;
     served
@@ -162,7 +162,7 @@ async fn service(arguments: Arguments) -> anyhow::Result<()> {
         config.observer = pactum_coordinator::observe::Observer::new(move |step| trap.spring(step.name()));
         observer = pactum::observe::Observer::new(move |step| same.spring(step.name()));
     }
-    let pactum = Pactum::embedded_with(&*arguments.log).config(config).start().await?;
+    let pactum = Pactum::embedded_strict_with(&*arguments.log).config(config).start().await?;
     let mut banks = Vec::new();
     for (name, url) in ["bank-a", "bank-b"].into_iter().zip(arguments.database.split(',')) {
         banks.push(bank::resource(name, url, false).await);
@@ -182,7 +182,7 @@ async fn service(arguments: Arguments) -> anyhow::Result<()> {
         socket.read_line(&mut line).await?;
         let entry = Entry::parse(line.trim_end()).context("the request is malformed")?;
         let debit = Entry::new(&entry.key, &entry.account, -entry.amount);
-        let moved = pactum.atomic(async |tx: Context| -> Result<_, pactum::BoxError> {
+        let moved = pactum.atomic(async |tx: Context| -> Result<_, BoxError> {
             bank::apply(&mut *from.begin(&tx).await?, &debit).await?;
             bank::apply(&mut *to.begin(&tx).await?, &entry).await?;
             Ok(())

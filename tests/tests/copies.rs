@@ -68,7 +68,11 @@ async fn each_hook_runs_once_with_two_coordinators() {
 #[tokio::test]
 async fn each_hook_runs_once_with_embedded_coordinators() {
     let log = new_log();
-    each_hook_runs_once(&Pactum::embedded(&log).await.unwrap(), &Pactum::embedded(&log).await.unwrap()).await;
+    each_hook_runs_once(
+        &Pactum::embedded_strict(&log).await.unwrap(),
+        &Pactum::embedded_strict(&log).await.unwrap(),
+    )
+    .await;
 }
 
 #[tokio::test]

@@ -26,11 +26,11 @@ use crate::embedded::Databases;
 /// Well below the lock timeout, and long enough for a busy machine.
 const SOON: Duration = Duration::from_secs(30);
 
-struct Town {
-    cluster: Cluster,
-    a: Bank,
-    b: Bank,
-    pactum: Pactum,
+pub(crate) struct Town {
+    pub(crate) cluster: Cluster,
+    pub(crate) a: Bank,
+    pub(crate) b: Bank,
+    pub(crate) pactum: Pactum,
 }
 
 impl Town {
@@ -94,9 +94,9 @@ async fn a_closure_runs_again_after_a_deadlock() {
             }
             let two = second.work(&tx, &entry("1")).await?;
             drop((one, two));
-            Ok(())
+            Ok::<_, BoxError>(())
         };
-        town.pactum.begin().timeout(Duration::from_mins(1)).run(work).await
+        town.pactum.begin().timeout(Duration::from_mins(1)).atomic(work).await
     };
     let both = async { tokio::join!(transfer(&town.a, &town.b), transfer(&town.b, &town.a)) };
     let (one, two) = timeout(SOON, both).await.expect("the deadlock is noticed");
@@ -123,7 +123,7 @@ async fn only_calls_behind_a_deadlock_that_can_run_again_give_way() {
         })
         .await;
     };
-    let loser = begin().run(async |tx| {
+    let loser = begin().atomic(async |tx| -> Result<_, BoxError> {
         for (bank, account) in [(&town.a, "2"), (&town.a, "0"), (&town.b, "0")] {
             drop(bank.work(&tx, &entry(account)).await?);
         }
@@ -144,7 +144,7 @@ async fn only_calls_behind_a_deadlock_that_can_run_again_give_way() {
         tokio::try_join!(
             begin().atomic(|tx| work(tx, 0, "0")),
             begin().total_timeout(SOON * 2).atomic(|tx| work(tx, 1, "0")),
-            town.pactum.transaction_once(|tx| work(tx, 2, "0")),
+            town.pactum.atomic_once(|tx| work(tx, 2, "0")),
             begin().atomic(|tx| work(tx, 3, "3")),
         )
     };
@@ -188,10 +188,14 @@ async fn statements_that_are_sent_with_the_vote_take_part() {
     town.nothing_is_left().await;
 }
 
-/// All change the same two rows, and none runs twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_that_runs_at_the_vote_causes_no_deadlock_in_whatever_order_it_was_given() {
-    let town = Town::new().await;
+    transfer_at_the_vote(Town::new().await, false).await;
+}
+
+/// All change the same two rows, and none runs twice. With `is_mixed`, some also use `begin` or work as a called service,
+/// for which strict mode would run their statements early.
+pub(crate) async fn transfer_at_the_vote(town: Town, is_mixed: bool) {
     let transfer = async |number: usize| {
         let mut banks = [("bank-a", &town.a), ("bank-b", &town.b)];
         banks.rotate_left(number % 2);
@@ -203,8 +207,8 @@ async fn work_that_runs_at_the_vote_causes_no_deadlock_in_whatever_order_it_was_
         for (_, bank) in banks {
             // Every second one works as a called service does.
             let called = Context::new(tx.id(), tx.time_left());
-            let context = if number % 3 == 1 { tx.context() } else { &called };
-            if number.is_multiple_of(5) {
+            let context = if number % 3 == 1 || !is_mixed { tx.context() } else { &called };
+            if is_mixed && number.is_multiple_of(5) {
                 bank.apply(context, &entry(&(2 + number / 5).to_string())).await.unwrap();
             }
             bank.resource.at_commit(context, add("1")).await.unwrap();
@@ -229,13 +233,15 @@ async fn on_hot_rows_every_closure_commits_and_most_runs_do() {
         for number in 0..12 {
             let mut work = [(&town.a, (client + number) % 4), (&town.b, (client / 4 + number) % 4)];
             work.rotate_left((client / 2 + number) % 2);
-            let transfer = town.pactum.begin().timeout(Duration::from_mins(5)).run(async |tx| {
-                runs.fetch_add(1, Ordering::Relaxed);
-                for (bank, account) in work {
-                    drop(bank.work(&tx, &entry(&account.to_string())).await?);
-                }
-                Ok(())
-            });
+            let transfer = town.pactum.begin().timeout(Duration::from_mins(5)).atomic(
+                async |tx| -> Result<_, BoxError> {
+                    runs.fetch_add(1, Ordering::Relaxed);
+                    for (bank, account) in work {
+                        drop(bank.work(&tx, &entry(&account.to_string())).await?);
+                    }
+                    Ok(())
+                },
+            );
             transfer.await.unwrap();
         }
     };
@@ -261,9 +267,9 @@ async fn pools_of_one_connection_that_are_taken_in_opposite_order_serve_all() {
     let pools = [town.small("one", 1).await, town.small("two", 1).await];
     let both = |first: usize| {
         let pools = &pools;
-        town.pactum.begin().timeout(Duration::from_mins(1)).run(move |tx| async move {
+        town.pactum.begin().timeout(Duration::from_mins(1)).atomic(move |tx| async move {
             drop((pools[first].begin(&tx).await?, pools[1 - first].begin(&tx).await?));
-            Ok(())
+            Ok::<_, BoxError>(())
         })
     };
     let all = try_join_all((0..20).map(|number| both(number % 2)));
@@ -366,7 +372,10 @@ async fn a_branch_that_was_aborted_during_its_begin_does_not_wait_for_a_second_c
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_that_waits_for_itself_is_told_so() {
-    let town = Town::new().await;
+    wait_for_itself(Town::new().await, "the work in bank-a is split").await;
+}
+
+pub(crate) async fn wait_for_itself(town: Town, message: &str) {
     let tx = town.begin().await;
     // It is still in use, so the second branch cannot continue it.
     let first = town.a.work(tx.context(), &entry("1")).await.unwrap();
@@ -374,7 +383,7 @@ async fn a_transaction_that_waits_for_itself_is_told_so() {
     again.unwrap_err();
     drop(first);
     let Outcome::Aborted { reason, .. } = tx.commit().await.unwrap() else { panic!("it has aborted") };
-    assert!(reason.message.contains("waits for itself in bank-a"), "{reason}");
+    assert!(reason.message.contains(message), "{reason}");
     town.nothing_is_left().await;
 }
 
@@ -410,7 +419,7 @@ async fn a_deadlock_by_way_of_a_session_without_a_global_transaction_is_noticed(
 async fn a_deadlock_through_the_pools_of_two_embedded_copies_is_noticed() {
     let databases = Databases::create().await;
     let copy = async || {
-        let pactum = Pactum::embedded(databases.log()).await.unwrap();
+        let pactum = Pactum::embedded_strict(databases.log()).await.unwrap();
         let mut banks = Vec::new();
         for (name, url) in ["bank-a", "bank-b"].into_iter().zip(databases.urls()) {
             let pool = PgPoolOptions::new().max_connections(1).acquire_timeout(SOON * 2);

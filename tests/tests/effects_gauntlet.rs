@@ -1,6 +1,7 @@
 //! Payments and messages while services, relay, databases and broker are killed. `PACTUM_SEED` chooses other faults.
 
 use pactum_test_kit::scale;
+use pactum_tests::rewrite::Rule;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_message_or_payment_is_lost_or_left() {
@@ -9,4 +10,11 @@ async fn no_message_or_payment_is_lost_or_left() {
     for (counter, value) in counters {
         pactum_tests::evidence::count("effects_gauntlet", counter, value);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_owned_session_that_votes_yes_without_its_work_is_caught() {
+    let fault = Rule::Replace("CLOSE ALL; PREPARE TRANSACTION", "ROLLBACK; PREPARE TRANSACTION");
+    let error = Box::pin(pactum_tests::effects::run_with_fault(fault)).await.unwrap_err();
+    assert_eq!(error.to_string(), "orders and stock differ");
 }

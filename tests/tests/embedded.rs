@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use pactum::embedded::Config;
-use pactum::{Context, Pactum, PostgresResource, Statement, TransactionError};
+use pactum::{BoxError, Context, Pactum, PostgresResource, Statement, TransactionError};
 use pactum_coordinator::observe::{Observer, Step};
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
 use pactum_test_kit::postgres;
@@ -131,7 +131,7 @@ async fn services_with_other_databases_leave_a_transaction_to_those_that_can_fin
     let strangers = Databases::create().await;
     let mut others = Vec::new();
     for _ in 0..3 {
-        let other = Pactum::embedded(databases.log()).await.unwrap();
+        let other = Pactum::embedded_strict(databases.log()).await.unwrap();
         let pool = strangers.books[0].pool().clone();
         other.postgres("elsewhere", pool).await.unwrap();
         others.push(other);
@@ -164,12 +164,13 @@ pub(crate) async fn transfer(
     key: &str,
 ) -> Result<(), TransactionError> {
     pactum
-        .transaction(async |tx| {
+        .atomic(async |tx| -> Result<_, BoxError> {
             apply(&mut *from.begin(&tx).await?, &Entry::new(key, "1", -3)).await?;
             apply(&mut *to.begin(&tx).await?, &Entry::new(key, "1", 3)).await?;
             Ok(())
         })
         .await
+        .map_err(|error| error.downcast().map_or_else(TransactionError::Failed, |own| *own))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -179,10 +180,10 @@ async fn decisions_can_be_stored_in_a_file() {
     let log = format!("sqlite:{}", directory.path().join("decisions.db").display());
     for _ in 0..2 {
         let key = fresh_key();
-        let pactum = Pactum::embedded(&*log).await.unwrap();
+        let pactum = Pactum::embedded_strict(&*log).await.unwrap();
         transfer(&pactum, &attach(&pactum, &databases).await, &key).await.unwrap();
         assert!(databases.settled(&key).await);
-        assert_fails(Pactum::embedded(&*log).await, "in use");
+        assert_fails(Pactum::embedded_strict(&*log).await, "in use");
         pactum.shutdown().await;
     }
 }
@@ -190,8 +191,8 @@ async fn decisions_can_be_stored_in_a_file() {
 /// A service with an embedded coordinator, and one that uses a separate coordinator on the same log.
 async fn embedded_and_connected(databases: &Databases) -> (Cluster, [Pactum; 2]) {
     let cluster = Cluster::start_on(databases.log(), pactum_tests::cluster::config()).await;
-    let embedded = Pactum::embedded(databases.log()).await.unwrap();
-    let connected = Pactum::connect(cluster.coordinator.public_url()).await.unwrap();
+    let embedded = Pactum::embedded_strict(databases.log()).await.unwrap();
+    let connected = Pactum::connect_strict(cluster.coordinator.public_url()).await.unwrap();
     (cluster, [embedded, connected])
 }
 
@@ -213,10 +214,10 @@ async fn a_service_outgrows_its_embedded_coordinator_by_one_line() {
 async fn operators_are_served_if_the_service_opens_an_address() {
     let databases = Databases::create().await;
     let free = pactum_process::free_address();
-    let pactum = Pactum::embedded_with(databases.log()).admin(free).start().await.unwrap();
+    let pactum = Pactum::embedded_strict_with(databases.log()).admin(free).start().await.unwrap();
     let mut admin = AdminServiceClient::connect(format!("http://{free}")).await.unwrap();
     admin.list_participants(pactum_proto::v1::ListParticipantsRequest::default()).await.unwrap();
-    assert_fails(Pactum::embedded_with(databases.log()).admin(free).start().await, &free.to_string());
+    assert_fails(Pactum::embedded_strict_with(databases.log()).admin(free).start().await, &free.to_string());
     pactum.shutdown().await;
 }
 
@@ -231,7 +232,7 @@ async fn a_failed_coordinator_is_started_again() {
         assert!(!fails, "a fault of the coordinator");
     });
     let config = Config { observer, ..pactum_tests::cluster::config() };
-    let pactum = Pactum::embedded_with(databases.log()).config(config).start().await.unwrap();
+    let pactum = Pactum::embedded_strict_with(databases.log()).config(config).start().await.unwrap();
     let banks = attach(&pactum, &databases).await;
     for _ in 0..2 {
         // The transaction that meets the fault is repeated.
@@ -254,7 +255,7 @@ async fn a_subscriber_that_panics_at_each_line_stops_nothing() {
     };
     let subscriber = tracing_subscriber::fmt().with_env_filter("pactum=debug").with_writer(closed);
     let _subscribed = tracing::subscriber::set_default(subscriber.finish());
-    let pactum = Pactum::embedded(databases.log()).await.unwrap();
+    let pactum = Pactum::embedded_strict(databases.log()).await.unwrap();
     let banks = attach(&pactum, &databases).await;
     let key = fresh_key();
     transfer(&pactum, &banks, &key).await.unwrap();
@@ -273,7 +274,7 @@ async fn a_shutdown_lets_transactions_end() {
         let [from, to] = attach(&pactum, &databases).await;
         let key = fresh_key();
         let begun = tokio::sync::Notify::new();
-        let working = pactum.transaction(async |tx| {
+        let working = pactum.atomic(async |tx| -> Result<_, BoxError> {
             apply(&mut *from.begin(&tx).await?, &Entry::new(&key, "1", -3)).await?;
             begun.notify_one();
             tokio::time::sleep(Duration::from_millis(300)).await;
@@ -294,7 +295,7 @@ async fn a_shutdown_lets_transactions_end() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn statements_after_the_commit_are_refused() {
     let databases = Databases::create().await;
-    let pactum = Pactum::embedded(databases.log()).await.unwrap();
+    let pactum = Pactum::embedded_strict(databases.log()).await.unwrap();
     let bank = pactum.postgres("bank-a", databases.books[0].pool().clone()).await.unwrap();
     let insert = || Statement::new("INSERT INTO later VALUES (1)");
     databases.books[0].pool().run("CREATE TABLE later (number int)").await;
@@ -316,7 +317,7 @@ async fn statements_after_the_commit_are_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn statements_of_a_call_whose_answer_was_lost_abort_the_transaction() {
     let databases = Databases::create().await;
-    let pactum = Pactum::embedded(databases.log()).await.unwrap();
+    let pactum = Pactum::embedded_strict(databases.log()).await.unwrap();
     let bank = pactum.postgres("bank-a", databases.books[0].pool().clone()).await.unwrap();
     databases.books[0].pool().run("CREATE TABLE calls (number int)").await;
     for (calls, commits) in [(1, true), (2, false)] {
@@ -339,10 +340,10 @@ async fn statements_of_a_call_whose_answer_was_lost_abort_the_transaction() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mistakes_are_explained() {
     let databases = Databases::create().await;
-    let wrong = Pactum::embedded("mysql://u:canary@localhost/x").await.unwrap_err();
+    let wrong = Pactum::embedded_strict("mysql://u:canary@localhost/x").await.unwrap_err();
     assert!(!format!("{wrong} {wrong:?}").contains("canary"), "{wrong:?}");
     assert!(wrong.to_string().contains("sqlite:PATH"), "{wrong}");
-    let pactum = Pactum::embedded(databases.log()).await.unwrap();
+    let pactum = Pactum::embedded_strict(databases.log()).await.unwrap();
     pactum.postgres("bank-a", databases.books[0].pool().clone()).await.unwrap();
     assert_fails(pactum.postgres("bank-a", databases.books[0].pool().clone()).await, "added twice");
     assert_fails(pactum.postgres("Bank A", databases.books[0].pool().clone()).await, "Bank A");

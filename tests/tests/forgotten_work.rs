@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use pactum::resource::BeginOptions;
-use pactum::{Context, ContextLayer, Outcome, Transaction, TransactionError, WithTransaction as _};
+use pactum::{BoxError, Context, ContextLayer, Outcome, Transaction, TransactionError, WithTransaction as _};
 use pactum_test_kit::wait::until;
 use pactum_test_kit::{assert_fails, postgres};
 use pactum_tests::bank::{Entry, OPENING, Teller, apply};
@@ -153,7 +153,8 @@ async fn a_called_service_that_forgets_its_work_aborts_the_transaction() {
             assert_eq!(Box::pin(call).await.is_ok(), ends == Ends::Early);
         }
         // The application commits although the call failed.
-        aborted_for(&banks, &tx.commit().await.unwrap(), &["bank-b"]).await;
+        let reason = if ends == Ends::TooLate { "cancelled half-way" } else { "bank-b" };
+        aborted_for(&banks, &tx.commit().await.unwrap(), &[reason]).await;
     }
 }
 
@@ -161,7 +162,7 @@ async fn a_called_service_that_forgets_its_work_aborts_the_transaction() {
 async fn a_closure_that_fails_changes_nothing() {
     let banks = start().await;
     let (a, b) = (&banks.a.resource, &banks.b.resource);
-    let overdrawn = banks.pactum.transaction(async |tx| {
+    let overdrawn = banks.pactum.atomic(async |tx| -> Result<_, BoxError> {
         apply(&mut *b.begin(&tx).await?, &entry(5)).await?;
         apply(&mut *a.begin(&tx).await?, &entry(-2 * OPENING)).await?;
         Ok(())
@@ -169,13 +170,13 @@ async fn a_closure_that_fails_changes_nothing() {
     assert_fails(overdrawn.await, "balance");
 
     // The closure ignores the error of a statement.
-    let hidden = banks.pactum.transaction(async |tx| {
+    let hidden = banks.pactum.atomic(async |tx| -> Result<_, BoxError> {
         apply(&mut *b.begin(&tx).await?, &entry(5)).await?;
         apply(&mut *a.begin(&tx).await?, &entry(-2 * OPENING)).await.ok();
         Ok(())
     });
     let error = hidden.await.unwrap_err();
-    assert!(matches!(&error, TransactionError::Aborted { .. }), "{error:?}");
+    assert!(matches!(error.downcast_ref(), Some(TransactionError::Aborted { .. })), "{error:?}");
     assert!(error.to_string().contains("bank-a"), "{error}");
     assert_eq!(balances(&banks).await, (OPENING, OPENING));
 }
@@ -188,7 +189,7 @@ async fn a_statement_whose_future_is_dropped_commits_as_in_a_local_transaction()
     let mut holder = banks.b.books.pool().begin().await.unwrap();
     sqlx::query("select from accounts where id = '1' for update").execute(&mut *holder).await.unwrap();
     let holder = std::sync::Mutex::new(Some(holder));
-    let done = banks.pactum.transaction(async |tx| {
+    let done = banks.pactum.atomic(async |tx| -> Result<_, BoxError> {
         apply(&mut *a.begin(&tx).await?, &entry(-5)).await?;
         let mut branch = b.begin(&tx).await?;
         let waits = postgres::until_sessions(banks.b.books.pool(), postgres::WAITS_FOR_LOCK, 1);
@@ -214,7 +215,7 @@ async fn a_closure_runs_again_after_a_lock_timeout() {
     sqlx::query("select from accounts where id = '1' for update").execute(&mut *holder).await.unwrap();
     let (runs, holder) = (AtomicUsize::new(0), std::sync::Mutex::new(Some(holder)));
     let options = BeginOptions::new().lock_timeout(Duration::from_millis(50));
-    let done = banks.pactum.transaction(async |tx| {
+    let done = banks.pactum.atomic(async |tx| -> Result<_, BoxError> {
         if runs.fetch_add(1, Ordering::Relaxed) == 1 {
             let holder = holder.lock().unwrap().take().unwrap();
             holder.rollback().await?;

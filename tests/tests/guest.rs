@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pactum::resource::BeginOptions;
-use pactum::{Pactum, PostgresResource, Statement};
+use pactum::{BoxError, Pactum, PostgresResource, Statement};
 use pactum_postgres_server::PostgresServer;
 use pactum_test_kit::Sql as _;
 use pactum_test_kit::postgres;
@@ -23,7 +23,7 @@ struct Service {
 
 impl Service {
     async fn start([a, b]: &[String; 2]) -> Self {
-        let pactum = Pactum::embedded(a).await.unwrap();
+        let pactum = Pactum::embedded_strict(a).await.unwrap();
         let pools = [PgPool::connect(a).await.unwrap(), PgPool::connect(b).await.unwrap()];
         let from = pactum.postgres("bank-a", pools[0].clone()).await.unwrap();
         let to = pactum.postgres("bank-b", pools[1].clone()).await.unwrap();
@@ -33,7 +33,7 @@ impl Service {
     async fn transfer(&self, account: usize, options: BeginOptions) {
         let entry = Entry::new(&fresh_key(), &account.to_string(), 1);
         let [from, to] = &self.banks;
-        let done = self.pactum.transaction(async |tx| {
+        let done = self.pactum.atomic(async |tx| -> Result<_, BoxError> {
             apply(&mut *from.begin_with(&tx, options).await?, &entry).await?;
             apply(&mut *to.begin_with(&tx, options).await?, &entry).await?;
             Ok(())
@@ -88,14 +88,14 @@ async fn branches_add_no_entries_to_pg_stat_statements_and_the_statements_of_the
     for _ in 0..5 {
         service.transfer(0, BeginOptions::new()).await;
         service.transfer(0, BeginOptions::new().read_committed()).await;
-        let declared = service.pactum.transaction(async |tx| {
+        let declared = service.pactum.atomic(async |tx| -> Result<_, BoxError> {
             for bank in &service.banks {
                 bank.at_commit(&tx, Statement::new("UPDATE ledger SET amount = amount")).await?;
             }
             Ok(())
         });
         declared.await.unwrap();
-        let command = service.pactum.transaction(async |tx| {
+        let command = service.pactum.atomic(async |tx| -> Result<_, BoxError> {
             sqlx::raw_sql("LOCK ledger").execute(&mut *service.banks[1].begin(&tx).await?).await?;
             Ok(())
         });

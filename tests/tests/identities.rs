@@ -107,7 +107,7 @@ async fn a_certificate_that_is_wrong_in_any_way_is_refused_with_the_cause() {
     assert!(unknown.contains("the token is not known"), "{unknown}");
 
     let shop = issue(&[], |params| params.subject_alt_names = vec![uri(SHOP)]);
-    Pactum::builder([address]).tls(shop.presented_to(&servers)).connect().await.unwrap();
+    Pactum::builder_strict([address]).tls(shop.presented_to(&servers)).connect().await.unwrap();
     cluster.coordinator.stop().await.unwrap();
 }
 
@@ -150,14 +150,14 @@ async fn credentials_are_replaced_under_load_and_nothing_is_aborted() {
         let url = bank::database(postgres::shared(), name).await;
         std::fs::write(at(name), of(name, "old")).unwrap();
         let builder =
-            Participant::builder([address.clone()]).tls(Tls::file(at("ca.pem")).token_file(at(name)));
+            Participant::builder_strict([address.clone()]).tls(Tls::file(at("ca.pem")).token_file(at(name)));
         let participant = builder.resource(resource(name, &url, false).await).start().await.unwrap();
         participant.attached().await;
         banks.push(participant);
     }
     let (certificate, key) = authority.issue("shop").write(directory.path(), "shop");
     let identity = Tls::file(at("ca.pem")).identity_files(certificate, key);
-    let pactum = Pactum::builder([address.clone()]).tls(identity).connect().await.unwrap();
+    let pactum = Pactum::builder_strict([address.clone()]).tls(identity).connect().await.unwrap();
 
     let stop = AtomicBool::new(false);
     let commits = AtomicU32::new(0);

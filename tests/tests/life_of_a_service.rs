@@ -25,7 +25,7 @@ async fn after_crash(at: At) -> (Databases, String) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_program_that_ends_at_once_finishes_what_a_crash_has_left() {
     let (databases, key) = after_crash(At::Kill("decision-durable", 1)).await;
-    let pactum = Pactum::embedded(databases.log()).await.unwrap();
+    let pactum = Pactum::embedded_strict(databases.log()).await.unwrap();
     transfer(&pactum, &attach(&pactum, &databases).await, &fresh_key()).await.unwrap();
     pactum.shutdown().await;
     assert_eq!(databases.prepared().await, 0);
@@ -36,7 +36,7 @@ async fn a_program_that_ends_at_once_finishes_what_a_crash_has_left() {
 async fn migrations_can_wait_for_recovery() {
     // The first vote may be that of the last branch, which is never prepared.
     let (databases, key) = after_crash(At::Kill("vote-received", 2)).await;
-    let pactum = Pactum::embedded(databases.log()).await.unwrap();
+    let pactum = Pactum::embedded_strict(databases.log()).await.unwrap();
     attach(&pactum, &databases).await;
     assert_fails(pactum.recovered(Duration::ZERO).await, "bank-");
     pactum.recovered(SOON).await.unwrap();
@@ -51,7 +51,7 @@ async fn a_service_on_a_copy_of_the_log_does_not_call_the_coordinators_of_the_or
     let production = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let log = pactum_coordinator::open_log(databases.log()).await.unwrap();
     let copied = log.start_incarnation(&production.local_addr().unwrap().to_string()).await.unwrap();
-    let staging = Pactum::embedded(databases.log()).await.unwrap();
+    let staging = Pactum::embedded_strict(databases.log()).await.unwrap();
     attach(&staging, &databases).await;
     let alive = format!(
         "SELECT count(*) FROM pactum.incarnations WHERE id = '{}' AND ended_at IS NULL",
@@ -73,7 +73,8 @@ async fn branches_and_log_go_on_after_a_change_of_the_password() {
     let pool = PgPool::connect_with(login("old")).await.unwrap();
     let of_pool = pool.clone();
     let credentials = Credentials::new(move |_| std::future::ready(Ok((*of_pool.connect_options()).clone())));
-    let pactum = Pactum::embedded_with(databases.log()).credentials(credentials).start().await.unwrap();
+    let pactum =
+        Pactum::embedded_strict_with(databases.log()).credentials(credentials).start().await.unwrap();
     let other = pactum.postgres("bank-b", databases.books[1].pool().clone()).await.unwrap();
     let banks = [pactum.postgres("bank-a", pool.clone()).await.unwrap(), other];
     transfer(&pactum, &banks, &fresh_key()).await.unwrap();
@@ -96,7 +97,7 @@ async fn branches_and_log_go_on_after_a_change_of_the_password() {
 #[tokio::test]
 async fn a_shutdown_refuses_new_transactions_and_warns_of_nothing() {
     let databases = Databases::create().await;
-    let pactum = Pactum::embedded(databases.log()).await.unwrap();
+    let pactum = Pactum::embedded_strict(databases.log()).await.unwrap();
     let banks = attach(&pactum, &databases).await;
     let (running, key) = (pactum.begin().await.unwrap(), fresh_key());
     for bank in &banks {

@@ -86,7 +86,7 @@ async fn commits_go_on_whichever_server_of_the_log_is_away_or_replaced() {
     let urls = coordinators.each_ref().map(Role::url);
     let bank = async |name| BankProcess::start(name, &coordinators.each_ref(), None).await;
     let banks = Arc::new([bank("bank-a").await, bank("bank-b").await]);
-    let pactum = Pactum::builder(urls).connect().await.unwrap();
+    let pactum = Pactum::builder_strict(urls).connect().await.unwrap();
     let load = Load::start(&pactum, &banks);
     load.goes_on("all servers work").await;
     // Servers 0 and 1 are also away further down.

@@ -131,7 +131,7 @@ async fn an_unknown_outcome_is_an_error_that_names_the_transaction_and_its_branc
     let server = postgres::own(&[]);
     let c =
         coordinator(&postgres::database(&server, "log"), Some(At::Pause("decision-handed-over", 1))).await;
-    let pactum = Pactum::builder([c.url()]).grace(Duration::from_secs(1)).connect().await.unwrap();
+    let pactum = Pactum::builder_strict([c.url()]).grace(Duration::from_secs(1)).connect().await.unwrap();
     let banks @ Banks { coordinator: c, pactum, .. } = &Banks { pactum, ..Banks::around(c, None).await };
     let (tx, transfer) = banks.begin(Duration::from_secs(5), "1", 5).await;
     let committing = async { tx.commit().await };

@@ -110,7 +110,7 @@ async fn a_log_replaced_by_old_files_is_noticed_by_a_running_coordinator() {
     let scene = scene(false).await;
     scene.server.psql("postgres", "create table filler as select generate_series(1, 20000)").unwrap();
     let other = coordinator(scene.banks.coordinator.log_url(), None).await;
-    let alive = Pactum::connect(other.url()).await.unwrap();
+    let alive = Pactum::connect_strict(other.url()).await.unwrap();
     // This question makes it read the log.
     let name: PreparedName = scene.banks.a.books.prepared().await.unwrap()[0].parse().unwrap();
     alive.outcome(name.id, Vec::new()).await.unwrap();

@@ -1,17 +1,16 @@
 //! The tests of the whole system, as one program: each more would take seconds to compile and link.
 
-#![allow(deprecated, reason = "released programs use these forms, which must keep working")]
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
 
 mod atomicity;
 mod catch_up;
-mod closures;
 mod conformance;
 mod console;
 mod coordinator_stop;
 mod copies;
 mod crash_points;
 mod deadlocks;
+mod deprecated;
 mod effects_gauntlet;
 mod embedded;
 mod first_hour;

@@ -94,7 +94,7 @@ async fn dies_at(coordinator_at: Option<At>, bank_at: Option<At>) {
     let c = coordinator(&log, coordinator_at).await;
     let url = bank::database(postgres::shared(), "bank-a").await;
     let bank = BankProcess::start_on("bank-a", &url, &url, &c.url(), true, bank_at).await;
-    let pactum = Pactum::connect(c.url()).await.unwrap();
+    let pactum = Pactum::connect_strict(c.url()).await.unwrap();
     let key = fresh_key();
     let moving = deposit(&pactum, &bank, &key);
     let dying = async {

@@ -143,7 +143,7 @@ async fn a_commit_hook_that_fails_or_panics_is_repeated_and_never_becomes_an_abo
     let a = cluster.bank("bank-a").await;
     let stubborn = Memory::new("stubborn");
     stubborn.is_broken.store(true, Ordering::SeqCst);
-    let builder = Participant::builder([cluster.coordinator.public_url()]);
+    let builder = Participant::builder_strict([cluster.coordinator.public_url()]);
     let participant = builder.resource(stubborn.clone()).start().await.unwrap();
     participant.attached().await;
     let (pactum, admin) = (cluster.application().await, admin(&cluster).await);

@@ -74,7 +74,7 @@ impl Shop {
             pactum.postgres(name, pool).await.unwrap()
         };
         let databases = [Database::new("orders", &orders).unwrap(), Database::new("audit", &audit).unwrap()];
-        let embedded = Pactum::embedded_with(log).config(config).start().await.unwrap();
+        let embedded = Pactum::embedded_strict_with(log).config(config).start().await.unwrap();
         Self {
             orders: resource("orders", &orders).await,
             audit: resource("audit", &audit).await,

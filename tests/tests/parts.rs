@@ -8,7 +8,7 @@ use pactum::resource::BeginOptions;
 use pactum::{BoxError, Context, Pactum, PostgresResource, Transaction, WithTransaction as _};
 use pactum_test_kit::assert_fails;
 use pactum_test_kit::wait::eventually;
-use pactum_tests::bank::{Bank, Entry, OPENING, apply};
+use pactum_tests::bank::{Bank, Books, Entry, OPENING, apply};
 use pactum_tests::cluster::Cluster;
 use pactum_tests::history::fresh_key;
 use sqlx::PgConnection;
@@ -19,7 +19,7 @@ async fn open() -> (Cluster, Bank, Pactum) {
     (cluster, bank, pactum)
 }
 
-async fn add(bank: &PostgresResource, tx: &Context, amount: i64) -> Result<(), BoxError> {
+pub(crate) async fn add(bank: &PostgresResource, tx: &Context, amount: i64) -> Result<(), BoxError> {
     let mut branch = bank.begin(tx).await?;
     apply(&mut branch, &Entry::new(&fresh_key(), "1", amount)).await?;
     Ok(branch.enlist().await?)
@@ -34,15 +34,15 @@ async fn call(bank: &Bank, tx: &Transaction, amount: i64, answered: bool) {
     }
 }
 
-async fn seen(connection: &mut PgConnection) -> i64 {
+pub(crate) async fn seen(connection: &mut PgConnection) -> i64 {
     let balance = sqlx::query_scalar::<_, i64>("SELECT balance FROM accounts WHERE id = '1'");
     balance.fetch_one(connection).await.unwrap() - OPENING
 }
 
 /// What was added, once no branch holds the row.
-async fn added(bank: &Bank) -> i64 {
+pub(crate) async fn added(books: &Books) -> i64 {
     let balance = "SELECT balance FROM accounts WHERE id = '1' FOR UPDATE NOWAIT";
-    let free = async || sqlx::query_scalar::<_, i64>(balance).fetch_one(bank.books.pool()).await.ok();
+    let free = async || sqlx::query_scalar::<_, i64>(balance).fetch_one(books.pool()).await.ok();
     eventually("the end of every branch", free).await - OPENING
 }
 
@@ -57,7 +57,7 @@ async fn a_call_that_continues_earlier_work_and_loses_its_answer_aborts_the_tran
         }
         let commits = !answers.contains(&false);
         assert_eq!(tx.commit().await.unwrap().is_committed(), commits, "{answers:?}");
-        assert_eq!(added(&bank).await, if commits { 2 } else { 0 }, "{answers:?}");
+        assert_eq!(added(&bank.books).await, if commits { 2 } else { 0 }, "{answers:?}");
     }
 }
 
@@ -76,19 +76,7 @@ async fn a_read_only_part_sees_earlier_work_and_can_be_dropped() {
     add(&bank.resource, tx.context(), 2).await.unwrap();
     assert_eq!(seen(&mut *begin(read_only).await).await, 7);
     assert!(tx.commit().await.unwrap().is_committed());
-    assert_eq!(added(&bank).await, 7);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_part_that_names_the_default_level_continues_earlier_work() {
-    let (_cluster, bank, pactum) = open().await;
-    let (tx, read_only) = (pactum.begin().await.unwrap(), BeginOptions::new().read_only());
-    let begin = async |options| bank.resource.begin_with(tx.context(), options).await.unwrap();
-    add(&bank.resource, tx.context(), 5).await.unwrap();
-    assert_eq!(seen(&mut *begin(read_only.repeatable_read()).await).await, 0);
-    assert_eq!(seen(&mut *begin(read_only.read_committed()).await).await, 5);
-    assert!(tx.commit().await.unwrap().is_committed());
-    assert_eq!(added(&bank).await, 5);
+    assert_eq!(added(&bank.books).await, 7);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -96,7 +84,7 @@ async fn half_of_a_closure_that_has_joined_is_not_committed() {
     let (_cluster, bank, pactum) = open().await;
     let (tx, half_done) = (pactum.begin().await.unwrap(), tokio::sync::Notify::new());
     let context = tx.context().clone();
-    let joined = pactum.join(async |tx| {
+    let joined = pactum.participate(async |tx| -> Result<_, BoxError> {
         add(&bank.resource, &tx, 5).await?;
         half_done.notify_one();
         std::future::pending::<Result<(), BoxError>>().await
@@ -105,7 +93,7 @@ async fn half_of_a_closure_that_has_joined_is_not_committed() {
         _ = Box::pin(joined.with(&context)) => unreachable!(),
         outcome = async { half_done.notified().await; tx.commit().await } => assert!(!outcome.unwrap().is_committed()),
     }
-    assert_eq!(added(&bank).await, 0);
+    assert_eq!(added(&bank.books).await, 0);
 }
 
 /// The service has a transport of its own, and reports `Context::enlisted`.
@@ -115,7 +103,7 @@ async fn half_of_a_closure_that_still_runs_when_its_service_answers_is_not_commi
     let (tx, half_done) = (pactum.begin().await.unwrap(), tokio::sync::Notify::new());
     call(&bank, &tx, 1, true).await;
     let context = Context::new(tx.id(), tx.time_left());
-    let joined = pactum.join(async |tx| {
+    let joined = pactum.participate(async |tx| -> Result<_, BoxError> {
         add(&bank.resource, &tx, 5).await?;
         half_done.notify_one();
         std::future::pending::<Result<(), BoxError>>().await
@@ -129,7 +117,7 @@ async fn half_of_a_closure_that_still_runs_when_its_service_answers_is_not_commi
         _ = Box::pin(joined.with(&context)) => unreachable!(),
         outcome = answer_and_commit => assert!(!outcome.is_committed()),
     }
-    assert_eq!(added(&bank).await, 0);
+    assert_eq!(added(&bank.books).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -139,50 +127,7 @@ async fn a_forgotten_part_aborts_the_earlier_work_too() {
     add(&bank.resource, tx.context(), 5).await.unwrap();
     drop(bank.resource.begin(tx.context()).await.unwrap());
     assert!(!tx.commit().await.unwrap().is_committed());
-    assert_eq!(added(&bank).await, 0);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_branches_can_be_in_use_at_once() {
-    let (_cluster, bank, pactum) = open().await;
-    let both = pactum.transaction(async |tx| {
-        let mut first = bank.resource.begin(&tx).await?;
-        apply(&mut first, &Entry::new(&fresh_key(), "1", 5)).await?;
-        let mut second = bank.resource.begin(&tx).await?;
-        apply(&mut second, &Entry::new(&fresh_key(), "2", -5)).await?;
-        Ok(())
-    });
-    both.await.unwrap();
-    assert_eq!((added(&bank).await, bank.books.balance("2").await.unwrap()), (5, OPENING - 5));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closure_that_joins_ends_as_the_outer_one() {
-    let (_cluster, bank, pactum) = open().await;
-    let joined = async |amount, result: Result<(), &'static str>| {
-        let work = pactum.join(async |tx| {
-            apply(&mut *bank.resource.begin(&tx).await?, &Entry::new(&fresh_key(), "1", amount)).await?;
-            Ok(result?)
-        });
-        work.await
-    };
-    joined(1, Ok(())).await.unwrap();
-    let outer_fails = pactum.transaction(async |_tx| {
-        joined(10, Ok(())).await?;
-        Err::<(), _>("the outer one fails".into())
-    });
-    outer_fails.await.unwrap_err();
-    let inner_fails = pactum.transaction(async |_tx| {
-        joined(100, Err("the inner one fails")).await.unwrap_err();
-        Ok(())
-    });
-    assert_fails(inner_fails.await, "had joined it failed");
-    let twice = pactum.transaction(async |_tx| {
-        joined(1000, Ok(())).await?;
-        Ok(joined(1000, Ok(())).await?)
-    });
-    twice.await.unwrap();
-    assert_eq!(added(&bank).await, 2001);
+    assert_eq!(added(&bank.books).await, 0);
 }
 
 /// On one thread, so that nothing is sent between a poll and the drop.
@@ -202,7 +147,7 @@ async fn a_commit_that_is_dropped_leaves_no_lock_until_the_deadline() {
             }
         }
         drop(commit);
-        assert!(added(&bank).await <= (polls - 1).max(0));
+        assert!(added(&bank.books).await <= (polls - 1).max(0));
     }
 }
 
@@ -213,7 +158,7 @@ async fn a_closure_that_joins_in_a_service_and_fails_aborts_whatever_the_transpo
     let tx = pactum.begin().await.unwrap();
     call(&bank, &tx, 1, true).await;
     let context = Context::new(tx.id(), tx.time_left());
-    let half = pactum.join(async |tx| {
+    let half = pactum.participate(async |tx| -> Result<_, BoxError> {
         add(&bank.resource, &tx, 10).await?;
         Err::<(), _>("the rest fails".into())
     });
@@ -222,7 +167,7 @@ async fn a_closure_that_joins_in_a_service_and_fails_aborts_whatever_the_transpo
         tx.context().record_enlisted(branch);
     }
     assert!(!tx.commit().await.unwrap().is_committed());
-    assert_eq!(added(&bank).await, 0);
+    assert_eq!(added(&bank.books).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -238,6 +183,6 @@ async fn a_service_that_is_no_application_can_participate() {
         Ok(())
     });
     done.await.unwrap();
-    assert_eq!(added(&bank).await, 5);
+    assert_eq!(added(&bank.books).await, 5);
     assert!(service.begin().await.unwrap_err().to_string().contains("only as a participant"));
 }

@@ -122,7 +122,7 @@ async fn a_branch_of_a_replaced_database_is_reported_as_a_hazard() {
     let replacement = postgres::own(&[]);
     let url = postgres::database(&replacement, "bank-b");
     let bank = bank::resource("bank-b", &url, false).await.replaces(former.trim().parse().unwrap());
-    let participant = Participant::builder([c.url()]).resource(bank).start().await.unwrap();
+    let participant = Participant::builder_strict([c.url()]).resource(bank).start().await.unwrap();
     assert_eq!(until_heuristics(c.log_url()).await, [HeuristicOutcome::Hazard]);
     participant.shutdown().await;
 }

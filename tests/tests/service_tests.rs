@@ -28,7 +28,7 @@ fn add_one(account: &str) -> Statement {
 
 /// One test of a service. It meets each fault in each way of working, in an account of its own.
 async fn meet_all_faults(books: &[Books], account: &str) {
-    let (pactum, faults) = testing::start().await.unwrap();
+    let (pactum, faults) = testing::start_strict().await.unwrap();
     let (names, mut banks) = (&["bank-a", "bank-b"][..books.len()], Vec::new());
     for (name, books) in names.iter().zip(books) {
         let bank = PostgresResource::new(name, books.pool().clone()).unwrap();
@@ -95,11 +95,11 @@ async fn tests_side_by_side_get_their_own_faults_and_the_databases_agree() {
     }
 
     // Another Pactum refuses the database, even with a resource that one for tests has accepted.
-    let (for_tests, _) = testing::start().await.unwrap();
+    let (for_tests, _) = testing::start_strict().await.unwrap();
     let bank = for_tests.postgres("bank-a", books[0].pool().clone()).await.unwrap();
     // As before each later attach.
     pactum::Resource::check(&bank).await.unwrap();
-    assert_fails(Pactum::embedded("memory:").await.unwrap().attach(bank).await, "fsync is off");
+    assert_fails(Pactum::embedded_strict("memory:").await.unwrap().attach(bank).await, "fsync is off");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,10 +109,10 @@ async fn a_mysql_server_that_is_not_durable_is_accepted_only_for_tests() {
         let server = MysqlServer::start_with(kind, &settings).unwrap();
         let pool = sqlx::MySqlPool::connect(&server.url("shop")).await.unwrap();
         sqlx::query("CREATE TABLE orders (id INT)").execute(&pool).await.unwrap();
-        let refused = Pactum::embedded("memory:").await.unwrap().mysql("shop", pool.clone()).await;
+        let refused = Pactum::embedded_strict("memory:").await.unwrap().mysql("shop", pool.clone()).await;
         assert_fails(refused, "innodb_flush_log_at_trx_commit");
 
-        let (pactum, faults) = testing::start().await.unwrap();
+        let (pactum, faults) = testing::start_strict().await.unwrap();
         let shop = pactum.mysql("shop", pool.clone()).await.unwrap();
         for fault in FAULTS {
             faults.next_commit(fault);

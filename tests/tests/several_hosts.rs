@@ -55,7 +55,7 @@ async fn the_log_a_pool_and_the_gateway_follow_a_promotion() {
     // The standby is listed first.
     let url = on([&new, &old], "shop", "read-write");
 
-    let pactum = Pactum::embedded(on([&new, &old], "log", "read-write")).await.unwrap();
+    let pactum = Pactum::embedded_strict(on([&new, &old], "log", "read-write")).await.unwrap();
     let pool = follow_primary(PgPoolOptions::new(), &url).await.unwrap();
     let shop = pactum.postgres("shop", pool.clone()).await.unwrap();
     let proxy = Proxy::start(old.port()).await;
@@ -120,7 +120,7 @@ async fn branches_are_ended_at_the_new_primary_while_the_former_one_still_answer
     let old = postgres::own(&[]);
     old.psql("postgres", "CREATE TABLE items (way text)").unwrap();
     let new = old.standby("new").unwrap();
-    let pactum = Pactum::embedded(new_log()).await.unwrap();
+    let pactum = Pactum::embedded_strict(new_log()).await.unwrap();
     let pool =
         follow_primary(PgPoolOptions::new(), &on([&old, &new], "postgres", "read-write")).await.unwrap();
     let shop = pactum.postgres("shop", pool.clone()).await.unwrap();

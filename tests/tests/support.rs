@@ -97,7 +97,7 @@ pub(crate) fn submit(pactum: &Pactum, key: &str, account: &str, amount: i64) -> 
 /// Checks that an application cannot connect to the coordinator at `address`. Returns the text of the error, followed
 /// by its causes.
 pub(crate) async fn refusal(address: &str, tls: impl Into<Option<Tls>>) -> String {
-    let mut builder = Pactum::builder([address]).connect_timeout(std::time::Duration::from_secs(5));
+    let mut builder = Pactum::builder_strict([address]).connect_timeout(std::time::Duration::from_secs(5));
     if let Some(tls) = tls.into() {
         builder = builder.tls(tls);
     }

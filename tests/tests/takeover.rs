@@ -102,7 +102,7 @@ async fn a_scan_during_the_votes_aborts_no_transaction() {
     let banks @ Banks { coordinator: cluster, b, .. } = &Banks::start().await;
     let options = (*b.books.pool().connect_options()).clone();
     let pool = sqlx::postgres::PgPoolOptions::new().max_connections(4).connect_lazy_with(options);
-    let scanning = Participant::builder([cluster.coordinator.public_url()])
+    let scanning = Participant::builder_strict([cluster.coordinator.public_url()])
         .resource(pactum::resource::PostgresResource::new("bank-b", pool).unwrap())
         .scan_interval(Duration::from_millis(5))
         .start()

@@ -32,7 +32,7 @@ async fn mutual_tls_works_with_configured_and_discovered_coordinators() {
     let mut banks = Vec::new();
     for name in ["bank-a", "bank-b"] {
         let url = bank::database(postgres::shared(), name).await;
-        let builder = Participant::builder([given.clone()]).tls(trust());
+        let builder = Participant::builder_strict([given.clone()]).tls(trust());
         let participant = builder.resource(resource(name, &url, false).await).start().await.unwrap();
         until("a connection to the discovered coordinator", async || {
             participant.sessions().iter().filter(|session| session.is_attached()).count() == 2
@@ -40,7 +40,7 @@ async fn mutual_tls_works_with_configured_and_discovered_coordinators() {
         .await;
         banks.push((participant, Books::open(&url)));
     }
-    let pactum = Pactum::builder([given]).tls(trust()).connect().await.unwrap();
+    let pactum = Pactum::builder_strict([given]).tls(trust()).connect().await.unwrap();
     until("both coordinators", async || pactum.coordinators().len() == 2).await;
 
     // Enough transactions for both coordinators.
@@ -89,7 +89,7 @@ async fn a_client_or_server_that_is_not_trusted_is_refused_with_the_reason() {
     assert!(plain.contains("this port speaks TLS"), "{plain}");
     assert!(unset.contains("name the authority to trust"), "{unset}");
 
-    let trusted = Pactum::builder([address]).tls(known(Tls::new(authority.pem()))).connect().await;
+    let trusted = Pactum::builder_strict([address]).tls(known(Tls::new(authority.pem()))).connect().await;
     assert!(trusted.is_ok(), "{trusted:?}");
     cluster.coordinator.stop().await.unwrap();
 }

@@ -1,6 +1,5 @@
 //! The tests of the command, as one program: each more would take seconds to compile and link.
 
-#![expect(deprecated, reason = "released programs use these forms, which must keep working")]
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
 
 mod acts;

@@ -107,7 +107,7 @@ async fn a_providers_role_is_told_what_it_lacks_and_works_with_only_that() {
     assert_eq!(of_log(log, "connections")["level"], "ok");
     server.sql("orders", "GRANT SELECT ON pg_stat_activity TO PUBLIC");
 
-    let embedded = Pactum::embedded(log).await.unwrap();
+    let embedded = Pactum::embedded_strict(log).await.unwrap();
     for (name, pool) in names.iter().zip(&pools) {
         let refused = embedded.postgres(name, pool.clone()).await.unwrap_err().to_string();
         grant(&server, name, &refused);
@@ -116,7 +116,7 @@ async fn a_providers_role_is_told_what_it_lacks_and_works_with_only_that() {
     embedded.shutdown().await;
 
     let coordinator = Running::coordinator(log);
-    let connected = Pactum::connect(coordinator.public()).await.unwrap();
+    let connected = Pactum::connect_strict(coordinator.public()).await.unwrap();
     work(&connected, &pools).await;
     let doctor = coordinator.ask(&["doctor", "-o", "json"]);
     for about in ["log", "participant stock"] {

@@ -82,7 +82,7 @@ async fn operators_see_list_and_resolve_what_a_dev_coordinator_does() {
     assert!(verified.stdout.starts_with("intact: 2 entries"), "{verified:?}");
 
     // A committed transaction. It has two branches, so that the log is used.
-    let builder = Participant::builder([coordinator.public().to_owned()]);
+    let builder = Participant::builder_strict([coordinator.public().to_owned()]);
     let (a, b): (ResourceName, ResourceName) = ("shop".parse().unwrap(), "bank".parse().unwrap());
     let participant =
         builder.resource(Agreeable(a.clone())).resource(Agreeable(b.clone())).start().await.unwrap();
@@ -96,7 +96,7 @@ async fn operators_see_list_and_resolve_what_a_dev_coordinator_does() {
     let status = coordinator.ask(&["status"]);
     let page = status.stdout;
     assert!(page.lines().any(|line| line.contains(address) && line.ends_with("this one")), "{page}");
-    let pactum = Pactum::connect(coordinator.public().to_owned()).await.unwrap();
+    let pactum = Pactum::connect_strict(coordinator.public().to_owned()).await.unwrap();
     let tx = pactum.begin().name("order").await.unwrap();
     for (resource, branch) in [(&a, 1), (&b, 2)] {
         participant.enlister().enlist(tx.context(), resource, BranchId::new(branch)).await.unwrap();

@@ -1,6 +1,6 @@
 //! The tests of the gateway, on real servers. `tests/src/ways` and the command's tests have more.
 
-#![expect(deprecated, reason = "released programs use these forms, which must keep working")]
+#![expect(deprecated, reason = "each client of the gateway chooses its own mode")]
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
 
 mod aborts;

@@ -170,7 +170,7 @@ async fn repetitions_leave_the_pool_to_the_first_request() {
                 .push(tokio::spawn(async move { order(&shop, key("a")).await.unwrap() }));
         }
         // This one gives up while the others wait.
-        let hasty = shop.pactum.begin().timeout(std::time::Duration::from_millis(200));
+        let hasty = shop.pactum.begin().independent().timeout(std::time::Duration::from_millis(200));
         let error = hasty.idempotent(&shop.orders, &a, async |_| Ok::<_, BoxError>(0)).await.unwrap_err();
         assert!(matches!(error.downcast_ref(), Some(KeyError::InUse(None))), "{error:?}");
         shop.pool.try_run("SELECT 1").await?;

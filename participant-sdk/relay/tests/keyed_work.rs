@@ -131,13 +131,16 @@ async fn the_work_chooses_its_transaction_on_a_pool_of_one() {
 async fn the_work_may_send_set_transaction() {
     let shop = crate::stand::Shop::open().await;
     idempotency::install(&shop.pool).await.unwrap();
+    #[expect(deprecated, reason = "strict mode refuses SET TRANSACTION on a borrowed pool")]
+    let pactum = Pactum::embedded(database()).await.unwrap();
+    let orders = pactum.postgres("orders", shop.pool.clone()).await.unwrap();
     for sql in ["SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", "SET TRANSACTION READ ONLY"] {
         for result in [1, 2] {
             let work = async |tx: Context| {
-                text(&mut *shop.orders.begin(&tx).await?, sql).await?;
+                text(&mut *orders.begin(&tx).await?, sql).await?;
                 Ok::<_, BoxError>(result)
             };
-            assert_eq!(shop.pactum.idempotent(&shop.orders, &key(sql), work).await.unwrap(), 1);
+            assert_eq!(pactum.idempotent(&orders, &key(sql), work).await.unwrap(), 1);
         }
     }
 }

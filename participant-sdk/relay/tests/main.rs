@@ -1,6 +1,5 @@
 //! The tests of the outbox, the relay and the sinks, as one program.
 
-#![allow(deprecated, reason = "released programs use these forms, which must keep working")]
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
 
 mod bad_days;

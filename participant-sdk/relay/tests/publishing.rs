@@ -1,7 +1,7 @@
 //! What `publish` and the inbox do in a branch.
 
-use pactum::Statement;
 use pactum::outbox::{self, Message};
+use pactum::{BoxError, Statement};
 use pactum_test_kit::wait::until;
 use pactum_test_kit::{Sql as _, assert_fails};
 
@@ -11,7 +11,7 @@ use crate::stand::{Memory, Shop, message};
 async fn a_message_arrives_as_it_was_published_and_only_if_it_commits() {
     let (shop, sink) = (Shop::open().await, Memory::default());
     let _relay = shop.relay(sink.clone()).await;
-    let aborted = shop.pactum.transaction(async |tx| -> Result<(), _> {
+    let aborted = shop.pactum.atomic(async |tx| -> Result<(), BoxError> {
         shop.orders.begin(&tx).await?.publish(message("a", "aborted")).await?;
         Err("sold out".into())
     });
@@ -20,7 +20,9 @@ async fn a_message_arrives_as_it_was_published_and_only_if_it_commits() {
     let odd = Message::to("events", "a'b").key(key).header("Trace.Id", "\"ü\" \\").body(body);
     shop.publish(&[odd.clone(), Message::to("other", "topic")]).await.unwrap();
     shop.pactum
-        .transaction(async |tx| Ok(shop.orders.at_commit(&tx, Statement::publish(odd.clone())).await?))
+        .atomic(async |tx| {
+            Ok::<_, BoxError>(shop.orders.at_commit(&tx, Statement::publish(odd.clone())).await?)
+        })
         .await
         .unwrap();
     until("two messages", async || sink.bodies().len() == 2).await;
@@ -62,7 +64,7 @@ async fn a_message_over_a_limit_is_refused_at_publish_and_its_transaction_aborts
         (Message::to("events", "a 0\r\nPUB b"), "its topic"),
         (Message::to("events", ""), "its topic"),
     ] {
-        let ignoring = shop.pactum.transaction(async |tx| {
+        let ignoring = shop.pactum.atomic(async |tx| -> Result<_, BoxError> {
             assert_fails(shop.orders.begin(&tx).await?.publish(refused.clone()).await, words);
             Ok(())
         });
@@ -99,7 +101,7 @@ async fn a_key_has_the_order_of_its_commits_and_an_open_transaction_hides_no_oth
 async fn the_inbox_lets_one_of_many_deliveries_work_and_forgets_one_that_aborts() {
     let shop = Shop::open().await;
     let handle = async |consumer, fails| {
-        let handled = shop.pactum.transaction(async |tx| {
+        let handled = shop.pactum.atomic(async |tx| -> Result<_, BoxError> {
             let is_first = shop.orders.begin(&tx).await?.first_time(consumer, "id-1").await?;
             if fails { Err("it fails".into()) } else { Ok(is_first) }
         });

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use pactum::embedded::Config;
 use pactum::outbox::{self, Message};
-use pactum::{Pactum, PostgresResource, TransactionError};
+use pactum::{BoxError, Pactum, PostgresResource};
 use pactum_relay::{Delivery, Outbox, Outgoing, Relay, Sink, Waiting};
 use pactum_test_kit::wait::until;
 use pactum_test_kit::{Psql as _, postgres};
@@ -44,7 +44,7 @@ impl Shop {
     async fn at(url: &str, config: Config) -> Self {
         let (log, pool) = (database(), PgPool::connect(url).await.unwrap());
         outbox::install(&pool).await.unwrap();
-        let pactum = Pactum::embedded_with(&log).config(config).start().await.unwrap();
+        let pactum = Pactum::embedded_strict_with(&log).config(config).start().await.unwrap();
         let orders = pactum.postgres("orders", pool.clone()).await.unwrap();
         Self { log, pactum, outbox: Outbox::new(pool.clone()), pool, orders }
     }
@@ -54,8 +54,8 @@ impl Shop {
     }
 
     /// In one transaction.
-    pub(crate) async fn publish(&self, messages: &[Message]) -> Result<(), TransactionError> {
-        let published = self.pactum.transaction(async |tx| {
+    pub(crate) async fn publish(&self, messages: &[Message]) -> Result<(), BoxError> {
+        let published = self.pactum.atomic(async |tx| -> Result<_, BoxError> {
             let mut branch = self.orders.begin(&tx).await?;
             for message in messages {
                 branch.publish(message.clone()).await?;

@@ -7,7 +7,7 @@ use pactum::participant::Enlister;
 use pactum::resource::{
     BranchContext, BranchOutcome, Evidence, HookError, Operation, Prepared, PreparedBranch, Registration,
 };
-use pactum::{AbortReason, BranchId, Cluster, Pactum, Resource, ResourceName, Statement};
+use pactum::{AbortReason, BoxError, BranchId, Cluster, Pactum, Resource, ResourceName, Statement};
 use pactum_relay::Relay;
 use pactum_test_kit::Sql as _;
 use tokio::sync::watch;
@@ -68,7 +68,7 @@ async fn unfinished(shop: &Shop, at_commit: bool) -> Slow {
     let slow = Slow { name: ResourceName::new("slow").unwrap(), is_open, enlister };
     shop.pactum.attach(slow.clone()).await.unwrap();
     let enlister = slow.enlister.borrow().clone().unwrap();
-    let committed = shop.pactum.transaction(async |tx| {
+    let committed = shop.pactum.atomic(async |tx| -> Result<_, BoxError> {
         enlister.enlist(&tx, &slow.name, BranchId::new(1)).await?;
         if at_commit {
             shop.orders.at_commit(&tx, Statement::publish(message("a", "unfinished"))).await?;
@@ -104,7 +104,7 @@ async fn it_holds_its_key_until_the_owner_has_finished() {
 #[tokio::test]
 async fn another_coordinator_knows_it_from_the_log_also_after_at_commit() {
     let shop = impatient_shop().await;
-    waits(&shop, &Pactum::embedded(&shop.log).await.unwrap(), true).await;
+    waits(&shop, &Pactum::embedded_strict(&shop.log).await.unwrap(), true).await;
 }
 
 #[tokio::test]
@@ -119,9 +119,9 @@ async fn a_relay_that_sends_at_once_does_not_wait() {
 async fn without_the_right_coordinator_only_messages_of_plain_transactions_are_sent() {
     let (shop, port) = (Shop::open().await, pactum_process::Port::reserve().unwrap());
     shop.publish(&[message("a", "of a branch")]).await.unwrap();
-    let absent =
-        Pactum::builder([format!("http://{}", port.address())]).connect_timeout(Duration::from_secs(1));
-    let other = Pactum::embedded(database()).await.unwrap();
+    let absent = Pactum::builder_strict([format!("http://{}", port.address())])
+        .connect_timeout(Duration::from_secs(1));
+    let other = Pactum::embedded_strict(database()).await.unwrap();
     for (asked, words) in
         [(absent.connect_lazy().unwrap(), "no coordinator"), (other, "not one of the cluster")]
     {

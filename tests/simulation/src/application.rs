@@ -42,7 +42,7 @@ pub async fn run(world: Arc<World>, place: usize) -> turmoil::Result {
     let host = name(place);
     let run = world.started(&host);
     let pactum =
-        Pactum::builder(addresses(&world.plan)).connector(connector()).grace(GRACE).connect_lazy()?;
+        Pactum::builder_strict(addresses(&world.plan)).connector(connector()).grace(GRACE).connect_lazy()?;
     let lanes = (0..world.plan.at_once).map(|lane| {
         let lane_world = Arc::clone(&world);
         let pactum = pactum.clone();

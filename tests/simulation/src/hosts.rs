@@ -110,7 +110,7 @@ pub async fn bank(world: Arc<World>, name: String, place: usize) -> turmoil::Res
         seen.step("participant", step.name());
         tracing::debug!(gid = ?step.gid(), "{}", step.name());
     });
-    let participant = Participant::builder(addresses(&world.plan))
+    let participant = Participant::builder_strict(addresses(&world.plan))
         .connector(connector())
         .resource(bank.clone())
         .observer(observer)

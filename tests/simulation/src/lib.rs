@@ -28,8 +28,6 @@
 //!
 //! The binary `pactum-full-stack` replaces the clock and the random numbers of its process. This library does not.
 
-#![expect(deprecated, reason = "released programs use these forms, which must keep working")]
-
 pub mod application;
 pub mod bank;
 pub mod checks;

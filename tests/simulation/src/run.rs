@@ -272,7 +272,7 @@ impl Simulation<'_> {
 async fn ask(world: &World, log: &SimulatedLog, names: &[String]) -> anyhow::Result<Vec<String>> {
     let by_owner = names.len() == world.plan.coordinators;
     let addresses = names.iter().map(|name| format!("http://{name}:{PUBLIC_PORT}"));
-    let pactum = Pactum::builder(addresses).connector(connector()).discovery(false).connect().await?;
+    let pactum = Pactum::builder_strict(addresses).connector(connector()).discovery(false).connect().await?;
     // A coordinator that is not connected yet would not be asked.
     while pactum.coordinators().len() < names.len() {
         sleep(LOOK_EVERY).await;

@@ -17,6 +17,10 @@ pub(super) struct Order {
 pub(super) struct Facts {
     pub(super) orders: BTreeMap<String, Order>,
     pub(super) taken: BTreeSet<String>,
+    /// The different pairs of a shelf and a number that orders have drawn.
+    pub(super) tickets: BTreeSet<(i32, i32)>,
+    /// The orders of the receipts, sorted.
+    pub(super) receipts: Vec<String>,
     /// The orders of the stream's messages.
     pub(super) arrivals: Vec<String>,
     pub(super) payments: Vec<Payment>,
@@ -28,6 +32,8 @@ impl Facts {
     /// Returns counters.
     pub(super) fn check(&self) -> anyhow::Result<[(&'static str, usize); 5]> {
         ensure!(self.orders.keys().eq(&self.taken), "orders and stock differ");
+        ensure!(self.orders.keys().eq(&self.receipts), "orders and receipts differ");
+        ensure!(self.tickets.len() == self.orders.len(), "two orders have the same ticket");
         for line in self.told.lines() {
             let is_true = match line.split_once(' ') {
                 Some(("committed", id)) => self.orders.contains_key(id),
@@ -96,12 +102,16 @@ mod tests {
         let good = Facts {
             orders: ids().into_iter().zip([1, 2].map(|number| Order { customer: 0, number })).collect(),
             taken: ids().into(),
+            tickets: [(0, 1), (0, 2)].into(),
+            receipts: ids().into(),
             arrivals: ["a", "b", "a"].map(String::from).into(),
             payments: ids().map(paid).into(),
             told: "committed a\nunknown b\nfailed c\n".into(),
         };
         good.check().unwrap();
-        let faults: [(fn(&mut Facts), _); 10] = [
+        let faults: [(fn(&mut Facts), _); 12] = [
+            (|it| it.receipts.truncate(1), "receipts"),
+            (|it| it.tickets = [(0, 1)].into(), "same ticket"),
             (|it| it.taken.clear(), "stock"),
             (|it| it.told += "failed a", "told"),
             (|it| it.told += "early a", "told"),

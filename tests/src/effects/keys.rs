@@ -93,7 +93,7 @@ pub async fn run(requests: usize, seed: u64) -> anyhow::Result<BTreeMap<&'static
     let answers = sending.await?.with_context(|| stage.tail())?;
     counters.extend([("requests", answers.len()), ("repetitions", clients.failed.load(Ordering::Relaxed))]);
     // A new coordinator remembers nothing.
-    let pactum = Pactum::embedded(&stage.setup.databases[0]).await?;
+    let pactum = Pactum::embedded_strict(&stage.setup.databases[0]).await?;
     let asked = stream::iter(&answers).map(|(key, answer)| clients.ask_again(&pactum, *key, answer));
     asked.buffer_unordered(CLIENTS).try_collect::<()>().await.with_context(|| stage.tail())?;
     let facts = stage.finish(&provider, || std::fs::read_to_string(&early)).await?;

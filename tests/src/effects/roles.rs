@@ -13,7 +13,9 @@ use axum::routing::post;
 use pactum::idempotency::{self, Key};
 use pactum::journal::{self, Call, Confirmation, Journaled, Reservation};
 use pactum::outbox::Message;
-use pactum::{BoxError, Certainty, Context, Pactum, PostgresResource, Statement, TransactionError};
+use pactum::{
+    BoxError, Certainty, Context, Pactum, PostgresResource, Statement, StoreResource, TransactionError,
+};
 use pactum_process::{Parent, report};
 use pactum_proto::headers::{EnlistedHeader, format_enlisted};
 use pactum_relay::{Delivery, Nats, Outgoing, Relay, Sink, async_nats};
@@ -23,7 +25,12 @@ use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 use uuid::Uuid;
 
+use super::receipts::Receipts;
+
 pub(super) const CUSTOMERS: u32 = 200;
+
+/// So few that orders often wait for the lock of their shelf.
+pub(super) const SHELVES: u32 = 10;
 
 /// How many orders a shop has in flight.
 const CLERKS: usize = 8;
@@ -36,6 +43,8 @@ pub(super) struct Setup {
     pub(super) broker: String,
     /// The file that gets a line for each answer, and for each message that is sent too early.
     pub(super) answers: PathBuf,
+    /// The folder of the store that both shops share.
+    pub(super) receipts: PathBuf,
     /// Shops take requests with idempotency keys over HTTP, and make no orders of their own.
     pub(super) has_keys: bool,
 }
@@ -58,7 +67,7 @@ pub fn run(role: &str, setup: &str) -> anyhow::Result<()> {
             )
         };
         let (orders, stock) = (pool(0).await?, pool(1).await?);
-        let pactum = Pactum::embedded(&setup.databases[0]).await?;
+        let pactum = Pactum::embedded_strict(&setup.databases[0]).await?;
         if role == "relay" {
             let sink =
                 Checking { nats: Nats::new(async_nats::connect(&setup.broker).await?), stock, answers };
@@ -67,10 +76,8 @@ pub fn run(role: &str, setup: &str) -> anyhow::Result<()> {
             parent.gone().await;
             return Ok(());
         }
-        let (shop, is_open) = (
-            Arc::new(Shop::open(pactum, orders, stock, &setup.provider).await?),
-            AtomicBool::new(!setup.has_keys),
-        );
+        let (shop, is_open) =
+            (Arc::new(Shop::open(pactum, orders, &setup).await?), AtomicBool::new(!setup.has_keys));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
         report(&listener.local_addr()?);
         let routes = Router::new().route("/{key}", post(once)).with_state(Arc::clone(&shop));
@@ -117,14 +124,15 @@ struct Shop {
     pactum: Pactum,
     orders: PostgresResource,
     stock: PostgresResource,
+    receipts: StoreResource<Receipts>,
     payments: Journaled<String, ()>,
 }
 
 impl Shop {
-    async fn open(pactum: Pactum, orders: PgPool, stock: PgPool, provider: &str) -> anyhow::Result<Self> {
+    async fn open(pactum: Pactum, orders: PgPool, setup: &Setup) -> anyhow::Result<Self> {
         idempotency::install(&orders).await?;
         journal::install(&orders).await?;
-        let (http, provider) = (Client::builder().no_proxy().build()?, provider.to_owned());
+        let (http, provider) = (Client::builder().no_proxy().build()?, setup.provider.clone());
         // Tells whether the answer is yes.
         let post = move |step: &'static str, call: Call, order: String| {
             let answer = http.post(format!("{provider}/{step}/{}/{order}", call.key())).send();
@@ -159,9 +167,10 @@ impl Shop {
             .late_for(Duration::from_secs(2))
             .build()?;
         pactum.attach(payments.clone()).await?;
-        let (orders, stock) =
-            (pactum.postgres("orders", orders).await?, pactum.postgres("stock", stock).await?);
-        Ok(Self { pactum, orders, stock, payments })
+        let orders = pactum.connect_postgres("orders", &setup.databases[0]).await?;
+        let stock = pactum.connect_postgres("stock", &setup.databases[1]).await?;
+        let receipts = pactum.store("receipts", Receipts(setup.receipts.clone())).await?;
+        Ok(Self { pactum, orders, stock, receipts, payments })
     }
 
     /// Returns the line of its answer.
@@ -196,13 +205,24 @@ impl Shop {
         let insert = "WITH counted AS (UPDATE customers SET orders = orders + 1 WHERE id = $2 RETURNING id, orders) \
                       INSERT INTO orders SELECT $1, id, orders FROM counted";
         sqlx::query(insert).bind(&id).bind(i64::from(customer)).execute(&mut *order).await?;
+
+        // A lock in `stock` guards the next ticket in `orders`, which commits later. That needs the waiting rule.
+        let place = i64::from(customer % SHELVES);
+        let mut stock = self.stock.begin(tx).await?;
+        sqlx::query("SELECT FROM shelves WHERE id = $1 FOR UPDATE").bind(place).execute(&mut *stock).await?;
+        let ticket =
+            "INSERT INTO tickets SELECT $1, coalesce(max(number), 0) + 1 FROM tickets WHERE shelf = $1";
+        sqlx::query(ticket).bind(place).execute(&mut *order).await?;
+
         // Some vote no, and some fail before the commit.
-        self.stock
-            .at_commit(
-                tx,
-                Statement::new("INSERT INTO taken VALUES ($1)").bind(id).rows(u64::from(fate >= 4)),
-            )
-            .await?;
+        let take = "INSERT INTO taken VALUES ($1)";
+        if fate < 30 {
+            drop(stock);
+            self.stock.at_commit(tx, Statement::new(take).bind(&id).rows(u64::from(fate >= 4))).await?;
+        } else {
+            sqlx::query(take).bind(&id).execute(&mut *stock).await?;
+        }
+        self.receipts.add(tx, id).await?;
         if fate >= 96 { Err("sold out".into()) } else { Ok(()) }
     }
 }

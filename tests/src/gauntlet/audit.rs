@@ -168,7 +168,8 @@ async fn read_decisions(stage: &Stage, history: &mut History) -> anyhow::Result<
 /// Asks for the outcome of all transfers whose application does not know it, and of some others.
 async fn settle(stage: &Stage, history: &mut History) -> anyhow::Result<()> {
     let urls = stage.coordinator_urls();
-    let pactum = Arc::new(Pactum::builder(urls).connect().await.context("no coordinator serves at the end")?);
+    let pactum =
+        Arc::new(Pactum::builder_strict(urls).connect().await.context("no coordinator serves at the end")?);
     let mut again = 0;
     let mut questions = Vec::new();
     for transfer in history.transfers.iter().filter(|transfer| transfer.asked) {

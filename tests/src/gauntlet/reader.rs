@@ -35,8 +35,10 @@ async fn read(stage: &Stage) -> anyhow::Result<()> {
         postgres(1)?,
         MysqlResource::new(BANKS[2], ledger::mariadb::pool(&urls[2], readers)?)?,
     );
-    let pactum =
-        Pactum::builder(stage.coordinator_urls()).connect_timeout(Duration::from_mins(1)).connect().await?;
+    let pactum = Pactum::builder_strict(stage.coordinator_urls())
+        .connect_timeout(Duration::from_mins(1))
+        .connect()
+        .await?;
     futures::future::join_all((0..readers).map(|_| keep_reading(stage, &pactum, &banks))).await;
     Ok(())
 }

@@ -37,7 +37,6 @@ pub(super) struct Setup {
     /// The coordinator's URL, or the log's if it is embedded.
     pub(super) coordinator: String,
     pub(super) databases: Vec<String>,
-    pub(super) is_strict: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -112,12 +111,10 @@ pub fn run(setup: &str) -> anyhow::Result<()> {
 impl Driven {
     async fn start(setup: Setup) -> anyhow::Result<Self> {
         let pactum = if setup.way.is_embedded() {
-            let embedded = Pactum::embedded_with(&setup.coordinator);
-            if setup.is_strict { embedded.strict() } else { embedded }.start().await?
+            Pactum::embedded_strict(&setup.coordinator).await?
         } else {
             // It would find a way around the forwarder.
-            let builder = Pactum::builder([&setup.coordinator]).discovery(false);
-            if setup.is_strict { builder.strict() } else { builder }.connect().await?
+            Pactum::builder_strict([&setup.coordinator]).discovery(false).connect().await?
         };
         if setup.way == Way::Gateway {
             return Ok(Self::Gateway(Box::new(
@@ -176,19 +173,10 @@ impl Service {
             ensure!(!program.fails, "the program fails");
             Ok(())
         };
-        let begin = self.pactum.begin().timeout(program.timeout);
-        // Diesel's errors have no source, so only `atomic` finds a conflict that has a text of its own.
-        let ended = if self.setup.is_strict || self.setup.way == Way::Diesel {
-            let typed = |error: anyhow::Error| {
-                error.downcast().unwrap_or_else(|own| TransactionError::Failed(own.into()))
-            };
-            begin.atomic(work).await.map_err(typed)
-        } else {
-            // Through anyhow's box, which hides the error that it wraps.
-            #[expect(deprecated, reason = "released programs use it")]
-            begin.run(async |tx| Ok(work(tx).await?)).await
+        let typed = |error: anyhow::Error| {
+            error.downcast().unwrap_or_else(|own| TransactionError::Failed(own.into()))
         };
-        match ended {
+        match self.pactum.begin().timeout(program.timeout).atomic(work).await.map_err(typed) {
             Ok(()) => Answer::Committed,
             Err(error @ TransactionError::Heuristic { .. }) => panic!("no operator is at work: {error:?}"),
             Err(error) if error.certainty() == Certainty::DidNotHappen => {

@@ -51,7 +51,7 @@ pub async fn through_outages() {
     for &way in ways {
         let mut servers = [&outer; 3];
         servers[innermost(way, Outage::Restart)] = &inner;
-        worlds.push(World::start_with(way, &servers, true).await.expect("the way starts"));
+        worlds.push(World::start_with(way, &servers).await.expect("the way starts"));
     }
     let standby = inner.standby("standby").expect("the standby starts");
     inner.wait_for_standbys(&["standby"]).expect("the standby streams");

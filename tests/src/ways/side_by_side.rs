@@ -47,7 +47,7 @@ pub(super) struct Round {
 pub async fn side_by_side(way: Way) {
     // Three rounds in a row take each of the locks, and the last one has a kill.
     let rounds = scale(KILL_EVERY - 3..KILL_EVERY, 0..10 * KILL_EVERY);
-    let mut world = World::start_with(way, &[postgres::shared(); 3], true).await.expect("the way starts");
+    let mut world = World::start_with(way, &[postgres::shared(); 3]).await.expect("the way starts");
     for seed in rounds.map(|round| super::seed_base() + round) {
         let mut dice = Dice::new(seed);
         let round = Round::new(way, seed, &mut dice);

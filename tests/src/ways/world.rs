@@ -60,15 +60,11 @@ impl World {
 
     /// The same with the databases on this server.
     pub(super) async fn start_on(way: Way, server: &PostgresServer) -> anyhow::Result<Self> {
-        Self::start_with(way, &[server; 2], false).await
+        Self::start_with(way, &[server; 2]).await
     }
 
-    /// The same with a database on each of these servers, and perhaps in strict mode.
-    pub(super) async fn start_with(
-        way: Way,
-        servers: &[&PostgresServer],
-        is_strict: bool,
-    ) -> anyhow::Result<Self> {
+    /// The same with a database on each of these servers.
+    pub(super) async fn start_with(way: Way, servers: &[&PostgresServer]) -> anyhow::Result<Self> {
         let (databases, login) = Databases::create(way, servers).await?;
         let log_servers = (way == Way::Majority).then(LogServers::start);
         let log = match &log_servers {
@@ -90,7 +86,6 @@ impl World {
         let coordinator = if way.is_embedded() { None } else { Some(process::coordinator(&log, None).await) };
         let mut setup = Setup {
             way,
-            is_strict,
             coordinator: match &coordinator {
                 Some(coordinator) => forwarded(Link::Coordinator, &coordinator.url()).await,
                 None => log,

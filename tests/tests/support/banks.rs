@@ -86,7 +86,7 @@ impl Banks<Role, BankProcess> {
     /// application.
     pub(crate) async fn with_bank_b(b: BankProcess, coordinator: Role) -> Self {
         let a = BankProcess::start("bank-a", &[&coordinator], None).await;
-        Self { pactum: Pactum::connect(coordinator.url()).await.unwrap(), b, a, coordinator }
+        Self { pactum: Pactum::connect_strict(coordinator.url()).await.unwrap(), b, a, coordinator }
     }
 
     /// Like [`Self::in_processes`], but also starts and returns a second coordinator with the same decision log. The
@@ -96,7 +96,7 @@ impl Banks<Role, BankProcess> {
         let other = coordinator(owner.log_url(), None).await;
         let a = BankProcess::start("bank-a", &[&owner, &other], None).await;
         let b = BankProcess::start("bank-b", &[&owner, &other], None).await;
-        let pactum = Pactum::builder([owner.url()]).discovery(false).connect().await.unwrap();
+        let pactum = Pactum::builder_strict([owner.url()]).discovery(false).connect().await.unwrap();
         (Self { pactum, b, a, coordinator: owner }, other)
     }
 

@@ -25,7 +25,7 @@ async fn errors_that_describe_a_server_are_a_problem_of_its_database_alone() {
     let pools =
         ["orders", "stock"].map(|name| PgPool::connect_lazy(&server.create_database(name).unwrap()).unwrap());
     let address = pactum_process::free_address();
-    let pactum = Pactum::embedded_with(server.url("postgres")).admin(address).start().await.unwrap();
+    let pactum = Pactum::embedded_strict_with(server.url("postgres")).admin(address).start().await.unwrap();
     let orders = pactum.postgres("orders", pools[0].clone()).await.unwrap();
     let stock = pactum.postgres("stock", pools[1].clone()).await.unwrap();
     let admin = format!("http://{address}");

@@ -81,7 +81,7 @@ type Asked = (String, TransactionId, Vec<Branch>);
 
 pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow::Result<()> {
     let banks = arguments.banks.chunks(PROCESSES_PER_BANK).map(<[SocketAddr]>::to_vec).collect();
-    let pactum = Pactum::builder(arguments.coordinators.clone()).connect_lazy()?;
+    let pactum = Pactum::builder_strict(arguments.coordinators.clone()).connect_lazy()?;
     transfer(arguments, shared, pactum, Banks::Remote(banks), ALL_MAX).await
 }
 

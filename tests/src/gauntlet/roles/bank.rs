@@ -25,12 +25,13 @@ const REPORT: Duration = Duration::from_millis(100);
 pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow::Result<()> {
     let observer = observer(&shared);
     let (bank, participant) = if arguments.gateways && arguments.database.starts_with("postgres") {
-        let pactum = Pactum::builder(arguments.coordinators.clone()).connect_lazy()?;
+        let pactum = Pactum::builder_strict(arguments.coordinators.clone()).connect_lazy()?;
         let database = (&*arguments.name, &*arguments.database);
         (Teller::start_gateway(&pactum, database, CONNECTIONS_MAX, &observer).await?, None)
     } else {
         let bank = Teller::open(&arguments.name, &arguments.database, CONNECTIONS_MAX, &arguments).await?;
-        let builder = || Participant::builder(arguments.coordinators.clone()).observer(observer.clone());
+        let builder =
+            || Participant::builder_strict(arguments.coordinators.clone()).observer(observer.clone());
         // Its database may be restarting.
         let participant = retried("the participant cannot start yet", || bank.join(builder()).start()).await;
         (bank, Some(participant))

@@ -48,7 +48,7 @@ async fn start(
         pactum_coordinator::observe::Observer::new(move |step| coordinator::on_step(&observer, step));
     let config =
         Config { observer, log_standbys_min: arguments.standbys_min.unwrap_or(0), ..Config::default() };
-    let pactum = Pactum::embedded_with(&arguments.database).config(config).start().await?;
+    let pactum = Pactum::embedded_strict_with(&arguments.database).config(config).start().await?;
     let builder = pactum.participant().observer(bank::observer(shared));
     let participant = banks.iter().fold(builder, |builder, bank| bank.join(builder)).start().await?;
     Ok((pactum, participant))
