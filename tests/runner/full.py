@@ -12,6 +12,7 @@ from pathlib import Path
 
 import counters
 import workspace
+from plan import ONLY_IN_FULL
 
 #: A layer begins a line with this to report a figure. Only a regression makes it fail.
 GOAL_MISSED = "goal missed: "
@@ -34,10 +35,6 @@ class Layer:
     command: str
     #: Whether it must reach the full minimums of tests/gate.txt, or only those of tests/run.
     is_large: bool = True
-
-    def shortened(self) -> "Layer":
-        """The same with the size that it has in tests/run. Its seed is still new."""
-        return Layer(self.about, self.command.replace(f"{LARGE} ", ""), is_large=False)
 
 
 LAYERS = {
@@ -151,9 +148,58 @@ FOR_RELEASE = {
     **{name: LAYERS[name] for name in ("cargo_test", "scenarios")},
     # CI runs only a sample of these.
     **{name: LAYERS[name] for name in ("simulation", "full_stack", "ways", "cuts", "repetitions")},
-    # At full size, a single gauntlet takes up to an hour.
-    **{name: layer.shortened() for name, layer in LAYERS.items() if name.endswith("gauntlet")},
+    # The README's "Tested on" rests on these.
+    **{name: LAYERS[name] for name in ("mysql", "server_versions")},
+    # At full size, a gauntlet takes up to an hour and needs an optimised build. CI and `scenarios` run the other three.
+    **{
+        name: Layer(LAYERS[name].about, f"{TEST} system {name}:: -- --ignored", is_large=False) for name in ONLY_IN_FULL
+    },
 }
+
+#: When to run each layer that a release leaves out or shortens.
+OCCASIONS = {
+    "after a change to the protocol or its models": ["exhaustive", "majority", "journal"],
+    "after a change to recovery, takeover or the log": [
+        *(name for name in LAYERS if name.endswith("gauntlet")),
+        "patroni",
+    ],
+    "after a change to the SQL of the log or the SDK": ["sql_mutants"],
+    "after a change to the suite of ways or the serial programs": ["ways_mutant", "combined_mutant", "serial_mutant"],
+    "after a change to the gateway": ["gateway", "gateway_django", "gateway_pgx", "tenants"],
+    "after a change to the relay's scheduler": ["relay_simulation", "relay_receivers"],
+    "after a change to backups": ["backups"],
+    "after a change to TLS, keepalives or the export of traces": ["proxies", "traces"],
+    "after a change to a parser": ["fuzz"],
+    "after adding a link or an embedded file": ["checkout"],
+    "before and after work on speed": [
+        *(name for name in LAYERS if name.endswith("_speed")),
+        "instructions",
+        "benches",
+    ],
+}
+
+
+def current_commit() -> str | None:
+    """The commit under test. It ends with `-dirty` if a file differs from it or is new."""
+    outside_git, commit = subprocess.getstatusoutput("git rev-parse HEAD")
+    return None if outside_git else commit + "-dirty" * bool(subprocess.getoutput("git status --porcelain"))
+
+
+def earlier_pass(name: str, layer: Layer, reports: Path) -> tuple[bool, list[str]] | None:
+    """The result of `run`, if this layer has passed on this very commit, at this size."""
+    try:
+        facts = json.loads((reports / f"{name}.json").read_text())
+    except (OSError, ValueError):
+        return None
+    commit, command = current_commit(), layer.command.replace("$SEED", str(facts.get("seed")))
+    if (
+        not commit
+        or commit.endswith("-dirty")
+        or (facts["commit"], facts["command"], facts["passed"]) != (commit, command, True)
+    ):
+        return None
+    print(f"{name}: passed earlier on this commit, in {facts['seconds']} s")
+    return True, facts["goals_missed"]
 
 
 def run(name: str, layer: Layer, seed: int, reports: Path) -> tuple[bool, list[str]]:
@@ -162,7 +208,7 @@ def run(name: str, layer: Layer, seed: int, reports: Path) -> tuple[bool, list[s
     print(f"\n$ {command}")
     report.unlink(missing_ok=True)
     log, began = report.with_suffix(".log"), time.monotonic()
-    outside_git, commit = subprocess.getstatusoutput("git describe --always --dirty")
+    commit = current_commit()
     with workspace.scratch(in_memory=False) as environment:
         status = subprocess.call(["bash", "-o", "pipefail", "-c", f'({command}) 2>&1 | tee "$0"', log], env=environment)
         sums = counters.executed(Path(environment["PACTUM_EVIDENCE"]).read_text(), name)
@@ -173,7 +219,8 @@ def run(name: str, layer: Layer, seed: int, reports: Path) -> tuple[bool, list[s
     missed = [line.removeprefix(GOAL_MISSED) for line in lines if line.startswith(GOAL_MISSED)]
     facts = {
         "date": datetime.date.today().isoformat(),
-        "commit": None if outside_git else commit,
+        "commit": commit if commit == current_commit() else None,
+        "seed": seed,
         "command": command,
         "passed": passed,
         "goals_missed": missed,
@@ -188,13 +235,18 @@ def main() -> int:
     """Returns the exit status."""
     listed = (f"{'*' if name in FOR_RELEASE else ' '} {name:<22}{layer.about}" for name, layer in LAYERS.items())
     layers = "layers:\n" + "\n".join(listed)
+    occasions = "".join(f"\n  {occasion}: {' '.join(names)}" for occasion, names in OCCASIONS.items())
     parser = argparse.ArgumentParser(
-        "tests/full", description=__doc__, epilog=layers, formatter_class=argparse.RawDescriptionHelpFormatter
+        "tests/full",
+        description=__doc__,
+        epilog=f"{layers}\n\nwhen to run the others:{occasions}",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("layers", nargs="*", metavar="LAYER", help="default: all")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 48), help="that of an earlier run")
     about_release = "what every release must pass: the layers with *, and the gauntlets among them at a small size"
     parser.add_argument("--for-release", action="store_true", help=about_release)
+    parser.add_argument("--resume", action="store_true", help="skip the layers that have passed on this commit")
     arguments = parser.parse_intermixed_args()
     offered = FOR_RELEASE if arguments.for_release else LAYERS
     option = " --for-release" if arguments.for_release else ""
@@ -208,7 +260,10 @@ def main() -> int:
     reports = workspace.target_directory() / "tests-full"
     reports.mkdir(exist_ok=True)
     print(f"The seed of this run is {arguments.seed}.")
-    results = {name: run(name, offered[name], arguments.seed, reports) for name in names}
+    results = {}
+    for name in names:
+        earlier = earlier_pass(name, offered[name], reports) if arguments.resume else None
+        results[name] = earlier or run(name, offered[name], arguments.seed, reports)
     print(f"\nThe output and the report of each layer are in {reports}")
     for name, (_, missed) in results.items():
         for goal in missed:

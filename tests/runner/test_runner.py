@@ -96,9 +96,30 @@ class Runner(unittest.TestCase):
             self.assertEqual({job.name: job.names for job in chosen}, expected)
 
     def test_a_shortened_layer_must_reach_the_ordinary_minimums(self):
-        command = f"""{full.LARGE} sh -c '[ -z "$PACTUM_SCALE" ] && echo layer kills $SEED >>"$PACTUM_EVIDENCE"'"""
-        short = full.Layer("", command).shortened()
+        short = full.Layer("", 'echo layer kills $SEED >>"$PACTUM_EVIDENCE"', is_large=False)
         self.assertEqual([full.run("layer", short, kills, Path())[0] for kills in (1, 2)], [False, True])
+
+    def test_a_run_resumes_only_what_has_passed_on_the_same_clean_commit(self):
+        Path("tests/gate.txt").write_text("")
+        layer = full.Layer("", "[ $SEED = 7 ]")
+
+        def resumes(then, now, seed=7, asked=layer):
+            with mock.patch.object(full, "current_commit", side_effect=[then, then, now]):
+                full.run("layer", layer, seed, Path())
+                return full.earlier_pass("layer", asked, Path())
+
+        self.assertEqual(resumes("a", "a"), (True, []))
+        for case in (
+            ("a", "b"),
+            ("a-dirty", "a-dirty"),
+            (None, None),
+            ("a", "a", 8),
+            ("a", "a", 7, full.Layer("", "true")),
+        ):
+            self.assertIsNone(resumes(*case))
+
+    def test_each_long_layer_runs_at_some_time(self):
+        self.assertEqual(set(full.FOR_RELEASE).union(*full.OCCASIONS.values()), set(full.LAYERS))
 
     def test_a_layer_that_counted_nothing_fails(self):
         for group in "all", "tests", "rest":
