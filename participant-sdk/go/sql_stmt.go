@@ -17,10 +17,14 @@ type sqlStmt struct {
 	prepared *sql.Stmt
 }
 
-func (r *sqlRouter) Prepare(query string) (_ driver.Stmt, err error) {
+func (r *sqlRouter) Prepare(query string) (driver.Stmt, error) {
+	return r.PrepareContext(context.Background(), query)
+}
+
+func (r *sqlRouter) PrepareContext(ctx context.Context, query string) (_ driver.Stmt, err error) {
 	s := sqlStmt{router: r, query: query, tx: r.plain}
 	if s.tx != nil {
-		s.prepared, err = r.localTx.Prepare(query)
+		s.prepared, err = r.localTx.PrepareContext(ctx, query)
 	}
 	return s, err
 }
