@@ -1,6 +1,7 @@
 //! Two databases with one resource name: during a migration of a service, or by mistake.
 
-use crate::common::{Node, Participant, answer, until};
+use crate::common::{Node, Participant, acts, answer, until};
+use pactum_proto::error::ErrorCode;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
 use pactum_proto::v1::participant_message::Message as Up;
@@ -88,5 +89,41 @@ async fn a_register_is_asked_of_neither_of_two_databases_while_it_is_not_known_w
     tokio::select! {
         () = asked => {}
         () = answers => {}
+    }
+}
+
+#[tokio::test]
+async fn an_operator_gives_up_the_branch_of_a_lost_store_but_not_that_of_a_database() {
+    for (execution, is_store) in [("store", true), ("1", false)] {
+        let node = Node::start().await;
+        let (mut bank, mut site) = (node.participant("bank").await, node.participant("site").await);
+        let (id, [outer, _], commit) = node.begin_commit([&mut bank, &mut site], v1::Wait::Decision).await;
+        bank.vote_commit().await;
+        let evidence = v1::Evidence { execution: execution.to_owned(), anchor: "site-id".to_owned() };
+        site.answer_prepare(v1::vote::Vote::Commit(evidence)).await;
+        answer(commit).await;
+        drop(bank);
+
+        let give_up = || acts::overrule(&id.gid, "site", false);
+        if is_store {
+            assert_eq!(
+                node.refusal_of(give_up()).await,
+                Some(ErrorCode::ParticipantSilent),
+                "it is attached"
+            );
+        }
+        drop(site);
+        let _empty = on_another(&node, ("site", false), &[]).await;
+        if !is_store {
+            assert_eq!(node.refusal_of(give_up()).await, Some(ErrorCode::ParticipantSilent));
+            continue;
+        }
+
+        until("the offer", async || node.refusal_of(give_up()).await.is_none()).await;
+        let done = node.act(give_up(), "its disk is lost").await.unwrap();
+        assert_eq!(done.transaction.unwrap().heuristic(), v1::BranchOutcome::HeuristicHazard);
+        assert!(node.audit().await[0].plan.starts_with("Give up"));
+        assert!(node.refusal_of(give_up()).await.is_some(), "it has ended");
+        node.participant("bank").await.ack_commit(&id, &outer).await;
     }
 }

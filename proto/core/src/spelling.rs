@@ -161,6 +161,10 @@ fn cut(text: &str, bytes_max: usize) -> &str {
 
 // ---- evidence ---------------------------------------------------------------------------------
 
+/// The execution in every vote of a store. Other resources need to tell two runs of one branch apart. A store's branch
+/// is prepared at most once, because preparing takes its changes out of memory, so a constant is enough.
+pub(crate) const STORE_EXECUTION: &str = "store";
+
 /// Ends the anchor of a last branch. Earlier versions read it as the WAL position zero, and find the branch committed by
 /// its xid.
 const LAST_BRANCH: &str = "/+0/+0";

@@ -50,6 +50,16 @@ impl Evidence {
         spelling::is_last_branch_anchor(&self.anchor)
     }
 
+    /// The vote of a store with four hooks. `label` is the random id that tells this store from all others.
+    pub fn of_store(label: &str) -> Self {
+        Self::new(spelling::STORE_EXECUTION, label)
+    }
+
+    /// The label, if this is the vote of a [store](Self::of_store).
+    pub fn store_label(&self) -> Option<&str> {
+        (&*self.execution == spelling::STORE_EXECUTION).then_some(&self.anchor)
+    }
+
     /// Whether both are about the same execution.
     pub fn same_execution(&self, other: &Self) -> bool {
         self.execution == other.execution

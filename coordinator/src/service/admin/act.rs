@@ -20,6 +20,7 @@ mod drain;
 mod forget;
 mod found;
 mod gather;
+mod give_up;
 mod given;
 mod on_problem;
 mod overrule;

@@ -159,7 +159,8 @@ class StoreResource:
         else:
             raise HookError(
                 "the branch was prepared in another store: start a process that has that store, or, if it is lost for "
-                f'good, pass replaces=["{decided.anchor}"] to pactum.Store'
+                "good, give the branch up with `pactum tx overrule --rollback`, "
+                f'or pass replaces=["{decided.anchor}"] to pactum.Store'
             )
 
         after = self.contents()

@@ -27,10 +27,6 @@ use crate::session::availability::Availability;
 use crate::session::examine::BranchPresence;
 use crate::session::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
 
-/// The execution id in every vote. Other resources need it to tell two runs of one branch apart. A store's branch is
-/// prepared at most once, because preparing takes its changes out of memory, so a constant is enough.
-const EXECUTION: &str = "store";
-
 impl<S: Store> Resource for StoreResource<S> {
     fn name(&self) -> &ResourceName {
         &self.inner.name
@@ -78,7 +74,7 @@ impl<S: Store> Resource for StoreResource<S> {
             inner.store.abort(&id).await.ok();
             return Err(refusal(described(error)));
         }
-        Ok(Prepared::Yes(Evidence::new(EXECUTION, label.as_str())))
+        Ok(Prepared::Yes(Evidence::of_store(label)))
     }
 
     async fn commit(
@@ -103,7 +99,7 @@ impl<S: Store> Resource for StoreResource<S> {
             }
             return Err(HookError::new(format!(
                 "the branch was prepared in another store, with the label {label}: start a process that has that store, or, if \
-                 it is lost for good, name its label with `replaces`"
+                 it is lost for good, give the branch up with `pactum tx overrule --rollback`, or name the label with `replaces`"
             )));
         }
 
@@ -139,7 +135,7 @@ impl<S: Store> Resource for StoreResource<S> {
 
     async fn recover(&self, cluster: &Cluster) -> Result<Vec<PreparedBranch>, HookError> {
         let contents = self.inner.list().await?;
-        let evidence = Evidence::new(EXECUTION, contents.labels.first().map_or("", String::as_str));
+        let evidence = Evidence::of_store(contents.labels.first().map_or("", String::as_str));
         let ours = contents.branches.iter().filter(|name| name.cluster == *cluster);
         Ok(ours.map(|name| PreparedBranch { name: name.clone(), evidence: evidence.clone() }).collect())
     }

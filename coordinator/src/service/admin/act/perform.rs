@@ -127,6 +127,7 @@ impl Admin {
             Work::Overrule { id, branch, evidence, commit, driven } => {
                 self.overrule(id, &branch, &evidence, commit, driven).await
             }
+            Work::GiveUp { id, branch } => self.give_up(id, branch).await,
             Work::Unblock { record, branch } => self.unblock(record, &branch).await,
             Work::Forget { id } => self.forget(id).await,
             Work::Release(which) => self.release(which, reason).await,

@@ -44,6 +44,8 @@ pub(super) enum Work {
     Resolve { id: TransactionId, branches: Vec<Branch> },
     /// End that branch by hand.
     Overrule { id: TransactionId, branch: Branch, evidence: Evidence, commit: bool, driven: bool },
+    /// Stop waiting for that branch, whose store is lost.
+    GiveUp { id: TransactionId, branch: Branch },
     /// Let that branch commit before its turn.
     Unblock { record: Box<DecisionRecord>, branch: Branch },
     /// Drop its heuristic outcomes.
@@ -78,7 +80,9 @@ impl Admin {
             Act::Overrule { resource, branch, commit, .. } => {
                 let seen = overrule::choose(&subject, resource, *branch)?;
                 chosen = seen.map(|seen| seen.branch.id);
-                overrule::propose(&subject, resource, seen, *commit)
+                let of_lost_store =
+                    seen.filter(|_| !commit).and_then(|seen| self.propose_giving_up(&subject, seen));
+                of_lost_store.unwrap_or_else(|| overrule::propose(&subject, resource, seen, *commit))
             }
             Act::Release(_) | Act::Drain { .. } => return Err(ServiceError::Internal),
         };
