@@ -422,13 +422,13 @@ async fn connecting_fails_with_the_reason() {
         (&silent, silent.as_str()),
     ] {
         let builder =
-            Pactum::builder([address.as_str()]).connector(network.connector()).connect_timeout(SHORT);
+            Pactum::builder_strict([address.as_str()]).connector(network.connector()).connect_timeout(SHORT);
         let error = builder.connect().await.unwrap_err();
         assert!(matches!(error, ConnectError::Unreachable(_)), "{error}");
         assert!(error.to_string().contains(text), "{error}");
     }
     let none: [String; 0] = [];
-    assert!(matches!(Pactum::builder(none).connect().await, Err(ConnectError::InvalidInput(_))));
-    let wrong = Pactum::connect("127.0.0.1:7600").await;
+    assert!(matches!(Pactum::builder_strict(none).connect().await, Err(ConnectError::InvalidInput(_))));
+    let wrong = Pactum::connect_strict("127.0.0.1:7600").await;
     assert!(matches!(wrong, Err(ConnectError::InvalidAddress { .. })));
 }

@@ -88,7 +88,7 @@ impl World {
 
 async fn connect(network: &Network, authorities: &[&str]) -> Pactum {
     let addresses = authorities.iter().map(|authority| format!("http://{authority}"));
-    Pactum::builder(addresses).connector(network.connector()).connect().await.unwrap()
+    Pactum::builder_strict(addresses).connector(network.connector()).connect().await.unwrap()
 }
 
 async fn owned_by(pactum: &Pactum, owner: Incarnation) -> Transaction {
@@ -218,7 +218,8 @@ async fn a_commit_is_asked_of_the_next_incarnation_of_its_owner() {
 async fn an_owner_that_hangs_is_passed_over() {
     let world = World::start(|_, _| Reply::Silence, |_, _| aborted(AbortKind::OwnerEnded)).await;
     let addresses = ["http://one:1", "http://two:1"];
-    let hasty = Pactum::builder(addresses).connector(world.network.connector()).grace(Duration::from_secs(3));
+    let hasty =
+        Pactum::builder_strict(addresses).connector(world.network.connector()).grace(Duration::from_secs(3));
     let hasty = hasty.connect().await.unwrap();
     until(|| hasty.coordinators().len() == 2).await;
     let transaction = loop {

@@ -249,7 +249,7 @@ async fn the_traceparent_travels_with_the_transaction_unless_the_call_has_its_ow
     let (_server, channel) = serve_tonic().await;
     let mut client = TransactionsServiceClient::new(ContextLayer::client().layer(channel));
     let coordinator = crate::script::Coordinator::start(|_, _| crate::script::committed()).await;
-    let pactum = pactum::Pactum::connect(&coordinator.address).await.unwrap();
+    let pactum = pactum::Pactum::connect_strict(&coordinator.address).await.unwrap();
     let begun = pactum.begin().traceparent(TRACEPARENT).await.unwrap();
     let response = client.begin(v1::BeginRequest::default()).with(&begun).await.unwrap();
     assert_eq!(response.into_inner().context, TRACEPARENT);

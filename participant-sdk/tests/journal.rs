@@ -17,6 +17,7 @@ use pactum_timers::sdk::SWEEP_PERIOD;
 use sqlx::PgPool;
 
 use self::remote::{Hold, REFUSED, Remote, Trouble};
+use crate::boxed::AtomicBoxed as _;
 use crate::common::{COMMITTED, HAZARD, until, yes};
 
 type Payments = Journaled<u64, String>;
@@ -49,7 +50,7 @@ impl Shop {
 
     async fn start(&self) -> (Pactum, Payments) {
         SWEEP_PERIOD.set(Duration::from_millis(200));
-        let ((pactum, _), payments) = (testing::start().await.unwrap(), self.payments());
+        let ((pactum, _), payments) = (testing::start_strict().await.unwrap(), self.payments());
         pactum.attach(payments.clone()).await.unwrap();
         (pactum, payments)
     }
@@ -110,9 +111,9 @@ async fn the_contract_holds() {
 async fn a_commit_confirms_and_an_abort_cancels_and_both_erase_the_request() {
     let shop = Shop::open().await;
     let (pactum, payments) = shop.start().await;
-    let receipt = pactum.transaction(async |tx| Ok(payments.reserve(&tx, 7).await?)).await.unwrap();
+    let receipt = pactum.begin().atomic_boxed(async |tx| Ok(payments.reserve(&tx, 7).await?)).await.unwrap();
     assert_eq!(receipt, "it's \\ 7; --");
-    let failed = pactum.transaction(async |tx| -> Result<(), _> {
+    let failed = pactum.begin().atomic_boxed(async |tx| -> Result<(), _> {
         payments.reserve(&tx, 8).await?;
         Err("sold out".into())
     });
@@ -131,7 +132,7 @@ async fn a_transaction_cannot_commit_without_its_receipt() {
         (Some(Trouble::Panic), 7, "reserve: the closure panicked"),
     ] {
         shop.remote.set("reserve", trouble);
-        let ignoring = pactum.transaction(async |tx| {
+        let ignoring = pactum.begin().atomic_boxed(async |tx| {
             assert_fails(payments.reserve(&tx, request).await, words);
             Ok(())
         });
@@ -148,7 +149,7 @@ async fn a_reserve_that_its_cancel_has_overtaken_is_cancelled_again() {
     let shop = Shop::open().await;
     let (pactum, payments) = shop.start().await;
     shop.remote.set("reserve", Some(Trouble::Waits));
-    let impatient = pactum.transaction(async |tx| {
+    let impatient = pactum.begin().atomic_boxed(async |tx| {
         tokio::select! {
             _ = payments.reserve(&tx, 7) => unreachable!("it waits"),
             () = shop.reaches(&["trying+"]) => Ok(()),
@@ -165,14 +166,14 @@ async fn a_reserve_that_its_cancel_has_overtaken_is_cancelled_again() {
 async fn an_expired_reservation_is_a_heuristic_outcome_and_is_kept() {
     let shop = Shop::open().await;
     let (pactum, payments) = shop.start().await;
-    let late = pactum.transaction(async |tx| {
+    let late = pactum.begin().atomic_boxed(async |tx| {
         payments.reserve(&tx, 7).await?;
         shop.remote.expire();
         Ok(())
     });
     let error = late.await.unwrap_err();
     assert!(matches!(error, TransactionError::Heuristic { .. }), "{error:?}");
-    pactum.transaction(async |tx| Ok(payments.reserve(&tx, 8).await?)).await.unwrap();
+    pactum.begin().atomic_boxed(async |tx| Ok(payments.reserve(&tx, 8).await?)).await.unwrap();
     shop.pool.run("UPDATE pactum_participant.journal SET ended_at = now() - interval '8 days', deadline = '2000-01-01'")
     .await;
     let _restarted = shop.start().await;
@@ -271,7 +272,7 @@ async fn a_second_execution_of_an_operation_leaves_the_first_alone() {
 #[tokio::test]
 async fn mistakes_are_refused_with_their_cure() {
     let shop = Shop::without_journal().await;
-    let (pactum, _) = testing::start().await.unwrap();
+    let (pactum, _) = testing::start_strict().await.unwrap();
     assert_fails(pactum.attach(shop.payments()).await, "pactum::journal::install");
     let reserve = |_, text: String| async { Ok(Reservation::Reserved(text)) };
     let incomplete = || Journaled::builder("texts", shop.pool.clone()).reserve(reserve);

@@ -1,14 +1,15 @@
 //! The tests of the SDK, as one program: each more would take seconds to compile and link.
 
-#![allow(deprecated, reason = "released programs use these forms, which must keep working")]
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
 
 mod application;
 mod application_coordinators;
-mod application_run;
 mod application_submit;
+#[cfg(feature = "embedded-lean")]
+mod boxed;
 mod common;
 mod context_layer;
+mod deprecated;
 #[cfg(all(feature = "embedded-lean", feature = "journal"))]
 mod journal;
 #[cfg(any(feature = "embedded", feature = "all-tests"))]
@@ -20,7 +21,6 @@ mod network;
 mod old_peers;
 mod participant;
 mod postgres_resource;
-mod released_interface;
 mod released_names;
 mod script;
 #[cfg(feature = "embedded")]

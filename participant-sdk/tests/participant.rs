@@ -56,7 +56,7 @@ pub(crate) fn name(incarnation: u128, branch: u64) -> PreparedName {
 
 /// Starts a participant that is given both coordinators.
 pub(crate) async fn participant_of_both(both: [&Coordinator; 2], resource: &Memory) -> Participant {
-    let builder = Participant::builder(both.map(|coordinator| coordinator.address.clone()));
+    let builder = Participant::builder_strict(both.map(|coordinator| coordinator.address.clone()));
     builder.resource(resource.clone()).start().await.unwrap()
 }
 

@@ -18,8 +18,6 @@ mod identity;
 mod last;
 mod leases;
 mod locks;
-#[cfg(feature = "embedded")]
-mod lone_commit;
 mod lost;
 mod marker;
 #[cfg(feature = "embedded")]
@@ -35,8 +33,6 @@ mod roles;
 mod sessions;
 #[cfg(feature = "embedded")]
 mod shop;
-#[cfg(feature = "embedded")]
-mod split;
 mod standby;
 mod statements;
 mod turns;

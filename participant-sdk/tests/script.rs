@@ -152,7 +152,7 @@ impl Coordinator {
 
     /// The builder of an application that reaches this server.
     pub(crate) fn application(&self) -> pactum::application::Builder {
-        let builder = Pactum::builder([self.address.as_str()]);
+        let builder = Pactum::builder_strict([self.address.as_str()]);
         match &self.network {
             Some(network) => builder.connector(network.connector()),
             None => builder,
@@ -246,7 +246,8 @@ pub(crate) async fn simulated(script: impl Script) -> (Coordinator, Pactum) {
 pub(crate) async fn with_failing_owner(other: impl Script) -> (Coordinator, Coordinator, Pactum) {
     let owner = Coordinator::start(|_, _| Reply::Cut).await;
     let other = Coordinator::start_with(incarnation(3), welcome(None, Gid::NIL), other).await;
-    let pactum = Pactum::builder([owner.address.as_str(), other.address.as_str()]).connect().await.unwrap();
+    let pactum =
+        Pactum::builder_strict([owner.address.as_str(), other.address.as_str()]).connect().await.unwrap();
     (owner, other, pactum)
 }
 

@@ -4,12 +4,13 @@ use pactum::Pactum;
 use pactum::resource::BeginOptions;
 use pactum_postgres_server::MysqlKind;
 
+use crate::boxed::AtomicBoxed as _;
 use crate::mysql_resource::bank::{Bank, pool, write};
 
 /// `fetch_one` returns at the first row. The rest of the answer comes later, and may be an error.
 #[tokio::test]
 async fn the_last_statement_need_not_be_read_to_its_end() {
-    let pactum = Pactum::embedded("memory:").await.unwrap();
+    let pactum = Pactum::embedded_strict("memory:").await.unwrap();
     for (number, kind) in MysqlKind::under_test().into_iter().enumerate() {
         let bank = Bank::open(kind).await;
         bank.run(
@@ -23,7 +24,7 @@ async fn the_last_statement_need_not_be_read_to_its_end() {
             (2, "CALL late(100)", false),
             (3, "SELECT REPEAT('x', 200000) FROM ledger", true),
         ] {
-            let done = pactum.transaction(async |tx| {
+            let done = pactum.begin().atomic_boxed(async |tx| {
                 let mut work = resource.begin(&tx).await?;
                 write(&mut work, entry).await;
                 sqlx::query(last).fetch_one(&mut *work).await?;
@@ -43,7 +44,7 @@ async fn the_last_statement_need_not_be_read_to_its_end() {
 /// The server cannot make a running transaction read-only.
 #[tokio::test]
 async fn a_read_only_part_that_writes_is_never_committed() {
-    let pactum = Pactum::embedded("memory:").await.unwrap();
+    let pactum = Pactum::embedded_strict("memory:").await.unwrap();
     for (number, kind) in MysqlKind::under_test().into_iter().enumerate() {
         let bank = Bank::open(kind).await;
         bank.run("CREATE FUNCTION sly() RETURNS INT DETERMINISTIC BEGIN INSERT INTO ledger VALUES (0, 0); RETURN 1; END")
@@ -61,7 +62,7 @@ async fn a_read_only_part_that_writes_is_never_committed() {
         // The default level, so that it continues the first.
         let options = BeginOptions::new().read_only().repeatable_read();
         for (entry, (sql, then, commits)) in (1..).zip(parts) {
-            let done = pactum.transaction(async |tx| {
+            let done = pactum.begin().atomic_boxed(async |tx| {
                 write(&mut *resource.begin(&tx).await?, entry).await;
                 let mut reader = resource.begin_with(&tx, options).await?;
                 sqlx::query(sql).execute(&mut *reader).await?;

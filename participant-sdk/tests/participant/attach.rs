@@ -132,15 +132,15 @@ async fn a_start_that_cannot_work_is_refused_with_the_reason() {
     let bank = || Memory::new("bank-a");
     let address = "http://127.0.0.1:1";
     let none: [&str; 0] = [];
-    let no_address = Participant::builder(none).resource(bank()).start().await;
+    let no_address = Participant::builder_strict(none).resource(bank()).start().await;
     assert!(matches!(no_address, Err(StartError::Addresses { .. })), "{no_address:?}");
-    let bad_address = Participant::builder(["nowhere"]).resource(bank()).start().await;
+    let bad_address = Participant::builder_strict(["nowhere"]).resource(bank()).start().await;
     assert!(matches!(bad_address, Err(StartError::Address(_))), "{bad_address:?}");
-    let no_resource = Participant::builder([address]).start().await;
+    let no_resource = Participant::builder_strict([address]).start().await;
     assert!(matches!(no_resource, Err(StartError::Resources)), "{no_resource:?}");
-    let twice = Participant::builder([address]).resource(bank()).resource(bank()).start().await;
+    let twice = Participant::builder_strict([address]).resource(bank()).resource(bank()).start().await;
     assert!(matches!(twice, Err(StartError::ResourceTwice { .. })), "{twice:?}");
     let locked = bank();
     locked.script(|script| script.check_fails = true);
-    assert_fails(Participant::builder([address]).resource(locked).start().await, "unlock it");
+    assert_fails(Participant::builder_strict([address]).resource(locked).start().await, "unlock it");
 }

@@ -115,7 +115,7 @@ impl Coordinator {
 
     /// The builder of a participant that reaches this coordinator.
     pub(crate) fn participant(&self) -> ParticipantBuilder {
-        let builder = Participant::builder([self.address.clone()]);
+        let builder = Participant::builder_strict([self.address.clone()]);
         match &self.network {
             Some(network) => builder.connector(network.connector()),
             None => builder,

@@ -34,7 +34,7 @@ impl TwoCoordinators {
     async fn start(settings: impl FnOnce(ParticipantBuilder) -> ParticipantBuilder) -> Self {
         let (network, [mut one, mut two]) = Coordinator::pair(["one:1", "two:1"]);
         let bank = Memory::new("bank-a");
-        let builder = Participant::builder(["http://one:1"]).connector(network.connector());
+        let builder = Participant::builder_strict(["http://one:1"]).connector(network.connector());
         let participant = settings(builder.resource(bank.clone())).start().await.unwrap();
         let owner = one.welcome_naming(1, &BOTH).await;
         let other = two.welcome_naming(2, &BOTH).await;

@@ -15,7 +15,7 @@ use crate::participant::{until, until_attached};
 const LONG: Duration = Duration::from_mins(2);
 
 async fn attach(network: &Network, addresses: &[&str]) -> Participant {
-    Participant::builder(addresses.iter().map(|authority| format!("http://{authority}")))
+    Participant::builder_strict(addresses.iter().map(|authority| format!("http://{authority}")))
         .connector(network.connector())
         .resource(Memory::new("bank-a"))
         .start()
@@ -122,7 +122,7 @@ async fn an_absence_of_a_second_costs_little_more_than_a_second() {
 #[tokio::test(start_paused = true)]
 async fn without_discovery_only_the_given_addresses_are_attached_to() {
     let (network, [mut one, mut two]) = Coordinator::pair(["one:1", "two:1"]);
-    let _participant = Participant::builder(["http://one:1"])
+    let _participant = Participant::builder_strict(["http://one:1"])
         .connector(network.connector())
         .discovery(false)
         .resource(Memory::new("bank-a"))

@@ -26,7 +26,8 @@ use crate::participant::{OWNER, World, context, id, name, until_attached};
 /// A participant, its two coordinators, and their streams.
 async fn attached_to_two() -> (Participant, [Coordinator; 2], Stream, Stream) {
     let (network, [mut one, mut two]) = Coordinator::pair(["one:1", "two:1"]);
-    let builder = Participant::builder(["http://one:1", "http://two:1"]).connector(network.connector());
+    let builder =
+        Participant::builder_strict(["http://one:1", "http://two:1"]).connector(network.connector());
     let participant = builder.resource(Memory::new("bank-a")).start().await.unwrap();
     let (first, second) = (one.welcome(1).await, two.welcome(2).await);
     until_attached(&participant).await;

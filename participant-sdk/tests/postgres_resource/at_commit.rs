@@ -8,6 +8,7 @@ use pactum_test_kit::{Sql as _, postgres};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
 
+use crate::boxed::AtomicBoxed as _;
 use crate::postgres_resource::bank::{Bank, PATIENCE, insert, pool, until};
 
 tokio::task_local! {
@@ -36,7 +37,7 @@ async fn statements_have_the_settings_that_the_pools_hooks_give_their_caller() {
          CREATE SCHEMA zeta; CREATE TABLE zeta.ledger (LIKE ledger INCLUDING ALL)",
     )
     .await;
-    let pactum = Pactum::embedded(&other.url).await.unwrap();
+    let pactum = Pactum::embedded_strict(&other.url).await.unwrap();
     let tenants = pactum.postgres("tenants", pool_of_tenants(&bank.url)).await.unwrap();
     let plain = pactum.postgres("plain", pool(&other.url, 2)).await.unwrap();
     // Tenant, key, in two phases, rows that it demands, commits.
@@ -49,7 +50,7 @@ async fn statements_have_the_settings_that_the_pools_hooks_give_their_caller() {
         ("acme", 1, false, 1, false),
         ("zeta", 1, false, 1, true),
     ] {
-        let work = pactum.transaction(async |tx| {
+        let work = pactum.begin().atomic_boxed(async |tx| {
             let is_mine = Statement::new("SELECT WHERE current_setting('app.tenant') = $1").bind(tenant);
             tenants.at_commit(&tx, is_mine.rows(1)).await?;
             tenants.at_commit(&tx, insert(key).rows(rows)).await?;
@@ -72,7 +73,7 @@ async fn statements_have_the_settings_that_the_pools_hooks_give_their_caller() {
 #[tokio::test]
 async fn a_transaction_that_does_not_commit_returns_its_connection() {
     let bank = Bank::open().await;
-    let pactum = Pactum::embedded(&bank.url).await.unwrap();
+    let pactum = Pactum::embedded_strict(&bank.url).await.unwrap();
     let resource =
         PostgresResource::new("bank", pool_of_tenants(&bank.url)).unwrap().statement_connections(1);
     pactum.attach(resource.clone()).await.unwrap();
@@ -92,7 +93,7 @@ async fn a_transaction_that_does_not_commit_returns_its_connection() {
 #[tokio::test]
 async fn without_such_hooks_no_connection_is_used_before_the_commit() {
     let bank = Bank::open().await;
-    let pactum = Pactum::embedded(&bank.url).await.unwrap();
+    let pactum = Pactum::embedded_strict(&bank.url).await.unwrap();
     let resource = PostgresResource::new("bank", pool(&bank.url, 1)).unwrap().statement_connections(1);
     pactum.attach(resource.clone()).await.unwrap();
     let (first, second) = (pactum.begin().await.unwrap(), pactum.begin().await.unwrap());
@@ -107,7 +108,7 @@ async fn without_such_hooks_no_connection_is_used_before_the_commit() {
 async fn more_transactions_than_can_be_prepared_wait_their_turn() {
     let server = postgres::own(&[("max_prepared_transactions", "100")]);
     let (a, b) = (Bank::open_on(&server).await, Bank::open_on(&server).await);
-    let pactum = Pactum::embedded(&a.url).await.unwrap();
+    let pactum = Pactum::embedded_strict(&a.url).await.unwrap();
     let one = pactum.postgres("a", pool(&a.url, 4)).await.unwrap();
     let two = pactum.postgres("b", pool(&b.url, 4)).await.unwrap();
     // One database falls behind, so that the branches of the other could take all the room.
@@ -119,7 +120,7 @@ async fn more_transactions_than_can_be_prepared_wait_their_turn() {
             two.at_commit(&tx, insert(key)).await?;
             Ok(())
         };
-        pactum.begin().timeout(PATIENCE).run(work).await
+        pactum.begin().timeout(PATIENCE).atomic_boxed(work).await
     };
     let catch_up = async {
         until("the first database is ahead", async || a.prepared_count().await > 40).await;
@@ -139,13 +140,16 @@ async fn values_are_not_in_the_services_log() {
     let bank = Bank::open().await;
     let (log, read) = crate::logged::log(tracing::Level::TRACE);
     let _log = tracing::subscriber::set_default(log);
-    let pactum = Pactum::embedded(&bank.url).await.unwrap();
+    let pactum = Pactum::embedded_strict(&bank.url).await.unwrap();
     let other = Bank::open().await;
     for (name, pool) in [("plain", pool(&bank.url, 2)), ("tenants", pool_of_tenants(&other.url))] {
         let resource = pactum.postgres(name, pool).await.unwrap();
         for (sql, commits) in [("SELECT length($1)", true), ("SELECT 1 / (length($1) - 6)", false)] {
             let work = async |tx| Ok(resource.at_commit(&tx, Statement::new(sql).bind("canary")).await?);
-            assert_eq!(pactum.begin().timeout(Duration::from_mins(1)).run(work).await.is_ok(), commits);
+            assert_eq!(
+                pactum.begin().timeout(Duration::from_mins(1)).atomic_boxed(work).await.is_ok(),
+                commits
+            );
         }
     }
     pactum.shutdown().await;

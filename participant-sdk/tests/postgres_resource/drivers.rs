@@ -13,6 +13,7 @@ use pactum_test_kit::{Sql as _, assert_fails, scale};
 use sea_orm::{ConnectionTrait as _, TransactionTrait as _};
 use tokio_postgres::{Config, NoTls};
 
+use crate::boxed::AtomicBoxed as _;
 use crate::postgres_resource::bank::{Bank, insert, operation, pool, server, until, yes};
 
 type DieselPool = diesel_async::pooled_connection::deadpool::Pool<AsyncPgConnection>;
@@ -35,10 +36,11 @@ async fn sea_orm(url: &str) -> sea_orm::DatabaseConnection {
 #[tokio::test]
 async fn a_transaction_of_tokio_postgres_cannot_commit_a_branch_alone() {
     let bank = Bank::open().await;
-    let (pactum, pool) = (Pactum::embedded(&bank.url).await.unwrap(), deadpool(bank.url.parse().unwrap()));
+    let (pactum, pool) =
+        (Pactum::embedded_strict(&bank.url).await.unwrap(), deadpool(bank.url.parse().unwrap()));
     let resource = pactum.postgres_with("bank", pool.clone(), &bank.url).await.unwrap();
     for (key, commits) in [(1_i64, true), (2, false)] {
-        let done = pactum.transaction(async |tx| {
+        let done = pactum.begin().atomic_boxed(async |tx| {
             let mut branch = resource.begin(&tx).await?;
             let inner = branch.transaction().await?;
             inner.execute("INSERT INTO ledger (key) VALUES (10)", &[]).await?;
@@ -58,11 +60,11 @@ async fn a_transaction_of_tokio_postgres_cannot_commit_a_branch_alone() {
 #[tokio::test]
 async fn a_transaction_of_diesel_is_a_savepoint_and_aborts_if_it_is_dropped() {
     let bank = Bank::open().await;
-    let (pactum, pool) = (Pactum::embedded(&bank.url).await.unwrap(), diesel(&bank.url));
+    let (pactum, pool) = (Pactum::embedded_strict(&bank.url).await.unwrap(), diesel(&bank.url));
     let resource = pactum.postgres_with("bank", pool.clone(), &bank.url).await.unwrap();
     // The key, whether the nested one succeeds or hangs, and whether the whole commits.
     for (key, succeeds, commits) in [(1, Some(true), true), (2, Some(false), true), (3, None, false)] {
-        let done = pactum.transaction(async |tx| {
+        let done = pactum.begin().atomic_boxed(async |tx| {
             let mut branch = resource.begin(&tx).await?;
             let (written, is_written) = tokio::sync::oneshot::channel();
             let nested = branch.transaction(async move |nested| {
@@ -92,12 +94,12 @@ async fn a_transaction_of_diesel_is_a_savepoint_and_aborts_if_it_is_dropped() {
 #[tokio::test]
 async fn a_transaction_of_sea_orm_is_a_savepoint_and_the_pool_is_left_clean() {
     let bank = Bank::open().await;
-    let (pactum, database) = (Pactum::embedded(&bank.url).await.unwrap(), sea_orm(&bank.url).await);
+    let (pactum, database) = (Pactum::embedded_strict(&bank.url).await.unwrap(), sea_orm(&bank.url).await);
     let resource = pactum.sea_orm("bank", database.clone()).await.unwrap();
     for (key, end, commits) in
         [(1, "commit", true), (2, "drop", true), (3, "cancel", false), (4, "set", true)]
     {
-        let done = pactum.transaction(async |tx| {
+        let done = pactum.begin().atomic_boxed(async |tx| {
             let branch = resource.begin(&tx).await?;
             let nested = branch.begin().await?;
             nested.execute_unprepared(&format!("INSERT INTO ledger (key) VALUES ({key})")).await?;
@@ -128,7 +130,7 @@ async fn a_transaction_of_sea_orm_is_a_savepoint_and_the_pool_is_left_clean() {
 #[tokio::test]
 async fn a_url_that_is_not_that_of_the_pool_is_refused_at_the_start() {
     let (bank, other) = (Bank::open().await, Bank::open().await);
-    let pactum = Pactum::embedded(&bank.url).await.unwrap();
+    let pactum = Pactum::embedded_strict(&bank.url).await.unwrap();
     for (url, says) in [
         (other.url.as_str(), "both must lead to the same"),
         ("host=db password=secret", "must be a URL"),
@@ -192,7 +194,7 @@ async fn statements_and_handlers_run_on_a_connection_of_the_pool() {
                 Ok::<_, NoVote>(())
             })
         });
-    let pactum = Pactum::embedded(&bank.url).await.unwrap();
+    let pactum = Pactum::embedded_strict(&bank.url).await.unwrap();
     pactum.attach(resource.clone()).await.unwrap();
     let work = async |tx: &Context, key: i64| -> Result<_, BoxError> {
         let branch = resource.begin(tx).await?;
@@ -200,19 +202,19 @@ async fn statements_and_handlers_run_on_a_connection_of_the_pool() {
         Ok(branch)
     };
     // Alone, before a begin, and while one is in use: none needs a second connection.
-    pactum.transaction(async |tx| Ok(resource.at_commit(&tx, insert(1)).await?)).await.unwrap();
-    let before = pactum.transaction(async |tx| {
+    pactum.begin().atomic_boxed(async |tx| Ok(resource.at_commit(&tx, insert(1)).await?)).await.unwrap();
+    let before = pactum.begin().atomic_boxed(async |tx| {
         resource.at_commit(&tx, insert(2)).await?;
         work(&tx, 3).await.map(drop)
     });
     before.await.unwrap();
-    let during = pactum.transaction(async |tx| {
+    let during = pactum.begin().atomic_boxed(async |tx| {
         let _branch = work(&tx, 4).await?;
         Ok(resource.at_commit(&tx, Statement::new("UPDATE ledger SET key = 5 WHERE key = 4").rows(1)).await?)
     });
     during.await.unwrap();
     // Nor does a later begin with other options, whose work the statement sees.
-    let other_level = pactum.transaction(async |tx| {
+    let other_level = pactum.begin().atomic_boxed(async |tx| {
         resource.at_commit(&tx, Statement::new("UPDATE ledger SET key = 7 WHERE key = 6").rows(1)).await?;
         let branch = resource.begin_with(&tx, BeginOptions::new().serializable()).await?;
         Ok(branch.batch_execute("INSERT INTO ledger (key) VALUES (6)").await?)
@@ -238,7 +240,7 @@ async fn declares<D: Driver>(
 ) {
     for both in [false, true] {
         let run = async |statement: Statement| {
-            let work = pactum.transaction(async |tx| {
+            let work = pactum.begin().atomic_boxed(async |tx| {
                 // In the connection of a begin.
                 drop(resource.begin(&tx).await?);
                 resource.at_commit(&tx, [Statement::new("SELECT 1, 2.5").rows(1), statement.clone()]).await?;
@@ -258,7 +260,7 @@ async fn declares<D: Driver>(
 async fn errors_have_their_sqlstate_and_constraint_with_every_driver() {
     const TWICE: &str = "INSERT INTO ledger (key) VALUES (0), (0)";
     let (bank, second) = (Bank::open_with_marker().await, Bank::open().await);
-    let (pactum, url) = (Pactum::embedded(&second.url).await.unwrap(), &bank.url);
+    let (pactum, url) = (Pactum::embedded_strict(&second.url).await.unwrap(), &bank.url);
     let other = pactum.postgres("other", pool(&second.url, 1)).await.unwrap();
     let plain = pactum.postgres("sqlx", pool(url, 1)).await.unwrap();
     let tokio = pactum.postgres_with("tokio", deadpool(url.parse().unwrap()), url).await.unwrap();
@@ -269,7 +271,7 @@ async fn errors_have_their_sqlstate_and_constraint_with_every_driver() {
     declares(&pactum, &sea, &other, 30).await;
     declares(&pactum, &diesel, &other, 40).await;
     for way in 0..6 {
-        let failed = pactum.transaction(async |tx| {
+        let failed = pactum.begin().atomic_boxed(async |tx| {
             match way {
                 0 => plain.at_commit(&tx, Statement::new(TWICE)).await?,
                 1 => sqlx::raw_sql(TWICE).execute(&mut *plain.begin(&tx).await?).await.map(drop)?,
@@ -299,14 +301,14 @@ async fn a_statement_that_the_service_has_given_up_is_cancelled_with_every_drive
     const WORK: &str = "INSERT INTO ledger (key) VALUES (1); SELECT pg_sleep(3600)";
     const SLEEPS: &str = "wait_event = 'PgSleep'";
     let bank = Bank::open().await;
-    let (pactum, url) = (Pactum::embedded(&bank.url).await.unwrap(), &bank.url);
+    let (pactum, url) = (Pactum::embedded_strict(&bank.url).await.unwrap(), &bank.url);
     let plain = pactum.postgres("sqlx", pool(url, 1)).await.unwrap();
     let tokio = pactum.postgres_with("tokio", deadpool(url.parse().unwrap()), url).await.unwrap();
     let sea = pactum.sea_orm("sea", sea_orm(url).await).await.unwrap();
     let diesel = pactum.postgres_with("diesel", diesel(url), url).await.unwrap();
     // Twice, so that each pool must have got its connection back.
     for way in [0, 1, 2, 3, 0, 1, 2, 3] {
-        let work = pactum.begin().timeout(Duration::from_mins(10)).run(async |tx| {
+        let work = pactum.begin().timeout(Duration::from_mins(10)).atomic_boxed(async |tx| {
             match way {
                 0 => sqlx::raw_sql(WORK).execute(&mut *plain.begin(&tx).await?).await.map(drop)?,
                 1 => tokio.begin(&tx).await?.batch_execute(WORK).await?,
@@ -357,23 +359,23 @@ async fn without_warnings_a_branch_votes_yes_only_once_the_standby_has_it() {
 }
 
 #[tokio::test]
-async fn a_conflict_of_diesel_is_found_through_join_and_anyhow() {
+async fn a_conflict_of_diesel_is_found_through_participate_and_anyhow() {
     let bank = Bank::open().await;
-    let pactum = Pactum::embedded(&bank.url).await.unwrap();
+    let pactum = Pactum::embedded_strict(&bank.url).await.unwrap();
     let resource = pactum.postgres_with("bank", diesel(&bank.url), &bank.url).await.unwrap();
     let conflict = "DO $$ BEGIN RAISE serialization_failure USING MESSAGE = 'could not serialize access due to it'; END $$";
     for hides in [false, true] {
-        let mut runs = 0;
+        let runs = std::cell::Cell::new(0);
         let helper = async |tx| -> Result<(), BoxError> {
             let error = resource.begin(&tx).await?.batch_execute(conflict).await.unwrap_err();
             Err(if hides { anyhow::Error::new(error).into() } else { error.into() })
         };
-        let done = pactum.transaction(|_| {
-            runs += 1;
-            async { Ok(pactum.join(helper).await?) }
+        let done = pactum.begin().atomic_boxed(|_| {
+            runs.set(runs.get() + 1);
+            pactum.participate(helper)
         });
         assert_eq!(done.await.unwrap_err().sql_error().unwrap().sqlstate(), Some("40001"));
-        assert_eq!(runs, 5);
+        assert_eq!(runs.get(), 5);
     }
 }
 
@@ -467,7 +469,7 @@ async fn a_pool_may_discard_all() {
 #[tokio::test]
 async fn statements_see_the_rows_of_an_open_branch_without_strict_mode() {
     let bank = Bank::open().await;
-    let pactum = Pactum::embedded(&bank.url).await.unwrap();
+    let pactum = Pactum::embedded_strict(&bank.url).await.unwrap();
     let pool = Pool::builder(Manager::new(bank.url.parse().unwrap(), NoTls)).max_size(3).build().unwrap();
     let resource = pactum.postgres_with("bank", pool, &bank.url).await.unwrap();
     let update = || Statement::new("UPDATE ledger SET key = -key WHERE key > 0");

@@ -4,6 +4,7 @@ use pactum::resource::{BeginOptions, PostgresResource};
 use pactum::{BoxError, Context, Pactum, Statement, TransactionError};
 use pactum_test_kit::{Sql as _, assert_fails, postgres};
 
+use crate::boxed::AtomicBoxed as _;
 use crate::postgres_resource::bank::{Bank, PATIENCE, pool, until};
 use crate::postgres_resource::shop::Shop;
 
@@ -36,7 +37,7 @@ impl Shop {
     }
 
     async fn commit(&self, key: i64, declared: bool, first: &'static str) -> Result<(), TransactionError> {
-        self.pactum.transaction(async |tx| self.write(&tx, key, declared, first).await).await
+        self.pactum.begin().atomic_boxed(async |tx| self.write(&tx, key, declared, first).await).await
     }
 
     /// Whether one local transaction has written the key and a decision.
@@ -84,7 +85,7 @@ async fn work_and_decision_are_one_commit_with_the_labels_as_they_were_given() {
         let first = "SELECT set_config('idle_in_transaction_session_timeout', '10s', true), \
                      set_config('standard_conforming_strings', 'off', true)";
         let begin = shop.pactum.begin().timeout(PATIENCE).label("note", label);
-        begin.run(async |tx| shop.write(&tx, key, declared, first).await).await.unwrap();
+        begin.atomic_boxed(async |tx| shop.write(&tx, key, declared, first).await).await.unwrap();
         assert!(shop.was_last(key).await);
     }
     let stored = "SELECT details::json -> 'labels' ->> 'note' FROM pactum.decisions";
@@ -112,7 +113,7 @@ async fn a_service_may_deallocate_the_statement_of_the_record() {
     let mut config = deadpool_postgres::Config::new();
     (config.url, config.pool) = (Some(bank.url.clone()), Some(deadpool_postgres::PoolConfig::new(2)));
     let (pactum, pool) = (
-        Pactum::embedded(&bank.url).await.unwrap(),
+        Pactum::embedded_strict(&bank.url).await.unwrap(),
         config.create_pool(None, tokio_postgres::NoTls).unwrap(),
     );
     let resource = pactum.postgres_with("a", pool.clone(), &bank.url).await.unwrap();
@@ -121,7 +122,7 @@ async fn a_service_may_deallocate_the_statement_of_the_record() {
     for key in 0..4 {
         let insert = format!("INSERT INTO ledger (key) VALUES ({key})");
         let work = async |tx| Ok(resource.begin(&tx).await?.batch_execute(&insert).await?);
-        pactum.transaction(work).await.unwrap();
+        pactum.begin().atomic_boxed(work).await.unwrap();
         if key == 1 {
             pool.get().await.unwrap().batch_execute("DEALLOCATE pactum_decide").await.unwrap();
         }
@@ -162,7 +163,7 @@ async fn a_revoked_right_aborts_one_transaction_and_later_branches_are_prepared(
         for key in 8..16 {
             let work =
                 async |tx| shop.write(&tx, key, declared, AS_CLERK).await.map_err(TransactionError::Failed);
-            match shop.pactum.transaction_once(work).await {
+            match shop.pactum.atomic_once(work).await {
                 Ok(()) => assert!(!shop.was_last(key).await),
                 Err(TransactionError::Aborted { .. }) => {
                     shop.has_lost(key).await;
@@ -261,11 +262,11 @@ async fn a_deadlock_through_statements_that_wait_for_their_decision_is_found() {
         sqlx::raw_sql(INSERT).execute(&mut *a.begin(&tx).await?).await?;
         Ok::<_, BoxError>(())
     };
-    let older = shop.pactum.transaction_once(async |tx| work(tx).await.map_err(TransactionError::Failed));
+    let older = shop.pactum.atomic_once(async |tx| work(tx).await.map_err(TransactionError::Failed));
     let younger = async {
         begun.await.unwrap();
         let work = async |tx| shop.write(&tx, 1, true, NOTHING).await.map_err(TransactionError::Failed);
-        shop.pactum.transaction_once(work).await
+        shop.pactum.atomic_once(work).await
     };
     let (older, younger) = tokio::join!(older, younger);
     older.unwrap();
@@ -278,7 +279,7 @@ async fn a_deadlock_through_statements_that_wait_for_their_decision_is_found() {
 #[tokio::test]
 async fn of_two_branches_in_the_logs_database_one_is_prepared() {
     let shop = Shop::start().await;
-    let both = shop.pactum.transaction(async |tx| {
+    let both = shop.pactum.begin().atomic_boxed(async |tx| {
         let mut other = shop.resources[0].begin_with(&tx, BeginOptions::new().separate()).await?;
         sqlx::raw_sql("INSERT INTO ledger (key) VALUES (2)").execute(&mut *other).await?;
         shop.write(&tx, 1, false, NOTHING).await
@@ -293,10 +294,10 @@ async fn of_two_branches_in_the_logs_database_one_is_prepared() {
 async fn a_copy_of_the_logs_database_gets_no_decision() {
     let shop = Shop::start().await;
     let [log, copy] = &shop.banks;
-    Pactum::embedded(&copy.url).await.unwrap().shutdown().await;
+    Pactum::embedded_strict(&copy.url).await.unwrap().shutdown().await;
     let id: uuid::Uuid = log.outside.value("SELECT id FROM pactum.incarnations").await;
     copy.run(&format!("INSERT INTO pactum.incarnations (id, address) VALUES ('{id}', '')")).await;
-    let only_there = shop.pactum.transaction(async |tx| {
+    let only_there = shop.pactum.begin().atomic_boxed(async |tx| {
         let mut branch = shop.resources[1].begin(&tx).await?;
         Ok(sqlx::raw_sql("INSERT INTO ledger (key) VALUES (1)").execute(&mut *branch).await.map(drop)?)
     });
@@ -319,7 +320,7 @@ async fn an_abort_the_fence_the_floor_or_a_lost_session_keeps_work_and_decision_
         let mut blocker = shop.banks[1].outside.begin().await.unwrap();
         blocker.run("LOCK ledger").await;
         let (told, id) = tokio::sync::oneshot::channel();
-        let committing = shop.pactum.transaction_once(async |tx| {
+        let committing = shop.pactum.atomic_once(async |tx| {
             told.send(tx.id()).unwrap();
             shop.write(&tx, 1, declared, NOTHING).await.map_err(TransactionError::Failed)
         });
@@ -395,7 +396,7 @@ async fn a_record_waits_for_the_fence_and_the_floor_and_locks_no_row() {
             shop.banks[0].until_session("wait_event_type = 'Lock' AND query ~ 'pactum_decide'").await;
             other.commit().await.unwrap();
         };
-        let (ended, ()) = tokio::join!(shop.pactum.transaction_once(work), ending);
+        let (ended, ()) = tokio::join!(shop.pactum.atomic_once(work), ending);
         assert!(matches!(ended, Err(TransactionError::Aborted { .. })), "{table}: {ended:?}");
         shop.has_lost(2).await;
     }

@@ -53,7 +53,7 @@ impl Shop {
 
     /// A helper that works in the outer database.
     async fn joined(&self, sql: &'static str) -> Done {
-        Ok(self.pactum.join(async |tx| self.send(OUTER, &tx, sql).await).await?)
+        self.pactum.participate(async |tx| self.send(OUTER, &tx, sql).await).await
     }
 
     /// Calls a handler through both layers. Its error becomes this status, and nothing else of it is sent.

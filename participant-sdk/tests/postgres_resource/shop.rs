@@ -3,6 +3,7 @@
 
 use pactum::{Pactum, PostgresResource};
 
+use crate::deprecated::lenient;
 use crate::postgres_resource::bank::{Bank, pool};
 
 pub(super) struct Shop {
@@ -17,8 +18,8 @@ impl Shop {
     /// decision log.
     pub(super) async fn open(log: usize, is_strict: bool) -> Self {
         let banks = [Bank::open().await, Bank::open().await];
-        let embedded = Pactum::embedded_with(&banks[log].url);
-        let pactum = if is_strict { embedded.strict() } else { embedded }.start().await.unwrap();
+        let log = &banks[log].url;
+        let pactum = if is_strict { Pactum::embedded_strict(log).await.unwrap() } else { lenient(log).await };
         let add = async |name, place: usize| pactum.postgres(name, pool(&banks[place].url, 4)).await.unwrap();
         Self { resources: [add("orders", 0).await, add("stock", 1).await], pactum, banks }
     }
@@ -26,7 +27,7 @@ impl Shop {
     /// Starts the service with the existing database `first` for `orders` and for the decision log, and with a new
     /// database for `stock`. The function `options` configures the resource `orders`.
     pub(super) async fn with(first: Bank, options: impl Fn(PostgresResource) -> PostgresResource) -> Self {
-        let (pactum, second) = (Pactum::embedded(&first.url).await.unwrap(), Bank::open().await);
+        let (pactum, second) = (Pactum::embedded_strict(&first.url).await.unwrap(), Bank::open().await);
         let orders = options(PostgresResource::new("orders", pool(&first.url, 4)).unwrap());
         pactum.attach(orders.clone()).await.unwrap();
         let stock = pactum.postgres("stock", pool(&second.url, 4)).await.unwrap();

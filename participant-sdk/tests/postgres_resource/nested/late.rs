@@ -10,7 +10,7 @@ use super::*;
 const HALF: &str = "INSERT INTO ledger VALUES (2, 0)";
 
 async fn fail_half_way(shop: &Shop) {
-    let failing = shop.pactum.join(async |tx| -> Done {
+    let failing = shop.pactum.participate(async |tx| -> Done {
         shop.send(OUTER, &tx, HALF).await?;
         Err("the other half fails".into())
     });

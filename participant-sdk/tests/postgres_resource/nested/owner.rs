@@ -105,7 +105,7 @@ async fn statements_run_before_later_work() {
 async fn a_call_by_hand_after_statements_is_refused_if_it_has_worked_and_cannot_run_again() {
     let shop = Shop::strict().await;
     let run = async |has_connection: bool, reuses_header: bool| {
-        let done = shop.pactum.begin().run_once(async |tx| -> Done {
+        let done = shop.pactum.begin().atomic_once(async |tx| -> Done {
             shop.resources[OUTER].at_commit(&tx, Statement::new(INSERT)).await?;
             let call = Context::parse(&tx.header_value())?;
             if has_connection {

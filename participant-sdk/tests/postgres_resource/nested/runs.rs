@@ -27,15 +27,6 @@ async fn a_total_timeout_covers_all_runs() {
 }
 
 #[tokio::test]
-async fn the_type_of_a_helpers_error_can_be_found() {
-    let shop = Shop::strict().await;
-    let done = shop.pactum.atomic(async |_| -> anyhow::Result<()> {
-        Ok(shop.pactum.join(async |_| Err(std::fmt::Error.into())).await?)
-    });
-    assert!(done.await.unwrap_err().root_cause().is::<std::fmt::Error>());
-}
-
-#[tokio::test]
 async fn deadlocks_that_are_over_hold_no_other_call_back() {
     let shop = Shop::strict().await;
     let lock = "SELECT pg_advisory_xact_lock(1)";
