@@ -12,7 +12,7 @@ from pathlib import Path
 
 import counters
 import workspace
-from plan import ONLY_IN_FULL
+from plan import CLIENT_PACKAGES, ONLY_IN_FULL, SCENARIOS, matches
 
 #: A layer begins a line with this to report a figure. Only a regression makes it fail.
 GOAL_MISSED = "goal missed: "
@@ -112,6 +112,7 @@ LAYERS = {
         f"{RELEASE} tests/peers/run --order --database-delay 1 --disk-delay 2 --rounds 3 --in-flight 1,16 "
         "--only pactum-readme,pactum-readme-borrowed,pactum-gateway,hand-written-readme,narayana,two-commits",
     ),
+    "shapes_speed": Layer("transactions that turn between their databases", "tests/checks/shapes_speed"),
     "benches": Layer("short runs of the longer benches", f"{TEST} cli bench_ -- --ignored --test-threads 1"),
     "mysql": Layer("the tests of MariaDB on Oracle's MySQL", "tests/checks/mysql"),
     "server_versions": Layer("the oldest and newest PostgreSQL, MySQL and MariaDB", "tests/checks/server_versions"),
@@ -138,27 +139,47 @@ LAYERS = {
     "interface": Layer("breaking changes of the libraries", "tests/checks/interface"),
 }
 
+
+def shortened(name: str, command: str) -> Layer:
+    """The part of a layer that a release runs."""
+    return Layer(LAYERS[name].about, command, is_large=False)
+
+
+PACKAGES = " ".join(f"--client={name}" for name in CLIENT_PACKAGES)
+ONLY_SCENARIOS = [job for job in SCENARIOS if not matches(job, ["cli/runbooks.*", "system/console"])]
+
 #: What every release must pass besides .ci/run.
 FOR_RELEASE = {
     **{name: LAYERS[name] for name in ("interface", "versions", "upgrade", "django_packages", "provider")},
     **{name: LAYERS[name] for name in ("features", "lean", "brokers", "oldest_rust", "dependencies")},
     **{name: LAYERS[name] for name in ("package", "release", "tutorial", "rustdoc", "book", "traffic")},
     **{name: LAYERS[name] for name in ("serial", "serial_released", "image", "incidents")},
-    **{name: LAYERS[name] for name in ("gateway_clients", "released_clients", "copied_helpers")},
-    **{name: LAYERS[name] for name in ("cargo_test", "scenarios")},
+    **{name: LAYERS[name] for name in ("gateway_clients", "copied_helpers")},
     # CI runs only a sample of these.
-    **{name: LAYERS[name] for name in ("simulation", "full_stack", "ways", "cuts", "repetitions")},
+    **{name: LAYERS[name] for name in ("simulation", "ways", "repetitions")},
+    # `gateway_clients` runs the other variants, and `repetitions` runs the runbooks and the browser.
+    "released_clients": shortened("released_clients", f"tests/checks/released_clients --first-variants {PACKAGES}"),
+    "scenarios": shortened("scenarios", f"tests/run {' '.join(ONLY_SCENARIOS)}"),
+    # The full size needs an optimised build of its own, so a release tries new seeds at CI's size.
+    "full_stack": shortened("full_stack", f"PACTUM_SEED_BASE=$SEED {TEST} full_stack"),
+    # Every cut on the README's ways, and a new sample on all ways.
+    "cuts": shortened(
+        "cuts",
+        f"{SEEDED} {TEST} system -- ways::handle::cuts ways::connection::cuts ways::gateway::cuts --test-threads 3"
+        f" && PACTUM_SEED=$SEED {TEST} system ::cuts -- --include-ignored --test-threads 5",
+    ),
     # The README's "Tested on" rests on these.
     **{name: LAYERS[name] for name in ("mysql", "server_versions")},
     # At full size, a gauntlet takes up to an hour and needs an optimised build. CI and `scenarios` run the other three.
-    **{
-        name: Layer(LAYERS[name].about, f"{TEST} system {name}:: -- --ignored", is_large=False) for name in ONLY_IN_FULL
-    },
+    **{name: shortened(name, f"{TEST} system {name}:: -- --ignored") for name in ONLY_IN_FULL},
 }
 
 #: When to run each layer that a release leaves out or shortens.
 OCCASIONS = {
-    "after a change to the protocol or its models": ["exhaustive", "majority", "journal"],
+    "after a change to the protocol or its models": ["exhaustive", "majority", "journal", "full_stack"],
+    "after a change to how a way of taking part votes or commits": ["cuts"],
+    "after a change to the default members or their features": ["cargo_test"],
+    "after a change to a package for a framework": ["released_clients"],
     "after a change to recovery, takeover or the log": [
         *(name for name in LAYERS if name.endswith("gauntlet")),
         "patroni",
@@ -244,7 +265,7 @@ def main() -> int:
     )
     parser.add_argument("layers", nargs="*", metavar="LAYER", help="default: all")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 48), help="that of an earlier run")
-    about_release = "what every release must pass: the layers with *, and the gauntlets among them at a small size"
+    about_release = "what every release must pass: the layers with *, some of them shortened"
     parser.add_argument("--for-release", action="store_true", help=about_release)
     parser.add_argument("--resume", action="store_true", help="skip the layers that have passed on this commit")
     arguments = parser.parse_intermixed_args()
