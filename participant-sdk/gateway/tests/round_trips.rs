@@ -154,6 +154,33 @@ async fn a_transfer_takes_these_round_trips_and_statements() {
 }
 
 #[tokio::test]
+async fn a_prepared_turn_or_finish_does_not_reach_the_server() {
+    let (stand, wire, _proxy) = watched().await;
+    let mut client = stand.client("a").await;
+    client.run("BEGIN").await;
+    client.run("SELECT pactum.enter('')").await;
+    client
+        .exchange(&[parse("t", "SELECT pactum.turn()"), parse("f", "SELECT pactum.finish($1)"), sync()])
+        .await;
+    let bound = |body: &[u8]| [message(b'B', body), message(b'E', &[0; 5]), message(b'C', b"P\0"), sync()];
+    let round_trips = || std::mem::take(&mut wire.lock().unwrap().counts).round_trips;
+
+    round_trips();
+    let unprepared = client.exchange(&[extended("SELECT pactum.turn()"), sync()]).await;
+    assert!(unprepared.contains(&String::from("D ok")), "{unprepared:?}");
+    assert_eq!(round_trips(), 1);
+    assert_eq!(client.exchange(&bound(b"\0t\0\0\0\0\0\0\0")).await, ["2", "D ok", "C SELECT 1", "3", "Z T"]);
+    assert_eq!(
+        client.exchange(&bound(b"\0f\0\0\0\0\x01\0\0\0\0\0\0")).await[2..],
+        ["C SELECT 1", "3", "Z T"]
+    );
+    assert_eq!(round_trips(), 0);
+
+    let without_value = client.exchange(&bound(b"\0f\0\0\0\0\0\0\0")).await;
+    assert!(without_value[0].starts_with("E 08P01"), "{without_value:?}");
+}
+
+#[tokio::test]
 async fn nothing_runs_after_a_delayed_begin_that_fails() {
     let (stand, wire, _proxy) = watched().await;
     let insert = "INSERT INTO items VALUES (1)";

@@ -229,7 +229,13 @@ impl Proxy {
             self.send_delayed_begin();
             let input = std::mem::take(&mut self.from_client);
             self.up = Rest { bytes: HEAD + length, is_hidden: false };
-            let taken = self.take_of_client(kind, &input[HEAD..HEAD + needed], needed == length);
+            let (body, following) = input[HEAD..].split_at(needed);
+            let is_whole = needed == length;
+            let taken = if is_whole && kind == Frontend::Bind && self.bind_call(body, following).is_some() {
+                Taken::Passed
+            } else {
+                self.take_of_client(kind, body, is_whole)
+            };
             self.from_client = input;
             match taken {
                 Taken::Passed => {}

@@ -40,6 +40,7 @@ impl Session {
     /// Waits until this database shows all commits that the transaction may have seen elsewhere. The client calls this
     /// when it comes back from another database, or from a call to a service.
     pub(super) async fn turn(&mut self) -> Result<String, Report> {
+        self.receive_pending_answers().await?;
         self.link.proxy.turned();
         self.catch_up_with_transaction().await
     }

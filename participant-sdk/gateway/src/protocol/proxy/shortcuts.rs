@@ -1,6 +1,7 @@
 //! Messages whose answer the gateway knows without a round trip to the server.
 //!
 //! * **A Sync** directly after a statement that the gateway has answered. The server has just answered the gateway's own Sync.
+//! * **The Bind of a prepared `turn` or `finish`,** if its Execute follows at once. The server would never run that portal.
 //! * **A plain BEGIN**, once the session has had a branch. The server gets it together with the next message.
 //!
 //! Even a BEGIN can fail, for example if it is cancelled. The client's next statements must not commit by themselves then. So the
@@ -10,7 +11,12 @@
 use super::Proxy;
 use crate::protocol::flow::Owner;
 use crate::protocol::message::{Backend, Frontend, Object, Status};
-use crate::protocol::wire::put;
+use crate::protocol::names::{Meaning, Value};
+use crate::protocol::scan::Function;
+use crate::protocol::wire::{Reader, put};
+
+/// The beginning of an Execute of the unnamed portal.
+const EXECUTE: &[u8] = b"E\0\0\0\x09\0";
 
 /// What is done with a plain BEGIN.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,6 +57,24 @@ impl Proxy {
         true
     }
 
+    /// Answers a Bind without the server, if that is possible. A malformed one is left to the server, which refuses it.
+    pub(super) fn bind_call(&mut self, body: &[u8], following: &[u8]) -> Option<()> {
+        let is_open =
+            self.block.managed.is_some() && self.block.status == Status::Open && self.block.doom.is_none();
+        (is_open && following.starts_with(EXECUTE) && self.flow.is_synced() && self.down.bytes == 0)
+            .then_some(())?;
+
+        let mut bind = Reader(body.strip_prefix(b"\0")?);
+        let meaning = self.statements.get(bind.text()?)?;
+        let Meaning::Call(Function::Turn | Function::Finish, value, _) = &meaning else { return None };
+        check_values(bind, u16::from(*value == Value::Parameter))?;
+
+        self.portals.set(b"", Some(meaning.bound(bind)));
+        put(&mut self.to_client, Backend::BindComplete, &[]);
+        (self.up.is_hidden, self.has_answered) = (true, false);
+        Some(())
+    }
+
     /// Call this before each message of the client is taken.
     pub(super) fn send_delayed_begin(&mut self) {
         if self.begin != Begin::IsDelayed {
@@ -62,6 +86,20 @@ impl Proxy {
         self.close(Object::Statement, b"\0", &Owner::Begin);
         self.statements.set(b"", None);
     }
+}
+
+/// Checks that the rest of a Bind fits a statement with one column and this many parameters, which is at most one.
+fn check_values(mut bind: Reader<'_>, parameters: u16) -> Option<()> {
+    let skip_formats = |bind: &mut Reader<'_>| match bind.count()? {
+        0 => Some(()),
+        1 => (bind.count()? <= 1).then_some(()),
+        _ => None,
+    };
+    skip_formats(&mut bind)?;
+    for _ in 0..bind.count().filter(|count| *count == parameters)? {
+        bind.value()?;
+    }
+    skip_formats(&mut bind).filter(|()| bind.0.is_empty())
 }
 
 /// A BEGIN with options is left to the server, which may refuse them.

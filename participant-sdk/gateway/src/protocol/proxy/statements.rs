@@ -150,7 +150,12 @@ impl Proxy {
             matches!(
                 meaning,
                 Meaning::Call(
-                    Function::Begin | Function::Join | Function::Include | Function::Enter | Function::Finish,
+                    Function::Begin
+                        | Function::Join
+                        | Function::Include
+                        | Function::Enter
+                        | Function::Turn
+                        | Function::Finish,
                     ..
                 )
             ) || *meaning == Meaning::Commit && self.block.role.is_some() && self.block.flaw().is_none();
