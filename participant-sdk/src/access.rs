@@ -62,7 +62,11 @@
 //! 2. **Code outside of any closure.** Such code manages its transaction by hand, and usually runs one step after the other. So if a
 //!    task has got the turn outside of a closure, its further requests do not wait. If the second local transaction would miss
 //!    changes, `resource/branch/split.rs` refuses it.
+//!
+//! A statement of a handle asks for the turn like a `begin`, and neither exception applies to it. A savepoint of a handle keeps
+//! the turn, and the requests of the code *within* it take turns only with each other.
 
+pub(crate) mod enclosure;
 pub(crate) mod registry;
 #[cfg(test)]
 mod tests;
@@ -158,6 +162,8 @@ pub(crate) struct Asker<C> {
     /// Whether the code runs outside of any closure. While such code has the turn, further requests of its task do not
     /// wait.
     pub(crate) is_outside_closure: bool,
+    /// The request of the savepoint in which the code runs.
+    pub(crate) within: Option<RequestId>,
 }
 
 #[derive(Debug)]
@@ -355,7 +361,7 @@ impl<L, C: PartialEq> Access<L, C> {
         let is_admitted = |request: &Request<C>| {
             request.state == RequestState::Queued
                 && candidates(request)
-                && (self.holders().next().is_none()
+                && (self.holders().all(|holder| holder.asker.within != request.asker.within)
                     || self.may_share_as_reader(request)
                     || self.is_held_outside_closure(&request.asker.caller))
         };

@@ -29,6 +29,7 @@ mod with;
 
 use std::fmt;
 use std::future::Future;
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -80,6 +81,8 @@ struct Inner {
     enlisted: Mutex<Enlisted>,
     end: Mutex<End>,
     interruption: interruption::Interruption,
+    /// The lock guards no data, so a panic cannot leave any broken.
+    savepoints: AssertUnwindSafe<tokio::sync::Mutex<()>>,
 }
 
 /// What waits until the application is done with its transaction.
@@ -195,6 +198,7 @@ impl Context {
                 enlisted: Mutex::new(enlisted),
                 end: Mutex::default(),
                 interruption: interruption::Interruption::default(),
+                savepoints: AssertUnwindSafe::default(),
             }),
             closure: None,
             lineage: None,
@@ -355,6 +359,12 @@ impl Context {
         self.lock().is_rollback_only
     }
 
+    /// Why the transaction can only abort, if that is so.
+    pub(crate) fn why_rollback_only(&self) -> Option<AbortReason> {
+        let enlisted = self.lock();
+        enlisted.broken.clone().filter(|_| enlisted.is_rollback_only)
+    }
+
     /// From now on it can only abort, because of a conflict with another transaction, which the next run may not meet.
     pub(crate) fn set_rollback_only_by_conflict(&self, why: &str) {
         let mut enlisted = self.lock();
@@ -388,6 +398,17 @@ impl Context {
     /// Whether a branch that is dropped now is enlisted.
     pub(crate) fn enlists_dropped(&self) -> bool {
         self.closure.as_ref().is_some_and(|running| running.load(Ordering::Acquire))
+    }
+
+    /// Whether the SDK learns if the work with this context has ended well: from a closure's result, or from an explicit
+    /// commit. A handler without a closure could fail halfway unseen.
+    pub(crate) fn sees_end_of_work(&self) -> bool {
+        self.enlists_dropped() || self.is_own() && self.closure.is_none()
+    }
+
+    /// The lock that the outermost savepoint of a handle holds.
+    pub(crate) fn savepoints(&self) -> &tokio::sync::Mutex<()> {
+        &self.inner.savepoints
     }
 
     /// Calls `then` when the application is done with the transaction, if that was begun in this process.
@@ -447,9 +468,14 @@ impl Context {
     /// A closure has failed because of a statement with this SQLSTATE.
     pub(crate) fn learn_from_error(&self, sqlstate: Option<&str>) {
         const ACTIVE_SQL_TRANSACTION: &str = "25001";
+        /// The local transaction has failed, or the program has deallocated the statement that waits.
+        const OF_SERVER_WAIT: [&str; 2] = ["25P02", "26000"];
         let mut enlisted = self.lock();
         if enlisted.has_reader && sqlstate == Some(ACTIVE_SQL_TRANSACTION) {
             enlisted.lessons.add(Lesson::ReaderSetsTransaction);
+        }
+        if enlisted.sightings.has_sent_wait() && sqlstate.is_some_and(|code| OF_SERVER_WAIT.contains(&code)) {
+            enlisted.lessons.add(Lesson::ServerCannotWait);
         }
     }
 

@@ -10,7 +10,7 @@
 //! | at the start | [`Pactum::connect_strict`] | Connects to a coordinator. |
 //! | | [`Pactum::postgres`] | Adds a database, so that transactions can change it. |
 //! | for each transaction | [`Pactum::atomic`] | Runs a closure, and commits all of its work or none. |
-//! | | [`PostgresResource::begin`] | Returns a connection whose statements belong to the transaction. |
+//! | | [`PostgresResource::on`] | Returns a handle on which sqlx runs statements of the transaction. It needs the feature `executor`. |
 //! | between services | [`ContextLayer::client`], [`ContextLayer::server`] | Pass the transaction along with each call. |
 //! | | [`Pactum::participate`] | Runs a closure as a part of the caller's transaction. |
 //! | at the end | [`Pactum::shutdown`] | Lets running commits finish, and stops. |
@@ -43,8 +43,7 @@
 //! let stock = StockClient::new(ContextLayer::client().layer(channel));
 //!
 //! let ordered = pactum.atomic(async |tx| {
-//!     let mut order = orders.begin(&tx).await?; // an ordinary sqlx connection
-//!     sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(&mut *order).await?;
+//!     sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(orders.on(&tx)).await?;
 //!     stock.take("lamp").await?;
 //!     Ok(())
 //! });
@@ -61,9 +60,8 @@
 //!
 //! async fn take(State((pactum, stock)): State<(Pactum, PostgresResource)>, item: String) -> Result<(), StatusCode> {
 //!     let taken = pactum.participate(async |tx| {
-//!         let mut shelf = stock.begin(&tx).await?;
 //!         let take = sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = $1").bind(&item);
-//!         take.execute(&mut *shelf).await.map_err(|_| StatusCode::CONFLICT)?;
+//!         take.execute(stock.on(&tx)).await.map_err(|_| StatusCode::CONFLICT)?;
 //!         Ok(())
 //!     });
 //!     taken.await
@@ -84,7 +82,7 @@
 //! # Strict mode
 //!
 //! **A program has the effect that it would have with nested local transactions, but atomically. Otherwise it gets an error and
-//! has no effect, or it is told that the outcome is unknown.** Each database has one local transaction, from its first `begin`
+//! has no effect, or it is told that the outcome is unknown.** Each database has one local transaction, from its first use
 //! until the outermost commit. Every constructor that is not deprecated turns this mode on. It refuses:
 //!
 //! * a `COMMIT` of your own in a branch;

@@ -23,6 +23,7 @@ mod delegate;
 mod ending;
 mod errors;
 mod full_pool;
+mod handle;
 #[cfg(feature = "journal")]
 pub mod journal;
 mod limits;
@@ -44,6 +45,9 @@ mod waits;
 
 pub use self::errors::BranchError;
 pub(crate) use self::errors::is_conflict;
+#[cfg(feature = "mysql")]
+pub use self::handle::MysqlHandle;
+pub use self::handle::{Handle, PostgresHandle};
 #[cfg(feature = "mysql")]
 pub use self::mysql::{MysqlBranch, MysqlResource};
 pub use self::operation::{NoVote, OperationFuture};

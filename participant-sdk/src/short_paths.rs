@@ -17,9 +17,9 @@ pub use crate::participant::Participant;
 pub use crate::resource::postgres::follow_primary;
 #[doc(no_inline)]
 pub use crate::resource::{
-    BranchError, Lease, LeaseError, PostgresBranch, Resource, SessionOptions, SqlError, Statement, Store,
-    StoreResource,
+    BranchError, Lease, LeaseError, PostgresBranch, PostgresHandle, Resource, SessionOptions, SqlError,
+    Statement, Store, StoreResource,
 };
 #[cfg(feature = "mysql")]
 #[doc(no_inline)]
-pub use crate::resource::{MysqlBranch, MysqlResource};
+pub use crate::resource::{MysqlBranch, MysqlHandle, MysqlResource};

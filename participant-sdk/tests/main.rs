@@ -10,6 +10,8 @@ mod boxed;
 mod common;
 mod context_layer;
 mod deprecated;
+#[cfg(feature = "all-tests")]
+mod handle;
 #[cfg(all(feature = "embedded-lean", feature = "journal"))]
 mod journal;
 #[cfg(any(feature = "embedded", feature = "all-tests"))]

@@ -188,6 +188,27 @@ macro_rules! check_borrows {
     };
 }
 
+/// Checks the two ways back to `counter` that only sqlx has.
+macro_rules! check_handles_and_views {
+    ($stage:ident, $counter:ident) => {
+        let on_handles = async |tx, sql| -> Done {
+            let (counter, locks) = (&$counter.on(&tx), &$stage.locks.on(&tx));
+            counter.execute(TOUCH).await?;
+            locks.execute(TOUCH).await?;
+            Ok(counter.execute(sql).await.map(drop)?)
+        };
+        $stage.check("handles", on_handles).await;
+
+        let on_view = async |tx, sql| -> Done {
+            let mut branch = $counter.begin(&tx).await?;
+            let mut view = branch.as_transaction().await?;
+            $stage.in_locks(&tx, TOUCH).await?;
+            Ok(view.execute(sql).await.map(drop)?)
+        };
+        $stage.check("as_transaction", on_view).await;
+    };
+}
+
 async fn with_sqlx() -> (Stage, PostgresResource) {
     let mut stage = Stage::start().await;
     let counter = stage.pactum.postgres("counter", pool(&database().await, 4)).await.unwrap();
@@ -199,6 +220,7 @@ async fn with_sqlx() -> (Stage, PostgresResource) {
 async fn a_borrow_waits_with_sqlx() {
     let (mut stage, counter) = with_sqlx().await;
     check_borrows!(stage, counter, execute);
+    check_handles_and_views!(stage, counter);
 }
 
 #[tokio::test]
@@ -251,6 +273,7 @@ async fn a_borrow_waits_with_mysql() {
         pool.execute(TABLE).await.unwrap();
         let counter = stage.pactum.mysql("counter", pool).await.unwrap();
         check_borrows!(stage, counter, execute);
+        check_handles_and_views!(stage, counter);
     }
 }
 
@@ -328,6 +351,19 @@ async fn a_borrow_waits_behind_the_rollback_of_a_dropped_savepoint() {
         Ok(branch.execute(sql).await.map(drop)?)
     };
     stage.check("a dropped savepoint", program).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rollback_to_a_savepoint_works_after_an_error_and_a_turn() {
+    let (stage, counter) = with_sqlx().await;
+    let program = async |tx, sql| -> Done {
+        let mut branch = counter.begin(&tx).await?;
+        branch.execute("SAVEPOINT own; SELECT 1 / 0").await.unwrap_err();
+        stage.in_locks(&tx, TOUCH).await?;
+        branch.execute("ROLLBACK TO own").await?;
+        Ok(branch.execute(sql).await.map(drop)?)
+    };
+    stage.check("ROLLBACK TO", program).await;
 }
 
 #[tokio::test]

@@ -22,6 +22,8 @@ def main() -> int:
 
     releases, seeds = options.release, range(options.seed, options.seed + options.rounds)
     sites = runs.choose(parser, options.runs, list(SITES | LAX_SITES if releases or options.runs else SITES))
+    # No release has handles yet.
+    sites = [site for site in sites if not (releases and site == "handles")]
     queue = [
         Run(site, sdks, seeds, bool(releases), options.logs) for site in sites for sdks in (options.sdks, *releases)
     ]

@@ -28,6 +28,13 @@ build_sdks() {
             s/post(participate_by_hand)/post(participate).layer(ContextLayer::server())/' serial/src/main.rs
     fi
 
+    # Up to 0.4.0 there are no handles, and the site that uses them is left out.
+    if grep -q '^executor = ' participant-sdk/Cargo.toml; then
+        sed -i 's/"embedded-lean",/& "executor",/' serial/Cargo.toml
+    else
+        sed -i 's/Self::Handle(resource) | //; /Handle(/d; /connect_postgres/d' serial/src/databases.rs
+    fi
+
     run cargo build --quiet --package serial
     rm -rf "$1"
     mkdir -p "$1"

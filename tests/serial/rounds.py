@@ -23,7 +23,7 @@ AT_ONCE = 6
 
 #: The names of the sites (test setups) in which Pactum can detect every deadlock. Only there do some rounds take locks
 #: in conflicting orders, to cause deadlocks on purpose.
-WITH_DEADLOCKS = ("sqlx", "drivers", "embedded")
+WITH_DEADLOCKS = ("sqlx", "handles", "drivers", "embedded")
 
 
 @dataclass(frozen=True)

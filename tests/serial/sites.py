@@ -26,6 +26,7 @@ PYTHON = ("threads", "asyncio")
 #: `orders`, `stock` and `audit`. A `-` means that the service does not use that database.
 SITES = {
     "sqlx": 2 * ["sqlx sqlx sqlx"],
+    "handles": ["handle handle handle", "handle owned handle"],
     "drivers": ["tokio-postgres sea-orm diesel", "diesel tokio-postgres sea-orm"],
     "mariadb": 2 * ["sqlx mysql sqlx"],
     "embedded": 2 * ["sqlx sqlx sqlx"],

@@ -53,7 +53,7 @@ suite! {
     journal:        Journal        full             full             always;
     messages:       Messages       always           full             full;
     owned:          Owned          full             full             always;
-    owned_last:     OwnedLastBranch full            always           always;
+    handle:         Handle         always           always           always;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -19,8 +19,9 @@ use pactum_core::id::{BranchId, TransactionId};
 use pactum_core::vote::AbortReason;
 use pactum_timers::sdk::{TASKS_PATIENCE, TURN_MARGIN};
 use tokio::task;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
+use super::enclosure::{Enclosure, innermost};
 use super::{Access, Asker, Event, OpenBranches, RequestId, Role, State};
 use crate::context::Context;
 use crate::lone_commit::Watch;
@@ -41,6 +42,18 @@ struct Record<L> {
     /// For each branch that the program could commit by sending its own `COMMIT`, a handle that shows whether it has
     /// done so.
     watches: Vec<(BranchId, Watch)>,
+    /// The request whose connection is in the program's hands, and since when.
+    kept: Option<(RequestId, Keeper, Instant)>,
+}
+
+/// What keeps a branch until the program goes on. If that program waits for the branch instead, it waits for itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Keeper {
+    /// The result of this caller's `begin`.
+    Begin(Caller),
+    /// A stream that has handed out a row.
+    #[cfg_attr(not(feature = "executor"), expect(dead_code, reason = "only an executor has streams"))]
+    Stream,
 }
 
 /// Identifies the code that asks for a turn, by its task and its `Context`. A called service has a separate context for
@@ -62,7 +75,7 @@ impl Asker<Caller> {
     /// Describes a caller that never shares its turn with another request. The exceptions in `access.rs`, for readers
     /// and for code outside a closure, do not apply to it.
     pub(crate) fn exclusive(caller: Caller) -> Self {
-        Self { caller, is_reader: false, is_outside_closure: false }
+        Self { caller, is_reader: false, is_outside_closure: false, within: None }
     }
 }
 
@@ -142,6 +155,11 @@ impl<L> Registry<L> {
         let has_turn = records.by_transaction.entry(id).or_default().access.ask(request, asker);
 
         Request { registry: Arc::clone(self), id, number: request, was_queued: !has_turn }
+    }
+
+    /// The request of the savepoint in which the current code runs.
+    pub(crate) fn enclosing(self: &Arc<Self>, id: TransactionId) -> Option<RequestId> {
+        innermost(Arc::as_ptr(self).addr(), id)
     }
 
     /// Runs `act` on the record of a transaction, and removes the record if that leaves it empty. Without a record, the result is
@@ -259,33 +277,48 @@ pub(crate) struct Request<L> {
     was_queued: bool,
 }
 
-/// The error for a request that did not get its turn before the transaction's deadline.
+/// Why a request did not get its turn.
 #[derive(Debug)]
-pub(crate) struct TooLate;
+pub(crate) enum NoTurn {
+    /// The transaction's deadline has come.
+    TooLate,
+    /// The program has kept the branch for a second, and is probably waiting for this very request.
+    Kept(Keeper),
+}
 
 impl<L> Request<L> {
-    /// Waits for the turn, at most until the deadline of the context.
-    pub(crate) async fn wait(&self, context: &Context) -> Result<(), TooLate> {
+    /// Waits for the turn, at most until the deadline of the context. A statement of a handle does not wait for long
+    /// behind a `begin` of its own task. Another `begin` does, because released programs join slow helpers.
+    pub(crate) async fn wait(&self, context: &Context, is_statement: bool) -> Result<(), NoTurn> {
         // Most requests get their turn at once. Box the waiting future, so that its timer does not enlarge the futures
         // of those requests.
-        if self.was_queued { Box::pin(self.wait_in_queue(context)).await } else { Ok(()) }
+        if self.was_queued { Box::pin(self.wait_in_queue(context, is_statement)).await } else { Ok(()) }
     }
 
-    async fn wait_in_queue(&self, context: &Context) -> Result<(), TooLate> {
+    async fn wait_in_queue(&self, context: &Context, is_statement: bool) -> Result<(), NoTurn> {
         loop {
             let left = context.time_left().saturating_sub(TURN_MARGIN.get());
             if timeout(left.min(TASKS_PATIENCE.get()), self.turn()).await.is_ok() {
                 return Ok(());
             }
             if left.is_zero() {
-                return Err(TooLate);
+                return Err(NoTurn::TooLate);
+            }
+            if let Some((_, keeper, since)) = self.registry.with(self.id, |record| record.kept)
+                && since.elapsed() >= TASKS_PATIENCE.get()
+                && match keeper {
+                    Keeper::Begin(caller) => is_statement && caller == Caller::current(context),
+                    Keeper::Stream => true,
+                }
+            {
+                return Err(NoTurn::Kept(keeper));
             }
 
             let is_behind_own_task = self.registry.with(self.id, |record| {
                 record.access.has_waited(self.number);
                 !record.access.has_turn(self.number) && record.access.is_held_by(&Caller::current(context))
             });
-            if is_behind_own_task {
+            if is_behind_own_task && !is_statement {
                 warn_of_wait_for_own_task(self.id);
             }
         }
@@ -311,12 +344,25 @@ impl<L> Request<L> {
     pub(crate) fn has_begun(&self) {
         self.registry.with(self.id, |record| record.access.has_begun(self.number));
     }
+
+    /// Returns a function that records what keeps the branch of this request, if anything does.
+    pub(crate) fn keeper(&self) -> impl Fn(Option<Keeper>) + use<L> {
+        let (registry, id, number) = (Arc::clone(&self.registry), self.id, self.number);
+        move |keeper| {
+            registry.with(id, |record| record.kept = keeper.map(|keeper| (number, keeper, Instant::now())));
+        }
+    }
+
+    pub(crate) fn enclosure(&self) -> Enclosure {
+        Enclosure { registry: Arc::as_ptr(&self.registry).addr(), id: self.id, request: self.number }
+    }
 }
 
 impl<L> Drop for Request<L> {
     fn drop(&mut self) {
         let next = self.registry.with(self.id, |record| {
             record.wakers.retain(|(request, _)| *request != self.number);
+            record.kept.take_if(|(request, ..)| *request == self.number);
             let next = record.access.release(self.number)?;
             record.wakers.extract_if(.., |(request, _)| *request == next).next()
         });
@@ -336,7 +382,7 @@ fn warn_of_wait_for_own_task(id: TransactionId) {
         tracing::warn!(
             transaction = %id,
             "a begin is waiting for a branch that its own task holds, and fails at the deadline unless that branch is dropped: \
-             drop a branch before you call a helper that begins the same resource, or pass the branch to the helper"
+             drop a branch before you call a helper that begins the same resource, or run the statements on a handle, `on(&tx)`"
         );
     });
 }
@@ -349,7 +395,7 @@ impl<L> Default for Registry<L> {
 
 impl<L> Default for Record<L> {
     fn default() -> Self {
-        Self { access: Access::default(), wakers: Vec::new(), watches: Vec::new() }
+        Self { access: Access::default(), wakers: Vec::new(), watches: Vec::new(), kept: None }
     }
 }
 

@@ -92,7 +92,7 @@ fn work_that_ends_after_its_branch_goes_back_to_be_rolled_back() {
 
 #[test]
 fn a_reader_shares_the_turn_only_with_readers_that_see_the_same_rows() {
-    let reader = |caller| Asker { caller, is_reader: true, is_outside_closure: false };
+    let reader = |caller| Asker { caller, is_reader: true, is_outside_closure: false, within: None };
     let [first, second, third, writer] = [1, 2, 3, 4].map(RequestId);
     let held_by = |role| {
         let mut access = Access::<(), _>::default();
@@ -124,8 +124,20 @@ fn a_reader_shares_the_turn_only_with_readers_that_see_the_same_rows() {
 }
 
 #[test]
+fn only_the_code_within_a_savepoint_shares_its_turn() {
+    let [savepoint, outside, first, second] = [0, 1, 2, 3].map(RequestId);
+    let mut access = Access::<(), _>::default();
+    let asked = [(savepoint, None), (outside, None), (first, Some(savepoint)), (second, Some(savepoint))];
+    let admitted = asked.map(|(id, within)| {
+        access.ask(id, Asker { caller: (), is_reader: false, is_outside_closure: false, within })
+    });
+    assert_eq!(admitted, [true, false, true, false]);
+    assert_eq!([first, second, savepoint].map(|id| access.release(id)), [Some(second), None, Some(outside)]);
+}
+
+#[test]
 fn readers_beside_a_held_reader_follow_each_other_without_a_further_wait() {
-    let reader = |caller| Asker { caller, is_reader: true, is_outside_closure: false };
+    let reader = |caller| Asker { caller, is_reader: true, is_outside_closure: false, within: None };
 
     // The helpers of the holder's own task never wait for a timer. Those of another task wait for it once.
     for caller in ['a', 'b'] {
@@ -150,7 +162,7 @@ fn readers_beside_a_held_reader_follow_each_other_without_a_further_wait() {
 
 #[test]
 fn two_readers_that_begin_at_once_take_turns() {
-    let reader = Asker { caller: (), is_reader: true, is_outside_closure: false };
+    let reader = Asker { caller: (), is_reader: true, is_outside_closure: false, within: None };
     let mut access = Access::<(), _>::default();
     assert_eq!([1, 2].map(|number| access.ask(RequestId(number), reader)), [true, false]);
 }
@@ -184,6 +196,7 @@ impl World {
         self.count += 1;
         let request = RequestId(self.count);
         let asker = Asker {
+            within: None,
             caller: rng.random_range(0..3),
             is_reader: rng.random_bool(0.5),
             is_outside_closure: rng.random_bool(0.2),

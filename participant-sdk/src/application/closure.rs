@@ -25,10 +25,8 @@ impl Pactum {
     /// # ) -> anyhow::Result<()> {
     /// pactum
     ///     .atomic(async |tx| {
-    ///         let mut order = orders.begin(&tx).await?;
-    ///         sqlx::query("INSERT INTO orders (item) VALUES (7)").execute(&mut *order).await?;
-    ///         let mut item = stock.begin(&tx).await?;
-    ///         sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE id = 7").execute(&mut *item).await?;
+    ///         sqlx::query("INSERT INTO orders (item) VALUES (7)").execute(orders.on(&tx)).await?;
+    ///         sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE id = 7").execute(stock.on(&tx)).await?;
     ///         Ok(())
     ///     })
     ///     .await
@@ -36,7 +34,8 @@ impl Pactum {
     /// ```
     ///
     /// * Branches that were begun in this process are enlisted when the closure returns. The transaction aborts if a
-    ///   branch is still in use then. A statement whose future was dropped runs to its end, and commits.
+    ///   branch is still in use then. A statement of a `begin` whose future was dropped runs to its end, and commits. If that
+    ///   happens on a handle, the transaction aborts.
     /// * Calls to other services through [`ContextLayer::client`](crate::ContextLayer::client) carry the transaction.
     /// * After a lock timeout, a deadlock, a serialization failure or an overload the closure runs again, up to five
     ///   times in all. If the outcome is unknown, it never runs again.
@@ -78,9 +77,8 @@ impl Pactum {
     /// # async fn handler(pactum: pactum::Pactum, stock: pactum::PostgresResource) -> Result<(), tonic::Status> {
     /// pactum
     ///     .participate(async |tx| {
-    ///         let mut shelf = stock.begin(&tx).await?;
     ///         let take = sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE id = 7");
-    ///         take.execute(&mut *shelf).await.map_err(|error| tonic::Status::from_error(error.into()))?;
+    ///         take.execute(stock.on(&tx)).await.map_err(|error| tonic::Status::from_error(error.into()))?;
     ///         Ok(())
     ///     })
     ///     .await

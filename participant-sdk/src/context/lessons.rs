@@ -22,12 +22,17 @@ pub(crate) enum Lesson {
     /// COMMITTED. At that level, a write fails whenever another transaction has changed the same row. So the retries of
     /// such closures run one at a time, and do not count against the limit on retries.
     WriterInheritsLevel,
+    /// The server has refused a wait that was sent ahead of a statement, as it does before a `ROLLBACK TO` in a failed
+    /// local transaction. sqlx then reports that error and does not send the statement. So the next run blocks its
+    /// thread for each wait instead, where the runtime allows that.
+    ServerCannotWait,
 }
 
-const NAMES: [(Lesson, &str); 3] = [
+const NAMES: [(Lesson, &str); 4] = [
     (Lesson::ReaderSetsTransaction, "reader-sets-transaction"),
     (Lesson::CallsByHand, "calls-by-hand"),
     (Lesson::WriterInheritsLevel, "writer-inherits-level"),
+    (Lesson::ServerCannotWait, "server-cannot-wait"),
 ];
 
 /// A set of lessons.
@@ -47,7 +52,7 @@ impl Lessons {
     /// lessons.
     pub(crate) fn change_work(self, earlier: Self) -> bool {
         let is_new = |lesson| self.has(lesson) && !earlier.has(lesson);
-        is_new(Lesson::ReaderSetsTransaction) || is_new(Lesson::CallsByHand)
+        [Lesson::ReaderSetsTransaction, Lesson::CallsByHand, Lesson::ServerCannotWait].into_iter().any(is_new)
     }
 
     /// Adds the lessons in the headers of a request or a response. Unknown names are skipped.

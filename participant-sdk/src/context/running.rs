@@ -51,7 +51,11 @@ impl PollId {
 
     /// Whether statements that began in these two polls may run at once. A task that awaits its statement yields in between.
     pub(super) fn is_concurrent_with(self, other: Self) -> bool {
-        self.task != other.task || self.number.is_some() && self.number == other.number
+        self.task != other.task || self.is_same(other)
+    }
+
+    pub(super) fn is_same(self, other: Self) -> bool {
+        self.number.is_some() && self.number == other.number
     }
 }
 
@@ -219,7 +223,10 @@ impl Context {
     pub(crate) fn note_task(&self) {
         static WARNING: Once = Once::new();
         let Some(lineage) = self.lineage.as_ref().filter(|_| self.is_in_bare_task()) else { return };
-        self.lock().tasks.extend(lineage.existing());
+        let mut enlisted = self.lock();
+        enlisted.tasks.retain(|known| known.get() && !lineage.existing().any(|clone| clone.is(known)));
+        enlisted.tasks.extend(lineage.existing());
+        drop(enlisted);
         WARNING.call_once(|| {
             tracing::warn!(
                 "a task works with a clone of its transaction: start it with `tx.spawn`, so that the transaction aborts if the \

@@ -5,12 +5,13 @@
 //! has taken a lock that it released there, must not read old rows in B. So a program must catch up in B if it has used
 //! any other database or service since it last caught up in B.
 //!
-//! No driver shows the SDK a program's statements. So a database counts as used each time the program borrows its
+//! A database counts as used at the start and the end of each statement of a handle, and at each row of its streams. After
+//! a `begin`, the SDK does not see the statements. So the database then counts as used each time the program borrows its
 //! connection, and again when the program gives the branch back. Other services count as used at each call that this
 //! process makes, and at the start of each call that it serves.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use futures::future::{BoxFuture, join_all};
 use pactum_core::id::{ResourceName, TransactionId};
@@ -82,6 +83,10 @@ struct LoanState {
 impl Sightings {
     pub(super) fn note_service(&mut self) {
         self.services_used_at = self.tick();
+    }
+
+    pub(super) fn has_sent_wait(&self) -> bool {
+        self.databases.iter().any(|database| database.wait_sent_at > 0)
     }
 
     fn note_use(&mut self, name: &ResourceName) {
@@ -177,7 +182,11 @@ impl Context {
 }
 
 /// Records that the program holds a branch, from the end of its `begin` until this guard is dropped.
-pub(crate) struct Loan {
+pub(crate) struct Loan(pub(crate) Borrower);
+
+/// Records the uses of a branch that the program holds.
+#[derive(Clone)]
+pub(crate) struct Borrower {
     context: Context,
     since: u64,
 }
@@ -187,13 +196,19 @@ impl Loan {
         let sightings = &mut context.lock().sightings;
         let since = sightings.tick();
         sightings.loans.push(LoanState { since, name: name.clone(), database, last_borrow: None });
-        Self { context: context.clone(), since }
+        Self(Borrower { context: context.clone(), since })
     }
+}
 
+impl Borrower {
     /// Call this when the program borrows the connection. If the transaction must catch up, `send_wait` is called to
     /// send the wait to the server ahead of the next statement. `send_wait` returns false if the driver cannot do that,
     /// and the wait is then tried again at the next borrow.
     pub(crate) fn borrow(&self, name: &ResourceName, send_wait: impl FnOnce(&Context, Used) -> bool) {
+        let now = PollId::current();
+        if self.context.lock().sightings.borrows_beside(name).any(|other| other.is_same(now)) {
+            warn_of_two_borrows();
+        }
         let clock = self.note_use(name);
         if self.context.unseen(name, WaitPoint::Borrow).is_some_and(|used| send_wait(&self.context, used)) {
             self.context.lock().sightings.database(name).wait_sent_at = clock;
@@ -217,8 +232,8 @@ impl Loan {
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        let mut enlisted = self.context.lock();
-        let loan = enlisted.sightings.loans.extract_if(.., |loan| loan.since == self.since).next();
+        let mut enlisted = self.0.context.lock();
+        let loan = enlisted.sightings.loans.extract_if(.., |loan| loan.since == self.0.since).next();
         if let Some(loan) = loan.as_ref().filter(|loan| loan.last_borrow.is_some()) {
             enlisted.sightings.note_use(&loan.name);
         }
@@ -226,4 +241,14 @@ impl Drop for Loan {
         // that database's branches takes the same lock.
         drop(enlisted);
     }
+}
+
+fn warn_of_two_borrows() {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        tracing::warn!(
+            "the connections of two databases were borrowed at once. If a helper keeps both, its statements cannot wait for \
+             the commits of others, and may read old rows in spite of a lock: give it handles, as in `stock.on(&tx)`"
+        );
+    });
 }

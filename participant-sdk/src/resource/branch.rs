@@ -4,7 +4,8 @@
 //! A transaction has one local transaction in each database, so that its statements see each other's changes. A second
 //! `begin` therefore continues the local transaction of the first, once that is idle. The work of each `begin` is
 //! called a *part*. A later part starts with a savepoint, so that it can be rolled back alone, or be read-only. A
-//! *reader* is a part that was begun read-only, and a *writer* is any other part.
+//! *reader* is a part that was begun read-only, and a *writer* is any other part. Statements of a handle that follow
+//! each other share one part.
 //!
 //! `access.rs` says when a branch is idle, and who gets it next. Its *registry* keeps the branches until the
 //! coordinator asks for their vote. This file and those in `branch/` do the steps in the database.
@@ -26,8 +27,10 @@ use self::work::Work;
 use super::database::{Database, Finished, Local as _};
 use super::errors::BranchError;
 use super::options::BeginOptions;
+use super::transaction_view::TransactionView;
 use super::turn::{Purpose, Turn};
-use crate::access::registry::{InUse, Registry};
+use super::waiting::in_transaction::wait_in_place;
+use crate::access::registry::{Caller, InUse, Keeper, Registry};
 use crate::context::Context;
 use crate::context::sightings::Loan;
 use crate::lone_commit::State;
@@ -62,7 +65,11 @@ impl<D: Database> Branch<D> {
         options: BeginOptions,
     ) -> Result<Self, BranchError> {
         context.note_task();
-        Self::begin_for(Purpose::Work, database, &context.untracked(), options).await
+        let branch = Self::begin_for(Purpose::Work, database, &context.untracked(), options).await?;
+        if let Some(request) = branch.turn.as_ref().and_then(|turn| turn.request.as_ref()) {
+            request.keeper()(Some(Keeper::Begin(Caller::current(context))));
+        }
+        Ok(branch)
     }
 
     /// Begins or continues a branch, for the program's work or for the SDK's own statements, as `purpose` says. Fails
@@ -78,6 +85,11 @@ impl<D: Database> Branch<D> {
         let begun = availability.unless_down(beginning).await;
         let mut branch = begun.map_err(|message| BranchError::NoConnection { message })??;
 
+        if let Some(work) = branch.work.as_mut().filter(|_| purpose.is_of_handle()) {
+            let mut options = options;
+            options.may_write_later = true;
+            work.handle.get_or_insert(options);
+        }
         branch.turn.as_ref().inspect(|turn| turn.has_begun());
         branch.interruptible = Some(availability.used_by(context));
         branch.loan = Some(Loan::new(context, database.name(), Arc::<D>::clone(database)));
@@ -91,7 +103,9 @@ impl<D: Database> Branch<D> {
         mut options: BeginOptions,
     ) -> Result<Self, BranchError> {
         let enlister = database.enlister().ok_or(BranchError::NotStarted)?;
-        if enlister.is_draining() {
+        // A handle that has begun its branch goes on, as the holder of a connection does.
+        let open = || database.begun().open(context.id());
+        if enlister.is_draining() && !(purpose.is_of_handle() && (open().has_writer || open().has_reader)) {
             return Err(BranchError::NotEnlisted(EnlistError::Draining));
         }
         let cluster = enlister.cluster_by(context.deadline()).await.ok_or(BranchError::DeadlinePassed)?;
@@ -109,6 +123,12 @@ impl<D: Database> Branch<D> {
             if let Some(reason) = begun.failure(id) {
                 return Err(BranchError::Ended(reason));
             }
+        }
+        // After a cancelled statement, the connection may be in the middle of a message.
+        if purpose.is_of_handle()
+            && let Some(reason) = context.why_rollback_only()
+        {
+            return Err(BranchError::Ended(reason));
         }
         options.may_write_later = turn.is_some() && !options.separate;
 
@@ -133,6 +153,12 @@ impl<D: Database> Branch<D> {
 
         let name = PreparedName { cluster, id, branch: BranchId::new(rand::random()) };
         let (local, place) = begin_new(database, context, &enlister, name, options).await?;
+        // Only after a `begin` can the program take a lock elsewhere before its first statement here.
+        if let Some(turn) =
+            turn.as_ref().filter(|_| !purpose.is_of_handle() && local.options().is_shared_writer())
+        {
+            turn.held.note_begin(local.name().branch, local.has_early_snapshot());
+        }
         Ok(Self::new(local, place, Arc::clone(database), Some((context.clone(), enlister)), turn))
     }
 
@@ -162,10 +188,6 @@ impl<D: Database> Branch<D> {
     ) -> Self {
         *local.user() = global.as_ref().map(|(context, _)| context.clone());
 
-        if let Some(turn) = turn.as_ref().filter(|_| local.options().is_shared_writer()) {
-            turn.held.note_begin(local.name().branch, local.has_early_snapshot());
-        }
-
         // If the service could commit the local transaction with its own `COMMIT`, give the registry and the context a
         // handle that shows whether it has. The vote and the application both need to know.
         if let Some(reporter) = local.reporter() {
@@ -192,7 +214,7 @@ impl<D: Database> Branch<D> {
 
     /// In strict mode, records that the service borrows the connection, so that the SDK can check the order of the
     /// program's statements.
-    fn note_use(&self) {
+    pub(super) fn note_use(&self) {
         if let (Some(turn), Some(work)) = (&self.turn, &self.work) {
             turn.held.note_use(self.database.name(), work.local.name().branch);
         }
@@ -207,7 +229,7 @@ impl<D: Database> Branch<D> {
     /// `begin`, which has already waited for other transactions' commits in this database.
     pub(super) fn local_for_statements(&mut self) -> &mut D::Local {
         if let Some(loan) = &self.loan {
-            loan.note_use(self.database.name());
+            loan.0.note_use(self.database.name());
         }
         self.local()
     }
@@ -217,9 +239,41 @@ impl<D: Database> Branch<D> {
     pub(super) fn turn_to(&mut self) -> &mut D::Local {
         let local = &mut self.work.as_mut().expect(HELD).local;
         if let Some(loan) = &self.loan {
-            loan.borrow(self.database.name(), |context, used| self.database.send_wait(local, context, used));
+            loan.0.borrow(self.database.name(), |context, used| {
+                wait_in_place(&self.database, context, &used) || self.database.send_wait(local, context, used)
+            });
         }
         local
+    }
+
+    /// The branch as a `sqlx::Transaction`. Each borrow of it waits like a borrow of the branch.
+    pub(super) async fn view(&mut self) -> Result<TransactionView<'_, D::Sqlx>, sqlx::Error> {
+        let (database, borrower) =
+            (Arc::clone(&self.database), self.loan.as_ref().map(|loan| loan.0.clone()));
+        let send_wait = database.wait_sender(self.local());
+        let before_borrow = move |connection: &mut _| {
+            if let Some(borrower) = &borrower {
+                borrower.borrow(database.name(), |context, used| {
+                    wait_in_place(&database, context, &used) || send_wait(connection, context, used)
+                });
+            }
+        };
+        TransactionView::new(D::of_sqlx(self), Box::new(before_borrow)).await
+    }
+
+    /// Returns a function by which a stream says whether it has handed out a row, and waits for the program.
+    #[cfg(feature = "executor")]
+    pub(super) fn pauses(&self) -> impl Fn(bool) + Send + use<D> {
+        let (name, borrower) = (self.database.name().clone(), self.loan.as_ref().map(|loan| loan.0.clone()));
+        let keeper = self.turn.as_ref().and_then(|turn| Some(turn.request.as_ref()?.keeper()));
+        move |is_paused| {
+            if let Some(keeper) = &keeper {
+                keeper(is_paused.then_some(Keeper::Stream));
+            }
+            if let Some(borrower) = borrower.as_ref().filter(|_| is_paused) {
+                borrower.note_use(&name);
+            }
+        }
     }
 
     /// Adds the finished work to the global transaction.
@@ -267,6 +321,9 @@ impl<D: Database> Branch<D> {
     /// later, at its vote.
     pub(super) fn keep(mut self) {
         if let Some(work) = self.take_work() {
+            if let Some((_, enlister)) = self.global.as_ref().filter(|_| work.handle.is_some()) {
+                enlister.work_done(work.local.name());
+            }
             work.keep();
         }
     }
@@ -284,7 +341,12 @@ impl<D: Database> Branch<D> {
         if let Some(Work { local, place, .. }) = self.take_work() {
             // Ignore the result. Handing back fails only after a request to vote or abort, and the vote is requested
             // only after this call.
-            drop(place.hand_back(Finished { local, checked: Some(checked), is_optional: false }));
+            drop(place.hand_back(Finished {
+                local,
+                checked: Some(checked),
+                is_optional: false,
+                handle: None,
+            }));
         }
     }
 }
@@ -319,8 +381,10 @@ impl<D: Database> Drop for Branch<D> {
                 );
             }
             // Inside a transaction's closure, dropping the branch is the usual way to finish the work, so keep the work
-            // for the commit.
-            Some((context, enlister)) if context.enlists_dropped() && !std::thread::panicking() => {
+            // for the commit. So it is for a handle's stream of which the program has read enough.
+            Some((context, enlister))
+                if (context.enlists_dropped() || work.handle.is_some()) && !std::thread::panicking() =>
+            {
                 enlister.work_done(work.local.name());
                 work.keep();
             }
@@ -346,7 +410,7 @@ impl<D: Database> Deref for Branch<D> {
         self.note_use();
         let local = &self.work.as_ref().expect(HELD).local;
         if let Some(loan) = &self.loan {
-            loan.borrow(self.database.name(), |context, used| {
+            loan.0.borrow(self.database.name(), |context, used| {
                 self.database.send_wait_shared(local, context, used)
             });
         }

@@ -31,14 +31,24 @@ use crate::session::resource::BranchContext;
 /// The pause between two looks whether a closure has returned.
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
 
+pub(super) type SqlxConnection<D> = <<D as Database>::Sqlx as sqlx::Database>::Connection;
+
+/// See [`Database::wait_sender`].
+pub(super) type WaitSender<D> = Box<dyn Fn(&mut SqlxConnection<D>, &Context, Used) -> bool + Send + Sync>;
+
 /// One database, with what this process knows of its branches.
 pub(super) trait Database: Listing + Sized + 'static {
     type Connection: Send;
     type Local: Local<Connection = Self::Connection>;
+    /// The database as sqlx names it.
+    type Sqlx: sqlx::Database;
     /// What [`check`](Self::check) found out.
     type Checked: Send;
 
     fn name(&self) -> &ResourceName;
+
+    /// The connection of a branch whose driver is sqlx.
+    fn of_sqlx(connection: &mut Self::Connection) -> &mut SqlxConnection<Self>;
 
     fn enlister(&self) -> Option<Enlister>;
 
@@ -86,6 +96,9 @@ pub(super) trait Database: Listing + Sized + 'static {
     fn send_wait_shared(self: &Arc<Self>, _local: &Self::Local, _context: &Context, _used: Used) -> bool {
         false
     }
+
+    /// Returns a function that does the same on the bare connection, after the local transaction's first statement.
+    fn wait_sender(self: &Arc<Self>, local: &Self::Local) -> WaitSender<Self>;
 
     /// Cancels a statement of the branch that waits for a lock. The branch is not needed any more, but others may wait for
     /// its locks.
@@ -152,6 +165,15 @@ pub(super) trait Local: Send + 'static {
         options: BeginOptions,
     ) -> impl Future<Output = Result<(), AbortReason>> + Send;
 
+    /// Ends the current part of the service's work.
+    ///
+    /// # Errors
+    /// The branch must vote no.
+    fn end_part(&mut self) -> impl Future<Output = Result<(), AbortReason>> + Send;
+
+    /// Notes that the current part has ended together with a savepoint around it.
+    fn forget_part(&mut self);
+
     /// Whether a writer can continue this reader. It cannot if the service has made the whole local transaction read-only.
     fn takes_writer(&mut self) -> impl Future<Output = Result<bool, AbortReason>> + Send {
         std::future::ready(Ok(true))
@@ -205,6 +227,8 @@ pub(super) struct Finished<D: Database> {
     pub(super) checked: Option<D::Checked>,
     /// Whether it has only read, and was dropped outside of a closure. If it has failed, the transaction goes on without it.
     pub(super) is_optional: bool,
+    /// The options of the handle that has run the last statement, if one has. Its part is still open.
+    pub(super) handle: Option<BeginOptions>,
 }
 
 /// A branch that can be prepared, and whose local transaction is still open.

@@ -130,6 +130,11 @@ impl BeginOptions {
         self.continues(Self { isolation: first.isolation.or(self.isolation), ..first })
     }
 
+    /// Whether a statement with these options can join the part of a statement that had the options `last`.
+    pub(super) fn shares_part(self, last: Self) -> bool {
+        Self { isolation: self.isolation.or(last.isolation), ..self } == last
+    }
+
     /// Whether later work would expect to see the changes of a local transaction with these options.
     pub(super) fn is_shared_writer(self) -> bool {
         !self.read_only && !self.separate

@@ -69,8 +69,8 @@ pub use sqlx::AssertSqlSafe;
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 
+pub use self::branch::borrowed::PostgresBranch;
 pub use self::branch::client_session::{JoinError, LentBranch, LentResource, Returned};
-pub use self::branch::handle::PostgresBranch;
 pub use self::declared::statement::Statement;
 pub use self::declared::value::Parameter;
 pub use self::driver::SqlError;

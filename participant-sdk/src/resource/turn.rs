@@ -1,12 +1,13 @@
 //! Makes a `begin` on a database wait for its *turn*: in strict mode, only one piece of code at a time may use a
 //! transaction's branch in that database. `access.rs` has the rules.
 
+use pactum_core::id::ResourceName;
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::database::{Database, Finished};
 use super::options::BeginOptions;
 use crate::access::Asker;
-use crate::access::registry::{Caller, Request, TooLate};
+use crate::access::registry::{Caller, Keeper, NoTurn, Request};
 use crate::context::{Context, Held};
 
 /// The reason why a branch is begun.
@@ -20,6 +21,16 @@ pub(super) enum Purpose {
     /// Writing the row of an idempotency key. That row depends on no other rows, so the `begin` waits neither for
     /// postponed `at_commit` statements nor for the commits of other transactions.
     KeyRow,
+    /// One statement of a handle. It is work of the program too, but continues the part of the statement before it.
+    Statement,
+    /// The rollback to a handle's savepoint. The local transaction may have failed, so nothing is sent before it.
+    Undo,
+}
+
+impl Purpose {
+    pub(super) fn is_of_handle(self) -> bool {
+        matches!(self, Self::Statement | Self::Undo)
+    }
 }
 
 /// The right to use a transaction's branch in one database. In strict mode, a program holds it for as long as it holds
@@ -28,14 +39,14 @@ pub(super) struct Turn<D: Database> {
     pub(super) held: Held,
     /// The request that holds the turn. `None` for a branch that was begun with `BeginOptions::separate`, which shares
     /// its local transaction with no other work and so needs no turn.
-    request: Option<Request<Finished<D>>>,
+    pub(super) request: Option<Request<Finished<D>>>,
 }
 
 impl<D: Database> Turn<D> {
     /// Waits until other work of the transaction has stopped using its branch in this database.
     ///
     /// # Errors
-    /// The deadline has come first. The transaction can then only abort.
+    /// The deadline has come first, or the program waits for itself. The transaction can then only abort.
     pub(super) async fn wait(
         database: &D,
         context: &Context,
@@ -44,7 +55,7 @@ impl<D: Database> Turn<D> {
     ) -> Result<Self, AbortReason> {
         context.make_strict();
         let held = Held::new(context);
-        if purpose == Purpose::Work {
+        if matches!(purpose, Purpose::Work | Purpose::Statement) {
             context.run_statements().await;
         }
         if options.separate {
@@ -52,20 +63,18 @@ impl<D: Database> Turn<D> {
         }
 
         // Readers share the turn by using two connections, so with a pool of one they take turns like writers.
+        let is_statement = purpose.is_of_handle();
         let asker = Asker {
             caller: Caller::current(context),
-            is_reader: options.read_only && database.pool_size() > 1,
-            is_outside_closure: Context::is_outside_closures(),
+            is_reader: !is_statement && options.read_only && database.pool_size() > 1,
+            is_outside_closure: !is_statement && Context::is_outside_closures(),
+            within: database.begun().enclosing(context.id()),
         };
         let request = database.begun().ask(context.id(), asker);
-        request.wait(context).await.map_err(|TooLate| {
-            let problem = format!(
-                "other work of this transaction has held its branch of {} until the deadline, and may be waiting for this work: \
-                 drop a branch before a helper, a call or a task that begins the same database",
-                database.name()
-            );
-            context.set_rollback_only(&problem);
-            AbortReason::new(AbortKind::Deadline, &problem)
+        request.wait(context, is_statement).await.map_err(|why| {
+            let reason = refusal(database.name(), &why);
+            context.set_rollback_only(&reason.message);
+            reason
         })?;
 
         Ok(Self { held, request: Some(request) })
@@ -75,4 +84,22 @@ impl<D: Database> Turn<D> {
     pub(super) fn has_begun(&self) {
         self.request.as_ref().inspect(|request| request.has_begun());
     }
+}
+
+fn refusal(database: &ResourceName, why: &NoTurn) -> AbortReason {
+    let problem = match why {
+        NoTurn::TooLate => format!(
+            "other work of this transaction has held its branch of {database} until the deadline, and may be waiting for this \
+             work: drop a branch, or end a savepoint, before a helper, a call or a task that uses the same database"
+        ),
+        NoTurn::Kept(Keeper::Begin(_)) => format!(
+            "this task still holds a `begin` of {database}: drop that branch before you use a handle, or run the statement on it"
+        ),
+        NoTurn::Kept(Keeper::Stream) => format!(
+            "a stream of rows from {database} is still open, and a transaction has only one connection there: read the rows \
+             with `fetch_all`, or drop the stream before the next statement"
+        ),
+    };
+    let kind = if matches!(why, NoTurn::TooLate) { AbortKind::Deadline } else { AbortKind::LocalFailure };
+    AbortReason::new(kind, &problem)
 }

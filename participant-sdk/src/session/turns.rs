@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use pactum_core::id::{BranchId, PreparedName, ResourceName};
 
 use super::enlister::{EnlistError, Enlister};
-use crate::access::registry::{Caller, InUse, Registry, Request, TooLate};
+use crate::access::registry::{Caller, InUse, Registry, Request};
 use crate::access::{Asker, Role};
 use crate::context::{Context, Held};
 
@@ -94,7 +94,7 @@ impl Enlister {
 
         let registry = Arc::clone(self.own_resources().lock().entry(resource.clone()).or_default());
         let request = registry.ask(context.id(), Asker::exclusive(Caller::current(context)));
-        request.wait(context).await.map_err(|TooLate| EnlistError::TurnHeld)?;
+        request.wait(context, false).await.map_err(|_too_late| EnlistError::TurnHeld)?;
 
         // Once the transaction's commit or abort was requested, do not continue its earlier branch. The work gets a new
         // branch instead, which the coordinator refuses.

@@ -15,6 +15,7 @@ type DieselPool = diesel_async::pooled_connection::deadpool::Pool<AsyncPgConnect
 const CONNECTIONS: usize = 10;
 
 pub(crate) enum Database {
+    Handle(PostgresResource),
     Sqlx(PostgresResource),
     TokioPostgres(PostgresResource<deadpool_postgres::Pool>),
     SeaOrm(PostgresResource<DatabaseConnection>),
@@ -23,6 +24,7 @@ pub(crate) enum Database {
 }
 
 pub(crate) enum Branch {
+    Handle(pactum::PostgresHandle),
     Sqlx(Box<PostgresBranch>),
     TokioPostgres(Box<PostgresBranch<deadpool_postgres::Pool>>),
     SeaOrm(Box<PostgresBranch<DatabaseConnection>>),
@@ -33,6 +35,8 @@ pub(crate) enum Branch {
 impl Database {
     pub(crate) async fn add(pactum: &Pactum, name: &str, driver: &str, url: &str) -> anyhow::Result<Self> {
         Ok(match driver {
+            "handle" => Self::Handle(pactum.connect_postgres(name, url).await?),
+            "owned" => Self::Sqlx(pactum.connect_postgres(name, url).await?),
             "sqlx" => Self::Sqlx(pactum.postgres(name, PgPool::connect(url).await?).await?),
             "tokio-postgres" => {
                 let manager = deadpool_postgres::Manager::new(url.parse()?, tokio_postgres::NoTls);
@@ -52,6 +56,7 @@ impl Database {
 
     pub(crate) async fn begin(&self, tx: &Context, options: BeginOptions) -> anyhow::Result<Branch> {
         Ok(match self {
+            Self::Handle(resource) => Branch::Handle(resource.on_with(tx, options)),
             Self::Sqlx(resource) => Branch::Sqlx(resource.begin_with(tx, options).await?.into()),
             Self::TokioPostgres(resource) => {
                 Branch::TokioPostgres(resource.begin_with(tx, options).await?.into())
@@ -65,7 +70,7 @@ impl Database {
     pub(crate) async fn at_commit(&self, tx: &Context, sql: String) -> anyhow::Result<()> {
         let statement = Statement::new(AssertSqlSafe(sql));
         match self {
-            Self::Sqlx(resource) => resource.at_commit(tx, statement).await?,
+            Self::Handle(resource) | Self::Sqlx(resource) => resource.at_commit(tx, statement).await?,
             Self::TokioPostgres(resource) => resource.at_commit(tx, statement).await?,
             Self::SeaOrm(resource) => resource.at_commit(tx, statement).await?,
             Self::Diesel(resource) => resource.at_commit(tx, statement).await?,
@@ -79,6 +84,7 @@ impl Branch {
     pub(crate) async fn read(&mut self, sql: &str) -> anyhow::Result<i64> {
         let text = AssertSqlSafe(sql.to_owned());
         Ok(match self {
+            Self::Handle(handle) => sqlx::query_scalar(text).fetch_one(&*handle).await?,
             Self::Sqlx(branch) => sqlx::query_scalar(text).fetch_one(&mut ***branch).await?,
             Self::TokioPostgres(branch) => branch.query_one(sql, &[]).await?.try_get(0)?,
             Self::SeaOrm(branch) => {
@@ -96,6 +102,7 @@ impl Branch {
     pub(crate) async fn execute(&mut self, sql: &str) -> anyhow::Result<()> {
         let text = AssertSqlSafe(sql.to_owned());
         match self {
+            Self::Handle(handle) => sqlx::query(text).execute(&*handle).await.map(drop)?,
             Self::Sqlx(branch) => sqlx::query(text).execute(&mut ***branch).await.map(drop)?,
             Self::TokioPostgres(branch) => branch.batch_execute(sql).await?,
             Self::SeaOrm(branch) => branch.execute_unprepared(sql).await.map(drop)?,

@@ -199,28 +199,35 @@ impl Shop {
         let (customer, fate, id) =
             (id.as_fields().0 % CUSTOMERS, Uuid::new_v4().as_fields().1 % 100, id.to_string());
         self.payments.reserve(tx, id.clone()).await?;
-        let mut order = self.orders.begin(tx).await?;
+        let (orders, stock) = (self.orders.on(tx), self.stock.on(tx));
         // Before the customer's row is locked, so that only the key's lock puts the messages in order.
-        order.publish(Message::to("events", "orders").key(customer).body(id.clone())).await?;
+        self.orders
+            .begin(tx)
+            .await?
+            .publish(Message::to("events", "orders").key(customer).body(id.clone()))
+            .await?;
         let insert = "WITH counted AS (UPDATE customers SET orders = orders + 1 WHERE id = $2 RETURNING id, orders) \
                       INSERT INTO orders SELECT $1, id, orders FROM counted";
-        sqlx::query(insert).bind(&id).bind(i64::from(customer)).execute(&mut *order).await?;
+        sqlx::query(insert).bind(&id).bind(i64::from(customer)).execute(&orders).await?;
 
         // A lock in `stock` guards the next ticket in `orders`, which commits later. That needs the waiting rule.
         let place = i64::from(customer % SHELVES);
-        let mut stock = self.stock.begin(tx).await?;
-        sqlx::query("SELECT FROM shelves WHERE id = $1 FOR UPDATE").bind(place).execute(&mut *stock).await?;
+        // Half of the orders hold their connection meanwhile, so that the server must wait for them.
+        let held = if fate % 2 == 0 { Some(self.orders.begin(tx).await?) } else { None };
+        sqlx::query("SELECT FROM shelves WHERE id = $1 FOR UPDATE").bind(place).execute(&stock).await?;
         let ticket =
             "INSERT INTO tickets SELECT $1, coalesce(max(number), 0) + 1 FROM tickets WHERE shelf = $1";
-        sqlx::query(ticket).bind(place).execute(&mut *order).await?;
+        match held {
+            Some(mut order) => sqlx::query(ticket).bind(place).execute(&mut *order).await?,
+            None => sqlx::query(ticket).bind(place).execute(&orders).await?,
+        };
 
         // Some vote no, and some fail before the commit.
         let take = "INSERT INTO taken VALUES ($1)";
         if fate < 30 {
-            drop(stock);
             self.stock.at_commit(tx, Statement::new(take).bind(&id).rows(u64::from(fate >= 4))).await?;
         } else {
-            sqlx::query(take).bind(&id).execute(&mut *stock).await?;
+            sqlx::query(take).bind(&id).execute(&stock).await?;
         }
         self.receipts.add(tx, id).await?;
         if fate >= 96 { Err("sold out".into()) } else { Ok(()) }

@@ -26,7 +26,7 @@ use super::messages::{self, Consumer};
 use super::pools::Database;
 use super::program::{Answer, Code, End, NO_DEADLINE, Part, Program};
 use super::remote::Remote;
-use super::session::Session;
+use super::session::{Session, perform_on};
 use super::through_gateway;
 use super::value::Value;
 use super::{NAMES, Way};
@@ -226,6 +226,15 @@ impl Service {
         match &self.databases[part.database] {
             // It was reserved first.
             Database::Remote(_) => Ok(()),
+            // The other parts need `begin` or `at_commit`, which share the handle's local transaction.
+            Database::Postgres(database)
+                if self.setup.way == Way::Handle
+                    && !part.declared
+                    && !part.lost_lease
+                    && end != End::Forget =>
+            {
+                perform_on(&database.on(tx), part, end).await
+            }
             Database::Postgres(database) => {
                 self.work_in(database, |it| Session::Postgres(it), tx, part, end).await
             }

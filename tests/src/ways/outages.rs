@@ -27,7 +27,7 @@ const ABSENCE: Duration = Duration::from_secs(7);
 
 /// One way for each implementation of a branch's commit. The others go through outages only at full scale.
 const DISTINCT: [Way; 6] =
-    [Way::Connection, Way::LastBranch, Way::OwnedLastBranch, Way::MariaDb, Way::Python, Way::Gateway];
+    [Way::Connection, Way::LastBranch, Way::Handle, Way::MariaDb, Way::Python, Way::Gateway];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outage {
@@ -79,7 +79,7 @@ fn stall_time() -> Duration {
 fn innermost(way: Way, outage: Outage) -> usize {
     match (way, outage) {
         // It has the log too, as in the README's program.
-        (Way::LastBranch | Way::OwnedLastBranch, _) => 0,
+        (Way::LastBranch | Way::Handle, _) => 0,
         (Way::MariaDb, Outage::Stall) => 1,
         _ => 2,
     }

@@ -13,6 +13,7 @@ use super::value::Value;
 /// A connection with an open transaction.
 pub(super) enum Session<'a> {
     Postgres(&'a mut PgConnection),
+    Handle(&'a pactum::PostgresHandle),
     Mysql(&'a mut MySqlConnection),
     TokioPostgres(&'a mut deadpool_postgres::Client),
     SeaOrm(&'a mut DatabaseTransaction),
@@ -54,7 +55,9 @@ impl Session<'_> {
     async fn execute(&mut self, sql: &Sql) -> anyhow::Result<u64> {
         let values = sql.values.iter();
         Ok(match self {
-            Self::Postgres(_) | Self::Mysql(_) if sql.values.is_empty() => self.send(&sql.text).await?,
+            Self::Postgres(_) | Self::Handle(_) | Self::Mysql(_) if sql.values.is_empty() => {
+                self.send(&sql.text).await?
+            }
             Self::TokioPostgres(client) => {
                 let owned: Vec<_> = values.map(for_tokio_postgres).collect();
                 let values: Vec<_> =
@@ -85,6 +88,11 @@ impl Session<'_> {
                 );
                 query.execute(&mut **connection).await?.rows_affected()
             }
+            Self::Handle(handle) => {
+                let query =
+                    values.fold(sqlx::query(sql.numbered(Value::cast)), Value::bind::<sqlx::Postgres>);
+                query.execute(*handle).await?.rows_affected()
+            }
             Self::Mysql(connection) => {
                 let query =
                     values.fold(sqlx::query(AssertSqlSafe(sql.text.clone())), Value::bind::<sqlx::MySql>);
@@ -98,6 +106,7 @@ impl Session<'_> {
         let text = AssertSqlSafe(sql.to_owned());
         Ok(match self {
             Self::Postgres(connection) => sqlx::query_scalar(text).fetch_one(&mut **connection).await?,
+            Self::Handle(handle) => sqlx::query_scalar(text).fetch_one(*handle).await?,
             Self::Mysql(connection) => sqlx::query_scalar(text).fetch_one(&mut **connection).await?,
             Self::TokioPostgres(client) => client.query_one(sql, &[]).await?.try_get(0)?,
             Self::SeaOrm(transaction) => {
@@ -116,12 +125,28 @@ impl Session<'_> {
         let raw = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
         Ok(match self {
             Self::Postgres(connection) => raw.execute(&mut **connection).await?.rows_affected(),
+            Self::Handle(handle) => raw.execute(*handle).await?.rows_affected(),
             Self::Mysql(connection) => raw.execute(&mut **connection).await?.rows_affected(),
             Self::TokioPostgres(client) => client.batch_execute(sql).await.map(|()| 0)?,
             Self::SeaOrm(transaction) => transaction.execute_unprepared(sql).await?.rows_affected(),
             Self::Diesel(connection) => connection.batch_execute(sql).await.map(|()| 0)?,
         })
     }
+}
+
+/// Runs a part on a handle. A part that is left is a savepoint that fails.
+pub(super) async fn perform_on(handle: &pactum::PostgresHandle, part: &Part, end: End) -> anyhow::Result<()> {
+    let work = async {
+        for sql in &part.statements {
+            Session::Handle(handle).perform(sql).await?;
+        }
+        anyhow::Ok(())
+    };
+    if end != End::Leave {
+        return work.await;
+    }
+    let left = handle.savepoint(async { work.await.and(Err(std::fmt::Error.into())) });
+    left.await.or_else(|error| error.downcast::<std::fmt::Error>().map(drop))
 }
 
 fn for_tokio_postgres(value: &Value) -> (Box<dyn ToSql + Send + Sync>, Type) {

@@ -40,8 +40,8 @@ pub enum Way {
     Messages,
     /// `begin` on sessions that the resource owns.
     Owned,
-    /// The same with a last branch, as in the README's program.
-    OwnedLastBranch,
+    /// Handles on such sessions, with a last branch, as in the README's program.
+    Handle,
 }
 
 impl Way {
@@ -62,7 +62,7 @@ impl Way {
         Self::Journal,
         Self::Messages,
         Self::Owned,
-        Self::OwnedLastBranch,
+        Self::Handle,
     ];
 
     pub(super) fn title(self) -> &'static str {
@@ -83,16 +83,16 @@ impl Way {
             Self::Journal => "journal",
             Self::Messages => "messages",
             Self::Owned => "owned sessions",
-            Self::OwnedLastBranch => "owned sessions, last branch",
+            Self::Handle => "handle",
         }
     }
 
     pub(super) fn has_last_branch(self) -> bool {
-        matches!(self, Self::LastBranch | Self::LastAtCommit | Self::OwnedLastBranch)
+        matches!(self, Self::LastBranch | Self::LastAtCommit | Self::Handle)
     }
 
     pub(super) fn owns_sessions(self) -> bool {
-        matches!(self, Self::Owned | Self::OwnedLastBranch)
+        matches!(self, Self::Owned | Self::Handle)
     }
 
     pub(super) fn is_embedded(self) -> bool {
@@ -145,7 +145,7 @@ impl Way {
             | Self::Journal
             | Self::Messages
             | Self::Owned
-            | Self::OwnedLastBranch => None,
+            | Self::Handle => None,
         }
     }
 }

@@ -5,7 +5,7 @@
 use std::sync::{Arc, Once};
 
 use pactum_core::id::ResourceName;
-use pactum_core::vote::AbortReason;
+use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::split::{allow_split, splits_from_reader};
 use crate::access::Role;
@@ -29,6 +29,8 @@ pub(super) struct Work<D: Database> {
     /// Whether all earlier parts are [optional](Finished::is_optional): they have only read, so the transaction can
     /// commit even if they fail.
     pub(super) was_optional: bool,
+    /// The options of the handle whose statement this is. `None` for the work of a `begin`.
+    pub(super) handle: Option<BeginOptions>,
 }
 
 impl<D: Database> Work<D> {
@@ -36,7 +38,7 @@ impl<D: Database> Work<D> {
         if !local.is_read_only() {
             place.may_lose_work();
         }
-        Self { local, place, part, was_optional: true }
+        Self { local, place, part, was_optional: true, handle: None }
     }
 
     /// Continues an idle branch of the transaction in this database. Returns `None` if none of them fits the options.
@@ -48,7 +50,7 @@ impl<D: Database> Work<D> {
         options: BeginOptions,
     ) -> Result<Option<Self>, BranchError> {
         enlister.add_for_call(context, database.name()).await.map_err(BranchError::NotEnlisted)?;
-        if purpose != Purpose::KeyRow {
+        if !matches!(purpose, Purpose::KeyRow | Purpose::Undo) {
             catch_up(database, context).await?;
         }
 
@@ -80,7 +82,14 @@ impl<D: Database> Work<D> {
             }
         }
 
-        match work.begin_part(database, context, options).await {
+        let open_part =
+            earlier.handle.filter(|last| purpose == Purpose::Statement && options.shares_part(*last));
+        if open_part.is_some() || purpose == Purpose::Undo {
+            work.handle = open_part;
+            return Ok(Some(work));
+        }
+
+        match work.begin_part(purpose, database, context, options).await {
             Ok(true) => return Ok(Some(work)),
             Ok(false) => work.keep_as(earlier.is_optional),
             // The earlier branch has failed, but it has only read, and the transaction does not need it. Roll it back,
@@ -98,6 +107,7 @@ impl<D: Database> Work<D> {
     /// another isolation level, or the part needs to write and cannot.
     async fn begin_part(
         &mut self,
+        purpose: Purpose,
         database: &D,
         context: &Context,
         options: BeginOptions,
@@ -114,6 +124,11 @@ impl<D: Database> Work<D> {
                 return Ok(false);
             }
             if options.isolation.is_none() && self.local.keeps_snapshot() {
+                if purpose.is_of_handle() {
+                    let problem = format!("in {}, {INHERITED_SNAPSHOT}", database.name());
+                    context.set_rollback_only(&problem);
+                    return Err(AbortReason::new(AbortKind::LocalFailure, &problem));
+                }
                 warn_of_inherited_snapshot(database.name());
             }
             if options.isolation.is_none() && self.local.options().may_raise_level() {
@@ -142,7 +157,12 @@ impl<D: Database> Work<D> {
     pub(super) fn keep_as(self, is_optional: bool) {
         // If the coordinator has already asked to prepare or abort the branch, `hand_back` returns the local
         // transaction, and dropping it rolls the work back.
-        drop(self.place.hand_back(Finished { local: self.local, checked: None, is_optional }));
+        drop(self.place.hand_back(Finished {
+            local: self.local,
+            checked: None,
+            is_optional,
+            handle: self.handle,
+        }));
     }
 
     /// Rolls all work back, and makes the branch vote no.
@@ -162,7 +182,8 @@ impl<D: Database> Work<D> {
                 if let Some(enlister) = enlister {
                     enlister.work_done(self.local.name());
                 }
-                let finished = Finished { local: self.local, checked: Some(checked), is_optional: false };
+                let finished =
+                    Finished { local: self.local, checked: Some(checked), is_optional: false, handle: None };
                 let Err(late) = self.place.hand_back(finished) else { return Ok(()) };
                 late.local.roll_back().await;
                 Err(BranchError::ended())
@@ -172,16 +193,15 @@ impl<D: Database> Work<D> {
     }
 }
 
+const INHERITED_SNAPSHOT: &str = "a writer keeps the snapshot of an earlier read-only branch, so its locks do not refresh what it \
+    reads: begin the reader with `BeginOptions::separate`, or name the isolation level for the writer if you intend this";
+
 /// Warns that a writer without an isolation level continues a reader's local transaction, and so keeps its old
 /// snapshot. The SDK cannot know whether that is intended: the writer may want to write what was read, or it may want
 /// to see newer rows after taking a lock.
 fn warn_of_inherited_snapshot(resource: &ResourceName) {
     static WARNING: Once = Once::new();
     WARNING.call_once(|| {
-        tracing::warn!(
-            %resource,
-            "a writer keeps the snapshot of an earlier read-only branch, so its locks do not refresh what it reads: begin the \
-             reader with `BeginOptions::separate`, or name the isolation level in the writer's begin if you intend this"
-        );
+        tracing::warn!(%resource, "{INHERITED_SNAPSHOT}");
     });
 }

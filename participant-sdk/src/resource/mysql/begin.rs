@@ -23,7 +23,7 @@ use sqlx_core::transaction::TransactionManager as _;
 use super::marker;
 use super::names::Xid;
 use super::server::{Kind, Server};
-use super::server_wait::ServerWait;
+use super::server_wait::SentWaits;
 use super::sql::{NO_SUCH_XID, Sql, abort_reason, column, count, is_lost, is_on, number, send};
 use super::state::Inner;
 use super::waits;
@@ -144,7 +144,7 @@ pub(super) struct LocalTransaction {
     /// The sum of [`WRITES`] before the present part, if that is read-only.
     writes_before: Option<u64>,
     /// The waits that were sent ahead of the service's statements, until they are confirmed.
-    pub(super) waits: Vec<ServerWait>,
+    pub(super) waits: SentWaits,
 }
 
 impl LocalTransaction {
@@ -161,26 +161,6 @@ impl LocalTransaction {
             server.map_err(|error| BranchError::NoConnection { message: error.to_string().into() })?;
         let begin_on = |connection| begin_on(inner, &server, connection, name, deadline, options);
         pool::begin(&inner.pool, &inner.ages, name, deadline, begin_on).await
-    }
-
-    /// Ends the service's last part of the work. The server cannot make a running transaction read-only, so a read-only
-    /// part is checked afterwards.
-    ///
-    /// # Errors
-    /// The branch must vote no.
-    pub(super) async fn end_part(&mut self) -> Result<(), AbortReason> {
-        for wait in std::mem::take(&mut self.waits) {
-            let answered = bounded(self.connection().flush()).await;
-            answered.map_err(|error| abort_reason("the branch has failed", &error))?;
-            wait.confirm().await?;
-        }
-        match self.writes_before.take() {
-            Some(before) if self.writes().await? != before => Err(AbortReason::new(
-                AbortKind::LocalFailure,
-                "a branch that was begun read-only has written",
-            )),
-            Some(_) | None => Ok(()),
-        }
     }
 
     async fn writes(&mut self) -> Result<u64, AbortReason> {
@@ -243,6 +223,27 @@ impl Local for LocalTransaction {
         begun.map(drop).map_err(|error| abort_reason("the earlier work cannot be continued", &error))
     }
 
+    /// Ends the service's last part of the work. The server cannot make a running transaction read-only, so a read-only
+    /// part is checked afterwards.
+    async fn end_part(&mut self) -> Result<(), AbortReason> {
+        for wait in self.waits.take() {
+            let answered = bounded(self.connection().flush()).await;
+            answered.map_err(|error| abort_reason("the branch has failed", &error))?;
+            wait.confirm().await?;
+        }
+        match self.writes_before.take() {
+            Some(before) if self.writes().await? != before => Err(AbortReason::new(
+                AbortKind::LocalFailure,
+                "a branch that was begun read-only has written",
+            )),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    fn forget_part(&mut self) {
+        self.writes_before = None;
+    }
+
     async fn undo_part(&mut self) -> Result<(), AbortReason> {
         let undone = bounded(send(self.connection(), Sql::default().text("ROLLBACK TO pactum_part"))).await;
         undone.map_err(|error| abort_reason("the work cannot be left", &error))?;
@@ -301,7 +302,7 @@ async fn begin_on(
         options,
         age: inner.ages.begin(name),
         writes_before: None,
-        waits: Vec::new(),
+        waits: SentWaits::default(),
         user: None,
     };
     if options.read_only && options.may_write_later {

@@ -12,11 +12,31 @@ use super::state::Inner;
 use crate::context::Context;
 use crate::resource::branch::Branch;
 use crate::resource::errors::BranchError;
+use crate::resource::handle::MysqlHandle;
 use crate::resource::options::BeginOptions;
 use crate::resource::transaction_view::TransactionView;
 use crate::session::resource::BranchContext;
 
 impl MysqlResource {
+    /// Returns a [handle](crate::resource::Handle) that runs statements in the context's transaction:
+    /// `query.execute(stock.on(&tx))`. The first statement begins the branch.
+    #[cfg_attr(
+        not(feature = "executor"),
+        deprecated = "a handle runs statements only with Pactum's feature `executor`"
+    )]
+    pub fn on(&self, context: &Context) -> MysqlHandle {
+        MysqlHandle::new(Arc::<Inner>::clone(&self.inner), context, BeginOptions::new())
+    }
+
+    /// Like [`on`](Self::on), with options such as an isolation level.
+    #[cfg_attr(
+        not(feature = "executor"),
+        deprecated = "a handle runs statements only with Pactum's feature `executor`"
+    )]
+    pub fn on_with(&self, context: &Context, options: BeginOptions) -> MysqlHandle {
+        MysqlHandle::new(Arc::<Inner>::clone(&self.inner), context, options)
+    }
+
     /// Begins a branch of the context's global transaction, with the session's isolation.
     ///
     /// # Errors
@@ -83,7 +103,7 @@ impl MysqlBranch {
     /// # Errors
     /// The local transaction has failed, or its connection is lost.
     pub async fn as_transaction(&mut self) -> Result<TransactionView<'_, sqlx::MySql>, sqlx::Error> {
-        TransactionView::new(&mut **self).await
+        self.0.view().await
     }
 
     /// Adds the finished work to the global transaction, which then commits or rolls it back. Nothing is durable yet.

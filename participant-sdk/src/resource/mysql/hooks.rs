@@ -20,7 +20,7 @@ use crate::context::Context;
 use crate::context::sightings::Used;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
-use crate::resource::database::{Database, Local as _, Ready, give_up, nothing_open, ready};
+use crate::resource::database::{Database, Local as _, Ready, WaitSender, give_up, nothing_open, ready};
 use crate::resource::errors::BranchError;
 use crate::resource::limits::bounded;
 use crate::resource::options::BeginOptions;
@@ -32,6 +32,7 @@ use crate::session::resource::{BranchContext, HookError, Prepared, PreparedBranc
 impl Database for Inner {
     type Connection = MySqlConnection;
     type Local = LocalTransaction;
+    type Sqlx = sqlx::MySql;
     type Checked = ();
 
     fn name(&self) -> &ResourceName {
@@ -74,8 +75,18 @@ impl Database for Inner {
     /// The server checks the branch when it is prepared. A failed statement does not matter.
     /// Reads the rest of the last answer, as the commit of a local transaction does. It may end in an error.
     fn send_wait(self: &Arc<Self>, local: &mut LocalTransaction, context: &Context, used: Used) -> bool {
-        let wait = ServerWait::send(self, local.connection(), context, used);
-        wait.map(|wait| local.waits.push(wait)).is_some()
+        self.wait_sender(local)(local.connection(), context, used)
+    }
+
+    fn wait_sender(self: &Arc<Self>, local: &LocalTransaction) -> WaitSender<Self> {
+        let (inner, waits) = (Arc::clone(self), local.waits.clone());
+        Box::new(move |connection, context, used| {
+            ServerWait::send(&inner, connection, context, used).map(|wait| waits.push(wait)).is_some()
+        })
+    }
+
+    fn of_sqlx(connection: &mut MySqlConnection) -> &mut MySqlConnection {
+        connection
     }
 
     async fn check(&self, local: &mut LocalTransaction) -> Result<(), AbortReason> {

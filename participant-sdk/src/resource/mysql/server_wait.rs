@@ -14,7 +14,7 @@
 //! A time limit or `KILL QUERY` can end the loop early without an error, and the service's statement could then read
 //! old rows. So the branch votes yes only if the background task confirms that the loop ran until its signal.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_timers::sdk::CATCH_UP_ANSWER;
@@ -36,6 +36,20 @@ use crate::session::resource::HookError;
 /// The SQL for one of the sleep loop's 1000 rounds. It sleeps for half a millisecond plus a quarter of the time waited
 /// so far, and at most for 0.1 s.
 const SLEEP: &str = "SLEEP(LEAST(0.1, 0.0005 + ABS(TIMESTAMPDIFF(MICROSECOND, NOW(6), SYSDATE(6))) / 4e6))";
+
+/// The sleep loops of one local transaction. Clones share the list.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SentWaits(Arc<Mutex<Vec<ServerWait>>>);
+
+impl SentWaits {
+    pub(super) fn push(&self, wait: ServerWait) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(wait);
+    }
+
+    pub(super) fn take(&self) -> Vec<ServerWait> {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
 
 /// A sleep loop that was sent to the server. The channel fires when the background task has ended the loop.
 #[derive(Debug)]

@@ -32,5 +32,5 @@ pub use self::error::SqlError;
 pub use self::message::{Answer, Message, Row};
 pub(super) use self::traits::ServicePool;
 pub use self::traits::{Driver, Pooled, Session, SqlFuture};
-pub(super) use self::with_sqlx::is_outermost;
+pub(super) use self::with_sqlx::{clear_the_way, is_outermost};
 pub use crate::resource::pool::PoolStatus;

@@ -15,7 +15,7 @@ use super::branch::probe::{self, Probe};
 use super::branch::server_wait::Watcher;
 use super::branch::{early_votes, last, manual_end, marker, prepare};
 use super::declared::{execute, in_transaction};
-use super::driver::Pooled;
+use super::driver::{Driver as _, Pooled};
 use super::owned::vote;
 use super::recovery::examine;
 use super::sessions::lock_waits;
@@ -28,7 +28,7 @@ use crate::lone_commit::State;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
 use crate::resource::database::{
-    Database, Local as _, Ready, Taken, checked_for_vote, give_up, nothing_open, take,
+    Database, Local as _, Ready, Taken, WaitSender, checked_for_vote, give_up, nothing_open, take,
 };
 use crate::resource::errors::BranchError;
 use crate::resource::options::BeginOptions;
@@ -39,6 +39,7 @@ use crate::session::resource::{BranchContext, HookError, Prepared, PreparedBranc
 impl Database for Inner {
     type Connection = Box<dyn Pooled>;
     type Local = LocalTransaction;
+    type Sqlx = sqlx::Postgres;
     type Checked = Probe;
 
     fn name(&self) -> &ResourceName {
@@ -92,6 +93,14 @@ impl Database for Inner {
 
     fn send_wait_shared(self: &Arc<Self>, local: &LocalTransaction, context: &Context, used: Used) -> bool {
         local.send_wait_shared(|name| Watcher::start(self, name, context, used))
+    }
+
+    fn wait_sender(self: &Arc<Self>, local: &LocalTransaction) -> WaitSender<Self> {
+        local.wait_sender(Arc::clone(self))
+    }
+
+    fn of_sqlx(connection: &mut Box<dyn Pooled>) -> &mut sqlx::PgConnection {
+        sqlx::PgPool::connection(&mut **connection)
     }
 
     async fn check(&self, local: &mut LocalTransaction) -> Result<Probe, AbortReason> {

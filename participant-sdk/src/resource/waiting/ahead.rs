@@ -11,9 +11,9 @@ use tokio::task::{block_in_place, unconstrained};
 use tokio::time::timeout;
 
 /// Sends a command by polling its future once, without waiting for the answer. The driver reads and discards that
-/// answer before the next statement.
-pub(in crate::resource) fn send_ahead(command: impl Future) {
-    unconstrained(command).now_or_never();
+/// answer before the next statement. Returns false if the answer has come at once, and is an error.
+pub(in crate::resource) fn send_ahead<T, E>(command: impl Future<Output = Result<T, E>>) -> bool {
+    !matches!(unconstrained(command).now_or_never(), Some(Err(_)))
 }
 
 /// Runs `reading` to its end from synchronous code. That future reads the pending answers of a sqlx connection, because
@@ -29,7 +29,7 @@ pub(in crate::resource) fn clear_the_way<F: Future>(reading: F, limit: Duration)
         WARNING.call_once(|| {
             tracing::warn!(
                 "a statement could not wait for commits in other databases, and may read old rows: await the end of each \
-                 statement and nested transaction before you turn to another database"
+                 statement and nested transaction before you turn to another database, or use a handle, as in `stock.on(&tx)`"
             );
         });
     }
@@ -38,7 +38,7 @@ pub(in crate::resource) fn clear_the_way<F: Future>(reading: F, limit: Duration)
 
 /// Blocks on a future for at most `limit`. Returns `None` after that time, or if this thread must not block. Inside a
 /// `LocalSet`, `block_in_place` panics, and Tokio offers no way to test for that, so the panic is caught.
-fn block_on<F: Future>(future: F, limit: Duration) -> Option<F::Output> {
+pub(super) fn block_on<F: Future>(future: F, limit: Duration) -> Option<F::Output> {
     let can_block =
         |runtime: &Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread && cfg!(panic = "unwind");
     let runtime = Handle::try_current().ok().filter(can_block)?;

@@ -2,13 +2,16 @@
 //! commits that it may have seen elsewhere. A failed wait becomes the transaction's error.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
 use tokio::time::timeout_at;
 
+use super::ahead::block_on;
 use super::{CatchUpError, Wait};
 use crate::context::Context;
+use crate::context::lessons::Lesson;
 use crate::context::sightings::{HeldDatabase, Used, WaitPoint};
 use crate::resource::database::Database;
 use crate::resource::errors::BranchError;
@@ -45,6 +48,18 @@ pub(in crate::resource) async fn wait_or_abort<D: Database>(
     if let Err(error) = wait(Arc::clone(database), context, used).await {
         abort(context, &error);
     }
+}
+
+/// Catches up by blocking this thread, if an earlier run has shown that the server cannot wait. Returns whether the
+/// next statement may run without a further wait.
+pub(in crate::resource) fn wait_in_place<D: Database>(
+    database: &Arc<D>,
+    context: &Context,
+    used: &Used,
+) -> bool {
+    // The wait has its own time limit.
+    context.lessons().has(Lesson::ServerCannotWait)
+        && block_on(wait_or_abort(database, context, used.clone()), Duration::MAX).is_some()
 }
 
 impl<D: Database> HeldDatabase for D {

@@ -26,13 +26,13 @@ use super::then::Then;
 use crate::context::Context;
 use crate::lone_commit::Reporter;
 use crate::resource::ages::Age;
-use crate::resource::database::Local;
+use crate::resource::database::{Local, WaitSender};
 use crate::resource::errors::{BranchError, describe};
 use crate::resource::limits::{bounded, limited};
 use crate::resource::options::{BeginOptions, Isolation};
 use crate::resource::pool::{self, Doubtful, InTransaction};
 use crate::resource::postgres::declared::statement::Statement;
-use crate::resource::postgres::driver::{Message, Pooled, Session};
+use crate::resource::postgres::driver::{Message, Pooled, Session, clear_the_way};
 use crate::resource::postgres::owned::facts_of;
 use crate::resource::postgres::owned::statements::Facts;
 use crate::resource::postgres::sessions::sql::{Sql, abort_reason, code, one_row, run};
@@ -83,7 +83,9 @@ pub(crate) struct LocalTransaction {
     found_none_prepared: bool,
     /// The state of the commands that are sent ahead of the service's statements. It is behind a mutex, because some
     /// drivers run statements through a shared reference to the connection.
-    ahead: Mutex<Ahead>,
+    ahead: Arc<Mutex<Ahead>>,
+    /// Whether the begin has shown that the session has the prepared statements of an owned session.
+    has_statements: bool,
     user: Option<Context>,
     _age: Age,
 }
@@ -120,24 +122,6 @@ impl LocalTransaction {
                 begun => return begun,
             }
         }
-    }
-
-    /// Ends the current part of the service's work. This releases the part's savepoint, because Pactum may next write a
-    /// marker row (its record of the commit), which must not belong to a subtransaction.
-    ///
-    /// # Errors
-    /// The branch must vote no.
-    pub(crate) async fn end_part(&mut self) -> Result<(), AbortReason> {
-        if let Some(reason) = &self.unmet {
-            return Err(reason.clone());
-        }
-        // Check that the reader has not written, unless it has run no statement. In that case the check's query would
-        // take the transaction's snapshot too early.
-        if self.is_unchecked_reader && self.ahead().was_used {
-            Box::pin(self.check_reader()).await?;
-        }
-        // Work that has only read keeps its savepoint, and with it the read-only setting, until the vote.
-        if self.is_read_only() { Ok(()) } else { self.release_part().await }
     }
 
     /// Fails if a part that was begun read-only has written. Otherwise makes the transaction read-only from here on, so
@@ -202,8 +186,7 @@ impl LocalTransaction {
         }
         let commands = self.wait_commands(&self.ahead());
         self.note_wait(&mut self.ahead(), watch);
-        send_ahead(self.session().execute(&commands));
-        true
+        send_ahead(self.session().execute(&commands))
     }
 
     /// Like `send_wait`, for drivers that run statements through a shared reference.
@@ -215,14 +198,27 @@ impl LocalTransaction {
             return false;
         };
         self.note_wait(&mut ahead, watch);
-        send_ahead(sending);
-        true
+        send_ahead(sending)
+    }
+
+    /// Like `send_wait`, for a bare connection of sqlx on which the transaction has already run a statement.
+    pub(in crate::resource::postgres) fn wait_sender(&self, inner: Arc<Inner>) -> WaitSender<Inner> {
+        let (name, ahead, limit) = (self.name.clone(), Arc::clone(&self.ahead), self.statement_time_max());
+        let commands = wait_sql(limit, self.has_statements);
+        Box::new(move |connection, context, used| {
+            let is_clear = clear_the_way(connection, limit);
+            if is_clear {
+                ahead.lock().unwrap_or_else(PoisonError::into_inner).watcher =
+                    Some(Watcher::start(&inner, &name, context, used));
+            }
+            is_clear && send_ahead(connection.execute(&commands))
+        })
     }
 
     /// Builds the SQL that waits for other transactions' commits, and the commands that must follow it. They form a
     /// single message, because sqlx does not send a second message before the first one is answered.
     fn wait_commands(&self, ahead: &Ahead) -> String {
-        let wait = wait_sql(self.statement_time_max());
+        let wait = wait_sql(self.statement_time_max(), self.has_statements);
         let mut commands = vec![wait.as_str()];
         // The wait takes the transaction's snapshot before the awaited commits are visible. So if the transaction has
         // done nothing yet, restart it after the wait to get a fresh snapshot.
@@ -403,6 +399,26 @@ impl Local for LocalTransaction {
         self.session.connection().is_interrupted()
     }
 
+    /// Ends the current part of the service's work. This releases the part's savepoint, because Pactum may next write a
+    /// marker row (its record of the commit), which must not belong to a subtransaction.
+    async fn end_part(&mut self) -> Result<(), AbortReason> {
+        if let Some(reason) = &self.unmet {
+            return Err(reason.clone());
+        }
+        // Check that the reader has not written, unless it has run no statement. In that case the check's query would
+        // take the transaction's snapshot too early.
+        if self.is_unchecked_reader && self.ahead().was_used {
+            Box::pin(self.check_reader()).await?;
+        }
+        // Work that has only read keeps its savepoint, and with it the read-only setting, until the vote.
+        if self.is_read_only() { Ok(()) } else { self.release_part().await }
+    }
+
+    fn forget_part(&mut self) {
+        self.in_part = false;
+        self.move_cursor(Cursor::InPart, Cursor::Settled);
+    }
+
     async fn undo_part(&mut self) -> Result<(), AbortReason> {
         self.send(Sql::default().text("ROLLBACK TO pactum_part"), "the work cannot be left").await?;
         self.unmet = None;
@@ -497,6 +513,7 @@ pub(crate) async fn begin_on(
     let tracking = inner.usual.tracking();
 
     let opening = Opening { name: &name, options, guard, with_cursor, left, tracking };
+    let opening_is_prepared = opening.is_prepared();
     let sending = open(&inner.usual, &mut **beginning.session(), opening, before);
     let message = match timeout(left.saturating_add(ABANDONED_GRACE.get()), sending).await {
         Ok(Ok(Opened { sql, found_none_prepared })) => {
@@ -527,12 +544,13 @@ pub(crate) async fn begin_on(
                 in_part: options.is_shared_reader() && !options.is_checked_later,
                 is_unchecked_reader: options.is_checked_later,
                 is_guarded_reader,
-                ahead: Mutex::new(Ahead {
+                has_statements: opening_is_prepared,
+                ahead: Arc::new(Mutex::new(Ahead {
                     cursor: if is_cursor_due { Cursor::Due } else { Cursor::Settled },
                     untouched_since: (!with_cursor).then_some(sql),
                     watcher: None,
                     was_used: false,
-                }),
+                })),
                 user: None,
                 _age: age,
             });

@@ -10,7 +10,11 @@
 //! *ticket*. When the task finds that lock, it applies the exact [waiting rule](crate::resource::waiting), and then
 //! requests the same lock. The loop sees the request and ends. Each wait has a new ticket, so a late signal cannot end
 //! a later wait. If a signal is lost, the task sends it again.
+//!
+//! The loop is one recursive query, so that an owned session can keep its plan. It takes the lock only once it has run for
+//! a while. It repeats its look by a function in a select list, because the server would cache one in a FROM clause.
 
+use std::fmt::Display;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -31,16 +35,22 @@ use crate::session::resource::HookError;
 /// The loop's time limit ends after that deadline. If the loop timed out earlier, the service could mistake the error
 /// for one of its own statement, roll back to a savepoint, and go on reading old rows. The limit is rounded up to whole
 /// minutes, so that `pg_stat_statements` keeps few entries for it.
-pub(crate) fn wait_sql(time_left: Duration) -> String {
-    const LOOP: &str = include_str!("server_wait.sql");
+pub(crate) fn wait_sql(time_left: Duration, is_prepared: bool) -> String {
+    const CURRENT: &str = "(SELECT oid FROM pg_catalog.pg_database WHERE datname = current_database())";
     /// The longest `statement_timeout` that PostgreSQL accepts, in minutes.
     const MINUTES_MAX: u64 = i32::MAX as u64 / 60_000;
 
     let minutes = (time_left.as_secs() / 60 + 1).min(MINUTES_MAX);
+    let wait = if is_prepared { String::from("EXECUTE pactum_wait") } else { loop_in(&CURRENT) };
     format!(
-        "SAVEPOINT pactum_wait; SET LOCAL statement_timeout = '{minutes}min'; {LOOP}; \
+        "SAVEPOINT pactum_wait; SET LOCAL statement_timeout = '{minutes}min'; {wait}; \
          ROLLBACK TO pactum_wait; RELEASE pactum_wait"
     )
+}
+
+/// The loop's query. `database` is SQL for the OID of the current database.
+pub(crate) fn loop_in(database: &dyn Display) -> String {
+    format!(include_str!("server_wait.sql"), database = database)
 }
 
 /// For each branch name in `$1`, returns the ticket of its running wait loop, or null if the branch is not waiting.
@@ -125,7 +135,7 @@ mod tests {
     #[test]
     fn the_loop_outlasts_its_transaction() {
         for (seconds, limit) in [(0, "'1min'"), (59, "'1min'"), (60, "'2min'"), (3600, "'61min'")] {
-            assert!(wait_sql(Duration::from_secs(seconds)).contains(limit), "{seconds}");
+            assert!(wait_sql(Duration::from_secs(seconds), false).contains(limit), "{seconds}");
         }
     }
 }

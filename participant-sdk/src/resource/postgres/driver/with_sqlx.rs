@@ -128,7 +128,7 @@ pub(in crate::resource::postgres) fn is_outermost(connection: &PgConnection) -> 
     PgTransactionManager::get_transaction_depth(connection) == 1
 }
 
-fn clear_the_way(connection: &mut PgConnection, limit: Duration) -> bool {
+pub(in crate::resource::postgres) fn clear_the_way(connection: &mut PgConnection, limit: Duration) -> bool {
     // Skipping errors here loses nothing. A statement's error has already failed the transaction or its savepoint, and
     // a broken connection stays broken.
     let skip_answers = async { while let Err(sqlx::Error::Database(_)) = connection.flush().await {} };

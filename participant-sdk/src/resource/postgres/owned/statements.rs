@@ -11,8 +11,10 @@ use sqlx::{Connection as _, PgConnection};
 use sqlx_core::transaction::TransactionManager as _;
 
 use crate::resource::postgres::branch::probe::{durable_end, is_own_transaction};
+use crate::resource::postgres::branch::server_wait::loop_in;
 use crate::resource::postgres::branch::settings::{ASK, Before, Limits, SESSION_SETTINGS};
 use crate::resource::postgres::branch::then::unlock_all;
+use crate::resource::postgres::driver::Session as _;
 use crate::resource::postgres::recovery::evidence::ANCHOR_POSITION;
 use crate::resource::postgres::sessions::backend::Backend;
 use crate::resource::postgres::sessions::sql::{Literal, Sql, run};
@@ -110,6 +112,7 @@ pub(crate) async fn set_up(connection: &mut PgConnection) -> Result<Facts, sqlx:
     let sql = sql.text("; COMMIT; SELECT ").text(SESSION_SETTINGS);
 
     let settings = run(connection, sql).await?.last_row()?.get(0)?;
+    connection.execute(&format!("PREPARE pactum_wait AS {}", loop_in(&database))).await?;
 
     Ok(Facts { before: Before { settings, ..before }, backend, role })
 }

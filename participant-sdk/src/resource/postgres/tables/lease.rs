@@ -25,7 +25,7 @@ use crate::error::InvalidInput;
 use crate::resource::errors::BranchError;
 use crate::resource::errors::unsettled;
 use crate::resource::limits::bounded;
-use crate::resource::postgres::branch::handle::PostgresBranch;
+use crate::resource::postgres::branch::borrowed::PostgresBranch;
 use crate::resource::postgres::branch::required::{NOT_LOCKED, demand};
 use crate::resource::postgres::declared::statement::Statement;
 use crate::resource::postgres::driver::Driver;

@@ -4,7 +4,7 @@
 //! TRANSACTION and survive this process and the server.
 
 use crate::resource::errors::BranchError;
-use crate::resource::postgres::branch::handle::PostgresBranch;
+use crate::resource::postgres::branch::borrowed::PostgresBranch;
 use crate::resource::postgres::branch::required::{NOT_LOCKED, demand};
 use crate::resource::postgres::declared::statement::Statement;
 use crate::resource::postgres::driver::Driver;

@@ -30,7 +30,7 @@ use sqlx::PgPool;
 use super::install::Tables;
 use super::lease;
 use crate::resource::errors::BranchError;
-use crate::resource::postgres::branch::handle::PostgresBranch;
+use crate::resource::postgres::branch::borrowed::PostgresBranch;
 use crate::resource::postgres::branch::required::{ask, demand};
 use crate::resource::postgres::declared::statement::Statement;
 use crate::resource::postgres::driver::Driver;

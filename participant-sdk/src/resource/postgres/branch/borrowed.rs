@@ -13,12 +13,34 @@ use super::probe::Probe;
 use crate::context::Context;
 use crate::resource::branch::Branch;
 use crate::resource::errors::BranchError;
+use crate::resource::handle::PostgresHandle;
 use crate::resource::options::BeginOptions;
 use crate::resource::postgres::PostgresResource;
 use crate::resource::postgres::driver::Driver;
 use crate::resource::postgres::state::Inner;
 use crate::resource::transaction_view::TransactionView;
 use crate::session::resource::BranchContext;
+
+impl PostgresResource {
+    /// Returns a [handle](crate::resource::Handle) that runs statements in the context's transaction:
+    /// `query.execute(stock.on(&tx))`. The first statement begins the branch.
+    #[cfg_attr(
+        not(feature = "executor"),
+        deprecated = "a handle runs statements only with Pactum's feature `executor`"
+    )]
+    pub fn on(&self, context: &Context) -> PostgresHandle {
+        PostgresHandle::new(Arc::<Inner>::clone(&self.inner), context, BeginOptions::new())
+    }
+
+    /// Like [`on`](Self::on), with options such as an isolation level.
+    #[cfg_attr(
+        not(feature = "executor"),
+        deprecated = "a handle runs statements only with Pactum's feature `executor`"
+    )]
+    pub fn on_with(&self, context: &Context, options: BeginOptions) -> PostgresHandle {
+        PostgresHandle::new(Arc::<Inner>::clone(&self.inner), context, options)
+    }
+}
 
 impl<D: Driver> PostgresResource<D> {
     /// Begins a branch of the context's global transaction, with the database's default isolation.
@@ -118,7 +140,7 @@ impl PostgresBranch {
     /// # Errors
     /// The local transaction has failed, or its connection is lost.
     pub async fn as_transaction(&mut self) -> Result<TransactionView<'_, sqlx::Postgres>, sqlx::Error> {
-        TransactionView::new(&mut **self).await
+        self.0.view().await
     }
 }
 
