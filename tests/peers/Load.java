@@ -20,8 +20,8 @@ import javax.sql.DataSource;
 /**
  * Makes the transfers of {@code pactum bench transfer} with a transaction manager.
  *
- * <p>Reads lines from standard input: the JDBC URLs of the two banks; for each bank its statements, separated by
- * semicolons, or an empty line for the one update of a transfer; and then for each measurement
+ * <p>Reads lines from standard input: the JDBC URLs of the two banks; a transaction's statements, separated by
+ * semicolons, each behind the number of its bank; and then for each measurement
  * {@code IN_FLIGHT WARM_UP_MS MEASURE_MS}. Reports have the form of {@code pactum bench-child}. The process ends with
  * its standard input.
  */
@@ -42,26 +42,26 @@ final class Load {
     record Pool(DataSource source, Runnable close) {}
 
     /** A statement in the form of JDBC. Its parameters are the amount where {@code isAmount} is true, else the account. */
-    private record Step(String sql, List<Boolean> isAmount) {
+    private record Step(int bank, String sql, List<Boolean> isAmount) {
         private static final Pattern PARAMETER = Pattern.compile("\\$([12])");
 
         static List<Step> script(String line) {
-            return Stream.of((line.isEmpty() ? UPDATE : line).split(";")).map(Step::of).toList();
+            return Stream.of(line.split(";")).map(Step::of).toList();
         }
 
-        static Step of(String sql) {
+        static Step of(String text) {
+            String sql = text.substring(1);
             var isAmount = PARAMETER.matcher(sql).results().map(found -> found.group(1).equals("1"));
-            return new Step(PARAMETER.matcher(sql).replaceAll("?"), isAmount.toList());
+            return new Step(text.charAt(0) - '0', PARAMETER.matcher(sql).replaceAll("?"), isAmount.toList());
         }
     }
 
     private static final int ACCOUNTS = 100_000;
     private static final int CONNECTIONS_MAX = 64;
-    private static final String UPDATE = "UPDATE accounts SET balance = balance + $1 WHERE id = $2";
 
     private final Manager manager;
     private final Pool[] pools;
-    private final List<List<Step>> scripts;
+    private final List<Step> script;
     private final int inFlight;
     /** The measured time, in the nanoseconds of {@link System#nanoTime}. */
     private final long begin;
@@ -71,10 +71,10 @@ final class Load {
     private final AtomicReference<String> firstError = new AtomicReference<>();
 
     private Load(
-            Manager manager, Pool[] pools, List<List<Step>> scripts, int inFlight, long warmUpMs, long measureMs) {
+            Manager manager, Pool[] pools, List<Step> script, int inFlight, long warmUpMs, long measureMs) {
         this.manager = manager;
         this.pools = pools;
-        this.scripts = scripts;
+        this.script = script;
         this.inFlight = inFlight;
         begin = System.nanoTime() + warmUpMs * 1_000_000;
         end = begin + measureMs * 1_000_000;
@@ -89,7 +89,7 @@ final class Load {
             Manager manager = start.call();
             var commands = new BufferedReader(new InputStreamReader(System.in));
             String[] banks = {commands.readLine(), commands.readLine()};
-            var scripts = List.of(Step.script(commands.readLine()), Step.script(commands.readLine()));
+            var script = Step.script(commands.readLine());
             reports.println("{\"ready\": {}}");
             for (String line = commands.readLine(); line != null; line = commands.readLine()) {
                 String[] words = line.split(" ");
@@ -99,7 +99,7 @@ final class Load {
                     pools[bank] = manager.open("bank-" + bank, banks[bank], Math.min(inFlight, CONNECTIONS_MAX));
                 }
                 var load = new Load(
-                        manager, pools, scripts, inFlight, Long.parseLong(words[1]), Long.parseLong(words[2]));
+                        manager, pools, script, inFlight, Long.parseLong(words[1]), Long.parseLong(words[2]));
                 String measured = load.run(reports);
                 for (var pool : pools) {
                     pool.close().run();
@@ -170,9 +170,13 @@ final class Load {
         var random = ThreadLocalRandom.current();
         long amount = random.nextInt(1, 101) * (random.nextBoolean() ? 1 : -1);
         manager.begin();
-        try {
-            change(0, account(place), -amount);
-            change(1, account(place), amount);
+        long[] accounts = {account(place), account(place)};
+        try (Connection first = pools[0].source().getConnection();
+                Connection second = pools[1].source().getConnection()) {
+            for (Step step : script) {
+                boolean isFirst = step.bank() == 0;
+                execute(step, isFirst ? first : second, accounts[step.bank()], isFirst ? -amount : amount);
+            }
         } catch (Exception error) {
             manager.rollback();
             throw error;
@@ -185,18 +189,14 @@ final class Load {
         return (long) ThreadLocalRandom.current().nextInt(ACCOUNTS / inFlight) * inFlight + place + 1;
     }
 
-    private void change(int bank, long account, long amount) throws Exception {
-        try (Connection connection = pools[bank].source().getConnection()) {
-            for (Step step : scripts.get(bank)) {
-                try (PreparedStatement statement = connection.prepareStatement(step.sql())) {
-                    for (int i = 0; i < step.isAmount().size(); i++) {
-                        statement.setLong(i + 1, step.isAmount().get(i) ? amount : account);
-                    }
-                    boolean isQuery = statement.execute();
-                    if (isQuery ? !statement.getResultSet().next() : statement.getUpdateCount() != 1) {
-                        throw new SQLException("no row was found: " + step.sql());
-                    }
-                }
+    private static void execute(Step step, Connection bank, long account, long amount) throws SQLException {
+        try (PreparedStatement statement = bank.prepareStatement(step.sql())) {
+            for (int i = 0; i < step.isAmount().size(); i++) {
+                statement.setLong(i + 1, step.isAmount().get(i) ? amount : account);
+            }
+            boolean isQuery = statement.execute();
+            if (isQuery ? !statement.getResultSet().next() : statement.getUpdateCount() != 1) {
+                throw new SQLException("no row was found: " + step.sql());
             }
         }
     }

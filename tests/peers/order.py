@@ -9,7 +9,7 @@ from kit.bank import ACCOUNTS
 
 ITEMS = range(4)
 _THIS_ORDER = "(SELECT currval('orders_id_seq'))"
-_MOVE_MONEY = "UPDATE accounts SET balance = balance + $1 WHERE id = $2"
+MOVE_MONEY = "UPDATE accounts SET balance = balance + $1 WHERE id = $2"
 
 #: The tables that an order needs besides `accounts`, in the first and in the second bank.
 SCHEMAS = (
@@ -38,12 +38,18 @@ STATEMENTS = (
         *(f"INSERT INTO lines VALUES ({_THIS_ORDER}, $2 * {len(ITEMS)} + {item}, 1)" for item in ITEMS),
         f"INSERT INTO payments VALUES ({_THIS_ORDER}, $1)",
         f"UPDATE orders SET total = $1, state = 'paid' WHERE id = {_THIS_ORDER}",
-        _MOVE_MONEY,
+        MOVE_MONEY,
     ],
     [
         f"SELECT min(pieces) FROM items WHERE id BETWEEN $2 * {len(ITEMS)} AND $2 * {len(ITEMS)} + {ITEMS[-1]}",
-        *(f"UPDATE items SET pieces = pieces - 1 WHERE id = $2 * {len(ITEMS)} + {item}" for item in ITEMS),
-        *(f"INSERT INTO movements (item, pieces) VALUES ($2 * {len(ITEMS)} + {item}, -1)" for item in ITEMS),
-        _MOVE_MONEY,
+        *(
+            statement
+            for item in ITEMS
+            for statement in (
+                f"UPDATE items SET pieces = pieces - 1 WHERE id = $2 * {len(ITEMS)} + {item}",
+                f"INSERT INTO movements (item, pieces) VALUES ($2 * {len(ITEMS)} + {item}, -1)",
+            )
+        ),
+        MOVE_MONEY,
     ],
 )

@@ -14,11 +14,13 @@ from pathlib import Path
 
 from kit import ENVIRONMENT, LIMIT, ROOT, Failure, Gateway, Process, attempt, database_options, run
 from kit.postgres import url
+from shapes import SHAPES
 
 HERE = Path(__file__).resolve().parent
 # The systems whose decisions are in the second bank's database.
 IN_BANK = (
     "pactum-readme",
+    "pactum-readme-begin",
     "pactum-readme-borrowed",
     "pactum-readme-at-commit",
     "pactum-gateway",
@@ -137,11 +139,11 @@ class System:
 class Java(System):
     """A JVM with a transaction manager."""
 
-    def __init__(self, name, command, banks, directory, statements=None):
+    def __init__(self, name, command, banks, directory, shape="AB"):
         jdbc = "jdbc:postgresql://{0.hostname}:{0.port}{0.path}?user={0.username}&password={0.password}"
         urls = [jdbc.format(urllib.parse.urlsplit(bank)) for bank in banks]
-        scripts = [";".join(script) for script in statements or ([], [])]
-        self.load = Child(name, command, "\n".join(urls + scripts), directory)
+        script = ";".join(f"{bank}{sql}" for step in SHAPES[shape] for bank, sql in enumerate(step) if sql)
+        self.load = Child(name, command, "\n".join([*urls, script]), directory)
         self.children = [self.load]
 
     def order(self, in_flight, warm_up, measure):
@@ -151,8 +153,8 @@ class Java(System):
 class Pactum(System):
     """The processes of `pactum bench transfer`. The `wrapper` starts the gateway, or else the load."""
 
-    def __init__(self, name, program, banks, log, in_flight, directory, statements=None, wrapper=()):
-        self.children, self.statements = [], statements
+    def __init__(self, name, program, banks, log, in_flight, directory, shape="AB", wrapper=()):
+        self.children, self.shape = [], {"steps": SHAPES[shape], "is_mixed": shape == "mixed"}
 
         def start(name, orders, wrapper=()):
             self.children.append(bench_child(program, name, orders, directory, wrapper))
@@ -177,16 +179,16 @@ class Pactum(System):
                 banks, wrapper = [url(gateway.port, database=name) for name in urls], ()
             self.work = {"nested": {"banks": banks, "connections": connections, "through_gateway": through_gateway}}
         elif name.startswith("pactum-"):
-            way = "statements" if name in ONLY_TRANSFERS else "sqlx_in_turn"
+            way = "statements" if name in ONLY_TRANSFERS else "sqlx_in_turn" if name.endswith("-begin") else "handles"
             orders = {"banks": banks, "log": log, "connections": connections, "way": way}
-            self.work = {"one_process": {**orders, "owns_sessions": name == "pactum-readme"}}
+            self.work = {"one_process": {**orders, "owns_sessions": name in ("pactum-readme", "pactum-readme-begin")}}
         else:
-            orders = {"banks": banks, "decisions": log, "connections": connections, "in_turn": name in IN_BANK}
+            orders = {"banks": banks, "decisions": log, "connections": connections, "in_turn": name in IN_BANK or shape != "AB"}
             self.work = {"hand_written": orders}
         self.load = start("load", "load", wrapper)
 
     def order(self, in_flight, warm_up, measure, done_min=1):
-        run = {"work": self.work, "in_flight": in_flight, "done_min": done_min, "statements": self.statements}
+        run = {"work": self.work, "in_flight": in_flight, "done_min": done_min, "shape": self.shape}
         return json.dumps({**run, "warm_up": duration(warm_up), "measure": duration(measure)})
 
     def make(self, in_flight: int, transfers: int) -> dict:

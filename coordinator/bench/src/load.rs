@@ -9,6 +9,7 @@ pub(crate) mod opener;
 pub(crate) mod phased;
 pub(crate) mod pipeline;
 pub(crate) mod rows;
+mod script;
 pub(crate) mod submit;
 pub(crate) mod worker;
 
@@ -17,17 +18,18 @@ use pactum_terminal::{Context as _, Failure};
 
 use self::hand_written::{HandWritten, OneDatabase};
 use self::nested::Nested;
+use self::script::Script;
 use self::submit::{Submitter, Transferring};
 use self::worker::{Length, drive};
 use crate::harness::wire::{Report, Run, UNCLEAR, Work};
-use crate::participant::bank::{Script, pool};
+use crate::participant::bank::pool;
 
 /// Carries out commands until stdin ends.
 pub(super) async fn run(parent: &mut Parent) -> Result<(), Failure> {
     report(&Report::READY);
     while let Some(run) = parent.order::<Run>().await.context(UNCLEAR)? {
-        let Run { work, in_flight, warm_up, measure, done_min, statements } = run;
-        let scripts = Script::pair(statements);
+        let Run { work, in_flight, warm_up, measure, done_min, shape } = run;
+        let script = Script::new(shape);
         let time = Length { warm_up, measure, done_min };
         let measured = match work {
             Work::Submit(work) => drive(vec![Submitter::open(work).await?; in_flight], time).await,
@@ -38,18 +40,18 @@ pub(super) async fn run(parent: &mut Parent) -> Result<(), Failure> {
             Work::Rows(work) => drive(rows::workers(&work, in_flight).await?, time).await,
             Work::Transfer(work) => drive(vec![Transferring::open(work).await?; in_flight], time).await,
             Work::HandWritten(work) => {
-                let service = HandWritten::open(&work, scripts).await?;
+                let service = HandWritten::open(&work, script).await?;
                 let measured = drive(vec![service.clone(); in_flight], time).await;
                 service.close().await;
                 measured
             }
             Work::OneProcess(work) => {
-                let service = one_process::Service::open(&work, scripts).await?;
+                let service = one_process::Service::open(&work, script).await?;
                 let measured = drive(vec![service.clone(); in_flight], time).await;
                 service.pactum.shutdown().await;
                 measured
             }
-            Work::Nested(work) => drive(vec![Nested::open(&work, scripts).await?; in_flight], time).await,
+            Work::Nested(work) => drive(vec![Nested::open(&work, script).await?; in_flight], time).await,
             Work::OneDatabase { bank, connections } => {
                 drive(vec![OneDatabase(pool(&bank, connections).await?); in_flight], time).await
             }

@@ -107,15 +107,24 @@ pub(crate) struct Run {
     pub(crate) measure: Duration,
     /// The measurement goes on after its time until this much is done. With 0, the warm-up is not prolonged either.
     pub(crate) done_min: u64,
-    /// What a transfer on sqlx connections runs in each bank, instead of its one update. `tests/peers/run` orders this.
+    /// What a transfer on sqlx connections runs instead of one update in each bank. `tests/peers/run` orders this.
     #[serde(default)]
-    pub(crate) statements: Option<[Vec<String>; 2]>,
+    pub(crate) shape: Option<Shape>,
+}
+
+/// The statements of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Shape {
+    /// Each step has a statement for the first bank, for the second, or for both at once.
+    pub(crate) steps: Vec<[Option<String>; 2]>,
+    /// Whether half of the transactions exchange the two banks.
+    pub(crate) is_mixed: bool,
 }
 
 impl Run {
     /// A measurement of this duration, after the usual warm-up.
     pub(crate) fn new(work: Work, in_flight: usize, measure: Duration, done_min: u64) -> Self {
-        Self { work, in_flight, warm_up: warm_up(measure), measure, done_min, statements: None }
+        Self { work, in_flight, warm_up: warm_up(measure), measure, done_min, shape: None }
     }
 }
 
@@ -300,6 +309,8 @@ pub(crate) enum Way {
     Sqlx,
     /// On sqlx connections, one database after the other.
     SqlxInTurn,
+    /// The same on handles.
+    Handles,
 }
 
 /// Transfers between two databases without a coordinator.

@@ -10,9 +10,10 @@ use sqlx::{AssertSqlSafe, PgPool, Postgres};
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
+use super::script::{Query, Script, Session};
 use super::worker::Worker;
 use crate::harness::wire::HandWrittenWork;
-use crate::participant::bank::{Change, Script, Transfers, UPDATE, pool};
+use crate::participant::bank::{Change, Transfers, UPDATE, pool};
 
 /// The table in which the safe variant writes its decisions: one row for each committed transaction.
 pub(crate) const DECISIONS: &str = "CREATE TABLE hand_written_decisions (gid uuid PRIMARY KEY)";
@@ -34,7 +35,7 @@ pub(crate) struct HandWritten {
     decisions: Decisions,
     in_turn: bool,
     accounts: Option<u32>,
-    scripts: [Script; 2],
+    script: Script,
 }
 
 /// How decisions are written.
@@ -82,7 +83,7 @@ async fn write_groups(pool: PgPool, mut waiting: mpsc::Receiver<Waiting>) {
 
 impl HandWritten {
     /// Opens the connections to both banks, and those for the decisions.
-    pub(crate) async fn open(work: &HandWrittenWork, scripts: [Script; 2]) -> Result<Self, Failure> {
+    pub(crate) async fn open(work: &HandWrittenWork, script: Script) -> Result<Self, Failure> {
         let banks =
             [pool(&work.banks[0], work.connections).await?, pool(&work.banks[1], work.connections).await?];
         let decisions = match &work.decisions {
@@ -97,7 +98,7 @@ impl HandWritten {
             Some(url) => Decisions::Each(pool(url, work.connections).await?),
             None => Decisions::None,
         };
-        Ok(Self { banks, decisions, in_turn: work.in_turn, accounts: work.accounts, scripts })
+        Ok(Self { banks, decisions, in_turn: work.in_turn, accounts: work.accounts, script })
     }
 
     /// Closes all connections. The servers' statistics are read after that.
@@ -115,28 +116,57 @@ impl Worker for HandWritten {
     async fn once(&mut self, transfers: Transfers) -> Result<u64, BoxError> {
         let transaction = Uuid::now_v7();
         let [from, to] = transfers.hot(self.accounts).draw();
-        let first = Branch::change(&self.banks[0], transaction, &self.scripts[0], from);
-        let second = Branch::change(&self.banks[1], transaction, &self.scripts[1], to);
+        let mut banks = self.banks.each_ref().map(|pool| Bank { pool, name: transaction, branch: None });
         let (one, other) = if self.in_turn {
-            // All transfers lock in the same order, so there is no deadlock.
-            let (one, other) = (first.await?, second.await?);
+            // On hot rows, all transfers lock in the same order, so there is no deadlock.
+            self.script.run([from, to], &mut banks).await?;
+            let [one, other] = banks;
             tokio::join!(one.prepare(), other.prepare())
         } else {
-            tokio::join!(async { first.await?.prepare().await }, async { second.await?.prepare().await })
+            let [one, other] = banks;
+            tokio::join!(one.change_and_prepare(from), other.change_and_prepare(to))
         };
         let (one, other) = match (one, other) {
             (Ok(one), Ok(other)) => (one, other),
             (Ok(prepared), Err(error)) | (Err(error), Ok(prepared)) => {
                 prepared.end("ROLLBACK PREPARED").await.ok();
-                return Err(error.into());
+                return Err(error);
             }
-            (Err(error), Err(_)) => return Err(error.into()),
+            (Err(error), Err(_)) => return Err(error),
         };
         // After an error it is unknown whether the decision was written. Both branches stay prepared, and the audit finds
         // them.
         self.decisions.write(transaction).await?;
         let (one, other) = tokio::join!(one.end("COMMIT PREPARED"), other.end("COMMIT PREPARED"));
         Ok(one.and(other).map(|()| 1)?)
+    }
+}
+
+/// A bank whose branch begins at its first statement.
+struct Bank<'a> {
+    pool: &'a PgPool,
+    name: Uuid,
+    branch: Option<Branch>,
+}
+
+impl Session for Bank<'_> {
+    async fn run(&mut self, query: Query) -> Result<(), BoxError> {
+        let branch = match &mut self.branch {
+            Some(branch) => branch,
+            none => none.insert(Branch::begin(self.pool, self.name).await?),
+        };
+        query.run(&mut *branch.connection).await
+    }
+}
+
+impl Bank<'_> {
+    async fn prepare(self) -> Result<Branch, BoxError> {
+        Ok(self.branch.ok_or("a transfer must use both banks")?.prepare().await?)
+    }
+
+    async fn change_and_prepare(mut self, change: Change) -> Result<Branch, BoxError> {
+        self.run(Query::update(change)).await?;
+        self.prepare().await
     }
 }
 
@@ -157,10 +187,9 @@ impl Drop for Branch {
 }
 
 impl Branch {
-    async fn change(bank: &PgPool, name: Uuid, script: &Script, change: Change) -> Result<Self, sqlx::Error> {
+    async fn begin(bank: &PgPool, name: Uuid) -> Result<Self, sqlx::Error> {
         let mut branch = Self { connection: bank.acquire().await?, name, is_prepared: false };
         sqlx::raw_sql("BEGIN").execute(&mut *branch.connection).await?;
-        script.run(change, &mut branch.connection).await?;
         Ok(branch)
     }
 

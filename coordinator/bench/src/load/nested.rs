@@ -1,26 +1,27 @@
-//! Transfers in two nested local transactions: with the calls of the gateway, or as two plain commits.
+//! Transfers in two nested local transactions: with the calls that the gateway's packages send, or as two plain commits.
 
 use pactum::BoxError;
 use pactum_terminal::Failure;
 use sqlx::{PgConnection, PgPool};
 
+use super::script::Script;
 use super::worker::Worker;
 use crate::harness::wire::NestedWork;
-use crate::participant::bank::{Script, Transfers, pool};
+use crate::participant::bank::{Transfers, pool};
 
 /// A service that makes such transfers. Its clones share the pools.
 #[derive(Clone)]
 pub(crate) struct Nested {
     banks: [PgPool; 2],
     through_gateway: bool,
-    scripts: [Script; 2],
+    script: Script,
 }
 
 impl Nested {
-    pub(crate) async fn open(work: &NestedWork, scripts: [Script; 2]) -> Result<Self, Failure> {
+    pub(crate) async fn open(work: &NestedWork, script: Script) -> Result<Self, Failure> {
         let banks =
             [pool(&work.banks[0], work.connections).await?, pool(&work.banks[1], work.connections).await?];
-        Ok(Self { banks, through_gateway: work.through_gateway, scripts })
+        Ok(Self { banks, through_gateway: work.through_gateway, script })
     }
 
     /// Calls a function of the gateway, and returns its result. Does nothing if there is no gateway.
@@ -40,16 +41,37 @@ impl Nested {
 
 impl Worker for Nested {
     async fn once(&mut self, transfers: Transfers) -> Result<u64, BoxError> {
-        let [from, to] = transfers.draw();
-        let mut outer = self.banks[0].begin().await?;
-        let context = self.call(&mut outer, "SELECT pactum.begin()", None).await?;
-        self.scripts[0].run(from, &mut outer).await?;
-        let mut inner = self.banks[1].begin().await?;
-        let branch = self.call(&mut inner, "SELECT pactum.join($1)", context).await?;
-        self.scripts[1].run(to, &mut inner).await?;
-        inner.commit().await?;
-        self.call(&mut outer, "SELECT pactum.include($1)", branch).await?;
-        outer.commit().await?;
+        const ENTER: &str = "SELECT pactum.enter($1)";
+        const FINISH: &str = "SELECT pactum.finish($1)";
+        let (mut open, mut options, mut last) = (Vec::new(), Some(String::new()), 0);
+        for step in self.script.draw(transfers.draw()) {
+            let (bank, query) = match step {
+                [Some(query), None] => (0, query),
+                [None, Some(query)] if !open.is_empty() => (1, query),
+                _ => {
+                    return Err(
+                        "nested transactions begin in the first bank, and use one bank at a time".into()
+                    );
+                }
+            };
+            if bank == open.len() {
+                open.push(self.banks[bank].begin().await?);
+                options = self
+                    .call(&mut open[bank], ENTER, options)
+                    .await?
+                    .map(|context| format!("context={context}"));
+            } else if bank != last {
+                self.call(&mut open[bank], "SELECT pactum.turn()", None).await?;
+            }
+            last = bank;
+            query.run(&mut *open[bank]).await?;
+        }
+
+        let mut finished = Some(String::new());
+        while let Some(mut innermost) = open.pop() {
+            finished = self.call(&mut innermost, FINISH, finished).await?;
+            innermost.commit().await?;
+        }
         Ok(1)
     }
 }

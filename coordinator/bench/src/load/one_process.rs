@@ -2,14 +2,15 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use pactum::resource::{PostgresResource, SessionOptions, Statement};
+use pactum::resource::{PostgresBranch, PostgresHandle, PostgresResource, SessionOptions, Statement};
 use pactum::{BoxError, Certainty, CommitOrder, Context, Pactum};
 use pactum_terminal::{Context as _, Failure};
 
+use super::script::{Query, Script, Session};
 use super::worker::Worker;
 use crate::harness::wire::{OneProcessWork, Way};
 use crate::participant::NOT_STARTED;
-use crate::participant::bank::{Change, Script, Transfers, UPDATE, pool};
+use crate::participant::bank::{Change, Transfers, UPDATE, pool};
 use crate::report::conflicts::Conflicts;
 
 /// The service. Its clones share the coordinator and the databases, and count their conflicts separately.
@@ -21,13 +22,13 @@ pub(crate) struct Service {
     /// If this is set, all transfers share this many accounts of each bank, and a failed transfer is counted in
     /// `conflicts`. Otherwise a failed transfer is an error.
     accounts: Option<u32>,
-    scripts: [Script; 2],
+    script: Script,
     conflicts: Conflicts,
 }
 
 impl Service {
     /// Starts the coordinator, and connects to the banks.
-    pub(crate) async fn open(work: &OneProcessWork, scripts: [Script; 2]) -> Result<Self, Failure> {
+    pub(crate) async fn open(work: &OneProcessWork, script: Script) -> Result<Self, Failure> {
         let order = if work.is_unordered { CommitOrder::None } else { CommitOrder::default() };
         let pactum = Pactum::embedded_strict_with(work.log.as_str())
             .commit_order(order)
@@ -47,7 +48,7 @@ impl Service {
         }
         let Ok(banks) = banks.try_into() else { return Err(Failure::failed("there must be two banks")) };
         let (way, accounts) = (work.way, work.accounts);
-        Ok(Self { pactum, banks, way, accounts, scripts, conflicts: Conflicts::default() })
+        Ok(Self { pactum, banks, way, accounts, script, conflicts: Conflicts::default() })
     }
 }
 
@@ -74,20 +75,36 @@ async fn with_owned_sessions(
 }
 
 /// Makes a change on an sqlx connection.
-async fn change(
-    bank: &PostgresResource,
-    tx: &Context,
-    script: &Script,
-    change: Change,
-) -> Result<(), BoxError> {
-    let mut branch = bank.begin(tx).await?;
-    Ok(script.run(change, &mut branch).await?)
+async fn change(bank: &PostgresResource, tx: &Context, change: Change) -> Result<(), BoxError> {
+    Query::update(change).run(&mut *bank.begin(tx).await?).await
+}
+
+/// A bank that is begun at its first statement, and whose connection is borrowed for each one.
+struct Begun<'a> {
+    bank: &'a PostgresResource,
+    tx: &'a Context,
+    branch: Option<PostgresBranch>,
+}
+
+impl Session for Begun<'_> {
+    async fn run(&mut self, query: Query) -> Result<(), BoxError> {
+        let branch = match &mut self.branch {
+            Some(branch) => branch,
+            none => none.insert(self.bank.begin(self.tx).await?),
+        };
+        query.run(&mut **branch).await
+    }
+}
+
+impl Session for PostgresHandle {
+    async fn run(&mut self, query: Query) -> Result<(), BoxError> {
+        query.run(&*self).await
+    }
 }
 
 impl Worker for Service {
     async fn once(&mut self, transfers: Transfers) -> Result<u64, BoxError> {
         let [(one, from), (other, to)] = transfers.hot(self.accounts).draw_in_order();
-        let (debit, credit) = (&self.scripts[one], &self.scripts[other]);
         let (one, other, way) = (&self.banks[one], &self.banks[other], self.way);
         let runs = AtomicU64::new(0);
         let moving = async |tx: Context| {
@@ -98,14 +115,13 @@ impl Worker for Service {
                     other.at_commit(&tx, to.statement()).await?;
                 }
                 Way::Sqlx => {
-                    tokio::try_join!(change(one, &tx, debit, from), change(other, &tx, credit, to))?;
+                    tokio::try_join!(change(one, &tx, from), change(other, &tx, to))?;
                 }
                 Way::SqlxInTurn => {
-                    let mut first = one.begin(&tx).await?;
-                    debit.run(from, &mut first).await?;
-                    let mut second = other.begin(&tx).await?;
-                    credit.run(to, &mut second).await?;
+                    let mut banks = [one, other].map(|bank| Begun { bank, tx: &tx, branch: None });
+                    self.script.run([from, to], &mut banks).await?;
                 }
+                Way::Handles => self.script.run([from, to], &mut [one.on(&tx), other.on(&tx)]).await?,
             }
             Ok(())
         };

@@ -2,14 +2,13 @@
 //! of a bank. All compared protocols use the pool and the statement of this file.
 
 use std::str::FromStr as _;
-use std::sync::Arc;
 
 use pactum::resource::{NoVote, PostgresResource, Statement};
 use pactum_sandbox::Parent;
 use pactum_sandbox::PostgresServer;
 use pactum_terminal::{Context as _, Failure};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
-use sqlx::{AssertSqlSafe, Connection as _, PgConnection, PgPool, SqlSafeStr as _, SqlStr};
+use sqlx::{Connection as _, PgPool};
 use tokio::time::{Duration, Instant, sleep};
 
 use super::{NOT_STARTED, participate};
@@ -164,31 +163,6 @@ impl Change {
         let (account, amount) = payload.split_first_chunk::<8>()?;
         let amount = amount.try_into().ok()?;
         Some(Self { account: i64::from_be_bytes(*account), amount: i64::from_be_bytes(amount) })
-    }
-}
-
-/// The statements that make a change in one bank. Each gets the amount as `$1` and the account as `$2`, and must find one row.
-#[derive(Clone, Debug)]
-pub(crate) struct Script(Arc<[SqlStr]>);
-
-impl Script {
-    /// The scripts of both banks. By default each is [`UPDATE`].
-    pub(crate) fn pair(statements: Option<[Vec<String>; 2]>) -> [Self; 2] {
-        let statements = statements.unwrap_or_else(|| [(); 2].map(|()| vec![UPDATE.to_owned()]));
-        statements.map(|all| {
-            Self(all.into_iter().map(|sql| AssertSqlSafe(Arc::<str>::from(sql)).into_sql_str()).collect())
-        })
-    }
-
-    pub(crate) async fn run(&self, change: Change, connection: &mut PgConnection) -> Result<(), sqlx::Error> {
-        for sql in self.0.iter().cloned() {
-            let done =
-                sqlx::query(sql).bind(change.amount).bind(change.account).execute(&mut *connection).await?;
-            if done.rows_affected() != 1 {
-                return Err(sqlx::Error::RowNotFound);
-            }
-        }
-        Ok(())
     }
 }
 

@@ -127,7 +127,7 @@ impl<'a> Stand<'a> {
             }
             Kind::OneProcess | Kind::ReadmeAtCommit => in_one_process(Way::Statements),
             Kind::OneProcessSqlx | Kind::Unordered => in_one_process(Way::Sqlx),
-            Kind::Readme | Kind::ReadmeBorrowed => in_one_process(Way::SqlxInTurn),
+            Kind::Readme | Kind::ReadmeBorrowed => in_one_process(Way::Handles),
             Kind::Safe | Kind::SafeGrouped | Kind::Unsafe | Kind::ReadmeByHand | Kind::InBankByHand => {
                 Work::HandWritten(HandWrittenWork {
                     banks,
