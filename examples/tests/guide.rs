@@ -48,22 +48,19 @@ pactum::errors_into!(OrderError::Pactum);
 
 async fn buy(shop: &Shop, id: i64, item: &str) -> Result<(), OrderError> {
     let bought = shop.pactum.atomic(async |tx| -> Result<(), OrderError> {
-        let mut order = shop.orders.begin(&tx).await?;
         let insert = sqlx::query("INSERT INTO orders VALUES ($1, $2)");
-        insert.bind(id).bind(item).execute(&mut *order).await?;
+        insert.bind(id).bind(item).execute(shop.orders.on(&tx)).await?;
 
-        let mut shelf = shop.stock.begin(&tx).await?;
         let take = sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = $1 RETURNING pieces");
-        take.bind(item).fetch_one(&mut *shelf).await?;
+        take.bind(item).fetch_one(shop.stock.on(&tx)).await?;
         Ok(())
     });
     bought.await
 }
 
 async fn add_order(shop: &Shop, tx: &Context, id: i64, item: &str) -> Result<(), OrderError> {
-    let mut order = shop.orders.begin(tx).await?;
     let insert = sqlx::query("INSERT INTO orders VALUES ($1, $2) ON CONFLICT (id) DO NOTHING");
-    if insert.bind(id).bind(item).execute(&mut *order).await?.rows_affected() == 0 {
+    if insert.bind(id).bind(item).execute(shop.orders.on(tx)).await?.rows_affected() == 0 {
         return Err(OrderError::Repeated); // aborts all of this request, also its payments and messages
     }
     Ok(())
@@ -127,9 +124,7 @@ async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), Bo
     assert_eq!(answer(&shop, 2, "desk").await, "sold out");
 
     let tx = shop.pactum.begin().await?;
-    let mut shelf = shop.stock.begin(tx.context()).await?;
-    sqlx::query("UPDATE items SET pieces = pieces + 1").execute(&mut *shelf).await?;
-    shelf.enlist().await?;
+    sqlx::query("UPDATE items SET pieces = pieces + 1").execute(shop.stock.on(tx.context())).await?;
     tx.commit().or_fail().await?;
     assert_eq!(lamps().fetch_one(&stock).await?, 10);
 

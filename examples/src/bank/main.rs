@@ -59,8 +59,7 @@ async fn change(
     Path(amount): Path<i64>,
 ) -> Result<(), (StatusCode, String)> {
     let changed = pactum.participate(async |tx| -> Result<_, BoxError> {
-        let mut account = bank.begin(&tx).await?;
-        sqlx::query("UPDATE account SET balance = balance + $1").bind(amount).execute(&mut *account).await?;
+        sqlx::query("UPDATE account SET balance = balance + $1").bind(amount).execute(bank.on(&tx)).await?;
         Ok(())
     });
     changed.await.map_err(|error| refused(&error))

@@ -35,11 +35,11 @@ async fn main() -> anyhow::Result<()> {
 
     pactum
         .atomic(async |tx| -> anyhow::Result<_> {
-            let mut order = orders.begin(&tx).await?;
-            sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(&mut *order).await?;
-            order.publish(Message::to("events", "orders.placed").key("customer-7").body("lamp")).await?;
+            sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(orders.on(&tx)).await?;
+            let placed = Message::to("events", "orders.placed").key("customer-7").body("lamp");
+            orders.begin(&tx).await?.publish(placed).await?;
             let take = sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = 'lamp'");
-            take.execute(&mut *stock.begin(&tx).await?).await?;
+            take.execute(stock.on(&tx)).await?;
             Ok(())
         })
         .await?; // Ok: the message will arrive, even if the broker is down now.

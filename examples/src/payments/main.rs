@@ -60,12 +60,11 @@ async fn main() -> Result<(), BoxError> {
     for (request, pieces, cents) in [(1, 1, 4_900), (1, 1, 4_900), (2, 3, 14_700), (3, 20, 9_800)] {
         let key = Key::new("customer 7", request, &(pieces, cents))?;
         let ordered = pactum.idempotent(&orders, &key, async |tx| -> Result<_, BoxError> {
-            let mut order = orders.begin(&tx).await?;
             let hold = payments.reserve(&tx, cents).await?; // before rows that other requests need
             let item = format!("lamp, hold {}", hold.number);
-            sqlx::query("INSERT INTO orders VALUES ($1)").bind(item).execute(&mut *order).await?;
+            sqlx::query("INSERT INTO orders VALUES ($1)").bind(item).execute(orders.on(&tx)).await?;
             let take = sqlx::query("UPDATE items SET pieces = pieces - $1 WHERE name = 'lamp'").bind(pieces);
-            take.execute(&mut *stock.begin(&tx).await?).await?;
+            take.execute(stock.on(&tx)).await?;
             Ok(())
         });
         match ordered.await {

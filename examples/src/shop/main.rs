@@ -21,11 +21,9 @@ async fn main() -> Result<(), BoxError> {
 
     pactum
         .atomic(async |tx| -> Result<_, BoxError> {
-            let mut order = orders.begin(&tx).await?; // an ordinary sqlx connection, in a transaction
-            sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(&mut *order).await?;
-            let mut shelf = stock.begin(&tx).await?;
+            sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(orders.on(&tx)).await?;
             sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = 'lamp'")
-                .execute(&mut *shelf)
+                .execute(stock.on(&tx))
                 .await?;
             Ok(())
         })

@@ -39,13 +39,12 @@ impl InventoryService for Inventory {
         let ReserveRequest { order, item, quantity } = request.into_inner();
         // This work commits when the caller's transaction does. An error aborts all of that transaction.
         let reserved = self.pactum.participate(async |tx| {
-            let mut connection = self.database.begin(&tx).await?;
             let take = sqlx::query_scalar(TAKE).bind(&item).bind(quantity);
-            let Some(left) = take.fetch_optional(&mut *connection).await.map_err(failed)? else {
+            let Some(left) = take.fetch_optional(self.database.on(&tx)).await.map_err(failed)? else {
                 return Err(Status::failed_precondition(format!("fewer than {quantity} are on hand")));
             };
             let record = sqlx::query(RECORD).bind(&order).bind(&item).bind(quantity);
-            record.execute(&mut *connection).await.map_err(failed)?;
+            record.execute(self.database.on(&tx)).await.map_err(failed)?;
             Ok(Response::new(ReserveResponse { left }))
         });
         reserved.await

@@ -53,13 +53,12 @@ impl LedgerService for Ledger {
             let invoice = format!("{account} has paid {amount} cents\n");
             self.invoices.publish(&tx, &order, invoice.into_bytes()).await.map_err(failed)?;
 
-            let mut connection = self.database.begin(&tx).await?;
             let debit = sqlx::query_scalar(DEBIT).bind(&account).bind(amount);
-            let Some(balance) = debit.fetch_optional(&mut *connection).await.map_err(failed)? else {
+            let Some(balance) = debit.fetch_optional(self.database.on(&tx)).await.map_err(failed)? else {
                 return Err(Status::failed_precondition(format!("{account} has less than {amount} cents")));
             };
             let record = sqlx::query(RECORD).bind(&order).bind(&account).bind(amount);
-            record.execute(&mut *connection).await.map_err(failed)?;
+            record.execute(self.database.on(&tx)).await.map_err(failed)?;
             Ok(Response::new(ChargeResponse { balance }))
         });
         charged.await

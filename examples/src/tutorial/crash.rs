@@ -15,10 +15,8 @@ async fn main() -> Result<(), BoxError> {
     let orders = pactum.postgres("orders", PgPool::connect(&var("ORDERS")?).await?).await?;
 
     let ordered = pactum.atomic(async |tx| -> Result<_, BoxError> {
-        let mut order = orders.begin(&tx).await?;
-        sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(&mut *order).await?;
-        let mut shelf = stock.begin(&tx).await?;
-        sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = 'lamp'").execute(&mut *shelf).await?;
+        sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(orders.on(&tx)).await?;
+        sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = 'lamp'").execute(stock.on(&tx)).await?;
         Ok(())
     });
     ordered.await

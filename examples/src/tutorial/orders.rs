@@ -13,8 +13,7 @@ async fn main() -> Result<(), BoxError> {
     let (http, take) = (reqwest::Client::new(), format!("http://{}/take/{item}", var("STOCK_SERVICE")?));
 
     let ordered = pactum.atomic(async |tx| -> Result<_, BoxError> {
-        let mut order = orders.begin(&tx).await?;
-        sqlx::query("INSERT INTO orders VALUES ($1)").bind(&item).execute(&mut *order).await?;
+        sqlx::query("INSERT INTO orders VALUES ($1)").bind(&item).execute(orders.on(&tx)).await?;
 
         let answer = http.post(&take).header(CONTEXT_HEADER, tx.header_value()).send().await?;
         tx.record_response(answer.headers());

@@ -14,12 +14,10 @@ async fn main() -> Result<(), BoxError> {
     pactum.recovered(Duration::from_secs(30)).await?;
 
     let ordered = pactum.atomic(async |tx| -> Result<_, BoxError> {
-        let mut order = orders.begin(&tx).await?;
-        sqlx::query("INSERT INTO orders VALUES ($1)").bind(&item).execute(&mut *order).await?;
+        sqlx::query("INSERT INTO orders VALUES ($1)").bind(&item).execute(orders.on(&tx)).await?;
 
-        let mut shelf = stock.begin(&tx).await?;
         let take = sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = $1 AND pieces > 0");
-        if take.bind(&item).execute(&mut *shelf).await?.rows_affected() == 0 {
+        if take.bind(&item).execute(stock.on(&tx)).await?.rows_affected() == 0 {
             return Err("sold out".into());
         }
         Ok(())

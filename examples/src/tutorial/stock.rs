@@ -40,9 +40,8 @@ async fn take(
     Path(item): Path<String>,
 ) -> Result<(), (StatusCode, String)> {
     let taken = pactum.participate(async |tx| -> Result<_, BoxError> {
-        let mut shelf = stock.begin(&tx).await?;
         let take = sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = $1 AND pieces > 0");
-        if take.bind(&item).execute(&mut *shelf).await?.rows_affected() == 0 {
+        if take.bind(&item).execute(stock.on(&tx)).await?.rows_affected() == 0 {
             return Err("sold out".into());
         }
         Ok(())
