@@ -63,7 +63,8 @@
 //!    task has got the turn outside of a closure, its further requests do not wait. If the second local transaction would miss
 //!    changes, `resource/branch/split.rs` refuses it.
 //!
-//! A statement of a handle asks for the turn like a `begin`, and neither exception applies to it. A savepoint of a handle keeps
+//! A statement of a handle asks for the turn like a `begin`, and neither exception applies to it. But it may
+//! [overtake](Access::overtake) a request that nobody polls. A savepoint of a handle keeps
 //! the turn, and the requests of the code *within* it take turns only with each other.
 
 pub(crate) mod enclosure;
@@ -173,6 +174,8 @@ struct Request<C> {
     state: RequestState,
     /// Whether the request has been queued for at least a second.
     has_waited: bool,
+    /// Whether the turn was passed on to the request, and its future has not been polled since.
+    is_unclaimed: bool,
 }
 
 /// The state of a request. The table at the top of this file explains each one.
@@ -322,7 +325,13 @@ impl<L, C> Access<L, C> {
 impl<L, C: PartialEq> Access<L, C> {
     /// Adds a request. Returns whether it has the turn at once.
     pub(crate) fn ask(&mut self, id: RequestId, asker: Asker<C>) -> bool {
-        self.requests.push(Request { id, asker, state: RequestState::Queued, has_waited: false });
+        self.requests.push(Request {
+            id,
+            asker,
+            state: RequestState::Queued,
+            has_waited: false,
+            is_unclaimed: false,
+        });
         self.admit(|request| request.id == id).is_some()
     }
 
@@ -344,7 +353,43 @@ impl<L, C: PartialEq> Access<L, C> {
     /// Removes a request. Returns the request that gets the turn because of that, which the registry must wake.
     pub(crate) fn release(&mut self, id: RequestId) -> Option<RequestId> {
         self.requests.retain(|request| request.id != id);
-        self.admit(|_| true)
+        let next = self.admit(|_| true)?;
+        self.set_unclaimed(next, true);
+        Some(next)
+    }
+
+    /// The future of a request is polled. Returns whether it has the turn, which nobody can take from it then.
+    pub(crate) fn claim(&mut self, id: RequestId) -> bool {
+        self.set_unclaimed(id, false);
+        self.has_turn(id)
+    }
+
+    /// Lets a queued request take the turn from another request of its task that has not claimed it. The task may poll
+    /// that one only after this one has ended, as in a loop over a `buffered` stream.
+    pub(crate) fn overtake(&mut self, id: RequestId) {
+        let Some(own) = self.requests.iter().position(|it| it.id == id && it.state == RequestState::Queued)
+        else {
+            return;
+        };
+        let asker = &self.requests[own].asker;
+        let rivals: Vec<_> = self.holders().filter(|holder| holder.asker.within == asker.within).collect();
+        if let [holder] = rivals[..]
+            && holder.is_unclaimed
+            && holder.asker.caller == asker.caller
+        {
+            let holder = holder.id;
+            self.requests
+                .iter_mut()
+                .filter(|it| it.id == holder)
+                .for_each(|it| (it.state, it.is_unclaimed) = (RequestState::Queued, false));
+            self.requests[own].state = RequestState::Beginning;
+        }
+    }
+
+    fn set_unclaimed(&mut self, id: RequestId, is_unclaimed: bool) {
+        if let Some(request) = self.requests.iter_mut().find(|request| request.id == id) {
+            request.is_unclaimed = is_unclaimed;
+        }
     }
 
     pub(crate) fn has_turn(&self, id: RequestId) -> bool {

@@ -75,6 +75,8 @@ struct Inner {
     id: TransactionId,
     /// Whether the transaction was begun in this process, so that this context is the one that commits.
     own: bool,
+    /// The task that has made the context.
+    task: Option<tokio::task::Id>,
     since: Instant,
     deadline: Instant,
     traceparent: Option<Arc<str>>,
@@ -192,6 +194,7 @@ impl Context {
             inner: Arc::new(Inner {
                 id,
                 own,
+                task: tokio::task::try_id(),
                 since: now(),
                 deadline: now() + time_left.min(TIME_LEFT_MAX),
                 traceparent: traceparent.map(Into::into),
@@ -398,12 +401,6 @@ impl Context {
     /// Whether a branch that is dropped now is enlisted.
     pub(crate) fn enlists_dropped(&self) -> bool {
         self.closure.as_ref().is_some_and(|running| running.load(Ordering::Acquire))
-    }
-
-    /// Whether the SDK learns if the work with this context has ended well: from a closure's result, or from an explicit
-    /// commit. A handler without a closure could fail halfway unseen.
-    pub(crate) fn sees_end_of_work(&self) -> bool {
-        self.enlists_dropped() || self.is_own() && self.closure.is_none()
     }
 
     /// The lock that the outermost savepoint of a handle holds.

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use pactum::resource::BeginOptions;
-use pactum::{BoxError, Context, Pactum, PostgresResource, Statement};
+use pactum::{BoxError, Context, Pactum, PostgresResource, Statement, WithTransaction as _};
 use pactum_timers::sdk::TASKS_PATIENCE;
 use sqlx::{AssertSqlSafe, Executor as _};
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::postgres_resource::bank::Bank;
@@ -231,4 +232,43 @@ async fn a_handle_is_refused_where_nobody_sees_the_end_of_its_work() {
     let database = lenient.postgres("other", Bank::open().await.outside).await.unwrap();
     let done = lenient.atomic(async |tx| Ok(database.on(&tx).execute("SELECT 1").await.map(drop)?));
     assert_refused(done.await, "strict mode");
+}
+
+#[tokio::test]
+async fn no_half_of_a_task_commits() {
+    let (pactum, database) = service().await;
+    let outliving = pactum.atomic(async |tx| -> Done {
+        let (a, (half_done, is_half_done)) = (database.on(&tx), oneshot::channel());
+        let (_running, has_returned) = oneshot::channel::<()>();
+        let task = async move {
+            half_done.send(a.execute(insert(1)).await).ok();
+            has_returned.await.ok();
+            a.execute(insert(2)).await
+        };
+        tokio::spawn(task.with(&tx));
+        Ok(is_half_done.await?.map(drop)?)
+    });
+    assert_refused(outliving.await, "wait for them");
+
+    let tx = pactum.begin().await.unwrap();
+    let a = &database.on(tx.context());
+    assert!(tx.context().spawn(|_| a.fetch_all(ALL)).await.unwrap().unwrap().is_empty());
+    tokio::spawn(a.execute(insert(1))).await.unwrap().unwrap_err();
+    assert_refused(tx.commit().or_fail().await.map_err(Into::into), "tx.spawn");
+}
+
+#[tokio::test]
+async fn a_loop_over_buffered_statements_can_run_its_own() {
+    let (pactum, database) = service().await;
+    let done = pactum.atomic(async |tx| -> Done {
+        let a = &database.on(&tx);
+        let echo = |number: i32| sqlx::query_scalar("SELECT $1").bind(number).fetch_one(a);
+        let mut numbers = futures::stream::iter(0..9).map(echo).buffered(4);
+        while let Some(number) = numbers.try_next().await? {
+            a.execute(insert(number)).await?;
+        }
+        assert_eq!(a.fetch_all(ALL).await?.len(), 9);
+        Ok(())
+    });
+    done.await.unwrap();
 }

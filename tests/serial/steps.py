@@ -147,7 +147,9 @@ class Handler:
             may_be_reader = only_reads and self.service.is_rust and name != self.writer.reported
             steps[:0] = self._begin(name, may_be_reader and self.dice.random() < 0.4)
             if self.dice.random() < 0.1:
-                yield {"do": "task", "inherits": self.dice.random() < 0.5, "steps": [*steps, *self._end(name)]}
+                # A handle refuses a task that does not inherit the transaction.
+                inherits = self.dice.random() < 0.5 or self.service.drivers[name] == "handle"
+                yield {"do": "task", "inherits": inherits, "steps": [*steps, *self._end(name)]}
                 return
 
         yield from steps

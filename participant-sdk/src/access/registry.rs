@@ -297,6 +297,9 @@ impl<L> Request<L> {
 
     async fn wait_in_queue(&self, context: &Context, is_statement: bool) -> Result<(), NoTurn> {
         loop {
+            if is_statement {
+                self.registry.with(self.id, |record| record.access.overtake(self.number));
+            }
             let left = context.time_left().saturating_sub(TURN_MARGIN.get());
             if timeout(left.min(TASKS_PATIENCE.get()), self.turn()).await.is_ok() {
                 return Ok(());
@@ -329,7 +332,7 @@ impl<L> Request<L> {
         poll_fn(|cx| {
             self.registry.with(self.id, |record| {
                 record.wakers.retain(|(request, _)| *request != self.number);
-                if record.access.has_turn(self.number) {
+                if record.access.claim(self.number) {
                     return Poll::Ready(());
                 }
 

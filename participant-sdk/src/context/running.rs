@@ -219,14 +219,22 @@ impl Context {
         self.closure.is_some() && !self.lock().running.encloses_caller()
     }
 
+    /// Whether the SDK will learn if the code that runs now has come to its end. It does for a running closure and its
+    /// futures of `with`, and for the task that commits by hand. Any other task or handler could stop halfway unseen.
+    pub(crate) fn sees_end_of_work(&self) -> bool {
+        let is_enclosed = self.lock().running.encloses_caller();
+        if self.closure.is_some() {
+            is_enclosed && self.enlists_dropped()
+        } else {
+            self.is_own() && (is_enclosed || self.inner.task == tokio::task::try_id())
+        }
+    }
+
     /// Call this on the context with which a program begins work.
     pub(crate) fn note_task(&self) {
         static WARNING: Once = Once::new();
         let Some(lineage) = self.lineage.as_ref().filter(|_| self.is_in_bare_task()) else { return };
-        let mut enlisted = self.lock();
-        enlisted.tasks.retain(|known| known.get() && !lineage.existing().any(|clone| clone.is(known)));
-        enlisted.tasks.extend(lineage.existing());
-        drop(enlisted);
+        self.lock().tasks.extend(lineage.existing());
         WARNING.call_once(|| {
             tracing::warn!(
                 "a task works with a clone of its transaction: start it with `tx.spawn`, so that the transaction aborts if the \

@@ -21,10 +21,6 @@ impl Exists {
         Self(Arc::new(AtomicBool::new(true)))
     }
 
-    pub(super) fn is(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
-
     pub(super) fn get(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }

@@ -44,7 +44,7 @@ pub type MysqlHandle = Handle<sqlx::MySql>;
 ///
 /// All statements for one database run in one local transaction, one after the other. So a statement fails if a stream
 /// of rows from that database is still open. If you drop a statement that has begun, as a timeout does, the
-/// transaction aborts.
+/// transaction aborts. To use a handle in another task, start that task with [`Context::spawn`].
 ///
 /// If the database cannot take part, a statement fails with [`sqlx::Error::Io`], which has a [`BranchError`] among its
 /// sources.
@@ -56,29 +56,29 @@ pub struct Handle<DB: sqlx::Database> {
 
 impl<DB: sqlx::Database> Handle<DB> {
     pub(super) fn new(database: Arc<dyn Lender<DB>>, context: &Context, options: BeginOptions) -> Self {
-        context.note_task();
-        Self { database, context: context.clone(), options }
+        Self { database, context: context.untracked(), options }
     }
 
     /// Gets the branch for one statement.
     async fn lend(&self, purpose: Purpose) -> Result<Box<dyn Lent<DB>>, sqlx::Error> {
         self.check()?;
-        self.context.note_task();
-        let lending = Arc::clone(&self.database).lend(purpose, self.context.untracked(), self.options);
+        let lending = Arc::clone(&self.database).lend(purpose, self.context.clone(), self.options);
         lending.await.map_err(not_run)
     }
 
-    /// Refuses the uses that cannot work.
+    /// Refuses the uses that cannot work. The transaction then aborts, since earlier statements are only a part of the work.
     fn check(&self) -> Result<(), sqlx::Error> {
         let problem = if self.database.is_lenient() {
             "a handle needs strict mode: start with `Pactum::connect_strict` or `Pactum::embedded_strict`"
         } else if self.options.separate {
             "a handle shares its local transaction: use `begin_with` for a separate one"
         } else if !self.context.sees_end_of_work() {
-            "a handle works only while the closure of `atomic` or `participate` runs: make it from that closure's argument"
+            "a handle works only inside the closure of `atomic` or `participate` whose argument it was made from, or in the \
+             task that has begun the transaction: start other tasks with `tx.spawn`, and wait for them"
         } else {
             return Ok(());
         };
+        self.context.set_rollback_only(problem);
         Err(sqlx::Error::InvalidArgument(problem.to_owned()))
     }
 }
@@ -116,7 +116,7 @@ impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
         if self.is_armed {
             self.context.set_rollback_only(
-                "a statement or savepoint was cancelled, as by a timeout or `select!`, so only a part of the work was done",
+                "a statement or savepoint was cancelled, as by a timeout, `select!` or a failed `try_join!`, so only a part of the work was done",
             );
         }
     }

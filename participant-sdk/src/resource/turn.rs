@@ -90,7 +90,7 @@ fn refusal(database: &ResourceName, why: &NoTurn) -> AbortReason {
     let problem = match why {
         NoTurn::TooLate => format!(
             "other work of this transaction has held its branch of {database} until the deadline, and may be waiting for this \
-             work: drop a branch, or end a savepoint, before a helper, a call or a task that uses the same database"
+             work: drop a branch, and await savepoints and buffered statements, before a helper, a call or a task that uses the same database"
         ),
         NoTurn::Kept(Keeper::Begin(_)) => format!(
             "this task still holds a `begin` of {database}: drop that branch before you use a handle, or run the statement on it"

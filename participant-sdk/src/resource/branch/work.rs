@@ -50,7 +50,7 @@ impl<D: Database> Work<D> {
         options: BeginOptions,
     ) -> Result<Option<Self>, BranchError> {
         enlister.add_for_call(context, database.name()).await.map_err(BranchError::NotEnlisted)?;
-        if !matches!(purpose, Purpose::KeyRow | Purpose::Undo) {
+        if purpose != Purpose::KeyRow && purpose != Purpose::Undo {
             catch_up(database, context).await?;
         }
 
@@ -123,7 +123,8 @@ impl<D: Database> Work<D> {
             if !self.local.takes_writer().await? {
                 return Ok(false);
             }
-            if options.isolation.is_none() && self.local.keeps_snapshot() {
+            let named = options.or(database.preferred_options(context).unwrap_or_default());
+            if named.isolation.is_none() && self.local.keeps_snapshot() {
                 if purpose.is_of_handle() {
                     let problem = format!("in {}, {INHERITED_SNAPSHOT}", database.name());
                     context.set_rollback_only(&problem);

@@ -3,8 +3,11 @@
 //! A rollback to a savepoint undoes all statements since, whoever has sent them. So a savepoint keeps the turn, and
 //! other work of the transaction, such as a second helper in a `try_join!`, waits until it has ended.
 
-use futures::future::{BoxFuture, OptionFuture};
+use futures::future::BoxFuture;
+use pactum_core::vote::{AbortKind, AbortReason};
 use sqlx::{AssertSqlSafe, Database, Error, Executor};
+use tokio::sync::MutexGuard;
+use tokio::time::timeout;
 
 use super::{CancelGuard, Handle, not_run};
 use crate::access::enclosure::depth;
@@ -30,7 +33,7 @@ where
     /// ```
     ///
     /// Until the future has ended, only its own code can use this database. So it must not wait for a spawned task or a
-    /// called service that does.
+    /// called service that does, or for a task that needs a savepoint.
     ///
     /// # Errors
     /// The future's error, or that of the savepoint's own statements. A read-only handle has no savepoints.
@@ -45,15 +48,30 @@ where
         }
 
         let mut guard = CancelGuard::new(&self.context);
-        // Savepoints in two databases could otherwise each wait for a statement in the other one.
-        let is_outermost = depth(self.context.id()) == 0;
-        let _one_at_a_time = OptionFuture::from(is_outermost.then(|| self.context.savepoints().lock())).await;
-        let result = match self.database.reserve(&self.context).await {
-            Ok(turn) => turn.enclosure().around(self.between_savepoints(work)).await,
-            Err(reason) => Err(not_run(BranchError::Ended(reason)).into()),
+        let reserving = async {
+            Ok((
+                self.one_at_a_time().await?,
+                self.database.reserve(&self.context).await.map_err(BranchError::Ended)?,
+            ))
+        };
+        let result = match reserving.await {
+            Ok((_lock, turn)) => turn.enclosure().around(self.between_savepoints(work)).await,
+            Err(error) => Err(not_run(error).into()),
         };
         guard.arm(false);
         result
+    }
+
+    /// Savepoints in two databases could otherwise each wait for a statement in the other one.
+    async fn one_at_a_time(&self) -> Result<Option<MutexGuard<'_, ()>>, BranchError> {
+        if depth(self.context.id()) > 0 {
+            return Ok(None);
+        }
+        timeout(self.context.time_left(), self.context.savepoints().lock()).await.map(Some).map_err(|_elapsed| {
+            let problem = "another savepoint has lasted until the deadline: do not let it wait for a task that needs one too";
+            self.context.set_rollback_only(problem);
+            BranchError::Ended(AbortReason::new(AbortKind::Deadline, problem))
+        })
     }
 
     async fn between_savepoints<T, E: From<Error>>(

@@ -21,8 +21,11 @@ impl Admin {
     pub(super) fn propose_giving_up(&self, subject: &Subject, seen: &Seen) -> Option<Proposal> {
         let Branch { id, resource, .. } = &seen.branch;
         let label = subject.record.as_ref()?.branch(*id)?.evidence.store_label()?;
-        let is_attached =
-            self.registry.sessions().of_resource(resource).any(|it| it.works_on(resource, label));
+        let is_attached = self
+            .registry
+            .sessions()
+            .of_resource(resource)
+            .any(|it| it.works_on(resource, label) || it.replaces(resource, label));
         if is_attached || matches!(seen.presence, Presence::Prepared(_)) {
             return None;
         }
