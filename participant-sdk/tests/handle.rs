@@ -241,7 +241,7 @@ async fn no_half_of_a_task_commits() {
         let (a, (half_done, is_half_done)) = (database.on(&tx), oneshot::channel());
         let (_running, has_returned) = oneshot::channel::<()>();
         let task = async move {
-            half_done.send(a.execute(insert(1)).await).ok();
+            half_done.send((&a).execute(insert(1)).await).ok();
             has_returned.await.ok();
             a.execute(insert(2)).await
         };
