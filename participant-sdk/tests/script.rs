@@ -152,7 +152,10 @@ impl Coordinator {
 
     /// The builder of an application that reaches this server.
     pub(crate) fn application(&self) -> pactum::application::Builder {
-        let builder = Pactum::builder_strict([self.address.as_str()]);
+        self.on_network(Pactum::builder_strict([self.address.as_str()]))
+    }
+
+    pub(crate) fn on_network(&self, builder: pactum::application::Builder) -> pactum::application::Builder {
         match &self.network {
             Some(network) => builder.connector(network.connector()),
             None => builder,

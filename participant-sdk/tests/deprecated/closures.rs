@@ -11,9 +11,14 @@ use pactum::{AbortKind, AbortReason, BoxError, Certainty, CommitError, Context, 
 use pactum_core::coordinator::TransactionOutcome;
 use pactum_proto::v1::pipeline_call::Call;
 
+async fn lenient(coordinator: &Coordinator) -> pactum::Pactum {
+    let builder = coordinator.on_network(pactum::Pactum::builder([coordinator.address.as_str()]));
+    builder.grace(SHORT).connect_timeout(crate::script::LONG).connect().await.unwrap()
+}
+
 /// Runs a transaction with one branch. Returns how often the closure ran, and the result.
 async fn run(coordinator: &Coordinator) -> (usize, Result<&'static str, TransactionError>) {
-    let pactum = coordinator.connect().await;
+    let pactum = lenient(coordinator).await;
     let runs = AtomicUsize::new(0);
     let end = pactum
         .begin()
@@ -99,7 +104,8 @@ async fn a_deadlock_with_itself_counts_and_a_closure_that_runs_once_is_not_repea
 #[tokio::test(start_paused = true)]
 async fn the_loser_of_a_deadlock_is_not_repeated_if_a_transaction_inside_may_have_committed() {
     let silent = Coordinator::simulated(|_, _| Reply::Silence);
-    let (coordinator, pactum) = simulated(|_, _| deadlock("it waited")).await;
+    let coordinator = Coordinator::simulated(|_, _| deadlock("it waited"));
+    let pactum = lenient(&coordinator).await;
     let outer = pactum.atomic(async |tx| {
         tx.record_enlisted(branch(1));
         run(&silent).await.1

@@ -11,6 +11,7 @@ use crate::resource::limits::limited;
 use crate::resource::options::BeginOptions;
 use crate::resource::postgres::branch::begin::{LocalTransaction, begin_on};
 use crate::resource::postgres::driver::Pooled;
+use crate::resource::postgres::sessions::notices::unlogged;
 use crate::resource::postgres::sessions::sql::{abort_reason, run};
 use crate::resource::postgres::state::{Inner, Open};
 use crate::session::resource::BranchContext;
@@ -58,7 +59,8 @@ pub(crate) async fn run_declared(local: &mut LocalTransaction) -> Result<(), Abo
         }
         let (sql, places) = plans.execute(Message::new(&name), &statements).finish();
         // With an xid it does not vote read-only, like any branch of statements.
-        let answers = run(local.session(), sql.text("SELECT pg_catalog.pg_current_xact_id()::text")).await?;
+        let sql = sql.text("SELECT pg_catalog.pg_current_xact_id()::text");
+        let answers = unlogged(Box::pin(run(local.session(), sql))).await?;
         Ok(places.wrong_count(&answers, &statements))
     };
     let done = limited(time_max, work).await;

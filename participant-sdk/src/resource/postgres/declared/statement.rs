@@ -58,7 +58,8 @@ impl Statement {
     /// let insert = insert.bind(2.5).bind(note).bind(b"%PDF").bind(vec![7, 9]);
     /// ```
     ///
-    /// The values are part of the text that the server gets, so they can appear in its log. They are not in sqlx's log.
+    /// The values are part of the text that the server gets, so they can appear in its log. They are not in sqlx's log,
+    /// unless your program uses the crate `log` and has no subscriber of `tracing`.
     #[expect(clippy::needless_pass_by_value, reason = "`bind(5)` reads better than `bind(&5)`")]
     pub fn bind<How>(mut self, value: impl Parameter<How>) -> Self {
         self.parameters.push(value.value());

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 pub(crate) use pactum_guards::notices::{can_hear, with_warning};
 use tracing::dispatcher;
+use tracing::instrument::WithSubscriber as _;
 use tracing::subscriber::NoSubscriber;
 
 /// Whether any server of this process has a synchronous standby, so that a commit's wait may be cancelled.
@@ -38,6 +39,15 @@ pub(crate) fn may_listen() -> bool {
     HAS_STANDBY.load(Ordering::Relaxed)
         || log::max_level() == log::LevelFilter::Off
         || dispatcher::get_default(|current| !current.is::<NoSubscriber>())
+}
+
+/// Keeps a statement whose text contains the service's values out of sqlx's log.
+pub(crate) async fn unlogged<T>(statement: impl Future<Output = T>) -> T {
+    if !may_listen() {
+        return statement.await;
+    }
+    // `with_warning` ensures that `tracing` does not switch the event off for all later statements.
+    with_warning(statement).with_subscriber(tracing::Dispatch::none()).await.0
 }
 
 #[cfg(test)]
