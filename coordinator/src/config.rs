@@ -142,10 +142,11 @@ pub struct Config {
     /// read their own writes; less answers sooner while a participant is disconnected.
     #[serde(with = "humantime_serde")]
     pub finished_bound: Duration,
-    /// The patience: how long requests wait for a database, the log or a coordinator that does not answer, counted from
-    /// the start of the outage: see `docs/outages.md`. Default 2 s. More waits through a failover, and keeps the workers of
-    /// your services busy meanwhile; less only tells a caller sooner that its commit is *unknown*.
-    #[serde(with = "humantime_serde")]
+    /// The patience, which you can also set as `patience`: how long requests wait for a database, the log or a coordinator
+    /// that does not answer: see `docs/outages.md`. Default 10 s. More waits through a failover, and keeps the workers of
+    /// your services busy meanwhile; less makes requests fail during short stalls.
+    #[doc(alias = "patience")]
+    #[serde(with = "humantime_serde", alias = "patience")]
     pub unknown_bound: Duration,
     /// Pause before the second attempt at a delivery. It is doubled each time. Default 100 ms. More finishes a branch
     /// later after a failure; less sends duplicates to participants that are only slow.

@@ -99,7 +99,7 @@ async fn an_operator_gives_up_the_branch_of_a_lost_store_but_not_that_of_a_datab
         let (mut bank, mut site) = (node.participant("bank").await, node.participant("site").await);
         let (id, [outer, _], commit) = node.begin_commit([&mut bank, &mut site], v1::Wait::Decision).await;
         bank.vote_commit().await;
-        let evidence = v1::Evidence { execution: execution.to_owned(), anchor: "site-id".to_owned() };
+        let evidence = v1::Evidence { execution: execution.to_owned(), anchor: "site-identity".to_owned() };
         site.answer_prepare(v1::vote::Vote::Commit(evidence)).await;
         answer(commit).await;
         drop(bank);

@@ -295,7 +295,7 @@ impl Builder {
     /// How long to wait for a coordinator when connecting. Default: 5 s.
     ///
     /// If you set it, each `begin` also waits this long when no coordinator can be used. Otherwise `begin` waits only for the
-    /// first 2 s of such an outage, or as long as the coordinators' setting `unknown_bound` says.
+    /// first 10 s of such an outage, or as long as the coordinators' setting `patience` says.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = Some(timeout);
         self

@@ -15,6 +15,11 @@ pub(crate) async fn lenient(log: &str) -> pactum::Pactum {
     pactum::Pactum::embedded(log).await.unwrap()
 }
 
+#[cfg(feature = "postgres")]
+pub(crate) fn lenient_participant(address: &str) -> pactum::participant::ParticipantBuilder {
+    pactum::Participant::builder([address])
+}
+
 #[cfg(feature = "embedded")]
 #[tokio::test]
 async fn the_type_of_a_helpers_error_can_be_found() {

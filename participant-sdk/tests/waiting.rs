@@ -118,11 +118,13 @@ impl Stage {
         program: &dyn Fn(Context, &'static str) -> LocalBoxFuture<'a, Done>,
     ) {
         let run = |sql| self.pactum.atomic(move |tx| program(tx, sql));
-        let open_soon = async {
+        let gate = self.gate.clone();
+        let open_soon = async move {
             tokio::time::sleep(HEAD_START).await;
-            self.gate.state.send_replace(State::Open);
+            gate.state.send_replace(State::Open);
         };
-        let finding = async { tokio::join!(run(FIND), open_soon).0 };
+        // The program may block its thread while it waits.
+        let finding = async { tokio::join!(run(FIND), tokio::spawn(open_soon)).0 };
         self.beside(Rival::CommittedInLocks, finding.boxed_local()).await.expect(what);
 
         for rival in [Rival::Undecided, Rival::DecidedAndHidden] {

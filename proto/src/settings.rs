@@ -6,3 +6,6 @@ pub const DATABASE_HOST: &str = "database_host";
 /// The participant's process, as `host/pid`. A participant that sends this setting must send `Draining` before a
 /// planned shutdown. Otherwise operators are told that its process has vanished.
 pub const PROCESS: &str = "process";
+
+/// Present if the participant is a gateway.
+pub const GATEWAY: &str = "gateway";

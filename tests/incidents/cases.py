@@ -195,7 +195,7 @@ def node_is_killed(scene: Scene) -> Incident:
 
 
 def copy_is_killed(scene: Scene) -> Incident:
-    copy = scene.site.copies["service"][0]
+    copy = scene.nodes[0]
     copy.kill()
     return Incident(vanished(copy.process.pid), lambda it: it.run("pactum problem dismiss KIND:PART --reason TEXT"))
 

@@ -79,7 +79,11 @@ def _suffer(scene: Scene, stage: Callable[[Scene], Incident], seconds: float, ru
 
     incident.cure(Runbook(scene, notification))
     cured = time.time()
-    until("the problems are gone", lambda: [each for node in scene.nodes for each in scene.problems(node)], is_empty)
+    until(
+        "the problems are gone",
+        lambda: [each for node in scene.running_nodes() for each in scene.problems(node)],
+        is_empty,
+    )
     until("the alerts have cleared", monitoring.firing, is_empty)
     run.notes.append(f"cleared {time.time() - cured:.0f} s after the cure; fired: {_names(monitoring.ever_firing())}")
     run.notes.append(f"notified: {_names([each.labels for each in pager.notifications])}")

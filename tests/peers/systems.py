@@ -183,7 +183,12 @@ class Pactum(System):
             orders = {"banks": banks, "log": log, "connections": connections, "way": way}
             self.work = {"one_process": {**orders, "owns_sessions": name in ("pactum-readme", "pactum-readme-begin")}}
         else:
-            orders = {"banks": banks, "decisions": log, "connections": connections, "in_turn": name in IN_BANK or shape != "AB"}
+            orders = {
+                "banks": banks,
+                "decisions": log,
+                "connections": connections,
+                "in_turn": name in IN_BANK or shape != "AB",
+            }
             self.work = {"hand_written": orders}
         self.load = start("load", "load", wrapper)
 

@@ -72,6 +72,7 @@ LAYERS = {
     "proxies": Layer("HAProxy and nginx in front of a coordinator", "tests/checks/proxies"),
     "effects_gauntlet": Layer("the same with payments and messages", f"{SEEDED} {TEST} system effects_gauntlet::"),
     "keys_gauntlet": Layer("the same with repeated requests and failovers", f"{SEEDED} {TEST} system keys_gauntlet::"),
+    "health": Layer("`pactum check` pages if sales fail, under drawn faults", "tests/checks/health"),
     "traffic": Layer("failed and slow requests in deploys and outages", "tests/checks/traffic"),
     "incidents": Layer("Prometheus sees staged incidents, and no alert in a healthy site", "tests/checks/incidents"),
     "brokers": Layer("the relay with replicated NATS 2.10, and with Kafka", "tests/checks/brokers"),
@@ -152,7 +153,7 @@ ONLY_SCENARIOS = [job for job in SCENARIOS if not matches(job, ["cli/runbooks.*"
 FOR_RELEASE = {
     **{name: LAYERS[name] for name in ("interface", "versions", "upgrade", "django_packages", "provider")},
     **{name: LAYERS[name] for name in ("features", "lean", "brokers", "oldest_rust", "dependencies")},
-    **{name: LAYERS[name] for name in ("package", "release", "tutorial", "rustdoc", "book", "traffic")},
+    **{name: LAYERS[name] for name in ("package", "release", "tutorial", "rustdoc", "book", "traffic", "health")},
     **{name: LAYERS[name] for name in ("serial", "serial_released", "image", "incidents")},
     **{name: LAYERS[name] for name in ("gateway_clients", "copied_helpers")},
     # CI runs only a sample of these.

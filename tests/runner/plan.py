@@ -151,7 +151,7 @@ def checks(python: Path) -> list[Job]:
         Job("lints/mypy_checks", [*mypy, *map(str, sorted(Path("tests/checks").glob("gateway_*.py")))]),
         Job("lints/mypy_patroni", [*mypy, *map(str, sorted(Path("tests/checks").glob("patroni_*.py")))]),
         Job("lints/mypy_runbooks", [*mypy, "tests/runbooks"]),
-        Job("lints/mypy_traffic", [*mypy, "tests/traffic"]),
+        Job("lints/mypy_traffic", [*mypy, "tests/traffic", "tests/health"]),
         Job("lints/mypy_incidents", [*mypy, "tests/incidents", "tests/image"]),
         Job("lints/mypy_serial", [*mypy, "tests/serial"]),
         Job("lints/mypy_proxies", [*mypy, "tests/checks/proxies_run.py"]),

@@ -231,6 +231,35 @@ async fn a_statement_at_a_silent_database_does_not_keep_the_locks_of_its_transac
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_branches_and_plain_statements_outlast_an_outage() {
+    let shop = Shop::start("audit", Duration::ZERO).await;
+    let (mut job, mut migration) = (shop.client("audit").await.unwrap(), shop.client("audit").await.unwrap());
+    for sql in ["BEGIN", "SELECT pactum.begin(3600)", NOTE] {
+        job.execute(sql).await.unwrap();
+    }
+    migration.execute("BEGIN; CREATE TABLE added ()").await.unwrap();
+
+    let selling = shop.pactum.begin().timeout(HOUR).await.unwrap();
+    let audit = &shop.audit.on(selling.context());
+    audit.execute(NOTE).await.unwrap();
+
+    shop.failing.pause().unwrap();
+    let outage = async {
+        names(shop.run(NOTE, &[&shop.audit]).await, "audit");
+        names(shop.client("audit").await, "audit");
+        shop.failing.resume().unwrap();
+    };
+    tokio::join!(migration.execute("COMMIT"), outage).0.unwrap();
+
+    shop.sells_again(1).await;
+    job.execute("COMMIT").await.unwrap();
+    audit.execute(NOTE).await.unwrap();
+    selling.commit().or_fail().await.unwrap();
+    let notes = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM notes");
+    assert_eq!(notes.fetch_one(&mut job).await.unwrap(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_setting_makes_requests_wait_through_an_outage() {
     pactum_timers::coordinator::PATIENCE_MIN.set(Duration::from_millis(100));
     for part in ["audit", "log"] {

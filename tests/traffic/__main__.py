@@ -17,7 +17,7 @@ ALL = {run.name: run for run in (Run(site, event, is_plain=False) for site in SI
 def main() -> int:
     parser = runs.make_parser("traffic", __doc__, list(ALL), jobs=5)
     parser.add_argument("--restarts", type=int, default=20, help="how often both copies restart (default: 20)")
-    parser.add_argument("--seconds", type=float, default=20, help="the length of an outage (default: 20)")
+    parser.add_argument("--seconds", type=float, default=28, help="the length of an outage (default: 28)")
     parser.add_argument("--rate", type=float, default=8, help="requests per second at each site (default: 8)")
     parser.add_argument("--no-plain", action="store_true", help="leave out the programs without Pactum")
     options = parser.parse_intermixed_args()

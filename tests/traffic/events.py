@@ -8,12 +8,14 @@ of the decision log stop answering.
 import contextlib
 import os
 import signal
+import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import psycopg
 from kit import Postgres, until
+from kit.proxy import Proxy
 from runbooks.servers import connect
 
 from .sites import DATABASES, SITES, Site
@@ -22,13 +24,15 @@ from .sites import DATABASES, SITES, Site
 #: closing its connection to Pactum.
 DEPLOYS = {"restart": signal.SIGTERM, "exit": signal.SIGUSR1}
 OUTAGES = ("refusing", "silent")
+#: Short stalls, of a server or of the network to it.
+STALLS = ("pausing", "lagging")
 
 
 def events(site: str) -> list[str]:
     return [
         *(f"restart-{kind}" for kind in SITES[site]),
         *(f"exit-{kind}" for kind in ("service", "front") if site == "python"),
-        *(f"{how}-{part}" for part in (*DATABASES, "log") for how in OUTAGES),
+        *(f"{how}-{part}" for part in (*DATABASES, "log") for how in OUTAGES + STALLS),
         "full-connections",
     ]
 
@@ -66,7 +70,7 @@ def outage(site: Site, how: str, part: str) -> Iterator[None]:
     # Give the delayed transaction, which creates an invoice, time to prepare its branch in the database `stock`.
     time.sleep(0.1)
     if how == "silent":
-        with _frozen(server):
+        with frozen(server):
             yield
     else:
         server.crash()
@@ -75,7 +79,18 @@ def outage(site: Site, how: str, part: str) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _frozen(server: Postgres) -> Iterator[None]:
+def held_back(network: Proxy) -> Iterator[None]:
+    """Delays all data in both directions until the end of the `with` block."""
+    is_over = threading.Event()
+    network.before_request = network.before_answer = lambda *_: is_over.wait()
+    try:
+        yield
+    finally:
+        is_over.set()
+
+
+@contextlib.contextmanager
+def frozen(server: Postgres) -> Iterator[None]:
     """Pauses all processes of a server. Each child of PostgreSQL has its own process group, so each needs a signal."""
     postmaster = server.process.pid
     with contextlib.ExitStack() as thaw:

@@ -1,6 +1,7 @@
 """Sends requests to the test shop at a steady rate, whether or not earlier requests have been answered."""
 
 import contextlib
+import itertools
 import math
 import random
 import threading
@@ -75,6 +76,12 @@ class Load:
     def __init__(self, site: Site, rate: float, failed: str | None) -> None:
         self.requests: list[Request] = []
         self._site, self._rate, self._kinds = site, rate, kinds(failed)
+        self._numbers = itertools.count()
+
+    def add(self, kind: Kind, due: float) -> Request:
+        """Records a new request, without sending it."""
+        self.requests.append(request := Request(next(self._numbers), kind, due))
+        return request
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
@@ -109,8 +116,7 @@ class Load:
             for kind in dice.sample(self._kinds, len(self._kinds)):
                 due += 1 / self._rate
                 time.sleep(max(0, due - time.monotonic()))
-                self.requests.append(Request(len(self.requests), kind, due))
-                senders.append(threading.Thread(target=self.send, args=[self.requests[-1]], daemon=True))
+                senders.append(threading.Thread(target=self.send, args=[self.add(kind, due)], daemon=True))
                 senders[-1].start()
 
         for sender in senders:

@@ -10,8 +10,8 @@ from .events import OUTAGES
 from .load import Kind, Request
 
 #: Pactum must have noticed an outage this many seconds after its start. From then on, requests that need the failed
-#: server must fail at once.
-GRACE = 4
+#: server must fail at once. This is the default patience and 2 s more.
+GRACE = 12
 
 
 @dataclass

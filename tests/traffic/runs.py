@@ -11,11 +11,12 @@ from kit import cleanup, for_seconds
 from kit.runs import emptied
 
 from .checker import check_quiet, check_requests, check_rows, check_successes
-from .events import DEPLOYS, OUTAGES, OtherPrograms, deploy, outage
+from .events import DEPLOYS, OUTAGES, STALLS, OtherPrograms, deploy, outage
 from .load import Load
 from .record import Run
 from .report import trace
 from .sites import Site
+from .stalls import stall
 
 #: In the event `full-connections`, the site gets no requests for this many seconds before other programs take all free
 #: connections of its database servers.
@@ -27,7 +28,7 @@ def perform(options: Namespace, run: Run) -> Run:
     home = emptied(options.logs / run.name)
     with cleanup:
         try:
-            _perform(options, run, Site(run.site, run.is_plain, home))
+            _perform(options, run, Site(run.site, run.is_plain, home, has_networks=run.event.startswith("lagging")))
         except Exception as error:
             run.problems.append(f"the run broke off: {error!r}")
 
@@ -70,6 +71,8 @@ def _disturb(options: Namespace, run: Run, site: Site, load: Load) -> None:
         if how in DEPLOYS:
             for _ in range(options.restarts):
                 deploy(site, how, what)
+        elif how in STALLS:
+            stall(site, load, how, what)
         elif how in OUTAGES:
             with outage(site, how, what):
                 run.began = time.monotonic()

@@ -12,8 +12,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from kit import ENVIRONMENT, ROOT, Coordinator, Gateway, Process, cleanup, database_options
+from kit.postgres import url
 from kit.programs import start_balancer
-from runbooks.servers import Server, url
+from kit.proxy import Proxy
+from runbooks.servers import Server
 
 #: For each site, the kinds of process that it runs. `front` is the shop that receives the test's requests, and
 #: `service` is a second shop that `front` calls for its work in the database `stock`.
@@ -49,9 +51,12 @@ def make_shop(command: Sequence[str], output: Path, listener: socket.socket, var
 
 
 class Site:
-    """Starts a site, without Pactum if `is_plain`. Requests go to `port`, and the logs go to the folder `home`."""
+    """Starts a site, without Pactum if `is_plain`. Requests go to `port`, and the logs go to the folder `home`.
 
-    def __init__(self, name: str, is_plain: bool, home: Path) -> None:
+    With `has_networks`, all processes reach each server through its proxy in `networks`.
+    """
+
+    def __init__(self, name: str, is_plain: bool, home: Path, has_networks: bool = False) -> None:
         self.name, self.is_plain, self.home = name, is_plain, home
         self.copies: dict[str, Sequence[Process]] = {}
 
@@ -61,11 +66,16 @@ class Site:
             self.servers[part].sql("SET ROLE shop; CREATE TABLE sales (number int, invoice int)")
         self.servers["orders"].sql(f"SET ROLE shop; {INVOICES}")
 
+        self.networks = {part: cleanup.enter_context(Proxy(self.servers[part].port)) for part in parts if has_networks}
+        self.urls = {part: url((self.networks or self.servers)[part].port, user="shop") for part in parts}
+        #: The URLs with which the shop's own statements reach the databases.
+        self.client_urls = {name: self.urls[name] for name in DATABASES}
+
         pactum = {} if is_plain else self._start_pactum()
-        stock = {"STOCK": url(self.servers["stock"])}
+        stock = {"STOCK": self.urls["stock"]}
         if "service" in SITES[name]:
             stock = {"SERVICE": f"http://127.0.0.1:{self._start_shops('service', pactum | stock)}"}
-        self.port = self._start_shops("front", pactum | stock | {"ORDERS": url(self.servers["orders"])})
+        self.port = self._start_shops("front", pactum | stock | {"ORDERS": self.urls["orders"]})
 
     def database_errors(self) -> list[str]:
         """Returns the errors in the PostgreSQL logs. The shop's own statements cause none, so any are Pactum's."""
@@ -74,7 +84,7 @@ class Site:
 
     def _start_pactum(self) -> dict[str, str]:
         """Starts the site's coordinators or gateways. Returns the variable that tells a shop where they are."""
-        urls = {part: url(server) for part, server in self.servers.items()}
+        urls = self.urls
         if "coordinator" in SITES[self.name]:
             coordinators = [Coordinator(self.home / f"coordinator-{copy}.log") for copy in (1, 2)]
             self.copies["coordinator"] = [each.start(f"--log={urls['log']}") for each in coordinators]
@@ -83,7 +93,9 @@ class Site:
         if "gateway" in SITES[self.name]:
             gateways = [Gateway(self.home / f"gateway-{copy}.log") for copy in (1, 2)]
             self.copies["gateway"] = [each.start(*database_options(urls)) for each in gateways]
-            return {"GATEWAY": str(start_balancer(gateways, self.home / "haproxy.log"))}
+            port = start_balancer(gateways, self.home / "haproxy.log")
+            self.client_urls = {name: url(port, database=name, user="shop") for name in DATABASES}
+            return {"GATEWAY": str(port)}
 
         return {"LOG": urls["log"]}
 

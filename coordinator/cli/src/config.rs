@@ -22,7 +22,7 @@ use serde_json::{Map, Value};
 use crate::address;
 use crate::failure::Failure;
 use crate::typed::unquoted;
-use value::{defaults, is_setting};
+use value::{defaults, field_of, is_setting};
 
 /// The sources of settings. Later ones take precedence.
 #[derive(Debug, Default)]
@@ -106,9 +106,10 @@ impl Sources {
             if !is_setting(&key) {
                 return Err(unknown(&place, &key));
             }
-            let value = value::read(&key, &value).map_err(|problem| {
+            let value = value::read(field_of(&key), &value).map_err(|problem| {
                 Failure::usage(format!("{place}: {key} is {}", problem.found)).next(problem.form)
             })?;
+            let key = field_of(&key).to_owned();
             match key.split_once('.') {
                 Some((table, part)) => {
                     let table = settings.entry(table).or_insert_with(|| Map::new().into());
@@ -210,6 +211,17 @@ mod tests {
         assert_eq!(config.retry_cap, Duration::from_secs(9));
         assert_eq!(config.drain, Duration::from_secs(9));
         assert_eq!(config.retention, Config::default().retention);
+    }
+
+    #[test]
+    fn the_patience_has_two_names() {
+        for (variable, key) in [("PACTUM_PATIENCE", "unknown_bound"), ("PACTUM_UNKNOWN_BOUND", "patience")] {
+            for (flags, seconds) in [(vec![], 5), (vec![(key.into(), "7s".into())], 7)] {
+                let sources =
+                    Sources { environment: environment(&[(variable, "5s")]), flags, ..Sources::default() };
+                assert_eq!(sources.read().unwrap().unknown_bound.as_secs(), seconds);
+            }
+        }
     }
 
     #[test]

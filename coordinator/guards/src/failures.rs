@@ -3,19 +3,27 @@
 //! A coordinator applies this rule to the branches that vote no. A participant applies it to failures that never become
 //! a vote, because the application aborts after them. The result is only displayed, and affects no transaction.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use pactum_core::vote::{AbortCause, AbortReason};
-use pactum_timers::coordinator::{FAILURES_CURED, FAILURES_KEPT};
+use pactum_timers::coordinator::{FAILURES_CURED, FAILURES_KEPT, FAILURES_SPAN};
 use tokio::time::Instant;
-
-use crate::sqlstate::Step;
 
 /// A series counts as a problem once it has this many failures. Fewer can be bad luck, such as a quick restart of the
 /// server.
 const FAILURES_MIN: u64 = 3;
+
+/// Whether an error is an answer about the request's data, such as a violated constraint or a conflict. Any other error
+/// counts as a failure. The Python SDK has the same rules in `_series.py`.
+pub fn is_about_data(sqlstate: &str) -> bool {
+    ["22", "23", "25P02", "40", "55P03", "P0"].iter().any(|start| sqlstate.starts_with(start))
+}
+
+/// The SQLSTATE of the statement that has caused an abort.
+pub fn sqlstate(reason: &AbortReason) -> Option<&str> {
+    if let Some(AbortCause::Statement { sqlstate, .. }) = reason.cause() { Some(sqlstate) } else { None }
+}
 
 /// A series of failures in one database. The argument `successes` of its methods is the total number of branches that
 /// have succeeded in that database so far.
@@ -27,7 +35,10 @@ pub struct Series {
     pub since: SystemTime,
     /// The message of the latest failure.
     pub message: Arc<str>,
+    first_at: Instant,
     last_at: Instant,
+    /// Whether the server says that it is exhausted or damaged. That is a problem even if other branches succeed.
+    is_grave: bool,
     /// How many branches had succeeded before the latest failure.
     successes: u64,
 }
@@ -40,59 +51,76 @@ impl Series {
             count: earlier.map_or(0, |earlier| earlier.count) + 1,
             since: earlier.map_or_else(SystemTime::now, |earlier| earlier.since),
             message: Arc::clone(&reason.message),
+            first_at: earlier.map_or_else(Instant::now, |earlier| earlier.first_at),
             last_at: Instant::now(),
+            is_grave: matches!(
+                sqlstate(reason),
+                Some("53000" | "53100" | "53200" | "53300" | "58000" | "58030" | "XX001" | "XX002")
+            ),
             successes,
         }
     }
 
     /// Whether the series is long and recent enough to be reported to operators.
     pub fn is_problem(&self, successes: u64) -> bool {
-        self.count >= FAILURES_MIN && !self.is_over(successes)
+        let has_lasted = self.is_grave || self.last_at - self.first_at >= FAILURES_SPAN.get();
+        self.count >= FAILURES_MIN && has_lasted && !self.is_over(successes)
     }
 
     fn is_over(&self, successes: u64) -> bool {
-        let is_cured = successes > self.successes;
-        self.last_at.elapsed() >= if is_cured { FAILURES_CURED.get() } else { FAILURES_KEPT.get() }
+        let (is_cured, pause) = (successes > self.successes, self.last_at.elapsed());
+        if !self.is_grave {
+            return is_cured || pause >= 6 * FAILURES_SPAN.get();
+        }
+        pause >= if is_cured { FAILURES_CURED.get() } else { FAILURES_KEPT.get() }
     }
 }
 
-/// The failures and successes that one participant has seen at one database.
+/// The failures and commits that one participant has seen at one database.
 #[derive(Debug, Default)]
-pub struct Failures {
-    series: Mutex<Option<Series>>,
-    successes: AtomicU64,
+pub struct Failures(Mutex<Seen>);
+
+#[derive(Debug, Default)]
+struct Seen {
+    series: Option<Series>,
+    commits: u64,
+    last_commit: Option<Instant>,
 }
 
 impl Failures {
-    /// Counts a failure if it was caused by the state of the server, and not by the application.
-    pub fn note(&self, step: Step, reason: &AbortReason) {
-        if let Some(AbortCause::Statement { sqlstate, .. }) = reason.cause()
-            && step.blames_server(sqlstate)
-        {
-            let mut series = self.series();
-            *series = Some(Series::after(series.as_ref(), reason, self.successes.load(Ordering::Relaxed)));
+    /// Counts a failure, unless it is [about the request's data](is_about_data).
+    pub fn note(&self, reason: &AbortReason) {
+        if !sqlstate(reason).is_some_and(is_about_data) {
+            let mut seen = self.seen();
+            seen.series = Some(Series::after(seen.series.as_ref(), reason, seen.commits));
         }
     }
 
-    /// Counts a branch that has succeeded.
-    pub fn note_success(&self) {
-        self.successes.fetch_add(1, Ordering::Relaxed);
+    /// Counts a branch that has committed.
+    pub fn note_commit(&self) {
+        let mut seen = self.seen();
+        (seen.commits, seen.last_commit) = (seen.commits + 1, Some(Instant::now()));
+    }
+
+    /// The time since a branch has committed.
+    pub fn since_commit(&self) -> Duration {
+        self.seen().last_commit.map_or(Duration::MAX, |at| at.elapsed())
     }
 
     /// Forgets the failures.
     pub fn clear(&self) {
-        *self.series() = None;
+        self.seen().series = None;
     }
 
     /// Describes the current series of failures, if it is a problem for operators.
     pub fn problem(&self) -> Option<String> {
-        let series = self.series().clone()?;
-        let is_problem = series.is_problem(self.successes.load(Ordering::Relaxed));
-        is_problem.then(|| format!("transactions keep failing there: {}", series.message))
+        let seen = self.seen();
+        let series = seen.series.as_ref().filter(|series| series.is_problem(seen.commits))?;
+        Some(format!("transactions keep failing there: {}", series.message))
     }
 
-    /// Locks the series. Poisoning is ignored, because no code can panic while it holds this lock.
-    fn series(&self) -> MutexGuard<'_, Option<Series>> {
-        self.series.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Poisoning is ignored, because no code can panic while it holds this lock.
+    fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

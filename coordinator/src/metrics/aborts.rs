@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use pactum_core::vote::{AbortCause, AbortReason};
-use pactum_guards::failures::Series;
-use pactum_guards::sqlstate::Step;
+use pactum_core::vote::AbortReason;
+use pactum_guards::failures::{Series, is_about_data, sqlstate};
 use pactum_proto::v1;
 use tokio::time::Instant;
 
@@ -48,10 +47,6 @@ pub(crate) struct Failures {
     pub(crate) series: Series,
 }
 
-fn sqlstate(reason: &AbortReason) -> Option<&str> {
-    if let Some(AbortCause::Statement { sqlstate, .. }) = reason.cause() { Some(sqlstate) } else { None }
-}
-
 /// Locks a mutex and ignores poisoning. That is safe because every change leaves the data valid.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -79,9 +74,9 @@ impl Aborts {
         groups.insert(key, Group { periods, last_at, message });
     }
 
-    /// Notes that a branch has voted no. This counts as a failure of the resource if the database server is at fault.
+    /// Notes that a branch has voted no. This counts as a failure of the resource unless the error is about the data.
     pub(crate) fn voted_no(&self, reason: &AbortReason, meter: &Arc<ResourceMeter>) {
-        if sqlstate(reason).is_some_and(|code| Step::Vote.blames_server(code)) {
+        if sqlstate(reason).is_some_and(|code| !is_about_data(code)) {
             self.failed(reason, meter);
         }
     }
@@ -136,15 +131,30 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn failures_of_the_server_last_until_a_transaction_succeeds() {
         let (aborts, stock) = (Aborts::default(), Metrics::default().of_resource("stock"));
-        for sqlstate in ["23505", "40001", "55P03", "57014", "55000", "53300"] {
+        for sqlstate in ["23505", "40001", "55P03", "P0001", "55000", "53300"] {
             aborts.voted_no(&refusal(sqlstate), &stock);
         }
         assert!(aborts.failing().is_empty());
 
-        aborts.voted_no(&refusal("55000"), &stock);
+        aborts.voted_no(&refusal("53100"), &stock);
         advance(FAILURES_CURED.get()).await;
         assert_eq!(aborts.failing()[0].series.count, 3);
 
+        stock.count(Call::PrepareCommit);
+        assert!(aborts.failing().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn any_other_error_counts_if_it_lasts_and_nothing_succeeds() {
+        let (aborts, stock) = (Aborts::default(), Metrics::default().of_resource("stock"));
+        for _ in 0..3 {
+            aborts.voted_no(&refusal("ZZ999"), &stock);
+        }
+        advance(pactum_timers::coordinator::FAILURES_SPAN.get()).await;
+        assert!(aborts.failing().is_empty());
+
+        aborts.voted_no(&refusal("ZZ999"), &stock);
+        assert_eq!(aborts.failing().len(), 1);
         stock.count(Call::PrepareCommit);
         assert!(aborts.failing().is_empty());
     }

@@ -76,7 +76,7 @@ pub(crate) const HEURISTIC: Kind = critical(
 );
 pub(crate) const ROWS_SUSPECT: Kind = critical(
     "rows_suspect",
-    "check the rows that these transactions have changed, and set them right; then `pactum problem dismiss {id} --reason TEXT`",
+    "check the rows that these transactions have changed (docs/problems.md shows how to find them); then `pactum problem dismiss {id} --reason TEXT`",
 );
 pub(crate) const VIOLATION: Kind = critical(
     "violation",

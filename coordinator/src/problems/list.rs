@@ -194,8 +194,8 @@ fn add_vanished(problems: &mut Problems, cluster: &Cluster) {
                 is_named = true;
             }
         }
-        if !is_named {
-            problems.add(vanished::problem(&note.content));
+        if !is_named && let Some(problem) = vanished::problem(&note.content, cluster) {
+            problems.add(problem);
         }
     }
 }

@@ -36,16 +36,19 @@ fn is_over(note: &Read<Vanished>, coordinators: u64, participants: &BTreeMap<&st
     is_replaced || note.age >= VANISHED_KEPT.get()
 }
 
-pub(crate) fn problem(vanished: &Vanished) -> v1::Problem {
+/// A service is no problem by itself. If branches wait for it, another problem says so.
+pub(crate) fn problem(vanished: &Vanished, cluster: &Cluster) -> Option<v1::Problem> {
     let v1::Node { name, host, role, .. } = &vanished.node;
-    let what = match role.as_str() {
-        "participant" | "embedded" => "service",
-        role => role,
-    };
     let cause = format!(
-        "the {what} {name} has ended or lost its connection without stopping, and nothing has replaced it"
+        "the {role} {name} has ended or lost its connection without stopping, and nothing has replaced it"
     );
-    v1::Problem { host: host.clone(), since: vanished.since, ..PROCESS_VANISHED.at(name, &cause) }
+    let mut problem =
+        v1::Problem { host: host.clone(), since: vanished.since, ..PROCESS_VANISHED.at(name, &cause) };
+    let attached = cluster.participants();
+    if vanished.participants.keys().any(|resource| !attached.contains_key(resource.as_str())) {
+        problem.set_concern(v1::Concern::Critical);
+    }
+    matches!(role.as_str(), "coordinator" | "gateway").then_some(problem)
 }
 
 /// Computes the changes that bring the log's notes about vanished processes up to date. `ended` has the status notes of

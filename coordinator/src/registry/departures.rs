@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use pactum_core::id::{InstanceId, ResourceName};
 use pactum_guards::restore::DEMO_PREFIX;
-use pactum_proto::settings::PROCESS;
+use pactum_proto::settings::{GATEWAY, PROCESS};
 
 use crate::problems::note::Vanished;
 use crate::session::Session;
@@ -33,8 +33,12 @@ impl Departures {
         }
 
         let copies = |resource: &ResourceName| (resource.to_string(), remaining(resource) as u64 + 1);
+        let mut node = session.node();
+        if session.resources.values().any(|registration| registration.settings.contains_key(GATEWAY)) {
+            node.role = String::from("gateway");
+        }
         let vanished = Vanished {
-            node: session.node(),
+            node,
             since: Some(SystemTime::now().into()),
             coordinators: 0,
             participants: session.resources.keys().map(copies).collect(),

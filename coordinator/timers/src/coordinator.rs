@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 timers! {
-    /// The least time that a part must be away before requests stop waiting for it. The setting `unknown_bound` lengthens it.
+    /// The least time that a part must be away before requests stop waiting for it. A lower `patience` counts as this.
     PATIENCE_MIN = Duration::from_secs(2);
 
     /// How long a participant's report of an outage counts. The participant repeats it each second.
@@ -108,9 +108,12 @@ timers! {
     /// How long a vanished process is listed, unless it is replaced or dismissed.
     VANISHED_KEPT = Duration::from_hours(24);
 
-    /// Failures at a database are over when a branch was prepared there, and none has failed for this long.
+    /// After a commit there, the failures of an exhausted or damaged server are over when none was added for this long.
     FAILURES_CURED = Duration::from_secs(20);
 
-    /// Without such a success, failures at a database are over when none was added for this long.
+    /// Without such a commit, they are over when none was added for this long.
     FAILURES_KEPT = Duration::from_mins(15);
+
+    /// Other failures must go on for this long before they count. They are over after a pause that is six times as long.
+    FAILURES_SPAN = Duration::from_secs(10);
 }

@@ -121,14 +121,11 @@ timers! {
     /// How often to check a resource again that was left out.
     RECHECK_INTERVAL = Duration::from_secs(1);
 
-    /// For so long after an attached resource has passed its check, an operator's question starts no new one.
+    /// For so long after a resource has passed a probe, an operator's question starts no new one. A proof lasts twice as long.
     FITNESS_TRUSTED = Duration::from_secs(15);
 
     /// How long an operator's question waits for that check. A slower one counts for the next question.
     FITNESS_WAIT = Duration::from_millis(500);
-
-    /// A database cannot take part if transactions have held all of its slots for prepared transactions for so long.
-    SLOTS_HELD_MAX = Duration::from_secs(10);
 
     /// Waiting messages need an operator once their destination has had no relay for so long. A restart takes less.
     RELAY_ABSENT_MAX = Duration::from_secs(30);

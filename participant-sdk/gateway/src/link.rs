@@ -132,10 +132,12 @@ impl Link {
     pub(crate) async fn next(&mut self, until_idle: bool) -> Result<Option<Event>, Closed> {
         poll_fn(|context| {
             loop {
+                // Plain work that has begun is never cut. New work is refused before it is sent.
+                let may_cut = self.is_lost || !self.proxy.has_plain_work();
                 if let Some(event) = self.proxy.advance()? {
                     return Poll::Ready(Ok(Some(event)));
                 }
-                if let Some(outage) = self.awaited_outage(context) {
+                if may_cut && let Some(outage) = self.awaited_outage(context) {
                     // A silent server would run these statements when it is back.
                     self.proxy.to_server.clear();
                     self.error.get_or_insert_with(|| crate::refusals::down(&outage));

@@ -103,7 +103,9 @@ struct Choice {
 enum Failed {
     /// The client must be told.
     Refused(Report),
-    /// The client has left, or the server has told it.
+    /// The server has refused the client.
+    Told(Report),
+    /// The client has left.
     Over,
 }
 
@@ -133,6 +135,7 @@ pub(crate) async fn serve(
     arriving: OwnedSemaphorePermit,
 ) {
     let mut client = Client { socket, has_tls: false };
+    let mut wanted = None;
     let admitted = async {
         let too_late = |_elapsed| Report::error("08P01", "the login took too long");
         let start =
@@ -148,6 +151,7 @@ pub(crate) async fn serve(
                 .into());
         }
         let Choice { served: chosen, is_strict, login, start } = choose(&shared, &start)?;
+        wanted = Some((Arc::clone(&chosen), login.clone()));
         let place = shared.places.try_acquire().map_err(|_full| {
             Report::error("53300", "the gateway has too many clients")
                 .hint("Raise its setting connections_max.")
@@ -165,7 +169,11 @@ pub(crate) async fn serve(
         };
         Ok((chosen, is_strict, login, place, host, server, key))
     };
-    match admitted.await {
+    let admitted = admitted.await;
+    if let (Some((chosen, login)), Err(Failed::Refused(error) | Failed::Told(error))) = (wanted, &admitted) {
+        chosen.note_error(&login, error);
+    }
+    match admitted {
         Ok((chosen, is_strict, login, _place, host, server, key)) => {
             let (cancel, _counted) =
                 (Cancel::new(&chosen.database, host.clone(), &key), chosen.metrics.connected());

@@ -127,6 +127,7 @@ impl Shared {
             watch: Watch::default(),
             escapes: Escapes::default(),
             exporters: Exporters::default(),
+            takers: std::sync::Mutex::default(),
         });
         self.neighbours.introduce(participant, |participant| {
             self.members()

@@ -15,7 +15,6 @@ use pactum::application::Commit;
 use pactum::resource::postgres::LentBranch;
 use pactum::resource::postgres::driver::Session as _;
 use pactum::{AbortKind, AbortReason, Certainty, CommitOrder, Context, Outcome, Transaction};
-use pactum_guards::sqlstate;
 use pactum_timers::gateway::{CLEAR_WITHIN, REASON_WITHIN};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -129,7 +128,7 @@ impl Session {
 
     fn note_server_failure(&mut self) {
         if let Some(error) = self.link.proxy.server_failure.take() {
-            self.served.note_error(sqlstate::Step::Work, &error);
+            self.served.note_error(&self.login, &error);
         }
     }
 
@@ -144,6 +143,11 @@ impl Session {
             .resource()
             .outage()
             .then(|outage| sleep(REASON_WITHIN.get()).map(|()| outage));
+        let (began, shared, is_commit) = (Instant::now(), Arc::clone(&self.shared), committing.is_some());
+        let down = down.then(async |outage| {
+            sleep_until(if is_commit { began + shared.pactum.patience() } else { began }).await;
+            outage
+        });
         tokio::select! {
             biased;
             step = self.handle(event) => step,

@@ -1,13 +1,12 @@
 //! What all connections of a gateway share.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use pactum::observe::Observer;
 use pactum::resource::postgres::Servers;
 use pactum::{Pactum, Participant, TransactionId};
-use pactum_guards::sqlstate::Step;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -60,14 +59,23 @@ pub(crate) struct Served {
     pub(crate) watch: Watch,
     pub(crate) escapes: Escapes,
     pub(crate) exporters: Exporters,
+    /// The logins that have had a branch here.
+    pub(crate) takers: Mutex<BTreeSet<Box<str>>>,
 }
 
 impl Served {
-    /// Counts an error that the server has sent to a client, if the state of the server has caused it.
-    pub(crate) fn note_error(&self, step: Step, error: &Report) {
+    pub(crate) fn takers(&self) -> MutexGuard<'_, BTreeSet<Box<str>>> {
+        self.takers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts an error that a client has got, unless the transactions here come from other logins.
+    pub(crate) fn note_error(&self, login: &str, error: &Report) {
+        let takers = self.takers();
         let [sqlstate, message] =
             [Field::Sqlstate, Field::Message].map(|field| error.field(field).unwrap_or_default());
-        self.database.resource().note_error(step, &sqlstate, &message);
+        if takers.is_empty() || takers.contains(login) {
+            self.database.resource().note_error(&sqlstate, &message);
+        }
     }
 
     pub(crate) fn name(&self) -> &str {

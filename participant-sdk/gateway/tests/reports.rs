@@ -8,7 +8,7 @@ use pactum_proto::v1;
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
 use pactum_test_kit::Psql as _;
 use pactum_test_kit::wait::until;
-use pactum_timers::coordinator::FAILURES_CURED;
+use pactum_timers::coordinator::{FAILURES_CURED, FAILURES_SPAN};
 use pactum_timers::sdk::FITNESS_TRUSTED;
 
 use crate::client::Client;
@@ -101,14 +101,27 @@ async fn an_unfit_tenant_failing_branches_and_a_missing_relay_are_reported_until
     }
     until_reported(&admin, &[("t2", "SQLSTATE 53100")]).await;
 
-    for (change, words) in [("CONNECTION LIMIT 0", "SQLSTATE 53300"), ("NOLOGIN", "SQLSTATE 28000")] {
-        assert_eq!(order(&mut client, 0).await, ["C COMMIT", "Z I"]);
-        until_reported(&admin, &[]).await;
-
+    // The login `other` counts only once it has taken part in a transaction.
+    assert_eq!(order(&mut client, 0).await, ["C COMMIT", "Z I"]);
+    let mut other = Client::log_in(port, "other", "t2").await.unwrap();
+    let refuse = async |change| {
         sql("postgres", &format!("ALTER ROLE other {change}"));
         for _ in 0..3 {
             assert!(Client::log_in(port, "other", "t2").await.is_err());
         }
-        until_reported(&admin, &[("t2", words)]).await;
-    }
+    };
+    refuse("CONNECTION LIMIT 0").await;
+    until_reported(&admin, &[]).await;
+
+    sql("postgres", "GRANT other TO app");
+    fail(&mut other, "23505").await;
+    refuse("CONNECTION LIMIT 0").await;
+    until_reported(&admin, &[("t2", "SQLSTATE 53300")]).await;
+
+    assert_eq!(order(&mut client, 0).await, ["C COMMIT", "Z I"]);
+    until_reported(&admin, &[]).await;
+    refuse("NOLOGIN").await;
+    tokio::time::sleep(FAILURES_SPAN.get()).await;
+    refuse("NOLOGIN").await;
+    until_reported(&admin, &[("t2", "SQLSTATE 28000")]).await;
 }

@@ -132,7 +132,7 @@ class Scripted:
 
 @pytest.fixture
 def scripted(monkeypatch: pytest.MonkeyPatch) -> Iterator[Scripted]:
-    for timer in ("TRUSTED", "DOUBTED", "SLOTS_HELD_MAX"):
+    for timer in ("TRUSTED", "DOUBTED"):
         monkeypatch.setattr(_fitness, timer, 0)
     scripted = Scripted()
     yield scripted
@@ -167,9 +167,10 @@ def test_each_state_in_which_branches_fail_is_reported_until_it_is_cured(scripte
 
             xact_status = "execute on function pg_xact_status"
             for fault, words, cure in [
-                ("begin; prepare transaction 'other'", "slots of max_prepared", "rollback prepared 'other'"),
+                ("begin; prepare transaction 'other'", "max_prepared_transactions", "rollback prepared 'other'"),
                 ("alter role unfit set default_transaction_read_only = on", "read_only", "alter role unfit reset all"),
-                ("alter role unfit nologin", "no new connection", "alter role unfit login"),
+                ("alter role unfit nologin", "a new connection", "alter role unfit login"),
+                ("alter role unfit connection limit 0", "too many", "alter role unfit connection limit -1"),
                 (f"revoke {xact_status} from public", "pg_xact_status", f"grant {xact_status} to unfit"),
             ]:
                 stock.run(fault)
@@ -177,12 +178,7 @@ def test_each_state_in_which_branches_fail_is_reported_until_it_is_cured(scripte
                 stock.run(cure)
                 eventually(lambda: not scripted.problems())
 
-            # A server that refuses new connections because it is full must not be reported as a problem here, because
-            # commits still work on the open connections.
-            stock.run("alter role unfit connection limit 0")
-            assert scripted.problems() == []
-
-            stock.run("alter role unfit connection limit -1; create schema pactum_unfinished_restore")
+            stock.run("create schema pactum_unfinished_restore")
             scripted.end_stream()
             assert scripted.reported.get(timeout=PATIENCE).text.startswith(f"{start}the restore")
 
@@ -250,7 +246,10 @@ def test_errors_that_describe_a_server_are_reported_for_its_database_alone(
 
 
 @pytest.mark.parametrize("role", ["full_alone", "full_in_pool"])
-def test_logins_that_a_full_server_refuses_are_reported(role: str, coordinator: Coordinator, stock: Database) -> None:
+def test_logins_that_a_full_server_refuses_are_reported(
+    role: str, coordinator: Coordinator, stock: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_series, "SPAN", 1)
     stock.run(f"create role {role} login password 'secret'")
     url = make_conninfo(stock.url, user=role, password="secret")
 
@@ -262,7 +261,7 @@ def test_logins_that_a_full_server_refuses_are_reported(role: str, coordinator: 
             def is_reported() -> bool:
                 with pytest.raises(psycopg.OperationalError), pactum.transaction(), database.begin():
                     pass
-                return "a login has failed" in reported(database)
+                return "transactions keep failing" in reported(database)
 
             eventually(is_reported)
             stock.run(f"alter role {role} connection limit -1")

@@ -25,7 +25,7 @@ use futures::future::{BoxFuture, Either};
 use pactum_core::deadlock::is_with_itself;
 use pactum_core::id::Gid;
 use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
-use pactum_guards::sqlstate::Step;
+use pactum_guards::failures::is_about_data;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Shared;
@@ -381,7 +381,7 @@ impl Failure {
         let refusal = SqlError::find(error);
         let sqlstate = refusal.as_ref().and_then(SqlError::sqlstate).map(str::to_owned);
         let of_database = refusal.and_then(|refusal| {
-            let code = refusal.sqlstate().filter(|code| Step::Work.blames_server(code))?;
+            let code = refusal.sqlstate().filter(|code| !is_about_data(code))?;
             Some(AbortReason::of_statement(AbortKind::LocalFailure, code, None, &refusal.to_string()))
         });
 

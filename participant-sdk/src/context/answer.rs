@@ -8,7 +8,6 @@ use http::header::{HeaderMap, HeaderValue};
 use pactum_core::id::{Branch, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_guards::failures::Failures;
-use pactum_guards::sqlstate::Step;
 use pactum_proto::headers::{self, ABORTED_HEADER, EnlistedHeader};
 
 use super::{Context, ENLISTED_HEADER, Enlisted, STILL_JOINED, incomplete};
@@ -134,11 +133,11 @@ impl Context {
         has_failed
     }
 
-    /// A closure has failed with an error that describes a server. The error does not name its database, and may come from a
+    /// A closure has failed with an error of a database. The error does not name its database, and may come from a
     /// connection outside of the transaction. So it counts only if a statement has failed in exactly one database.
     pub(crate) async fn blame_database(&self, reason: &AbortReason) {
         if let [only] = self.failed_databases().await.as_slice() {
-            only.note(Step::Work, reason);
+            only.note(reason);
         }
     }
 

@@ -16,7 +16,6 @@
 //! 7. The databases of one server may share a [`Budget`].
 
 mod budget;
-mod login;
 mod ping;
 
 use std::fmt;
@@ -36,7 +35,6 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout, timeout_at};
 
 pub(super) use self::budget::{Budget, Need};
-use self::login::NoSession;
 pub(super) use self::ping::Pings;
 use super::ending::Failed;
 use super::errors::unsettled;
@@ -384,15 +382,11 @@ impl<P: Purpose> Connections<P> {
     }
 
     async fn connect(&self) -> Result<Session<P>, HookError> {
-        self.log_in().await.map_err(|(NoSession::Refused(error) | NoSession::NotNow(error))| error)
-    }
-
-    async fn log_in(&self) -> Result<Session<P>, NoSession> {
         // In a box, since the future is large.
         again_if_moved(&self.shared.pool, || Box::pin(self.connect_once())).await
     }
 
-    async fn connect_once(&self) -> Result<Session<P>, NoSession> {
+    async fn connect_once(&self) -> Result<Session<P>, HookError> {
         let (purpose, maker) = (&self.shared.purpose, &self.shared.maker);
         let options = self.shared.pool.connect_options();
         let of_session = (*options).clone();
@@ -420,15 +414,14 @@ impl<P: Purpose> Connections<P> {
         let (connection, known) = match (made, why) {
             (Ok(Ok(made)), _) => made,
             (Ok(Err(sqlx::Error::PoolTimedOut)) | Err(_), None) => {
-                let late = HookError::new("no connection to the database: it did not answer in time");
-                return Err(NoSession::NotNow(late));
+                return Err(HookError::new("no connection to the database: it did not answer in time"));
             }
             (Ok(Err(sqlx::Error::PoolTimedOut)) | Err(_), Some(error)) | (Ok(Err(error)), _) => {
-                return Err(NoSession::after(&error, purpose.no_connection(&error, &options)));
+                return Err(purpose.no_connection(&error, &options));
             }
         };
         match purpose.refuse(&known) {
-            Some(refused) => Err(NoSession::Refused(refused)),
+            Some(refused) => Err(refused),
             None => Ok(Session {
                 connection,
                 options,

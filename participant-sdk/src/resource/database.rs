@@ -265,7 +265,7 @@ pub(super) async fn ready<D: Database>(
 ) -> Result<Ready<D>, AbortReason> {
     match take(database, branch, operation).await? {
         Taken::Ready(ready) => Ok(ready),
-        Taken::Unchecked(local) => checked_for_vote(database, local).await.map(Ready::Open),
+        Taken::Unchecked(local) => checked(database, local).await.map(Ready::Open),
     }
 }
 
@@ -284,10 +284,7 @@ pub(super) async fn take<D: Database>(
     let Some(state) = database.begun().take(id, branch) else { return Ok(Taken::Ready(Ready::Nothing)) };
 
     let ready = match state.for_vote(database.name()) {
-        Ok(Some(Finished { local, checked: Some(checked), .. })) => {
-            note_success(database, local.is_read_only());
-            Ready::Open(Open { local, checked })
-        }
+        Ok(Some(Finished { local, checked: Some(checked), .. })) => Ready::Open(Open { local, checked }),
         Ok(Some(Finished { local, is_optional: true, .. })) => {
             Box::pin(checked(database, local)).await.map_or(Ready::Left, Ready::Open)
         }
@@ -297,21 +294,6 @@ pub(super) async fn take<D: Database>(
         Err(reason) => return Err(Box::pin(lone_commit::find(watch)).await.unwrap_or(reason)),
     };
     Ok(Taken::Ready(ready))
-}
-
-/// The second half of [`ready`].
-pub(super) async fn checked_for_vote<D: Database>(
-    database: &D,
-    local: D::Local,
-) -> Result<Open<D>, AbortReason> {
-    checked(database, local).await.inspect(|open| note_success(database, open.local.is_read_only()))
-}
-
-/// Notes that work has passed its check. A reader proves no cure, since it also succeeds on a full disk.
-pub(super) fn note_success(database: &impl Database, is_read_only: bool) {
-    if !is_read_only {
-        database.availability().failures.note_success();
-    }
 }
 
 /// Checks finished work, and rolls it back if it cannot be prepared.

@@ -33,7 +33,7 @@ use crate::session::resource::HookError;
 #[non_exhaustive]
 pub enum CatchUpError {
     /// A prepared branch cannot end because a database or the log is down, or it has not ended in time. The time limit
-    /// is 10 s, or the coordinators' `unknown_bound` if that is longer.
+    /// is 10 s, or the coordinators' `patience` if that is longer.
     #[error("{resource} is behind: the branch {branch} is still prepared, and {problem}. See `pactum tx show {}`", branch.id.gid)]
     Behind {
         /// The name of the database that has the prepared branch.

@@ -97,9 +97,7 @@ impl Driver {
         owner_grace: Duration,
     ) -> Self {
         let served = resources.iter().map(|resource| {
-            let (observer, inputs) = (observer.clone(), shared.inputs.clone());
-            let runner =
-                Runner::new(Arc::clone(resource), observer, shared.calls.clone(), tasks.clone(), inputs);
+            let runner = Runner::new(Arc::clone(resource), &shared, tasks.clone());
             (runner.name().clone(), Served { runner: Arc::new(runner), round: Vec::new() })
         });
         let resources_served = served.collect();

@@ -207,6 +207,13 @@ impl Enlister {
         self.shared.has_marker(resource) == Some(true)
     }
 
+    /// The name for a branch that nobody will commit. If a crash leaves it prepared, recovery rolls it back like any other.
+    pub(crate) fn trial_name(&self) -> Option<PreparedName> {
+        let incarnation = self.shared.sessions.borrow().values().find_map(SessionStatus::incarnation)?;
+        let id = TransactionId { incarnation, gid: pactum_core::id::Gid::from_uuid(uuid::Uuid::now_v7()) };
+        Some(PreparedName { cluster: self.shared.cluster()?, id, branch: BranchId::new(1) })
+    }
+
     /// How long an interruption is bridged.
     pub(crate) fn patience(&self) -> Duration {
         self.shared.availabilities.patience.get()

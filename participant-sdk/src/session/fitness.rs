@@ -1,8 +1,7 @@
-//! Checks whether an attached resource is still *fit*, that is, able to take part in transactions. A restart or a
-//! changed setting, such as `max_prepared_transactions = 0`, may have broken it since it was attached.
+//! Decides whether an attached resource is still *fit*, that is, able to take part in transactions.
 //!
-//! A check starts only when an operator's tool asks. It runs in a task of its own, so that a slow login to the database
-//! does not delay the answer for long.
+//! A resource is fit only with a fresh *proof*: a branch has committed there, or a *probe* (the hook `why_unfit`) has
+//! passed. A probe starts only when an operator's tool asks, and a coordinator asks only one copy of a service.
 
 use std::sync::Arc;
 
@@ -25,65 +24,59 @@ pub(super) struct Fitness {
 }
 
 struct Check {
-    problem: Option<String>,
-    /// When the latest check ended. `None` while a new check is running.
+    /// What the latest probe has found, or why it has failed.
+    result: Result<Option<String>, String>,
+    /// When the latest probe ended. `None` while a new one is running.
     ended: Option<Instant>,
-    /// How many pings had failed when the check began. If that count has grown since, the server may have restarted,
-    /// and the result is trusted for a shorter time.
-    failed_pings: u64,
+    passed: Instant,
 }
 
 impl Fitness {
     pub(super) fn new(resource: Arc<dyn DynResource>, shared: Arc<Shared>, tasks: Tasks) -> Self {
-        let at_start = Check { problem: None, ended: Some(Instant::now()), failed_pings: 0 };
+        let at_start = Check { result: Ok(None), ended: Some(Instant::now()), passed: Instant::now() };
         Self { resource, shared, tasks, last: watch::Sender::new(at_start) }
     }
 
-    /// Returns why the resource cannot take part in transactions, according to the newest check or the failures of its
-    /// branches. Starts a new check if one is due.
+    /// Returns why the resource cannot take part in transactions. Starts a probe if one is due.
     pub(super) async fn problem(&self) -> Option<String> {
-        if self.claim_check() {
+        if self.claim_probe() {
             let (fitness, stop) = (self.clone(), self.shared.stop.clone());
-            self.tasks.spawn(async move { stop.run_until_cancelled(fitness.check()).await.unwrap_or(()) });
+            self.tasks.spawn(async move { stop.run_until_cancelled(fitness.probe()).await.unwrap_or(()) });
         }
 
+        let failures = &self.shared.availabilities.of(self.resource.name()).failures;
         let mut last = self.last.subscribe();
-        drop(timeout(FITNESS_WAIT.get(), last.wait_for(|check| check.ended.is_some())).await);
+        let has_proof =
+            last.borrow().passed.elapsed().min(failures.since_commit()) < 2 * FITNESS_TRUSTED.get();
+        // Without proof or problem there is no answer yet. If that lasts, the coordinator lists the resource as silent.
+        let wait = if has_proof || last.borrow().result != Ok(None) { FITNESS_WAIT } else { CHECK_TIMEOUT };
+        drop(timeout(wait.get(), last.wait_for(|check| check.ended.is_some())).await);
 
-        let problem = self.last.borrow().problem.clone();
-        problem.or_else(|| self.shared.availabilities.of(self.resource.name()).failures.problem())
+        let result = self.last.borrow().result.clone();
+        result.unwrap_or_else(|error| (!has_proof).then_some(error)).or_else(|| failures.problem())
     }
 
-    /// Returns true if a new check is due, and marks it as running, so that only this caller starts it. No check is due
-    /// while the resource is down.
-    fn claim_check(&self) -> bool {
-        let availability = self.shared.availabilities.of(self.resource.name());
-        let pings = availability.state.borrow();
-
+    /// Returns true if a probe is due, and marks it as running, so that only this caller starts it.
+    fn claim_probe(&self) -> bool {
         self.last.send_if_modified(|last| {
-            let is_doubtful = last.problem.is_some() || last.failed_pings != pings.failed_pings;
-            let trusted = if is_doubtful { RECHECK_INTERVAL.get() } else { FITNESS_TRUSTED.get() };
-            let is_due = pings.outage.is_none() && last.ended.is_some_and(|ended| ended.elapsed() >= trusted);
-            if is_due {
-                (last.ended, last.failed_pings) = (None, pings.failed_pings);
-            }
-            is_due
+            let trusted = if last.result == Ok(None) { FITNESS_TRUSTED } else { RECHECK_INTERVAL };
+            last.ended.take_if(|ended| ended.elapsed() >= trusted.get()).is_some()
         })
     }
 
-    async fn check(&self) {
-        let answer = timeout(CHECK_TIMEOUT.get(), caught(self.resource.why_unfit())).await;
-        if matches!(answer, Ok(Ok(Ok(None)))) && self.last.borrow().problem.is_some() {
-            // The earlier problem is cured. It has probably caused the recorded failures of branches, so stop reporting
-            // those too.
+    async fn probe(&self) {
+        let result = match timeout(CHECK_TIMEOUT.get(), caught(self.resource.why_unfit())).await {
+            Ok(answer) => answer.and_then(|found| found.map_err(|error| error.to_string())),
+            Err(_elapsed) => Err(String::from("a trial transaction on a new connection gets no answer")),
+        };
+        if result == Ok(None) && self.last.borrow().result != Ok(None) {
+            // The cured problem has probably caused the failures of branches too.
             self.shared.availabilities.of(self.resource.name()).failures.clear();
         }
 
         self.last.send_modify(|last| {
-            last.ended = Some(Instant::now());
-            if let Ok(Ok(Ok(problem))) = answer {
-                last.problem = problem;
-            }
+            let passed = if result == Ok(None) { Instant::now() } else { last.passed };
+            *last = Check { result, ended: Some(Instant::now()), passed };
         });
     }
 }

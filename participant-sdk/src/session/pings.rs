@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Shared;
 use super::availability::Availability;
+use super::checks::cannot_take_part;
 use super::erased::DynResource;
 use super::hooks::caught;
 
@@ -48,6 +49,12 @@ async fn watch_over(resource: &dyn DynResource, shared: &Shared) {
     let pinger = Pinger { resource, shared, availability: shared.availabilities.of(resource.name()) };
     loop {
         sleep(PING_INTERVAL.get()).await;
+        // Coordinators ask only one copy of a service for its problems, so the others speak up.
+        if let Some(problem) = pinger.availability.failures.problem() {
+            let reporting = shared.connections.report(shared.instance, cannot_take_part(resource, &problem));
+            timeout(PING_USUAL.get(), reporting).await.ok();
+        }
+
         let problem = watch::Sender::new(String::from(NO_ANSWER));
         tokio::select! {
             biased;
@@ -90,7 +97,7 @@ impl Pinger<'_> {
     async fn declare_outage(&self, problem: &watch::Sender<String>) -> Infallible {
         let resource = self.resource.name();
         self.shared.availabilities.patience.run_out().await;
-        tracing::warn!(%resource, problem = *problem.borrow(), "a resource is down: requests that need it fail at once");
+        tracing::warn!(%resource, problem = *problem.borrow(), "a resource is down: requests that need it fail at once. The setting `patience` lets them wait longer");
 
         loop {
             let problem = problem.borrow().clone();
@@ -110,6 +117,7 @@ impl Pinger<'_> {
             // Keep new requests waiting until the coordinators know that the resource is back. A coordinator that still
             // thinks it is down would abort their branches.
             state.send_modify(|state| state.is_silent = false);
+            self.availability.failures.clear();
             self.report("").await;
             state.send_modify(|state| state.outage = None);
             tracing::info!(resource = %self.resource.name(), "a resource is back");

@@ -131,7 +131,7 @@ pub trait Resource: Send + Sync + 'static {
     /// time as other hooks, and is dropped after 10 s. By default this is the error of [`check`](Self::check).
     ///
     /// # Errors
-    /// It is not known, so the previous answer stays.
+    /// It could not be checked. Operators see this error if no check has passed, and no branch has committed, for 30 s.
     fn why_unfit(&self) -> impl Future<Output = Result<Option<String>, HookError>> + Send {
         async move { Ok(self.check().await.err().map(|error| error.to_string())) }
     }
@@ -201,7 +201,7 @@ pub trait Resource: Send + Sync + 'static {
         )))
     }
 
-    /// Asks the store for any answer. If this fails or hangs for the patience, about 2 s, the resource counts as down until
+    /// Asks the store for any answer. If this fails or hangs for the patience, by default 10 s, the resource counts as down until
     /// it succeeds again. Transactions that need the resource then fail at once, instead of waiting for their deadlines.
     ///
     /// Called twice a second, and more often while it fails. Runs at the same time as other hooks, and is dropped after 2 s.

@@ -194,7 +194,7 @@ async fn statements_and_handlers_run_on_a_connection_of_the_pool() {
                 Ok::<_, NoVote>(())
             })
         });
-    let pactum = Pactum::embedded_strict(&bank.url).await.unwrap();
+    let pactum = crate::deprecated::lenient(&bank.url).await;
     pactum.attach(resource.clone()).await.unwrap();
     let work = async |tx: &Context, key: i64| -> Result<_, BoxError> {
         let branch = resource.begin(tx).await?;
@@ -469,7 +469,7 @@ async fn a_pool_may_discard_all() {
 #[tokio::test]
 async fn statements_see_the_rows_of_an_open_branch_without_strict_mode() {
     let bank = Bank::open().await;
-    let pactum = Pactum::embedded_strict(&bank.url).await.unwrap();
+    let pactum = crate::deprecated::lenient(&bank.url).await;
     let pool = Pool::builder(Manager::new(bank.url.parse().unwrap(), NoTls)).max_size(3).build().unwrap();
     let resource = pactum.postgres_with("bank", pool, &bank.url).await.unwrap();
     let update = || Statement::new("UPDATE ledger SET key = -key WHERE key > 0");

@@ -28,7 +28,8 @@ fn missing_row() -> Statement {
 async fn votes_no_twice(bank: &Bank, unmet: Statement) {
     let (proxy, resource) = unlucky(bank).await;
     let mut coordinator = Coordinator::start().await;
-    let builder = coordinator.participant().resource(resource.clone());
+    // In strict mode, a called service would run the statements before its vote.
+    let builder = crate::deprecated::lenient_participant(&coordinator.address).resource(resource.clone());
     let _participant = builder.scan_interval(Duration::from_millis(50)).start().await.unwrap();
     let mut stream = coordinator.welcome(OWNER).await;
     let (context, insert) = (context(OWNER), Statement::new("INSERT INTO ledger (key) VALUES (1)"));

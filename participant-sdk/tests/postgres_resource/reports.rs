@@ -7,7 +7,7 @@ use pactum::participant::Participant;
 use pactum::resource::{PostgresResource, Resource as _};
 use pactum_proto::v1;
 use pactum_test_kit::{Psql as _, postgres};
-use pactum_timers::sdk::{FITNESS_TRUSTED, RECHECK_INTERVAL, SLOTS_HELD_MAX};
+use pactum_timers::sdk::{FITNESS_TRUSTED, RECHECK_INTERVAL};
 
 use crate::participant::OWNER;
 use crate::participant::coordinator::{Coordinator, Stream};
@@ -52,7 +52,6 @@ fn host_of(url: &str) -> &str {
 
 #[tokio::test]
 async fn each_state_in_which_branches_fail_is_reported_until_it_is_cured() {
-    SLOTS_HELD_MAX.set(Duration::ZERO);
     let server = postgres::own(&[("max_prepared_transactions", "1")]);
     let url = server.create_database("shop").unwrap();
     let (host, sql) = (host_of(&url), |sql| drop(server.sql("shop", sql)));
@@ -68,13 +67,14 @@ async fn each_state_in_which_branches_fail_is_reported_until_it_is_cured() {
     let (revoke, grant) =
         (format!("REVOKE {xact_status} FROM PUBLIC"), format!("GRANT {xact_status} TO app"));
     for (fault, words, cure) in [
-        ("BEGIN; PREPARE TRANSACTION 'other'", "slots of max_prepared", "ROLLBACK PREPARED 'other'"),
+        ("BEGIN; PREPARE TRANSACTION 'other'", "SQLSTATE 53200", "ROLLBACK PREPARED 'other'"),
         (
             "ALTER ROLE app SET default_transaction_read_only = on",
             "read_only is on",
             "ALTER ROLE app RESET ALL",
         ),
         ("ALTER ROLE app NOLOGIN", "SQLSTATE 28000", "ALTER ROLE app LOGIN"),
+        ("ALTER ROLE app CONNECTION LIMIT 0", "SQLSTATE 53300", "ALTER ROLE app CONNECTION LIMIT -1"),
         (&revoke, "may not use pg_xact_status", &grant),
         (
             "ALTER SCHEMA pactum_participant RENAME TO gone",

@@ -7,8 +7,9 @@
 //!
 //! | A transaction that needs the part | What happens |
 //! |---|---|
-//! | is not proposed yet | It aborts, which frees its branches (law 4). |
-//! | may be proposed | It is *stalled*. Its callers hear "unknown", and only its register decides. |
+//! | is still working | It goes on, since the outage may be over before its commit. |
+//! | is voting | It aborts, which frees its branches (law 4). |
+//! | may be proposed | It is *stalled*. Only its register decides. Its callers hear "unknown" once the commit has lasted for the patience. |
 //! | has committed | It is stalled. Its callers hear "committed" at once, and its branches keep their order. |
 
 use std::collections::BTreeMap;

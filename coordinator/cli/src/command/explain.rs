@@ -24,7 +24,7 @@ impl Explain {
         let code: ErrorCode = asked.parse().map_err(|error| {
             Failure::new(Exit::NotFound, "unknown error code")
                 .because(&error)
-                .next("pactum explain lists all codes")
+                .next("pactum explain lists all codes. For a problem such as database_down, run pactum problem show KIND:PART")
         })?;
         if output.for_people() {
             output.text(pages::page(code).trim_end())?;

@@ -58,7 +58,12 @@ pub(super) fn defaults() -> Map<String, Value> {
 
 /// Whether a setting has this key.
 pub(super) fn is_setting(key: &str) -> bool {
-    defaults().contains_key(key)
+    defaults().contains_key(field_of(key))
+}
+
+/// The field of `Config` that a key sets.
+pub(super) fn field_of(key: &str) -> &str {
+    if key == "patience" { "unknown_bound" } else { key }
 }
 
 fn kind(key: &str) -> Kind {

@@ -10,7 +10,7 @@ use crate::failure::Failure;
 /// `option` is the value from the command line. clap also fills it from `OTEL_EXPORTER_OTLP_ENDPOINT`. In that case the more
 /// specific `OTEL_EXPORTER_OTLP_TRACES_ENDPOINT` takes precedence.
 pub(super) fn url(option: Option<&str>) -> Option<String> {
-    if is_true(variable("OTEL_SDK_DISABLED")) {
+    if is_true(variable("OTEL_SDK_DISABLED")) || variable("OTEL_TRACES_EXPORTER").as_deref() == Some("none") {
         return None;
     }
 

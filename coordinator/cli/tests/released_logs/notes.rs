@@ -49,8 +49,9 @@ fn status_with(coordinator: &Running, problem: &str) -> Value {
 
 /// Checks what both samples contain: a vanished service, a dismissed one, and the mark of an unblocked transaction.
 fn assert_is_read(coordinator: &Running, vanished: &str, dismissed: &str, unblocked: &str) {
-    let status = status_with(coordinator, &format!("process_vanished:{vanished}"));
+    let status = status_with(coordinator, "rows_suspect:shelf");
     let service = find(&status["nodes"], "name", vanished);
+    assert_eq!(service["vanished"], true);
     assert_eq!([&service["role"], &service["host"]], ["participant", "web-1"]);
     assert_eq!(service["resources"], json!(["billing"]));
     assert!(column(&status["nodes"], "name").iter().all(|name| **name != dismissed), "{status}");

@@ -57,7 +57,7 @@ fn resources(note: &NodeNote) -> BTreeSet<&str> {
 
 /// Converts an entry of the list of waiting things, such as outbox messages, into a problem. Returns `None` if the
 /// entry is harmless, if it is a transaction, or if its kind is reported by other code.
-fn of_waiting(one: &v1::Waiting) -> Option<v1::Problem> {
+pub(crate) fn of_waiting(one: &v1::Waiting) -> Option<v1::Problem> {
     let resource = one.resources.first().map(String::as_str);
     let (kind, part) = match (one.kind(), ReportKind::try_from(one.kind)) {
         (WaitingKind::LogHistory, _) => (kind::LOG_HISTORY, LOG),

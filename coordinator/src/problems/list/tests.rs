@@ -89,7 +89,14 @@ fn a_participant_is_absent_only_if_no_coordinator_has_it() {
     cluster.vanished.push(Read { name: String::new(), age: Duration::from_hours(1), content });
     assert_eq!(summary(&findings, &cluster), one("participant_absent:stock", 3));
     assert!(list(&findings, &cluster).problems[0].cause.contains("web/7"));
+    assert_eq!(summary(&Findings::default(), &cluster), [], "nothing waits for the service");
+    cluster.vanished[0].content.node.role = "gateway".into();
     assert_eq!(summary(&Findings::default(), &cluster), one("process_vanished:web/7", 0));
+    assert_eq!(
+        list(&Findings::default(), &cluster).problems[0].concern(),
+        Concern::Critical,
+        "it was the last"
+    );
 
     cluster.others.push(node(2, &["stock"], Vec::new()));
     assert_eq!(summary(&findings, &cluster), []);

@@ -122,9 +122,7 @@ impl Admin {
             servers: self.latest.without_votes(self.log_servers(), tokio::time::Instant::now()),
             servers_together: self.log.servers_together(),
             rival_primaries: self.log.rival_primaries(),
-            reported: self.registry.reported.current(asked_at, |instance, resource| {
-                self.registry.sessions().of_instance(instance, resource).is_some()
-            }),
+            reported: self.reported_since(asked_at),
             left_prepared: self.left_prepared(&answers, asked_at),
             ..Facts::default()
         };
@@ -158,6 +156,12 @@ impl Admin {
         });
         facts.names = self.names(&facts.heuristics).await;
         facts
+    }
+
+    pub(super) fn reported_since(&self, since: Instant) -> Vec<v1::Waiting> {
+        let is_attached =
+            |instance, resource: &_| self.registry.sessions().of_instance(instance, resource).is_some();
+        self.registry.reported.current(since, is_attached)
     }
 
     /// The incidents at resources that still have a mark, in the log or on its way there.

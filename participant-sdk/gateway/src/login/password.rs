@@ -6,7 +6,6 @@
 use std::io;
 
 use bytes::BytesMut;
-use pactum_guards::sqlstate::Step;
 use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -38,7 +37,7 @@ pub(super) async fn log_in(
     Greeting { socket: mut server, answer: first }: Greeting,
     may_trust: bool,
 ) -> Result<(Box<dyn Socket>, Vec<u8>), Failed> {
-    let (mut first, mut is_accepted) = (Some(first), false);
+    let mut first = Some(first);
     let (mut is_proved, mut key, mut shown) = (may_trust, Vec::new(), BytesMut::new());
     loop {
         let (kind, mut body) = match first.take() {
@@ -46,7 +45,6 @@ pub(super) async fn log_in(
             None => receive::<Backend>(&mut *server).await.map_err(|error| unreachable(chosen, &error))??,
         };
         let request = Reader(&body).number().filter(|_| kind == Backend::Authentication);
-        is_accepted |= request == Some(OK);
         match request {
             Some(OK) if !is_proved => return Err(trusted().into()),
             Some(SASL) if *has_tls && without_binding(&body) != body => {
@@ -77,8 +75,11 @@ pub(super) async fn log_in(
             }
             Backend::ReadyForQuery if is_proved => return Ok((server, key)),
             Backend::Error => {
-                note_refusal(chosen, &Report::read(&body), is_accepted);
-                return Err(Failed::Over);
+                let error = Report::read(&body);
+                if error.field(Field::Sqlstate).as_deref() == Some(TOO_MANY_CONNECTIONS) {
+                    chosen.database.resource().note_full();
+                }
+                return Err(Failed::Told(error));
             }
             Backend::ReadyForQuery => return Err(Failed::Over),
             Backend::Authentication if is_question => {
@@ -88,19 +89,6 @@ pub(super) async fn log_in(
             }
             _ => {}
         }
-    }
-}
-
-/// Notes that the server has refused a login. `is_accepted`: the server had accepted the client's password.
-fn note_refusal(chosen: &Served, error: &Report, is_accepted: bool) {
-    let is_full = error.field(Field::Sqlstate).as_deref() == Some(TOO_MANY_CONNECTIONS);
-    if is_full {
-        chosen.database.resource().note_full();
-    }
-
-    // Anybody can send a wrong name or password, which must not page an operator.
-    if is_full || is_accepted {
-        chosen.note_error(Step::Begin, error);
     }
 }
 

@@ -14,7 +14,6 @@ mod statements;
 use std::sync::Arc;
 
 use bytes::{Buf as _, BytesMut};
-use pactum_guards::sqlstate::Step;
 
 use self::own::Prepared;
 pub use self::own::Reply;
@@ -136,8 +135,10 @@ pub struct Proxy {
     pub to_client: BytesMut,
     /// Why the gateway has cancelled the running statement. The client gets this instead of the server's error.
     pub(crate) cancel_reason: Option<Report>,
-    /// The latest error of a branch's statement that the state of the server has caused. The shell takes it.
+    /// The latest error of a branch's statement. The shell takes it.
     pub(crate) server_failure: Option<Report>,
+    /// Whether the client's last message only checks an idle connection.
+    is_pinged: bool,
     /// Whether only its branches may write.
     pub is_strict: bool,
     /// Whether it should end at a good moment.
@@ -338,13 +339,8 @@ impl Proxy {
     }
 
     fn note_server_failure(&mut self, owner: &Owner, body: &[u8]) {
-        if *owner != Owner::Client || self.block.role.is_none() {
-            return;
-        }
-
-        let error = Report::read(body);
-        if error.field(Field::Sqlstate).is_some_and(|code| Step::Work.blames_server(&code)) {
-            self.server_failure = Some(error);
+        if *owner == Owner::Client && self.block.role.is_some() {
+            self.server_failure = Some(Report::read(body));
         }
     }
 
@@ -534,6 +530,12 @@ impl Proxy {
     /// Whether the server owes an answer.
     pub(crate) fn awaits_server(&self) -> bool {
         self.flow.is_busy()
+    }
+
+    /// Whether the client may have work at the server that is no part of a global transaction.
+    pub(crate) fn has_plain_work(&self) -> bool {
+        let is_running = !(self.flow.only_begins() || self.is_pinged);
+        self.block.role.is_none() && (is_running || self.is_in_transaction())
     }
 
     /// Whether a transaction is open at the server.

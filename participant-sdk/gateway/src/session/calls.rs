@@ -204,6 +204,7 @@ impl Session {
     }
 
     async fn lend(&mut self, context: &Context, branches: Branches) -> Result<LentBranch, JoinError> {
+        self.served.takers().insert(self.login.clone());
         let resource = self.served.database.resource();
         let branch = match branches {
             Branches::One => resource.join_as_sole_branch(context, &mut self.link).await?,

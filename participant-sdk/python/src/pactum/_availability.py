@@ -81,7 +81,7 @@ class Use:
     """A request's use of a connection. Other threads can interrupt the request through this object."""
 
     def __init__(self, connection: psycopg.BaseConnection[Any]) -> None:
-        self.since = time.monotonic()
+        self.since, self._driver = time.monotonic(), connection.pgconn
         #: The message of the outage that has interrupted this use of the connection. It is empty if there was none.
         self.outage = ""
         #: The pid of the server process, and a function that cancels its statement. This is set only if the connection
@@ -97,10 +97,11 @@ class Use:
         return self._close.alive
 
     def cut(self, outage: str) -> None:
-        """Shuts the socket down, so that the running statement and all later ones fail even if the server hangs."""
+        """If a statement is running, shuts the socket down, so that it fails even if the server hangs."""
         with self._lock, contextlib.suppress(OSError):
-            self._socket.shutdown(socket.SHUT_RDWR)
-            self.outage = outage
+            if self._driver.transaction_status == psycopg.pq.TransactionStatus.ACTIVE:
+                self._socket.shutdown(socket.SHUT_RDWR)
+                self.outage = outage
 
     def cancel(self, outage: str) -> None:
         """Asks the server to cancel the running statement."""

@@ -34,19 +34,24 @@ async def borrow(database: Postgres, pool: Any, *, in_loop: bool, **options: flo
 
     `options` are passed to `getconn`. Without `in_loop`, the coroutine blocks its thread instead of suspending.
     """
-    availability = database._availability
-    await availability.check(in_loop=in_loop)
+    await database._availability.check(in_loop=in_loop)
+    try:
+        return await _get(database, pool, in_loop, options)
+    except psycopg.Error as error:
+        database._availability.failures.note(error)
+        raise
 
+
+async def _get(database: Postgres, pool: Any, in_loop: bool, options: dict[str, float]) -> Any:
+    availability = database._availability
     get = _in_task if in_loop else _in_thread
     if pool is None:
         kind: Any = psycopg.AsyncConnection if in_loop else psycopg.Connection
-        with _noting_refusal(availability):
-            return await get(availability, partial(kind.connect, database.own.conninfo()), kind.close)
+        return await get(availability, partial(kind.connect, database.own.conninfo()), kind.close)
 
     if not is_of_psycopg(pool):
         # Call an unknown kind of pool directly, because it may depend on the caller's thread or task.
-        with _noting_refusal(availability):
-            return await pool.getconn() if in_loop else pool.getconn()
+        return await pool.getconn() if in_loop else pool.getconn()
 
     if availability.is_pool_away:
         with _after_outage(database) as limit:
@@ -60,24 +65,7 @@ async def borrow(database: Postgres, pool: Any, *, in_loop: bool, **options: flo
             coming = pool.getconn(timeout=min(PING_USUAL, options.get("timeout", pool.timeout)))
             return await coming if in_loop else coming
 
-    with _noting_refusal(availability, lambda: pool.get_stats().get("connections_errors", 0)):
-        return await get(availability, partial(pool.getconn, **options), pool.putconn)
-
-
-@contextlib.contextmanager
-def _noting_refusal(availability: Availability, failed_in_pool: Callable[[], int] = lambda: 0) -> Iterator[None]:
-    """Records a login that fails although the server answers pings, so that operators learn of it.
-
-    The failure is detected indirectly: a failed login has no SQLSTATE, and psycopg's pool reports only how many of its
-    logins have failed.
-    """
-    pings, logins = availability.failed_pings, failed_in_pool()
-    try:
-        yield
-    except psycopg.OperationalError as error:
-        if (error.pgconn is not None or failed_in_pool() > logins) and availability.failed_pings == pings:
-            availability.failures.note(f"a login has failed: {error}")
-        raise
+    return await get(availability, partial(pool.getconn, **options), pool.putconn)
 
 
 @contextlib.contextmanager

@@ -94,17 +94,6 @@ SELECT string_agg(oid::regprocedure::text, ', ' ORDER BY proname), quote_ident(c
    AND NOT has_function_privilege(oid, 'EXECUTE')"""
 
 
-# Whether a new login may fail for lack of room. A few sessions may have ended since it has.
-_IS_FULL: LiteralString = """
-SELECT count(*) + 3 >= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
-                       - coalesce(current_setting('reserved_connections', true)::int, 0)
-    OR count(*) FILTER (WHERE datname = current_database()) + 3 >= (
-           SELECT nullif(datconnlimit, -1) FROM pg_catalog.pg_database WHERE datname = current_database())
-    OR count(*) FILTER (WHERE usename = session_user) + 3 >= (
-           SELECT nullif(rolconnlimit, -1) FROM pg_catalog.pg_roles WHERE rolname = session_user)
-  FROM pg_catalog.pg_stat_activity WHERE datname IS NOT NULL"""
-
-
 class HookError(Exception):
     """A branch has not ended, or it is not known how. The coordinator asks again."""
 
@@ -183,7 +172,9 @@ def _parse(name: str, conninfo: str) -> dict[str, Any]:
 
 
 def _connect(parameters: dict[str, Any]) -> psycopg.Connection[Any]:
-    return psycopg.connect(make_conninfo(**parameters), autocommit=True, prepare_threshold=None)
+    return psycopg.connect(
+        make_conninfo(**parameters), autocommit=True, fallback_application_name="pactum", prepare_threshold=None
+    )
 
 
 def _hosts_of(parameters: dict[str, Any]) -> str:
@@ -311,8 +302,8 @@ class OwnConnections:
         return make_conninfo(**self._in_order(self._parameters()))
 
     def is_down(self) -> bool:
-        """Whether no server accepts connections. One that only refuses the login is up."""
-        answer = psycopg.pq.PGconn.ping(self.conninfo().encode())
+        """Whether the last known primary accepts no connections. A server that only refuses the login is up."""
+        answer = psycopg.pq.PGconn.ping(make_conninfo(self.conninfo(), **self._host).encode())
         return answer in (psycopg.pq.Ping.NO_RESPONSE, psycopg.pq.Ping.REJECT)
 
     def ping(self) -> bool:
@@ -481,24 +472,9 @@ class OwnConnections:
         idle.used = time.monotonic()
         self._give_back(idle)
 
-    def try_login(self) -> psycopg.Connection[Any]:
-        """A new connection, which the caller must close. Raises `HookError` or `Refused` if the login is refused.
-
-        A server that is down, slow or full causes an error of psycopg instead.
-        """
-        try:
-            return self._open().connection
-        except psycopg.errors.ConnectionTimeout:
-            raise
-        except psycopg.OperationalError as error:
-            # A failed login has no SQLSTATE, so the server is asked whether it has room.
-            if error.pgconn is None or self.is_down():
-                raise
-            with self.use() as kept:
-                ((is_full,),) = ask(kept, _IS_FULL)
-            if is_full:
-                raise
-            raise HookError(f"no new connection to the database: {error}") from error
+    def log_in(self) -> psycopg.Connection[Any]:
+        """A new connection, which the caller must close."""
+        return self._open().connection
 
     def close_idle(self) -> None:
         """Closes the idle connections."""

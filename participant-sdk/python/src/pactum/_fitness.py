@@ -1,9 +1,7 @@
-"""Checks whether a database that this process has registered can still take part in transactions.
+"""Decides whether a registered database can still take part in transactions, as `fitness.rs` does in the Rust SDK.
 
-A restart or a new setting may have broken the database since it was registered with the coordinators. A check runs only
-when an operator asks for the status. It uses a new connection, because an open one keeps working after its login was
-revoked, and does not pick up changed defaults of its role. It runs in another thread, so that a slow login does not
-delay the answer.
+A database is fit only with a fresh proof: a branch has committed there, or a probe has passed. A probe runs only when
+an operator's tool asks. It logs in again, because an open connection outlasts a revoked login and changed defaults.
 """
 
 from __future__ import annotations
@@ -12,89 +10,68 @@ import contextlib
 import threading
 import time
 from concurrent.futures import Future, wait
-from typing import TYPE_CHECKING
 
-import psycopg
+from psycopg import sql
 
 from ._control import HookError, ask
-from ._log import log
 from ._postgres import Postgres
 from ._threads import Threads
 from .errors import Refused
 
-if TYPE_CHECKING:
-    from typing_extensions import LiteralString
-
-#: For how many seconds a check's result is reused: `TRUSTED` normally, and `DOUBTED` if the check found a problem or
-#: the server has changed. The Rust SDK has the same values.
+#: The seconds between two probes: `TRUSTED` normally, and `DOUBTED` after a problem. A proof lasts twice `TRUSTED`.
 TRUSTED, DOUBTED = 15.0, 1.0
-#: How many seconds a status request waits for the check. The result of a slower check answers the next request.
-_WAIT = 0.5
-#: A database is unusable if all of its slots for prepared transactions have been occupied for this many seconds.
-SLOTS_HELD_MAX = 10.0
+#: How many seconds a status request waits for a probe: usually, and if it has neither a proof nor a problem.
+_WAIT, _WAIT_MAX = 0.5, 10.0
 
-_SLOTS: LiteralString = """
-SELECT current_setting('max_prepared_transactions')::int, count(*) FROM pg_catalog.pg_prepared_xacts
- WHERE prepared <= clock_timestamp() - make_interval(secs => %s)"""
+#: The lock keeps trial branches from piling up if their prepares hang, as they do without a synchronous standby.
+_TRIAL = (
+    sql.SQL("BEGIN; SET LOCAL lock_timeout = '5s'; SELECT pg_advisory_xact_lock(hashtextextended('pactum-probe', 0))"),
+    sql.SQL("PREPARE TRANSACTION {}"),
+    sql.SQL("ROLLBACK PREPARED {}"),
+)
 
 
 class Fitness:
     def __init__(self, database: Postgres, threads: Threads) -> None:
         self._database, self._threads = database, threads
         self._lock = threading.Lock()
-        self._problem = ""
-        self._checking: Future[None] | None = None
-        self._checked_at = time.monotonic()
-        #: Identifies the database server that the SDK's connections reached at the last check. The value changes when
-        #: the server restarts.
-        self._place = database.own.place
+        #: The rule that the database has broken at the latest probe, or else why that probe has failed.
+        self._refusal = self._error = ""
+        self._probing: Future[None] | None = None
+        self._ended = self._passed = time.monotonic()
 
-    def problem(self) -> str:
-        """Returns why the database cannot take part, or an empty string if it can.
-
-        The reason comes from the latest check, or from branches that keep failing.
-        """
+    def problem(self, trial_name: str) -> str:
+        """Returns why the database cannot take part, or an empty string if it can."""
+        failures, is_doubted = self._database._availability.failures, self._refusal or self._error
         with self._lock:
-            if (self._checking is None or self._checking.done()) and self._is_due():
-                self._checking = self._threads.submit(self._check)
-            checking = self._checking
+            is_due = time.monotonic() - self._ended >= (DOUBTED if is_doubted else TRUSTED)
+            if is_due and (self._probing is None or self._probing.done()):
+                self._probing = self._threads.submit(self._judge, trial_name)
 
-        if checking is not None:
-            wait([checking], _WAIT)
-        return self._problem or self._database._availability.failures.problem()
+        has_proof = time.monotonic() - max(self._passed, failures.last_commit) < 2 * TRUSTED
+        if self._probing is not None:
+            wait([self._probing], _WAIT if has_proof or is_doubted else _WAIT_MAX)
+        return self._refusal or ("" if has_proof else self._error) or failures.problem()
 
-    def _is_due(self) -> bool:
-        is_doubtful = self._problem or self._place != self._database.own.place
-        return time.monotonic() - self._checked_at >= (DOUBTED if is_doubtful else TRUSTED)
-
-    def _check(self) -> None:
+    def _judge(self, trial_name: str) -> None:
         try:
-            self._apply_rules()
-            if self._problem:
-                # The problem is fixed. Forget the failures of branches that it has caused, so that they are no longer
-                # reported.
+            self._probe(trial_name)
+            if self._refusal or self._error:
+                # The cured problem has probably caused the failures of branches too.
                 self._database._availability.failures.clear()
-            self._problem = ""
-        except psycopg.OperationalError as error:
-            log.debug("database %s could not be checked: %s", self._database.name, error)
-        except (psycopg.Error, HookError, Refused) as error:
-            self._problem = str(error)
-        finally:
-            self._checked_at, self._place = time.monotonic(), self._database.own.place
+            self._refusal, self._error, self._passed = "", "", time.monotonic()
+        except (HookError, Refused) as refusal:
+            self._refusal = str(refusal)
+        except Exception as error:
+            self._refusal, self._error = "", f"a trial transaction on a new connection has failed: {error}"
+        self._ended = time.monotonic()
 
-    def _apply_rules(self) -> None:
-        """Repeats the checks of the database's registration, and makes two more.
-
-        These are that the tables for one-phase commit are usable, and that a slot for prepared transactions is free.
-        The registration omits them, because a database that cannot register cannot finish its prepared branches.
-        """
-        with contextlib.closing(self._database.own.try_login()) as connection:
+    def _probe(self, trial_name: str) -> None:
+        with contextlib.closing(self._database.own.log_in()) as connection:
             self._database.apply_rules(connection)
             self._database._markers.ensure_still_usable(connection)
-            ((room, held),) = ask(connection, _SLOTS, [SLOTS_HELD_MAX])
 
-        if held >= room:
-            raise HookError(
-                f"all {room} slots of max_prepared_transactions stay in use: end the transactions in "
-                "pg_prepared_xacts (`pactum branch list` shows those of Pactum), or raise the setting"
-            )
+            # Real commits are the better proof, and they may need all slots for prepared transactions.
+            if trial_name and time.monotonic() - self._database._availability.failures.last_commit >= TRUSTED:
+                for statement in _TRIAL:
+                    ask(connection, statement.format(trial_name))

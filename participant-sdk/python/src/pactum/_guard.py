@@ -79,7 +79,7 @@ class Guard:
 
     def before(self, query: Any) -> None:
         """Call this before a statement of the service."""
-        self._work.note_statement()
+        self._work.note()
         if isinstance(query, sql.Composable):
             query = query.as_bytes(self._connection)
         if isinstance(query, bytes):

@@ -334,7 +334,6 @@ class LocalWork(Work[Session]):
         if self._inside:
             return None
 
-        self.database._availability.failures.note_success()
         session, self.session = self.session, None
         return session
 

@@ -452,6 +452,14 @@ class Participant:
         context._enlisted_work.add(work)
         return True
 
+    def _trial_name(self) -> str:
+        """Names a branch that nobody will commit. If a crash leaves it prepared, recovery rolls it back."""
+        gid = (
+            (time.time_ns() // 10**6).to_bytes(6, "big") + b"\x70\x00\x80" + secrets.token_bytes(7)
+        )  # a UUID of version 7
+        ids = (types.TransactionId(incarnation=stream.incarnation, gid=gid) for stream in self._attached(b""))
+        return next((self._name(id, 1) for id in ids), "")
+
     def _prefix(self) -> str:
         return f"pactum:{self.cluster}:"
 
@@ -623,6 +631,8 @@ class Participant:
                 self._ended.append((branch.id.gid, number, branch.database.name))
             branch.outcome, branch.work, branch.changed = outcome, None, time.monotonic()
             self._last_end = branch.changed
+            if outcome == types.BRANCH_OUTCOME_COMMITTED:
+                branch.database._availability.failures.last_commit = branch.changed
             while len(self._ended) > REMEMBERED_MAX:
                 self._branches.pop(self._ended.popleft(), None)
             inherited = self._inherited[branch.database.name]
@@ -879,7 +889,7 @@ class Participant:
         if not isinstance(database, Postgres):
             return []
 
-        unfit = self._fitness[database.name].problem()
+        unfit = self._fitness[database.name].problem(self._trial_name())
         return ([cannot_take_part(database, unfit)] if unfit else []) + waiting_messages(database)
 
 

@@ -18,6 +18,7 @@ from ._availability import PING_USUAL
 from ._channel import short
 from ._control import HookError
 from ._log import log
+from ._reports import cannot_take_part, report
 from ._threads import Threads
 from .v1.outages_pb2 import ReportOutageRequest, ReportOutageResponse
 
@@ -54,6 +55,7 @@ class Pinger(ABC):
         try:
             while not self._participant.stopping.wait(_INTERVAL):
                 try:
+                    self._report_failures()
                     pinging = self._threads.submit(self._ping_until_answered)
                 except RuntimeError:  # The system has no thread to give, or the program exits.
                     continue
@@ -61,6 +63,13 @@ class Pinger(ABC):
         finally:
             self._state.outage = ""
         self._threads.close(0)
+
+    def _report_failures(self) -> None:
+        """Coordinators ask only one copy of a service for its problems, so the others speak up."""
+        if problem := self._state.failures.problem():
+            for target in self._participant.attached_targets():
+                problems = [cannot_take_part(self._database, problem)]
+                self._threads.submit(report, target, self._participant.instance, problems)
 
     def _watch(self, pinging: Future[None]) -> None:
         state, name = self._state, self._database.name
@@ -73,6 +82,8 @@ class Pinger(ABC):
             if steps * _STEP >= self._participant.patience() and steps >= report_at:
                 self._declare()
                 report_at = steps + _REPORT_STEPS
+            for use in state.uses() if state.outage else ():
+                use.cut(state.outage)
 
         # Tell the coordinators that the outage is over before letting requests through. A coordinator that still
         # believes in the outage would abort the requests' branches.
@@ -85,14 +96,12 @@ class Pinger(ABC):
     def _declare(self) -> None:
         outage = f"{self._database.name} is down: {self._problem}"
         if not self._state.outage:
-            log.warning("requests that need it fail at once, because %s", outage)
+            log.warning("requests that need it fail at once, because %s (see the setting `patience`)", outage)
         self._state.outage, self._state.is_pool_away = outage, True
 
         # Report the outage before interrupting the requests, so that no coordinator waits for this database when their
         # transactions abort.
         self._report(self._problem)
-        for use in self._state.uses():
-            use.cut(outage)
 
     def _report(self, problem: str) -> None:
         """Tells all coordinators of an outage, or of its end if `problem` is empty.

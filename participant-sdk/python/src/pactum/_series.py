@@ -1,7 +1,7 @@
-"""Notices when branches keep failing because of the database server, for example because its disk is full.
+"""Notices when branches keep failing in a database, for example because its disk is full.
 
 Coordinators cannot notice this, because the application aborts after such an error, before any vote. The Rust SDK has
-the same rule, in `failures.rs` and `sqlstate.rs` of the crate pactum-guards.
+the same rule, in `failures.rs` of the crate pactum-guards.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ import psycopg
 
 from ._channel import short
 
-#: For how many seconds after its last failure a series of failures is remembered: `CURED` if a branch has succeeded
-#: since, and otherwise `KEPT`.
-CURED, KEPT = 20.0, 900.0
+#: A series ends `CURED` seconds after a grave failure if a branch has committed since, and otherwise after `KEPT`.
+#: Other failures count if they go on for `SPAN` seconds without a commit, and end after six times as long a pause.
+CURED, KEPT, SPAN = 20.0, 900.0, 10.0
 _FAILURES_MIN = 3
 
-#: The SQLSTATEs of a server that is out of resources or damaged. The other codes of the same classes are left out,
-#: because an application can cause them.
-_OF_SERVER = frozenset({"53000", "53100", "53200", "53300", "58000", "58030", "XX001", "XX002"})
+#: The SQLSTATEs of a server that is exhausted or damaged, and those that are an answer about the request's data.
+_GRAVE = frozenset({"53000", "53100", "53200", "53300", "58000", "58030", "XX001", "XX002"})
+_ABOUT_DATA = "22", "23", "25P02", "40", "55P03", "P0"
 
 
 class Series:
@@ -28,30 +28,30 @@ class Series:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._count, self._message, self._last_at, self._is_cured = 0, "", 0.0, False
+        self._count, self._message, self._is_grave = 0, "", False
+        self.last_commit = self._first_at = self._last_at = float("-inf")
 
-    def note_statement(self, error: BaseException | None) -> None:
-        """Counts a statement's error if it was caused by the state of the server."""
-        if isinstance(error, psycopg.Error) and error.sqlstate in _OF_SERVER:
-            self.note(f"{error.diag.message_primary} (SQLSTATE {error.sqlstate})")
-
-    def note(self, message: str) -> None:
+    def note(self, error: BaseException | None) -> None:
+        if not isinstance(error, psycopg.Error) or (error.sqlstate or "").startswith(_ABOUT_DATA):
+            return
         with self._lock:
-            self._count = 1 if self._is_over() else self._count + 1
-            self._message, self._last_at, self._is_cured = short(message), time.monotonic(), False
-
-    def note_success(self) -> None:
-        self._is_cured = True
+            if self._is_over():
+                self._count, self._first_at = 0, time.monotonic()
+            self._count, self._last_at, self._is_grave = self._count + 1, time.monotonic(), error.sqlstate in _GRAVE
+            self._message = short(
+                f"{error.diag.message_primary} (SQLSTATE {error.sqlstate})" if error.sqlstate else error
+            )
 
     def clear(self) -> None:
-        with self._lock:
-            self._count = 0
+        self._last_at = float("-inf")
 
     def problem(self) -> str:
         """Describes the series if it is long and recent enough to be a problem. Otherwise returns an empty string."""
         with self._lock:
-            is_problem = self._count >= _FAILURES_MIN and not self._is_over()
+            has_lasted = self._is_grave or self._last_at - self._first_at >= SPAN
+            is_problem = self._count >= _FAILURES_MIN and has_lasted and not self._is_over()
             return f"transactions keep failing there: {self._message}" if is_problem else ""
 
     def _is_over(self) -> bool:
-        return time.monotonic() - self._last_at >= (CURED if self._is_cured else KEPT)
+        is_cured, pause = self.last_commit > self._last_at, time.monotonic() - self._last_at
+        return pause >= (CURED if is_cured else KEPT) if self._is_grave else is_cured or pause >= 6 * SPAN

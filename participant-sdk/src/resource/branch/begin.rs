@@ -7,7 +7,6 @@ use std::sync::Arc;
 use futures::TryFutureExt as _;
 use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortKind;
-use pactum_guards::sqlstate::Step;
 
 use super::split::{allow_split, splits_from_reader};
 use crate::access::Role;
@@ -122,7 +121,7 @@ async fn begin_caught_up<D: Database>(
     options: BeginOptions,
 ) -> Result<D::Local, BranchError> {
     let note = |error: &BranchError| {
-        database.availability().failures.note(Step::Begin, &error.reason(AbortKind::LocalFailure));
+        database.availability().failures.note(&error.reason(AbortKind::LocalFailure));
     };
 
     // Make the transaction's context the current one during the begin. If the begin must wait for a connection,

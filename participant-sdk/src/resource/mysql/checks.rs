@@ -49,13 +49,9 @@ pub(super) async fn check(inner: &Inner) -> Result<Registration, HookError> {
 /// The hook `why_unfit`.
 pub(super) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError> {
     let server = inner.server().await?;
-    let mut control = match inner.phase_two().try_login().await? {
-        Ok(control) => control,
-        Err(refusal) => return Ok(Some(refusal)),
-    };
-
+    let mut control = inner.phase_two().one_more().await?;
     let checked = bounded(apply_rules(inner, control.session(), server.kind)).await;
-    control.conclude_check(checked.map(Result::err))
+    Ok(control.conclude(checked, "checking the database")?.err())
 }
 
 /// Returns the server's variables and the checks that were denied, or why the database cannot take part. Changes nothing.

@@ -28,7 +28,7 @@ use crate::lone_commit::State;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
 use crate::resource::database::{
-    Database, Local as _, Ready, Taken, WaitSender, checked_for_vote, give_up, nothing_open, take,
+    Database, Local as _, Ready, Taken, WaitSender, checked, give_up, nothing_open, take,
 };
 use crate::resource::errors::BranchError;
 use crate::resource::options::BeginOptions;
@@ -167,7 +167,7 @@ impl Resource for Inner {
             Taken::Ready(Ready::Nothing) => return Err(nothing_open()),
             Taken::Ready(Ready::Open(open)) => open,
             Taken::Unchecked(local) if may_be_last || !vote::fits(self, &local) => {
-                checked_for_vote(self, local).await?
+                checked(self, local).await?
             }
             Taken::Unchecked(local) => match vote::check_and_prepare(self, branch, local).await? {
                 vote::Step::Voted(vote) => return Ok(vote),

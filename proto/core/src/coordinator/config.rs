@@ -35,7 +35,7 @@ impl Default for Config {
             branches_max: 64,
             timeout_max: Duration::from_hours(1),
             finished_bound: Duration::from_secs(5),
-            unknown_bound: Duration::from_secs(2),
+            unknown_bound: Duration::from_secs(10),
             retry: RetryDelay { first: Duration::from_millis(100), cap: Duration::from_secs(3) },
             undecided_record_after: Duration::from_secs(1),
             remembered_max: 100_000,

@@ -3,11 +3,11 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 use pactum_core::id::ResourceName;
 use pactum_proto::v1;
-use pactum_timers::coordinator::ORDINARY_DOUBT;
+use pactum_timers::coordinator::{NOTES_PERIOD, ORDINARY_DOUBT, REPORT_KEPT};
 
 use super::super::show::{self, Surroundings};
 use super::super::{Admin, find::Found};
@@ -35,6 +35,10 @@ impl Admin {
 
         let mut observed = self.problems_of_node();
         observed.extend(self.problems_of_resources());
+        let is_alone = !attached.iter().any(|it| it.node.name == self.notes.node.name);
+        if is_alone && observed.is_empty() {
+            observed.extend(self.unattached_gateway());
+        }
 
         NodeNote {
             node: self.notes.node.clone(),
@@ -110,8 +114,22 @@ impl Admin {
         all
     }
 
+    /// The problem of a gateway around this coordinator whose databases are neither attached nor reported as unfit.
+    fn unattached_gateway(&self) -> Option<v1::Problem> {
+        let v1::Node { role, address, since, .. } = &self.notes.node;
+        let has_started = kind::time(*since).elapsed().is_ok_and(|age| age >= REPORT_KEPT.get());
+        let cause = format!(
+            "serves no database: check that it reaches its own coordinator {address} (setting `advertise`)"
+        );
+        (role == "gateway" && has_started && self.should_be_ready())
+            .then(|| self.problem_here(kind::NODE_NOT_READY, &cause))
+    }
+
     fn problems_of_resources(&self) -> Vec<v1::Problem> {
-        let mut all = Vec::new();
+        let lately = Instant::now().checked_sub(NOTES_PERIOD.get() / 2).unwrap_or_else(Instant::now);
+        let mut all: Vec<_> = self.reported_since(lately).iter().filter_map(causes::of_waiting).collect();
+        all.retain(|problem| kind::DATABASE_UNFIT.includes(problem));
+
         for (resource, reports) in self.lifecycle.outages.reports() {
             let Some((_, why, since)) = reports.iter().min_by_key(|(_, _, since)| since) else { continue };
             let cause = match self

@@ -47,6 +47,7 @@ fn cut_call(kind: Frontend, start: &[u8]) -> Option<Statement<'static>> {
 impl Proxy {
     /// `body` is what is looked at. A malformed one is passed on, and the server refuses it.
     pub(super) fn take_of_client(&mut self, kind: Frontend, body: &[u8], is_whole: bool) -> Taken {
+        self.is_pinged = false;
         if self.take_shortcut(kind, body) {
             return Taken::Passed;
         }
@@ -57,7 +58,8 @@ impl Proxy {
             Frontend::Parse => reader.text().filter(|_| is_whole),
             _ => None,
         };
-        if self.is_leaving && self.flow.is_quiet() && !self.is_in_transaction() && text.is_some_and(is_ping) {
+        self.is_pinged = self.flow.is_quiet() && !self.is_in_transaction() && text.is_some_and(is_ping);
+        if self.is_leaving && self.is_pinged {
             self.up.is_hidden = true;
             return Taken::Held(Event::Ping);
         }

@@ -21,7 +21,6 @@ use futures::future::BoxFuture;
 use pactum_core::commit_order::CommitOrder;
 use pactum_core::id::{Branch, BranchId, PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
-use pactum_guards::sqlstate::Step;
 use pactum_timers::sdk::JOIN_WAIT;
 use sqlx::PgPool;
 use tokio::time::timeout;
@@ -42,7 +41,7 @@ use crate::resource::postgres::sessions::primary::tenant_pool;
 use crate::resource::postgres::sessions::sql::{Identifier, Sql, one_row, run};
 use crate::resource::postgres::state::Inner;
 use crate::session::erased::DynResource;
-use crate::session::resource::{BranchContext, Prepared};
+use crate::session::resource::BranchContext;
 
 const IS_MARKED: &str = "SELECT (current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::text";
 
@@ -342,10 +341,8 @@ impl LentBranch {
             let voted = voting::vote(&self.inner, session, &self.branch, &self.admitted, commits_first).await;
 
             // The program aborts after an error, so no coordinator would count this vote.
-            match &voted {
-                Ok((Prepared::Yes(_), _)) => self.inner.availability().failures.note_success(),
-                Ok((Prepared::ReadOnly, _)) => {}
-                Err(reason) => self.inner.availability().failures.note(Step::Vote, reason),
+            if let Err(reason) = &voted {
+                self.inner.availability().failures.note(reason);
             }
 
             *vote = Some(voted.as_ref().map(|(prepared, _)| prepared.clone()).map_err(Clone::clone));

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use pactum_core::vote::AbortReason;
 
 use super::statements::{Facts, TAKE_BACK, UNUSUAL, check_and_prepare as message};
-use crate::resource::database::{Local as _, checked_for_vote, note_success, refuse};
+use crate::resource::database::{Local as _, checked, refuse};
 use crate::resource::limits::bounded;
 use crate::resource::options::Isolation;
 use crate::resource::postgres::branch::begin::LocalTransaction;
@@ -75,7 +75,6 @@ pub(crate) async fn check_and_prepare(
     };
     match voting.await {
         Ok((evidence, settings)) => {
-            note_success(inner, false);
             local.let_go(&inner.usual, settings);
             Ok(Step::Voted(Prepared::Yes(evidence)))
         }
@@ -108,7 +107,7 @@ async fn recover(
 }
 
 async fn check_separately(inner: &Inner, local: LocalTransaction) -> Result<Step, AbortReason> {
-    let open = checked_for_vote(inner, local).await?;
+    let open = checked(inner, local).await?;
     inner.separate_checks.note(open.checked.is_usual);
     Ok(Step::Checked(Box::new(open)))
 }

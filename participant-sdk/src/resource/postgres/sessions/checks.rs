@@ -9,12 +9,12 @@ use pactum_guards::is_declared_durable;
 use pactum_guards::restore;
 use pactum_guards::rights::{self, WAL_LEVEL_CURE};
 use pactum_guards::statistics::{self, Tracking};
-use pactum_timers::sdk::SLOTS_HELD_MAX;
+use pactum_timers::sdk::FITNESS_TRUSTED;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
 use super::notices::can_hear;
-use super::sql::names;
+use super::sql::{Sql, names, simple};
 use crate::resource::database::Database as _;
 use crate::resource::errors::{describe, unsettled};
 use crate::resource::limits::bounded;
@@ -64,9 +64,9 @@ const OTHERS: &str = "SELECT string_agg(DISTINCT coalesce(quote_ident(owner), 'a
        AND NOT (SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname = session_user) \
        AND NOT coalesce(pg_has_role(session_user, owner, 'MEMBER'), false)";
 
-/// How many transactions of the whole server have been prepared for `$1` seconds or more.
-const HELD: &str = "SELECT count(*) FROM pg_catalog.pg_prepared_xacts \
-     WHERE prepared <= clock_timestamp() - make_interval(secs => $1)";
+/// The lock keeps trial branches from piling up if their prepares hang, as they do without a synchronous standby.
+const BEGIN_TRIAL: &str =
+    "BEGIN; SET LOCAL lock_timeout = '5s'; SELECT pg_advisory_xact_lock(hashtextextended('pactum-probe', 0))";
 
 /// The hook `check`.
 pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
@@ -94,49 +94,34 @@ pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
     }
 }
 
-/// The hook `why_unfit`.
+/// The hook `why_unfit`. It logs in again, because an open session outlasts a revoked login and changed defaults.
 pub(crate) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError> {
-    let mut control = match inner.phase_two().connections.try_login().await? {
-        Ok(control) => control,
-        Err(refusal) => return Ok(Some(refusal)),
-    };
-
-    let checking = async {
-        match apply_rules(inner, control.session()).await? {
-            Ok(_) if inner.settings().is_journal => Ok(None),
-            Ok(facts) => why_branches_fail(inner, control.session(), &facts).await,
-            Err(refusal) => Ok(Some(refusal.to_string())),
-        }
-    };
-    let checked = bounded(checking).await;
-    control.conclude_check(checked)
+    let mut control = inner.phase_two().connections.one_more().await?;
+    let probed = bounded(probe(inner, control.session())).await;
+    Ok(control.conclude(probed, "a trial transaction")?)
 }
 
-/// Finds the problems that do not keep a resource from attaching. It must still end the branches that are prepared.
-async fn why_branches_fail(
-    inner: &Inner,
-    session: &mut PgConnection,
-    facts: &PgRow,
-) -> Result<Option<String>, sqlx::Error> {
-    let needs_markers = inner.enlister().is_some_and(|enlister| enlister.has_marker(&inner.name));
-    if needs_markers && !facts.try_get("marker")? {
+async fn probe(inner: &Inner, session: &mut PgConnection) -> Result<Option<String>, sqlx::Error> {
+    let facts = match apply_rules(inner, session).await? {
+        Ok(facts) => facts,
+        Err(refusal) => return Ok(Some(refusal.to_string())),
+    };
+    let Some(enlister) = inner.enlister().filter(|_| !inner.settings().is_journal) else { return Ok(None) };
+    if enlister.has_marker(&inner.name) && !facts.try_get("marker")? {
         return Ok(Some(String::from(
             "the marker tables are gone, so transactions with one branch fail: restore them, or restart the service",
         )));
     }
 
-    let room = i64::from(facts.try_get::<i32, _>("room")?);
-    if facts.try_get::<i64, _>("prepared")? < room {
-        return Ok(None);
+    // Real commits are the better proof, and they may need all slots for prepared transactions.
+    let is_idle = inner.availability().failures.since_commit() >= FITNESS_TRUSTED.get();
+    if let Some(name) = enlister.trial_name().filter(|_| is_idle) {
+        simple(session, Sql::default().text(BEGIN_TRIAL)).await?;
+        for command in ["PREPARE TRANSACTION '", "ROLLBACK PREPARED '"] {
+            simple(session, Sql::default().text(command).splice(&name).text("'")).await?;
+        }
     }
-    let held: i64 =
-        sqlx::query_scalar(HELD).bind(SLOTS_HELD_MAX.get().as_secs_f64()).fetch_one(session).await?;
-    Ok((held >= room).then(|| {
-        format!(
-            "all {room} slots of max_prepared_transactions stay in use: end the transactions in pg_prepared_xacts \
-             (`pactum branch list` shows those of Pactum), or raise the setting"
-        )
-    }))
+    Ok(None)
 }
 
 /// Returns the row of [`FACTS`], or why the database cannot take part.
@@ -238,7 +223,9 @@ async fn ask(
     let mut registration = Registration::new(identity(&system, &database)).with_marker(marker && !is_lent);
     registration.settings = settings;
     registration.replaces = inner.settings().replaced.iter().map(|system| identity(system, "")).collect();
-    if !is_lent {
+    if is_lent {
+        registration.settings.insert(pactum_proto::settings::GATEWAY.to_owned(), "on".to_owned());
+    } else {
         registration.settings.insert("pool_connections".to_owned(), inner.pool.status().max.to_string());
     }
     Ok(Ok(registration))

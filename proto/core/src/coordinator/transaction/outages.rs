@@ -18,17 +18,13 @@ impl Transaction {
         let of_instance = || unfinished().find_map(|state| outages.of_instance(&state.branch));
 
         match self.state {
-            // A transaction whose commit was not requested yet usually ignores an outage of the log, which may be over
-            // by the time of its commit. A gateway prepares its branches before the commit, however, and nothing new
-            // may be prepared while the log is down.
-            State::Active => of_instance().or(outages.of_log().filter(|_| self.prepares_early())),
             State::Preparing => of_instance().or(outages.of_log().filter(|_| self.needs_log(None))),
             State::OnePhase { .. } => of_instance(),
             State::Proposing { .. } | State::Closing { .. } => outages.of_log(),
             State::Settling { .. } | State::Committing => {
                 unfinished().find_map(|state| outages.of_branch(&state.branch))
             }
-            State::Aborting { .. } | State::Over(_) | State::Dropped => None,
+            State::Active | State::Aborting { .. } | State::Over(_) | State::Dropped => None,
         }
     }
 
@@ -53,7 +49,10 @@ impl Transaction {
                 self.abort(reason.clone(), step);
             }
             self.abort_if_undecided(reason, step);
-            if !matches!(self.state, State::Aborting { .. }) {
+            let unknown_at = self.commit_requested.map(|at| at + step.config.unknown_bound);
+            if self.is_undecided() && unknown_at.is_some_and(|at| at > step.now) {
+                self.answer_by = unknown_at;
+            } else if !matches!(self.state, State::Aborting { .. }) {
                 self.bound_passed(step);
             }
         }

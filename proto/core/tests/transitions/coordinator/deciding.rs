@@ -65,6 +65,18 @@ fn an_unknown_write_sends_neither_outcome_and_is_proposed_again_b2() {
 }
 
 #[test]
+fn a_commit_under_way_gets_the_whole_patience_in_an_outage() {
+    let mut core = Core::proposed(own(10));
+    let mut outages = pactum_core::outage::Outages::default();
+    outages.add_log("it does not answer");
+    core.0.set_outages(outages, after(1));
+
+    let unknown = reply(1, Answer::Outcome(TransactionOutcome::Unknown));
+    assert!(!core.timeout(after(9)).contains(&unknown));
+    assert!(core.timeout(after(10)).contains(&unknown));
+}
+
+#[test]
 fn a_proposal_waiting_for_the_log_goes_out_as_soon_as_it_is_back() {
     let (id, mut core) = (own(10), Core::proposed(own(10)));
     core.proposal(id, Decision::Commit, ProposalResult::Unknown);

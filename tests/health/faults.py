@@ -1,0 +1,106 @@
+"""Faults of network, server, login and settings. Each lasts for a `with` block, and some are harmless."""
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator
+
+from traffic.events import OtherPrograms, frozen, held_back
+from traffic.sites import Site
+
+#: Takes the site, and the name of one of its servers.
+Fault = Callable[[Site, str], contextlib.AbstractContextManager[object]]
+
+_END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'shop'"
+
+
+def _changed(change: str, undo: str, *, ends_sessions: bool = True) -> Fault:
+    @contextlib.contextmanager
+    def fault(site: Site, part: str) -> Iterator[None]:
+        def run(statement: str) -> None:
+            for each in statement, "SELECT pg_reload_conf()", *[_END_SESSIONS] * ends_sessions:
+                site.servers[part].sql(each)
+
+        run(change)
+        yield
+        run(undo)
+
+    return fault
+
+
+def _of_role(name: str, value: str) -> Fault:
+    return _changed(f"ALTER ROLE shop SET {name} = '{value}'", f"ALTER ROLE shop RESET {name}")
+
+
+def _of_server(name: str, value: str) -> Fault:
+    return _changed(f"ALTER SYSTEM SET {name} = '{value}'", f"ALTER SYSTEM RESET {name}", ends_sessions=False)
+
+
+@contextlib.contextmanager
+def _crashed(site: Site, part: str) -> Iterator[None]:
+    site.servers[part].crash()
+    yield
+    site.servers[part].start()
+
+
+@contextlib.contextmanager
+def _without_slots(site: Site, part: str) -> Iterator[None]:
+    site.servers[part].restart(max_prepared_transactions=0)
+    yield
+    site.servers[part].restart(max_prepared_transactions=100)
+
+
+@contextlib.contextmanager
+def _full(site: Site, part: str) -> Iterator[None]:
+    with OtherPrograms(site) as others:
+        others.fill()
+        yield
+
+
+@contextlib.contextmanager
+def _closed_port(site: Site, part: str) -> Iterator[None]:
+    site.networks[part].targets = []
+    yield
+    site.networks[part].targets = [site.servers[part].port]
+
+
+@contextlib.contextmanager
+def _cut_once(site: Site, part: str) -> Iterator[None]:
+    site.networks[part].cut()
+    yield
+
+
+@contextlib.contextmanager
+def _distant(site: Site, part: str) -> Iterator[None]:
+    site.networks[part].before_answer = lambda *_: time.sleep(0.03)
+    yield
+    site.networks[part].before_answer = None
+
+
+@contextlib.contextmanager
+def _killed_worker(site: Site, part: str) -> Iterator[None]:
+    site.copies["front"][0].kill()
+    yield
+    site.copies["front"][0].start()
+
+
+#: The faults of a pair begin in this order, so those that need a working server stand first.
+FAULTS: dict[str, Fault] = {
+    "no-slots": _without_slots,
+    "no-login": _changed("ALTER ROLE shop NOLOGIN", "ALTER ROLE shop LOGIN"),
+    "expired": _changed("ALTER ROLE shop VALID UNTIL 'epoch'", "ALTER ROLE shop VALID UNTIL 'infinity'"),
+    "limited": _changed("ALTER ROLE shop CONNECTION LIMIT 1", "ALTER ROLE shop CONNECTION LIMIT -1"),
+    "read-only": _of_role("default_transaction_read_only", "on"),
+    "wrong-path": _of_role("search_path", "nowhere"),
+    "no-library": _of_role("session_preload_libraries", "missing"),
+    "little-memory": _of_role("work_mem", "64kB"),
+    "full": _full,
+    "no-fsync": _of_server("fsync", "off"),
+    "no-standby": _of_server("synchronous_standby_names", "missing"),
+    "killed-worker": _killed_worker,
+    "closed-port": _closed_port,
+    "cut-once": _cut_once,
+    "distant": _distant,
+    "no-network": lambda site, part: held_back(site.networks[part]),
+    "frozen": lambda site, part: frozen(site.servers[part]),
+    "crashed": _crashed,
+}
