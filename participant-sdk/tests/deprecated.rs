@@ -15,7 +15,6 @@ pub(crate) async fn lenient(log: &str) -> pactum::Pactum {
     pactum::Pactum::embedded(log).await.unwrap()
 }
 
-#[cfg(feature = "postgres")]
 pub(crate) fn lenient_participant(address: &str) -> pactum::participant::ParticipantBuilder {
     pactum::Participant::builder([address])
 }

@@ -79,7 +79,7 @@ class Guard:
 
     def before(self, query: Any) -> None:
         """Call this before a statement of the service."""
-        self._work.note()
+        self._work.note_statement()
         if isinstance(query, sql.Composable):
             query = query.as_bytes(self._connection)
         if isinstance(query, bytes):
@@ -136,7 +136,7 @@ class Guard:
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         self._work.name_outage(error)
-        self._work.database._availability.failures.note_statement(error)
+        self._work.database._availability.failures.note(error)
         if not isinstance(error, psycopg.errors.InFailedSqlTransaction | GeneratorExit):
             self.error = error if isinstance(error, psycopg.Error) else None
         if self._connection.pgconn.transaction_status == TransactionStatus.IDLE:

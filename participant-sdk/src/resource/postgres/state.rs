@@ -67,6 +67,7 @@ pub(super) struct Inner {
     pub(super) backlog: Backlog,
     /// Pending questions whether a branch waits in the server. See `branch/server_wait.rs`.
     pub(super) tickets: LookUps<String, Option<i32>>,
+    pub(super) signals: LookUps<(String, i32), ()>,
     pub(super) pings: Pings,
     #[cfg(feature = "outbox")]
     pub(super) key_locks: Locks,
@@ -141,6 +142,7 @@ impl Inner {
             look_ups: lookup::LookUps::default(),
             backlog: Backlog::default(),
             tickets: LookUps::default(),
+            signals: LookUps::default(),
             pings: Pings::default(),
             #[cfg(feature = "outbox")]
             key_locks: Locks::default(),

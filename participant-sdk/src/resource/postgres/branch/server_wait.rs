@@ -8,7 +8,8 @@
 //!
 //! So a background task can end the loop early. The loop holds an advisory lock whose key includes a random number, the
 //! *ticket*. When the task finds that lock, it applies the exact [waiting rule](crate::resource::waiting), and then
-//! requests the same lock. The loop sees the request and ends. Each wait has a new ticket, so a late signal cannot end
+//! takes the lock with the two keys swapped, until the loop has ended. The loop tries that lock at each look, which
+//! costs far less than listing all locks. Each wait has a new ticket, so a late signal cannot end
 //! a later wait. If a signal is lost, the task sends it again.
 //!
 //! The loop is one recursive query, so that an owned session can keep its plan. It takes the lock only once it has run for
@@ -53,13 +54,18 @@ pub(crate) fn loop_in(database: &dyn Display) -> String {
     format!(include_str!("server_wait.sql"), database = database)
 }
 
-/// For each branch name in `$1`, returns the ticket of its running wait loop, or null if the branch is not waiting.
+/// For each branch name in `$1`, returns the ticket of its running wait loop, or null if the branch is not waiting. Young
+/// branches usually end sooner than a signal would arrive, so no loop is looked for while there are only those.
 const TICKETS: &str = "\
-WITH held AS MATERIALIZED (SELECT classid::int, objid::int FROM pg_catalog.pg_lock_status() WHERE locktype = 'advisory' AND granted)
+WITH held AS MATERIALIZED (SELECT classid::int, objid::int FROM pg_catalog.pg_lock_status() WHERE locktype = 'advisory' AND granted
+    AND EXISTS (SELECT FROM pg_catalog.pg_prepared_xact() WHERE prepared NOT BETWEEN now() - interval '100 ms' AND clock_timestamp()))
 SELECT (SELECT min(objid) FROM held WHERE classid = hashtext(name))
 FROM unnest($1::text[]) WITH ORDINALITY AS asked (name, place) ORDER BY place";
 
-const SIGNAL: &str = "SELECT pg_advisory_xact_lock(hashtext($1), $2)";
+/// Ends several loops with one connection, which it occupies until their next looks. Commits need the other connections.
+const SIGNAL: &str = "\
+SELECT pg_advisory_xact_lock(ticket, hashtext(name)) FROM unnest($1::text[], $2::int[]) AS loops (name, ticket) UNION ALL
+SELECT pg_advisory_xact_lock(hashtext(name), ticket) FROM unnest($1::text[], $2::int[]) AS loops (name, ticket)";
 
 /// A handle to the task that watches a branch's latest wait loop. Dropping the handle stops the task. The task finishes
 /// its current query first, because cancelling a query would close the connection.
@@ -108,7 +114,8 @@ async fn watch(watcher: Weak<()>, inner: Arc<Inner>, branch: String, context: Co
             && watcher.strong_count() > 0
         {
             wait_or_abort(&inner, &context, used.clone()).await;
-            if let Err(error) = Box::pin(signal(&inner, &branch, ticket)).await {
+            let ended = (branch.clone(), ticket);
+            if let Err(error) = Box::pin(inner.signals.ask(&ended, |loops| signal(&inner, loops))).await {
                 tracing::debug!(branch, %error, "a branch goes on waiting for other commits");
             }
         }
@@ -121,11 +128,12 @@ async fn tickets(inner: &Inner, branches: Vec<String>) -> Result<Vec<Option<i32>
     Ok(control.conclude(found, "looking for branches that catch up")?)
 }
 
-async fn signal(inner: &Inner, branch: &str, ticket: i32) -> Result<(), HookError> {
+async fn signal(inner: &Inner, loops: Vec<(String, i32)>) -> Result<Vec<()>, HookError> {
+    let (branches, tickets): (Vec<_>, Vec<_>) = loops.into_iter().unzip();
     let mut control = inner.monitoring().or(&inner.phase_two().connections).acquire().await?;
-    let sent = prompt(sqlx::query(SIGNAL).bind(branch).bind(ticket).execute(control.session())).await;
+    let sent = prompt(sqlx::query(SIGNAL).bind(branches).bind(&tickets).execute(control.session())).await;
     control.conclude(sent, "ending the wait of a branch")?;
-    Ok(())
+    Ok(vec![(); tickets.len()])
 }
 
 #[cfg(test)]

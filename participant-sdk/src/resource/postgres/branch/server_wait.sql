@@ -5,12 +5,13 @@ WITH RECURSIVE wait (look, ticket, awaited) AS (
         AND starts_with(gid, 'pactum:' || split_part(current_setting('pactum.branch'), ':', 2) || ':'))
     UNION ALL
     SELECT look + 1, ticket, CASE
-        WHEN pg_sleep(least(look, 5) * 0.002) IS NULL THEN NULL
-        WHEN look > 3
-        AND pg_advisory_xact_lock(hashtext(current_setting('pactum.branch')), ticket) IS NOT NULL
-        AND (SELECT count(*) > 0 FROM (SELECT pg_catalog.pg_lock_status() AS it) AS locks
-            WHERE (it).locktype = 'advisory' AND NOT (it).granted AND (it).objid::int = ticket
-            AND (it).classid::int = hashtext(current_setting('pactum.branch'))) THEN NULL
+        WHEN pg_sleep(least(look, 8) * 0.003) IS NULL THEN NULL
+        WHEN look > 2 AND CASE
+            WHEN pg_advisory_xact_lock(hashtext(current_setting('pactum.branch')), ticket) IS NULL THEN false
+            WHEN pg_try_advisory_lock(ticket, hashtext(current_setting('pactum.branch')))
+            THEN NOT pg_advisory_unlock(ticket, hashtext(current_setting('pactum.branch')))
+            ELSE true
+        END THEN NULL
         ELSE ARRAY(SELECT gid FROM (SELECT (pg_catalog.pg_prepared_xact()).gid) AS prepared WHERE gid = ANY (awaited))
     END
     FROM wait WHERE cardinality(awaited) > 0)
