@@ -106,11 +106,7 @@ async fn an_operator_gives_up_the_branch_of_a_lost_store_but_not_that_of_a_datab
 
         let give_up = || acts::overrule(&id.gid, "site", false);
         if is_store {
-            assert_eq!(
-                node.refusal_of(give_up()).await,
-                Some(ErrorCode::ParticipantSilent),
-                "it is attached"
-            );
+            assert_eq!(node.refusal_of(give_up()).await, None, "a store can be lost while its service runs");
         }
         drop(site);
         let _empty = on_another(&node, ("site", false), &[]).await;

@@ -65,7 +65,8 @@ pub(crate) const PARTICIPANT_ABSENT: Kind = critical(
 );
 pub(crate) const BRANCHES_FAILING: Kind = critical(
     "branches_failing",
-    "remove the cause that the error names. Pactum keeps trying, and `pactum problem retry {id} --reason TEXT` tries at once",
+    "remove the cause that the error names. Pactum keeps trying, and `pactum problem retry {id} --reason TEXT` tries at once. If a \
+     branch can never commit, `pactum tx overrule` ends it",
 );
 pub(crate) const TRANSACTIONS_STUCK: Kind = warning("transactions_stuck", "");
 pub(crate) const QUARANTINED: Kind =

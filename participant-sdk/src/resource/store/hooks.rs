@@ -149,12 +149,16 @@ impl<S: Store> Resource for StoreResource<S> {
         if !self.inner.list().await?.branches.contains(&branch.name) {
             return Ok(BranchPresence::Unknown);
         }
+        if !commit {
+            // The mark comes first, because a branch that is simply gone counts as committed.
+            self.inner.mark(&overruled_mark(&branch.name)).await.map_err(|error| {
+                HookError::new(format!("the store cannot save the overrule: {error}. `pactum tx unblock` frees the other branches"))
+            })?;
+        }
         let ended = async {
             if commit {
                 return self.commit(branch, prepared, None).await;
             }
-            // The mark comes first, because a branch that is simply gone counts as committed.
-            self.inner.mark(&overruled_mark(&branch.name)).await?;
             self.abort(branch, None).await
         };
         Ok(match ended.await {

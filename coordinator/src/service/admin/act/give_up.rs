@@ -17,21 +17,15 @@ use crate::decision_log::HeuristicRecord;
 const OUTCOME: HeuristicOutcome = HeuristicOutcome::Hazard;
 
 impl Admin {
-    /// What giving up would do. `None` unless a commit waits for this branch, and no attached process has its store.
+    /// What giving up would do. `None` unless a commit waits for this branch, and no store lists it as prepared.
     pub(super) fn propose_giving_up(&self, subject: &Subject, seen: &Seen) -> Option<Proposal> {
-        let Branch { id, resource, .. } = &seen.branch;
+        let Branch { id, .. } = &seen.branch;
         let label = subject.record.as_ref()?.branch(*id)?.evidence.store_label()?;
-        let is_attached = self
-            .registry
-            .sessions()
-            .of_resource(resource)
-            .any(|it| it.works_on(resource, label) || it.replaces(resource, label));
-        if is_attached || matches!(seen.presence, Presence::Prepared(_)) {
+        if matches!(seen.presence, Presence::Prepared(_)) {
             return None;
         }
 
-        let title =
-            format!("Give up {} of {}: no attached process has its store", named(seen), subject.name());
+        let title = format!("Give up {} of {}: no store lists it as prepared", named(seen), subject.name());
         let Some(open) = &subject.found.open else {
             let message = "another coordinator is finishing this commit: send the command to that one";
             return (subject.verdict == Verdict::Committed { finished: false })
