@@ -4,6 +4,7 @@ import contextlib
 import time
 from collections.abc import Callable, Iterator
 
+from runbooks.servers import connect
 from traffic.events import OtherPrograms, frozen, held_back
 from traffic.sites import Site
 
@@ -70,6 +71,24 @@ def _cut_once(site: Site, part: str) -> Iterator[None]:
 
 
 @contextlib.contextmanager
+def _cut_at_writes(site: Site, part: str) -> Iterator[None]:
+    def cut(_: str, piece: bytes) -> None:
+        if b"INSERT INTO sales" in piece:
+            raise ConnectionResetError
+
+    site.networks[part].before_request = cut
+    yield
+    site.networks[part].before_request = None
+
+
+@contextlib.contextmanager
+def _forgotten_lock(site: Site, part: str) -> Iterator[None]:
+    with contextlib.closing(connect(site.servers[part].port)) as connection:
+        connection.execute("BEGIN; LOCK pactum.notes" if part == "log" else "BEGIN; LOCK sales")
+        yield
+
+
+@contextlib.contextmanager
 def _distant(site: Site, part: str) -> Iterator[None]:
     site.networks[part].before_answer = lambda *_: time.sleep(0.03)
     yield
@@ -96,9 +115,11 @@ FAULTS: dict[str, Fault] = {
     "full": _full,
     "no-fsync": _of_server("fsync", "off"),
     "no-standby": _of_server("synchronous_standby_names", "missing"),
+    "forgotten-lock": _forgotten_lock,
     "killed-worker": _killed_worker,
     "closed-port": _closed_port,
     "cut-once": _cut_once,
+    "cut-at-writes": _cut_at_writes,
     "distant": _distant,
     "no-network": lambda site, part: held_back(site.networks[part]),
     "frozen": lambda site, part: frozen(site.servers[part]),

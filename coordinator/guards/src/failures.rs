@@ -17,7 +17,7 @@ const FAILURES_MIN: u64 = 3;
 /// Whether an error is an answer about the request's data, such as a violated constraint or a conflict. Any other error
 /// counts as a failure. The Python SDK has the same rules in `_series.py`.
 pub fn is_about_data(sqlstate: &str) -> bool {
-    ["22", "23", "25P02", "40", "55P03", "P0"].iter().any(|start| sqlstate.starts_with(start))
+    ["22", "23", "25P02", "40", "P0"].iter().any(|start| sqlstate.starts_with(start))
 }
 
 /// The SQLSTATE of the statement that has caused an abort.
@@ -39,6 +39,8 @@ pub struct Series {
     last_at: Instant,
     /// Whether the server says that it is exhausted or damaged. That is a problem even if other branches succeed.
     is_grave: bool,
+    /// Whether it has no room for a connection. That passes by itself, so it needs no commit to end.
+    is_full: bool,
     /// How many branches had succeeded before the latest failure.
     successes: u64,
 }
@@ -53,6 +55,7 @@ impl Series {
             message: Arc::clone(&reason.message),
             first_at: earlier.map_or_else(Instant::now, |earlier| earlier.first_at),
             last_at: Instant::now(),
+            is_full: sqlstate(reason) == Some("53300"),
             is_grave: matches!(
                 sqlstate(reason),
                 Some("53000" | "53100" | "53200" | "53300" | "58000" | "58030" | "XX001" | "XX002")
@@ -72,7 +75,8 @@ impl Series {
         if !self.is_grave {
             return is_cured || pause >= 6 * FAILURES_SPAN.get();
         }
-        pause >= if is_cured { FAILURES_CURED.get() } else { FAILURES_KEPT.get() }
+        let kept = if self.is_full { 3 * FAILURES_SPAN.get() } else { FAILURES_KEPT.get() };
+        pause >= if is_cured { FAILURES_CURED.get() } else { kept }
     }
 }
 

@@ -122,6 +122,9 @@ pub(crate) fn list(findings: &Findings, cluster: &Cluster) -> List {
             problems.add(cause);
         }
     }
+    if problems.0.values().any(|problem| problem.concern() == Concern::Critical && !is_of_waits(problem)) {
+        problems.0.retain(|_, problem| !is_of_waits(problem));
+    }
     for (one, name) in waiting() {
         add_transaction(&mut problems, one, name);
     }
@@ -139,6 +142,12 @@ pub(crate) fn list(findings: &Findings, cluster: &Cluster) -> List {
     }
     onsets::set_starts(&mut list.problems, cluster);
     list
+}
+
+/// Whether statements keep timing out or being cancelled. Beside another problem, they probably wait for its locks.
+fn is_of_waits(problem: &v1::Problem) -> bool {
+    (kind::DATABASE_UNFIT.includes(problem) || kind::TRANSACTIONS_FAILING.includes(problem))
+        && ["SQLSTATE 55P03", "SQLSTATE 57014"].iter().any(|code| problem.cause.contains(code))
 }
 
 /// Assigns a waiting transaction to the problem that explains its wait. If there is none, the transaction gets a

@@ -290,7 +290,16 @@ fn choose(shared: &Shared, start: &[u8]) -> Result<Choice, Failed> {
         others.extend([key, &[0], value, &[0]].concat());
     }
     let name = name.or(user).unwrap_or_default();
-    let chosen = shared.database(name)?;
+    let login: Box<str> = String::from_utf8_lossy(user.unwrap_or_default()).into();
+    let chosen = shared.database(name).inspect_err(|error| {
+        // Health checks use these default names. Operators hear of any other through the first database.
+        if Some(name) != user
+            && name != b"postgres"
+            && let Some(first) = shared.databases().first()
+        {
+            first.note_error(&login, error);
+        }
+    })?;
     let is_strict = chosen.name().as_bytes() != name;
     if is_strict {
         // Unlike a SET, this is also what RESET and DISCARD return to.
@@ -308,6 +317,5 @@ fn choose(shared: &Shared, start: &[u8]) -> Result<Choice, Failed> {
     let database = chosen.database.name_at_server();
     let body = [&version.to_be_bytes()[..], &others, b"database\0", database.as_bytes(), &[0, 0]].concat();
     let start = [&wire::length(4 + body.len()).to_be_bytes()[..], &body].concat();
-    let login = String::from_utf8_lossy(user.unwrap_or_default()).into();
     Ok(Choice { served: chosen, is_strict, login, start })
 }

@@ -111,6 +111,10 @@ impl Session {
                     // In a box, so that a session that only forwards needs little memory.
                     Ok(Some(event)) => self.handle_unless_down(event).boxed().await,
                     Ok(None) => Break(refusals::stopping()),
+                    Err(lost @ Closed::Server) if self.open.is_some() => {
+                        self.link.proxy.server_failure.get_or_insert_with(|| refusals::down(&lost.to_string()));
+                        return None;
+                    }
                     Err(Closed::Client | Closed::Server) => return None,
                     Err(Closed::Down(outage)) => Break(refusals::down(&outage)),
                     Err(Closed::Fault(fault)) => {

@@ -74,7 +74,10 @@ impl Served {
         let [sqlstate, message] =
             [Field::Sqlstate, Field::Message].map(|field| error.field(field).unwrap_or_default());
         if takers.is_empty() || takers.contains(login) {
-            self.database.resource().note_error(&sqlstate, &message);
+            self.database.resource().note_error(
+                &sqlstate,
+                &format!("at the gateway {}: {message}", pactum_guards::process::name()),
+            );
         }
     }
 

@@ -102,7 +102,8 @@ pub(crate) fn is_conflict(source: &(dyn Error + 'static)) -> bool {
 pub(super) fn describe(error: &sqlx::Error) -> String {
     #[cfg(feature = "mysql")]
     if let Some(number) = super::mysql::number(error) {
-        let code = sqlstate(error).map(|code| format!(" (SQLSTATE {code})")).unwrap_or_default();
+        let code =
+            super::mysql::sqlstate(number).map(|code| format!(" (SQLSTATE {code})")).unwrap_or_default();
         return format!("{} (error {number}){code}", super::mysql::message(error));
     }
     // That of another driver, which has its own words.
@@ -115,15 +116,6 @@ pub(super) fn describe(error: &sqlx::Error) -> String {
         Some((message, Some(code))) => format!("{message} (SQLSTATE {code})"),
         _ => error.to_string(),
     }
-}
-
-/// The SQLSTATE that PostgreSQL has, or would have, for this error.
-pub(super) fn sqlstate(error: &sqlx::Error) -> Option<String> {
-    #[cfg(feature = "mysql")]
-    if let Some(number) = super::mysql::number(error) {
-        return super::mysql::sqlstate(number).map(str::to_owned);
-    }
-    postgres::code(error)
 }
 
 /// The reason of a no vote, from the database's error.

@@ -50,7 +50,7 @@ pub(super) fn cannot_take_part(resource: &dyn DynResource, problem: &str) -> v1:
     let at = resource.database_host().map(|host| format!(" at {host}")).unwrap_or_default();
     let problem = problem.strip_prefix(&format!("resource {name}: ")).unwrap_or(problem);
 
-    let next = "start or repair that database: its service or gateway then goes on by itself";
+    let next = "remove the cause that the error names: the service or gateway then goes on by itself";
     of_database(name, format!("{name} cannot take part{at}: {problem}"), next)
 }
 

@@ -151,3 +151,12 @@ fn a_database_keeps_its_host_when_no_participant_can_attach_any_more() {
         Findings { problems: vec![kind::DATABASE_UNFIT.at("stock", "refused")], ..Findings::default() };
     assert_eq!(list(&findings, &cluster).problems[0].host, "db:5432");
 }
+
+#[test]
+fn lock_timeouts_are_a_problem_only_if_no_other_explains_them() {
+    let waits = kind::DATABASE_UNFIT.at("orders", "lock timeout (SQLSTATE 55P03)");
+    let mut cluster = Cluster { own: node(1, &["orders", "stock"], vec![waits]), ..Cluster::default() };
+    assert_eq!(summary(&Findings::default(), &cluster), one("database_unfit:orders", 0));
+    cluster.own.observed.push(kind::DATABASE_DOWN.at("stock", "refused"));
+    assert_eq!(summary(&Findings::default(), &cluster), one("database_down:stock", 0));
+}

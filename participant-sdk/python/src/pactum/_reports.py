@@ -35,7 +35,7 @@ def cannot_take_part(database: Resource, why: object) -> Waiting:
     at = f" at {database.own.hosts}" if isinstance(database, Postgres) and database.own.hosts else ""
     why = str(why).removeprefix(f"database {name} cannot take part: ")
 
-    next = "start or repair that database: its service then goes on by itself"
+    next = "remove the cause that the error names: the service then goes on by itself"
     return problem_of(name, f"{name} cannot take part{at}: {why}", next)
 
 

@@ -20,7 +20,7 @@ _FAILURES_MIN = 3
 
 #: The SQLSTATEs of a server that is exhausted or damaged, and those that are an answer about the request's data.
 _GRAVE = frozenset({"53000", "53100", "53200", "53300", "58000", "58030", "XX001", "XX002"})
-_ABOUT_DATA = "22", "23", "25P02", "40", "55P03", "P0"
+_ABOUT_DATA = "22", "23", "25P02", "40", "P0"
 
 
 class Series:
