@@ -10,6 +10,8 @@ use pactum_core::vote::{AbortCause, AbortReason};
 use pactum_timers::coordinator::{FAILURES_CURED, FAILURES_KEPT, FAILURES_SPAN};
 use tokio::time::Instant;
 
+use crate::sqlstate::Step;
+
 /// A series counts as a problem once it has this many failures. Fewer can be bad luck, such as a quick restart of the
 /// server.
 const FAILURES_MIN: u64 = 3;
@@ -37,8 +39,8 @@ pub struct Series {
     pub message: Arc<str>,
     first_at: Instant,
     last_at: Instant,
-    /// Whether the server says that it is exhausted or damaged. That is a problem even if other branches succeed.
-    is_grave: bool,
+    /// How often in a row the server has said that it is exhausted or damaged. That counts even if other branches succeed.
+    grave: u64,
     /// Whether it has no room for a connection. That passes by itself, so it needs no commit to end.
     is_full: bool,
     /// How many branches had succeeded before the latest failure.
@@ -49,6 +51,7 @@ impl Series {
     /// Returns `earlier` with one more failure, or a new series if there is no earlier one or it has expired.
     pub fn after(earlier: Option<&Self>, reason: &AbortReason, successes: u64) -> Self {
         let earlier = earlier.filter(|earlier| !earlier.is_over(successes));
+        let is_grave = sqlstate(reason).is_some_and(|code| Step::Work.blames_server(code));
         Self {
             count: earlier.map_or(0, |earlier| earlier.count) + 1,
             since: earlier.map_or_else(SystemTime::now, |earlier| earlier.since),
@@ -56,23 +59,20 @@ impl Series {
             first_at: earlier.map_or_else(Instant::now, |earlier| earlier.first_at),
             last_at: Instant::now(),
             is_full: sqlstate(reason) == Some("53300"),
-            is_grave: matches!(
-                sqlstate(reason),
-                Some("53000" | "53100" | "53200" | "53300" | "58000" | "58030" | "XX001" | "XX002")
-            ),
+            grave: if is_grave { earlier.map_or(0, |earlier| earlier.grave) + 1 } else { 0 },
             successes,
         }
     }
 
     /// Whether the series is long and recent enough to be reported to operators.
     pub fn is_problem(&self, successes: u64) -> bool {
-        let has_lasted = self.is_grave || self.last_at - self.first_at >= FAILURES_SPAN.get();
+        let has_lasted = self.grave >= FAILURES_MIN || self.last_at - self.first_at >= FAILURES_SPAN.get();
         self.count >= FAILURES_MIN && has_lasted && !self.is_over(successes)
     }
 
     fn is_over(&self, successes: u64) -> bool {
         let (is_cured, pause) = (successes > self.successes, self.last_at.elapsed());
-        if !self.is_grave {
+        if self.grave == 0 {
             return is_cured || pause >= 6 * FAILURES_SPAN.get();
         }
         let kept = if self.is_full { 3 * FAILURES_SPAN.get() } else { FAILURES_KEPT.get() };
@@ -82,7 +82,9 @@ impl Series {
 
 /// The failures and commits that one participant has seen at one database.
 #[derive(Debug, Default)]
-pub struct Failures(Mutex<Seen>);
+pub struct Failures {
+    seen: Mutex<Seen>,
+}
 
 #[derive(Debug, Default)]
 struct Seen {
@@ -93,15 +95,20 @@ struct Seen {
 
 impl Failures {
     /// Counts a failure, unless it is [about the request's data](is_about_data).
-    pub fn note(&self, reason: &AbortReason) {
+    pub fn add(&self, reason: &AbortReason) {
         if !sqlstate(reason).is_some_and(is_about_data) {
             let mut seen = self.seen();
             seen.series = Some(Series::after(seen.series.as_ref(), reason, seen.commits));
         }
     }
 
+    /// The same as [`add`](Self::add), since the step makes no difference.
+    pub fn note(&self, _: Step, reason: &AbortReason) {
+        self.add(reason);
+    }
+
     /// Counts a branch that has committed.
-    pub fn note_commit(&self) {
+    pub fn note_success(&self) {
         let mut seen = self.seen();
         (seen.commits, seen.last_commit) = (seen.commits + 1, Some(Instant::now()));
     }
@@ -125,6 +132,6 @@ impl Failures {
 
     /// Poisoning is ignored, because no code can panic while it holds this lock.
     fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -55,6 +55,7 @@ pub mod publications;
 pub mod restore;
 pub mod rights;
 pub mod session;
+pub mod sqlstate;
 pub mod standbys;
 pub mod statistics;
 pub mod survey;

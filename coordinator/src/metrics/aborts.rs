@@ -131,7 +131,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn failures_of_the_server_last_until_a_transaction_succeeds() {
         let (aborts, stock) = (Aborts::default(), Metrics::default().of_resource("stock"));
-        for sqlstate in ["23505", "40001", "22012", "P0001", "55000", "53300"] {
+        for sqlstate in ["23505", "40001", "22012", "P0001", "53200", "53300"] {
             aborts.voted_no(&refusal(sqlstate), &stock);
         }
         assert!(aborts.failing().is_empty());

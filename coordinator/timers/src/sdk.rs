@@ -127,6 +127,9 @@ timers! {
     /// How long an operator's question waits for that check. A slower one counts for the next question.
     FITNESS_WAIT = Duration::from_millis(500);
 
+    /// Has no effect. It stays for released programs that name it.
+    SLOTS_HELD_MAX = Duration::from_secs(10);
+
     /// Waiting messages need an operator once their destination has had no relay for so long. A restart takes less.
     RELAY_ABSENT_MAX = Duration::from_secs(30);
 

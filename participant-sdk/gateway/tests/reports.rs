@@ -113,7 +113,7 @@ async fn an_unfit_tenant_failing_branches_and_a_missing_relay_are_reported_until
     refuse("CONNECTION LIMIT 0").await;
     until_reported(&admin, &[]).await;
 
-    sql("postgres", "GRANT other TO app");
+    sql("postgres", "GRANT app TO other");
     fail(&mut other, "23505").await;
     refuse("CONNECTION LIMIT 0").await;
     until_reported(&admin, &[("t2", "SQLSTATE 53300")]).await;

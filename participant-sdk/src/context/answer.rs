@@ -137,7 +137,7 @@ impl Context {
     /// connection outside of the transaction. So it counts only if a statement has failed in exactly one database.
     pub(crate) async fn blame_database(&self, reason: &AbortReason) {
         if let [only] = self.failed_databases().await.as_slice() {
-            only.note(reason);
+            only.add(reason);
         }
     }
 

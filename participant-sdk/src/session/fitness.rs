@@ -1,7 +1,7 @@
 //! Decides whether an attached resource is still *fit*, that is, able to take part in transactions.
 //!
-//! A resource is fit only with a fresh *proof*: a branch has committed there, or a *probe* (the hook `why_unfit`) has
-//! passed. A probe starts only when an operator's tool asks, and a coordinator asks only one copy of a service.
+//! A resource is fit only with a fresh *proof*: a *probe* (the hook `why_unfit`) must have passed lately.
+//! A probe starts only when an operator's tool asks, and a coordinator asks only one copy of a service.
 
 use std::sync::Arc;
 
@@ -46,8 +46,7 @@ impl Fitness {
 
         let failures = &self.shared.availabilities.of(self.resource.name()).failures;
         let mut last = self.last.subscribe();
-        let has_proof =
-            last.borrow().passed.elapsed().min(failures.since_commit()) < 2 * FITNESS_TRUSTED.get();
+        let has_proof = last.borrow().passed.elapsed() < 2 * FITNESS_TRUSTED.get();
         // Without proof or problem there is no answer yet. If that lasts, the coordinator lists the resource as silent.
         let wait = if has_proof || last.borrow().result != Ok(None) { FITNESS_WAIT } else { CHECK_TIMEOUT };
         drop(timeout(wait.get(), last.wait_for(|check| check.ended.is_some())).await);

@@ -131,7 +131,7 @@ pub trait Resource: Send + Sync + 'static {
     /// time as other hooks, and is dropped after 10 s. By default this is the error of [`check`](Self::check).
     ///
     /// # Errors
-    /// It could not be checked. Operators see this error if no check has passed, and no branch has committed, for 30 s.
+    /// It could not be checked. Operators see this error if no check has passed for 30 s.
     fn why_unfit(&self) -> impl Future<Output = Result<Option<String>, HookError>> + Send {
         async move { Ok(self.check().await.err().map(|error| error.to_string())) }
     }

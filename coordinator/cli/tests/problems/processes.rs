@@ -53,8 +53,9 @@ fn a_killed_participant_is_listed_until_it_is_replaced_and_a_stopped_one_is_not(
     stopped.stop(Signal::TERM);
     killed.child.kill().unwrap();
     let problem = vanished(&first, &killed);
-    assert!(problem["host"].is_string() && problem["severity"] == "ticket", "{problem}");
-    ask_at(first.admin(), &["check"]).exits(1);
+    // It was the only gateway of its database, so all clients of that fail.
+    assert!(problem["host"].is_string() && problem["severity"] == "page", "{problem}");
+    ask_at(first.admin(), &["check"]).exits(2);
 
     first.stop(Signal::TERM);
     let second = coordinator(&log, &listen);

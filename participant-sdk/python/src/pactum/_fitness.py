@@ -1,6 +1,6 @@
 """Decides whether a registered database can still take part in transactions, as `fitness.rs` does in the Rust SDK.
 
-A database is fit only with a fresh proof: a branch has committed there, or a probe has passed. A probe runs only when
+A database is fit only with a fresh proof: a probe must have passed lately. A probe runs only when
 an operator's tool asks. It logs in again, because an open connection outlasts a revoked login and changed defaults.
 """
 
@@ -48,7 +48,7 @@ class Fitness:
             if is_due and (self._probing is None or self._probing.done()):
                 self._probing = self._threads.submit(self._judge, trial_name)
 
-        has_proof = time.monotonic() - max(self._passed, failures.last_commit) < 2 * TRUSTED
+        has_proof = time.monotonic() - self._passed < 2 * TRUSTED
         if self._probing is not None:
             wait([self._probing], _WAIT if has_proof or is_doubted else _WAIT_MAX)
         return self._refusal or ("" if has_proof else self._error) or failures.problem()

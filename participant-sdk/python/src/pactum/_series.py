@@ -28,7 +28,7 @@ class Series:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._count, self._message, self._is_grave = 0, "", False
+        self._count, self._message, self._grave = 0, "", 0
         self.last_commit = self._first_at = self._last_at = float("-inf")
 
     def note(self, error: BaseException | None) -> None:
@@ -36,8 +36,9 @@ class Series:
             return
         with self._lock:
             if self._is_over():
-                self._count, self._first_at = 0, time.monotonic()
-            self._count, self._last_at, self._is_grave = self._count + 1, time.monotonic(), error.sqlstate in _GRAVE
+                self._count, self._grave, self._first_at = 0, 0, time.monotonic()
+            self._count, self._last_at = self._count + 1, time.monotonic()
+            self._grave = self._grave + 1 if error.sqlstate in _GRAVE else 0
             self._message = short(
                 f"{error.diag.message_primary} (SQLSTATE {error.sqlstate})" if error.sqlstate else error
             )
@@ -48,10 +49,10 @@ class Series:
     def problem(self) -> str:
         """Describes the series if it is long and recent enough to be a problem. Otherwise returns an empty string."""
         with self._lock:
-            has_lasted = self._is_grave or self._last_at - self._first_at >= SPAN
+            has_lasted = self._grave >= _FAILURES_MIN or self._last_at - self._first_at >= SPAN
             is_problem = self._count >= _FAILURES_MIN and has_lasted and not self._is_over()
             return f"transactions keep failing there: {self._message}" if is_problem else ""
 
     def _is_over(self) -> bool:
         is_cured, pause = self.last_commit > self._last_at, time.monotonic() - self._last_at
-        return pause >= (CURED if is_cured else KEPT) if self._is_grave else is_cured or pause >= 6 * SPAN
+        return pause >= (CURED if is_cured else KEPT) if self._grave else is_cured or pause >= 6 * SPAN

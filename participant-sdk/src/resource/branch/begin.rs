@@ -121,7 +121,7 @@ async fn begin_caught_up<D: Database>(
     options: BeginOptions,
 ) -> Result<D::Local, BranchError> {
     let note = |error: &BranchError| {
-        database.availability().failures.note(&error.reason(AbortKind::LocalFailure));
+        database.availability().failures.add(&error.reason(AbortKind::LocalFailure));
     };
 
     // Make the transaction's context the current one during the begin. If the begin must wait for a connection,

@@ -122,7 +122,7 @@ impl Runner {
     /// If the driver has ended, the result is dropped. The next scan finds what is prepared.
     async fn tell(&self, ended: Vec<Event>) {
         if ended.iter().any(is_commit) {
-            self.failures.note_commit();
+            self.failures.note_success();
         }
         if !ended.is_empty() {
             self.inputs.send(Input::HooksEnded(ended)).await.ok();

@@ -156,6 +156,8 @@ impl State {
 struct Waiter {
     request: RequestId,
     wait: Wait,
+    /// The transaction's age in milliseconds if the request came before the proposal, and otherwise 0.
+    asked_after: u32,
 }
 
 /// An inquiry that waits for the register's answer.
@@ -184,8 +186,6 @@ pub(super) struct Transaction {
     retry_at: Option<Timestamp>,
     /// When waiting requests are answered with what is known by then.
     answer_by: Option<Timestamp>,
-    /// When its owner was asked to commit it.
-    commit_requested: Option<Timestamp>,
     commit_order: CommitOrder,
     /// When outer branches stop waiting for the one whose turn it is.
     overtake_at: Option<Timestamp>,
@@ -217,7 +217,6 @@ impl Transaction {
             attempts: 0,
             retry_at: None,
             answer_by: None,
-            commit_requested: None,
             commit_order: CommitOrder::None,
             overtake_at: None,
             has_overtaken: false,

@@ -86,7 +86,7 @@ impl Resource for List {
     ) -> Result<BranchOutcome, HookError> {
         let mut pending = self.pending.lock().await;
         if let Some(numbers) = pending.remove(&key(branch)) {
-            self.rival.note_commit(self.place, numbers).await;
+            self.rival.note_success(self.place, numbers).await;
         }
         Ok(BranchOutcome::Committed)
     }

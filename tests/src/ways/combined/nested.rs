@@ -176,7 +176,7 @@ impl Nested {
                     self.session(database).send(if commits { "COMMIT" } else { "ROLLBACK" }).await?;
                 }
                 Place::List(list) if commits => {
-                    self.rival.note_commit(list, run.appended.remove(&list).unwrap_or_default()).await;
+                    self.rival.note_success(list, run.appended.remove(&list).unwrap_or_default()).await;
                 }
                 Place::List(_) => {}
             }

@@ -112,7 +112,7 @@ impl Rival {
     }
 
     /// An own resource commits these numbers. It has the same clock as the databases.
-    pub(super) async fn note_commit(&self, list: usize, numbers: Vec<u64>) {
+    pub(super) async fn note_success(&self, list: usize, numbers: Vec<u64>) {
         let mut state = self.0.lock().await;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         state.commits.push((now.as_micros(), Place::List(list)));

@@ -18,7 +18,7 @@ const OUTCOME: HeuristicOutcome = HeuristicOutcome::Hazard;
 
 impl Admin {
     /// What giving up would do. `None` unless a commit waits for this branch, and no store lists it as prepared.
-    pub(super) fn propose_giving_up(&self, subject: &Subject, seen: &Seen) -> Option<Proposal> {
+    pub(super) fn propose_giving_up(subject: &Subject, seen: &Seen) -> Option<Proposal> {
         let Branch { id, .. } = &seen.branch;
         let label = subject.record.as_ref()?.branch(*id)?.evidence.store_label()?;
         if matches!(seen.presence, Presence::Prepared(_)) {

@@ -15,7 +15,6 @@
 //! The loop is one recursive query, so that an owned session can keep its plan. It takes the lock only once it has run for
 //! a while. It repeats its look by a function in a select list, because the server would cache one in a FROM clause.
 
-use std::fmt::Display;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -26,6 +25,7 @@ use tokio::time::sleep;
 use crate::context::Context;
 use crate::context::sightings::Used;
 use crate::resource::limits::prompt;
+use crate::resource::postgres::sessions::sql::loop_in;
 use crate::resource::postgres::state::Inner;
 use crate::resource::waiting::in_transaction::wait_or_abort;
 use crate::session::resource::HookError;
@@ -47,11 +47,6 @@ pub(crate) fn wait_sql(time_left: Duration, is_prepared: bool) -> String {
         "SAVEPOINT pactum_wait; SET LOCAL statement_timeout = '{minutes}min'; {wait}; \
          ROLLBACK TO pactum_wait; RELEASE pactum_wait"
     )
-}
-
-/// The loop's query. `database` is SQL for the OID of the current database.
-pub(crate) fn loop_in(database: &dyn Display) -> String {
-    format!(include_str!("server_wait.sql"), database = database)
 }
 
 /// For each branch name in `$1`, returns the ticket of its running wait loop, or null if the branch is not waiting. Young

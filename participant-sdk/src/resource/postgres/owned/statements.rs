@@ -11,13 +11,12 @@ use sqlx::{Connection as _, PgConnection};
 use sqlx_core::transaction::TransactionManager as _;
 
 use crate::resource::postgres::branch::probe::{durable_end, is_own_transaction};
-use crate::resource::postgres::branch::server_wait::loop_in;
 use crate::resource::postgres::branch::settings::{ASK, Before, Limits, SESSION_SETTINGS};
 use crate::resource::postgres::branch::then::unlock_all;
 use crate::resource::postgres::driver::Session as _;
 use crate::resource::postgres::recovery::evidence::ANCHOR_POSITION;
 use crate::resource::postgres::sessions::backend::Backend;
-use crate::resource::postgres::sessions::sql::{Literal, Sql, run};
+use crate::resource::postgres::sessions::sql::{Literal, Sql, loop_in, run};
 use crate::resource::waits::SessionName;
 
 /// The facts that are read from an owned session once, when it is set up. They stay true, because the session is closed

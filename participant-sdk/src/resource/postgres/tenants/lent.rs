@@ -75,7 +75,7 @@ impl LentResource {
     /// A client has got this error. Operators are told if its transactions keep failing.
     pub fn note_error(&self, sqlstate: &str, message: &str) {
         let reason = AbortReason::of_statement(AbortKind::LocalFailure, sqlstate, None, message);
-        self.inner.availability().failures.note(&reason);
+        self.inner.availability().failures.add(&reason);
     }
 
     /// Call this before a client's login. At a full server, the sessions that end branches come first.

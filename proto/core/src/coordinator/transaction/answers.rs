@@ -92,7 +92,9 @@ impl Transaction {
             step.reply(request, Answer::Outcome(TransactionOutcome::Unknown));
             return;
         }
-        self.waiters.push(Waiter { request, wait });
+        let age = u32::try_from(step.now.since(self.began).as_millis()).unwrap_or(u32::MAX);
+        let asked_after = if matches!(self.state, State::Active | State::Preparing) { age } else { 0 };
+        self.waiters.push(Waiter { request, wait, asked_after });
         if self.answer_by.is_none() {
             self.answer_by = match &self.state {
                 State::Committing | State::Aborting { .. } => Some(step.now + step.config.finished_bound),

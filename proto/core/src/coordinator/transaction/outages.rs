@@ -1,11 +1,13 @@
 //! What a transaction does while the log, or a resource that it needs, is down. [`crate::outage`] has the rule.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{State, Step, Transaction};
 use crate::coordinator::is_own_register;
 use crate::id::Branch;
 use crate::outage::Outages;
+use crate::time::Timestamp;
 use crate::vote::{AbortCause, AbortReason, Vote};
 
 impl Transaction {
@@ -35,6 +37,16 @@ impl Transaction {
         branches.peek().is_some() && !is_own_register(branches)
     }
 
+    /// When the caller of a commit that may be proposed has waited for the whole patience.
+    fn end_of_patience(&self, step: &Step<'_>) -> Option<Timestamp> {
+        let asked = self.began + Duration::from_millis(self.waiters.first()?.asked_after.into());
+        matches!(
+            self.state,
+            State::Proposing { .. } | State::OnePhase { .. } | State::Settling { asked_only: false, .. }
+        )
+        .then(|| asked + step.config.unknown_bound)
+    }
+
     /// If the log or a resource that the transaction needs is down, answers its waiting callers, and aborts the
     /// transaction if that is still allowed. This runs after each step of the state machine.
     pub(in crate::coordinator) fn heed_outages(&mut self, step: &mut Step<'_>) {
@@ -49,9 +61,8 @@ impl Transaction {
                 self.abort(reason.clone(), step);
             }
             self.abort_if_undecided(reason, step);
-            let unknown_at = self.commit_requested.map(|at| at + step.config.unknown_bound);
-            if self.is_undecided() && unknown_at.is_some_and(|at| at > step.now) {
-                self.answer_by = unknown_at;
+            if let Some(unknown_at) = self.end_of_patience(step).filter(|at| *at > step.now) {
+                self.answer_by = Some(unknown_at);
             } else if !matches!(self.state, State::Aborting { .. }) {
                 self.bound_passed(step);
             }

@@ -145,7 +145,6 @@ impl Transaction {
             self.deadline_passed(step);
             return;
         }
-        self.commit_requested = Some(step.now);
         // Nothing is prepared for a transaction that an outage would stall.
         self.heed_outages(step);
         if self.state != State::Preparing {

@@ -52,7 +52,7 @@ fn an_unknown_write_sends_neither_outcome_and_is_proposed_again_b2() {
     let (id, mut core) = (own(10), Core::proposed(own(10)));
     assert_eq!(core.proposal(id, Decision::Commit, ProposalResult::Unknown), []);
     // After a time limit the application gets the answer *unknown*.
-    let orders = core.timeout(after(3));
+    let orders = core.timeout(after(10));
     assert!(orders.contains(&Command::Propose { record: record(id, &[branch(1), branch(2)]) }));
     assert!(orders.contains(&reply(1, Answer::Outcome(TransactionOutcome::Unknown))));
     assert!(!orders.iter().any(|c| matches!(c, Command::SendCommit { .. } | Command::SendAbort { .. })));
