@@ -311,7 +311,7 @@ async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
     // The error of a called service does not show its cause, but its answer has told it.
     let mut is_conflict = failure.is_certain && transaction.context().has_met_conflict();
     if !is_conflict && failure.is_server_error && failure.may_hide_conflict() {
-        is_conflict = transaction.context().look_for_hidden_failure().await;
+        is_conflict = transaction.context().look_for_hidden_failure(failure.of_database.as_ref()).await;
     }
     if let Some(reason) = &failure.of_database {
         transaction.context().blame_database(reason).await;
@@ -384,6 +384,9 @@ impl Failure {
             let code = refusal.sqlstate().filter(|code| !is_about_data(code))?;
             Some(AbortReason::of_statement(AbortKind::LocalFailure, code, None, &refusal.to_string()))
         });
+        let lost = causes().find(|cause| matches!(cause.downcast_ref(), Some(sqlx::Error::Io(_))));
+        let of_database =
+            of_database.or_else(|| Some(AbortReason::new(AbortKind::LocalFailure, &lost?.to_string())));
 
         Self {
             message: error.to_string(),
@@ -461,7 +464,7 @@ impl<'a> Joined<'a> {
             // A closure around this one may still use a connection.
             let is_outermost = !self.context.is_own() && !self.context.enlists_dropped();
             if is_outermost && failure.may_hide_conflict() {
-                self.context.look_for_hidden_failure().await;
+                self.context.look_for_hidden_failure(failure.of_database.as_ref()).await;
             }
             if is_outermost && let Some(reason) = &failure.of_database {
                 self.context.blame_database(reason).await;

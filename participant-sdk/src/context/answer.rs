@@ -127,8 +127,8 @@ impl Context {
     }
 
     /// A closure has failed with an error that shows no error of a database. Returns whether a statement had failed all the same.
-    pub(crate) async fn look_for_hidden_failure(&self) -> bool {
-        let has_failed = !self.failed_databases().await.is_empty();
+    pub(crate) async fn look_for_hidden_failure(&self, blame: Option<&AbortReason>) -> bool {
+        let has_failed = self.has_failed_database(blame).await;
         self.lock().answer.has_hidden_failure |= has_failed;
         has_failed
     }
@@ -136,23 +136,22 @@ impl Context {
     /// A closure has failed with an error of a database. The error does not name its database, and may come from a
     /// connection outside of the transaction. So it counts only if a statement has failed in exactly one database.
     pub(crate) async fn blame_database(&self, reason: &AbortReason) {
-        if let [only] = self.failed_databases().await.as_slice() {
-            only.add(reason);
-        }
+        self.has_failed_database(Some(reason)).await;
     }
 
-    /// Rolls the work back, and returns the record of failures of each database in which a statement had failed.
-    async fn failed_databases(&self) -> Vec<Arc<Failures>> {
+    /// Rolls the work back, and returns whether a statement had failed in any database.
+    async fn has_failed_database(&self, blame: Option<&AbortReason>) -> bool {
         let post_mortems = std::mem::take(&mut self.lock().answer.post_mortems);
         let (databases, looks): (Vec<_>, Vec<_>) =
             post_mortems.into_values().map(|(failures, look)| (failures, look())).unzip();
 
         let have_failed = join_all(looks).await;
-        databases
-            .into_iter()
-            .zip(have_failed)
-            .filter_map(|(failures, has_failed)| has_failed.then_some(failures))
-            .collect()
+        let failed: Vec<_> =
+            databases.into_iter().zip(have_failed).filter(|(_, has_failed)| *has_failed).collect();
+        if let ([(only, _)], Some(reason)) = (&failed[..], blame) {
+            only.add(reason);
+        }
+        !failed.is_empty()
     }
 
     /// The handler has returned. `is_server_error`: its status does not blame the request.

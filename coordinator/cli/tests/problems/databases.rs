@@ -134,6 +134,13 @@ fn check_and_status_name_a_database_that_cannot_prepare_until_it_can_again() {
         problem["part"] == "stock" && problem["cause"].as_str().unwrap().contains("max_prepared_transactions")
     };
     for admin in shop.admins() {
+        // A gateway may hear of the other's probe for a moment before its own is due. `doctor` shows its own.
+        until("the gateway's own probe", || {
+            let findings = ask_at(admin, &["doctor", "-o", "json"]).json();
+            find(&findings["findings"], "what", "databases")["found"]
+                .to_string()
+                .contains("max_prepared_transactions")
+        });
         problems_when(admin, |problems| {
             shop.sell(0).unwrap_err();
             matches!(problems, [only] if names_it(only))
