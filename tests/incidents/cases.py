@@ -64,12 +64,12 @@ def eight_wait_for_stock(scene: Scene) -> Incident:
 
 
 def connections_are_full(scene: Scene) -> Incident:
-    """Uses up all free connections of the database servers.
+    """Uses up all free connections of `stock` and the log. A full `orders` would be a second problem.
 
     That alone would not affect the connections that Pactum has open already. So first close those to `stock`, as a
     failover would.
     """
-    others = cleanup.enter_context(OtherPrograms(scene.site))
+    others = cleanup.enter_context(OtherPrograms(scene.site, spared="orders"))
     scene.stock.lock_out()
     others.fill()
     scene.stock.let_in()

@@ -111,9 +111,9 @@ class OtherPrograms(contextlib.ExitStack):
     `fill` opens the connections, and they stay open until the end of the `with` block.
     """
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: Site, spared: str = "") -> None:
         super().__init__()
-        self._servers = list(site.servers.values())
+        self._servers = [server for part, server in site.servers.items() if part != spared]
         for server in self._servers:
             # Give the new role the password hash of the role `shop`. That hash has one iteration, so logins are fast.
             [secret] = server.sql("SELECT rolpassword FROM pg_authid WHERE rolname = 'shop'")
