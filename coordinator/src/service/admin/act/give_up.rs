@@ -17,11 +17,15 @@ use crate::decision_log::HeuristicRecord;
 const OUTCOME: HeuristicOutcome = HeuristicOutcome::Hazard;
 
 impl Admin {
-    /// What giving up would do. `None` unless a commit waits for this branch, and no store lists it as prepared.
-    pub(super) fn propose_giving_up(subject: &Subject, seen: &Seen) -> Option<Proposal> {
-        let Branch { id, .. } = &seen.branch;
+    /// What giving up would do. `None` unless a commit waits for this branch, and its store is absent, is down, or has
+    /// answered without it. A store that is only slow may still commit the branch.
+    pub(super) fn propose_giving_up(&self, subject: &Subject, seen: &Seen) -> Option<Proposal> {
+        let Branch { id, resource, .. } = &seen.branch;
         let label = subject.record.as_ref()?.branch(*id)?.evidence.store_label()?;
-        if matches!(seen.presence, Presence::Prepared(_)) {
+        let is_slow = matches!(seen.presence, Presence::Silent(_))
+            && self.registry.sessions().of_resource(resource).any(|it| it.works_on(resource, label))
+            && self.lifecycle.outages.subscribe().borrow().of_branch(&seen.branch).is_none();
+        if is_slow || matches!(seen.presence, Presence::Prepared(_)) {
             return None;
         }
 

@@ -81,7 +81,7 @@ impl Admin {
                 let seen = overrule::choose(&subject, resource, *branch)?;
                 chosen = seen.map(|seen| seen.branch.id);
                 let of_lost_store =
-                    seen.filter(|_| !commit).and_then(|seen| Self::propose_giving_up(&subject, seen));
+                    seen.filter(|_| !commit).and_then(|seen| self.propose_giving_up(&subject, seen));
                 of_lost_store.unwrap_or_else(|| overrule::propose(&subject, resource, seen, *commit))
             }
             Act::Release(_) | Act::Drain { .. } => return Err(ServiceError::Internal),
