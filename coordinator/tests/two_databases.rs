@@ -1,10 +1,10 @@
 //! Two databases with one resource name: during a migration of a service, or by mistake.
 
 use crate::common::{Node, Participant, acts, answer, until};
-use pactum_proto::v1::outages_service_client::OutagesServiceClient;
 use pactum_proto::error::ErrorCode;
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as Down;
+use pactum_proto::v1::outages_service_client::OutagesServiceClient;
 use pactum_proto::v1::participant_message::Message as Up;
 use uuid::Uuid;
 
@@ -107,7 +107,11 @@ async fn an_operator_gives_up_the_branch_of_a_lost_store_but_not_that_of_a_datab
 
         let give_up = || acts::overrule(&id.gid, "site", false);
         if is_store {
-            assert_eq!(node.refusal_of(give_up()).await, Some(ErrorCode::ParticipantSilent), "it may be slow");
+            assert_eq!(
+                node.refusal_of(give_up()).await,
+                Some(ErrorCode::ParticipantSilent),
+                "it may be slow"
+            );
             let report = v1::ReportOutageRequest {
                 instance: site.instance.as_bytes().to_vec(),
                 resource: site.resource.clone(),

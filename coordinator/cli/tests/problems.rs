@@ -3,6 +3,7 @@
 
 mod branches;
 mod databases;
+mod gateways;
 mod output;
 mod processes;
 mod statements;

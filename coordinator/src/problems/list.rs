@@ -39,6 +39,10 @@ const BLOCKING: [Kind; 4] =
     [kind::DATABASE_DOWN, kind::DATABASE_UNFIT, kind::PARTICIPANT_ABSENT, kind::BRANCHES_FAILING];
 const BLOCKING_AT_LOG: [Kind; 2] = [kind::LOG_STANDBY, kind::LOG_UNAVAILABLE];
 
+/// Those of them for which `pactum check` pages at once, and not by their age.
+const OUTAGES: [Kind; 4] =
+    [kind::DATABASE_DOWN, kind::DATABASE_UNFIT, kind::LOG_STANDBY, kind::LOG_UNAVAILABLE];
+
 /// The kinds of problem that concern a resource, besides those in `OF_RESOURCE`.
 const ALSO_OF_RESOURCE: [Kind; 6] = [
     kind::TRANSACTIONS_STUCK,
@@ -122,7 +126,8 @@ pub(crate) fn list(findings: &Findings, cluster: &Cluster) -> List {
             problems.add(cause);
         }
     }
-    if problems.0.values().any(|problem| problem.concern() == Concern::Critical && !is_of_waits(problem)) {
+    let is_outage = |problem: &v1::Problem| OUTAGES.iter().any(|kind| kind.includes(problem));
+    if problems.0.values().any(|problem| is_outage(problem) && !is_of_waits(problem)) {
         problems.0.retain(|_, problem| !is_of_waits(problem));
     }
     for (one, name) in waiting() {
@@ -144,7 +149,7 @@ pub(crate) fn list(findings: &Findings, cluster: &Cluster) -> List {
     list
 }
 
-/// Whether statements keep timing out or being cancelled. Beside another problem, they probably wait for its locks.
+/// Whether statements keep timing out or being cancelled. Beside an outage, they probably wait for its locks.
 fn is_of_waits(problem: &v1::Problem) -> bool {
     (kind::DATABASE_UNFIT.includes(problem) || kind::TRANSACTIONS_FAILING.includes(problem))
         && ["SQLSTATE 55P03", "SQLSTATE 57014"].iter().any(|code| problem.cause.contains(code))

@@ -67,8 +67,12 @@ impl ClientTls {
                 connection.read_tls(&mut [HANDSHAKE].as_slice()).ok();
             }
         });
-        let shaken = Box::pin(shaking).await;
-        let socket = shaken.inspect_err(|error| tracing::info!(%error, "a TLS handshake has failed"))?;
+        let socket = Box::pin(shaking).await.map_err(|error| {
+            tracing::info!(%error, "a TLS handshake has failed");
+            // A client sends an alert if it rejects our certificate. A check of the port just leaves.
+            let alert = error.downcast().ok().filter(|it| matches!(it, rustls::Error::AlertReceived(_)));
+            alert.map_or(Failed::Over, |it| Failed::Told(Report::error("08001", &format!("TLS: {it}"))))
+        })?;
         let names_protocol = socket.get_ref().1.alpn_protocol() == Some(ALPN);
         *client = Client { socket: Box::new(socket), has_tls: true };
         // Only that name shows that the handshake was not meant for another service with the same certificate.
@@ -103,7 +107,7 @@ struct Choice {
 enum Failed {
     /// The client must be told.
     Refused(Report),
-    /// The server has refused the client.
+    /// The client knows the error already.
     Told(Report),
     /// The client has left.
     Over,
@@ -170,6 +174,9 @@ pub(crate) async fn serve(
         Ok((chosen, is_strict, login, place, host, server, key))
     };
     let admitted = admitted.await;
+    if wanted.is_none() && matches!(admitted, Err(Failed::Told(_))) {
+        wanted = shared.databases().first().map(|first| (Arc::clone(first), Box::default()));
+    }
     if let (Some((chosen, login)), Err(Failed::Refused(error) | Failed::Told(error))) = (wanted, &admitted) {
         chosen.note_error(&login, error);
     }

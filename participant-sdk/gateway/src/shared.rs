@@ -7,6 +7,7 @@ use std::time::Duration;
 use pactum::observe::Observer;
 use pactum::resource::postgres::Servers;
 use pactum::{Pactum, Participant, TransactionId};
+use pactum_guards::sqlstate::Step;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -68,16 +69,15 @@ impl Served {
         self.takers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts an error that a client has got, unless the transactions here come from other logins.
+    /// Counts an error that a client has got, unless the transactions here come from other logins. An empty
+    /// `login` stands for any, because the client has failed before it could give one.
     pub(crate) fn note_error(&self, login: &str, error: &Report) {
         let takers = self.takers();
         let [sqlstate, message] =
             [Field::Sqlstate, Field::Message].map(|field| error.field(field).unwrap_or_default());
-        if takers.is_empty() || takers.contains(login) {
-            self.database.resource().note_error(
-                &sqlstate,
-                &format!("at the gateway {}: {message}", pactum_guards::process::name()),
-            );
+        if takers.is_empty() || login.is_empty() || takers.contains(login) {
+            let message = format!("at the gateway {}: {message}", pactum_guards::process::name());
+            self.database.resource().note_error(Step::Work, &sqlstate, &message);
         }
     }
 

@@ -37,7 +37,7 @@ use tokio::time::{sleep, timeout, timeout_at};
 pub(super) use self::budget::{Budget, Need};
 pub(super) use self::ping::Pings;
 use super::ending::Failed;
-use super::errors::unsettled;
+use super::errors::{is_refused_login, unsettled};
 use super::pool::{PoolStatus, Source, again_if_moved};
 use crate::session::resource::HookError;
 
@@ -289,7 +289,7 @@ impl<P: Purpose> Connections<P> {
     ///
     /// # Errors
     /// The connection could not be made in time.
-    pub(super) async fn one_more(&self) -> Result<Control<P>, HookError> {
+    pub(super) async fn one_more(&self) -> Result<Control<P>, Failed> {
         Ok(self.control(self.connect().await?, None))
     }
 
@@ -337,7 +337,7 @@ impl<P: Purpose> Connections<P> {
         }
         let home = self.clone();
         let began = Instant::now();
-        let mut connecting = Box::pin(async move { home.connect().await });
+        let mut connecting = Box::pin(async move { home.connect().await.map_err(HookError::from) });
         let returned = async {
             sleep(CONNECT_USUAL_MAX.get()).await;
             self.make_room_at_server();
@@ -381,12 +381,12 @@ impl<P: Purpose> Connections<P> {
         }
     }
 
-    async fn connect(&self) -> Result<Session<P>, HookError> {
+    async fn connect(&self) -> Result<Session<P>, Failed> {
         // In a box, since the future is large.
         again_if_moved(&self.shared.pool, || Box::pin(self.connect_once())).await
     }
 
-    async fn connect_once(&self) -> Result<Session<P>, HookError> {
+    async fn connect_once(&self) -> Result<Session<P>, Failed> {
         let (purpose, maker) = (&self.shared.purpose, &self.shared.maker);
         let options = self.shared.pool.connect_options();
         let of_session = (*options).clone();
@@ -414,14 +414,16 @@ impl<P: Purpose> Connections<P> {
         let (connection, known) = match (made, why) {
             (Ok(Ok(made)), _) => made,
             (Ok(Err(sqlx::Error::PoolTimedOut)) | Err(_), None) => {
-                return Err(HookError::new("no connection to the database: it did not answer in time"));
+                let late = HookError::new("no connection to the database: it did not answer in time");
+                return Err(Failed::Lost(late));
             }
             (Ok(Err(sqlx::Error::PoolTimedOut)) | Err(_), Some(error)) | (Ok(Err(error)), _) => {
-                return Err(purpose.no_connection(&error, &options));
+                let failed = if is_refused_login(&error) { Failed::Refused } else { Failed::Lost };
+                return Err(failed(purpose.no_connection(&error, &options)));
             }
         };
         match purpose.refuse(&known) {
-            Some(refused) => Err(refused),
+            Some(refused) => Err(Failed::Refused(refused)),
             None => Ok(Session {
                 connection,
                 options,

@@ -97,6 +97,13 @@ pub(super) enum Failed {
     Lost(HookError),
 }
 
+impl Failed {
+    /// The answer of the hook `why_unfit` after this failure. Only a refusal says something about the database.
+    pub(super) fn into_unfit(self) -> Result<Option<String>, HookError> {
+        if let Self::Refused(error) = self { Ok(Some(error.to_string())) } else { Err(self.into()) }
+    }
+}
+
 impl From<Failed> for HookError {
     fn from(failed: Failed) -> Self {
         match failed {

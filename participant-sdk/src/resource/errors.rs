@@ -131,3 +131,11 @@ pub(super) fn abort_reason(doing: &str, error: &sqlx::Error) -> AbortReason {
 pub(super) fn unsettled(doing: &str, error: &sqlx::Error) -> HookError {
     HookError::new(format!("{doing}: {}", describe(error)))
 }
+
+/// Whether a login cannot succeed until an operator acts. A server that is down, starting or full may take a later one.
+pub(super) fn is_refused_login(error: &sqlx::Error) -> bool {
+    sqlstate(error).is_some_and(|code| !["08", "53", "57"].iter().any(|class| code.starts_with(class)))
+        || matches!(error, sqlx::Error::Configuration(_) | sqlx::Error::Tls(_))
+        // The TLS library reports a rejected certificate in this way.
+        || matches!(error, sqlx::Error::Io(error) if error.kind() == std::io::ErrorKind::InvalidData)
+}

@@ -211,7 +211,8 @@ impl<D: Driver> PostgresResource<D> {
 
     /// A pool of sqlx to this database, whose options the resource's own connections have. Services without a pool of sqlx
     /// use it for queries outside of transactions, for [`install`](PostgresResource::install) and for [leases](Lease), and to set a new password:
-    /// `pool.set_connect_options((*pool.connect_options()).clone().password(new))`.
+    /// `pool.set_connect_options((*pool.connect_options()).clone().password(new))`. An embedded log has a login of its own, which
+    /// changes through `Embedded::credentials`.
     pub fn own_pool(&self) -> &PgPool {
         &self.inner.own
     }

@@ -38,8 +38,7 @@ async fn a_setting_under_which_a_promise_could_be_lost_is_refused_with_its_cure(
             let refused = resource(&bank.url).check().await.unwrap_err().to_string();
             assert!(refused.contains("bank") || refused.contains("primary"), "{kind}: {refused}");
             assert!(refused.contains(name.trim_start_matches("tx_")), "{kind}: {name}: {refused}");
-            let unfit =
-                bank.resource.why_unfit().await.map_or_else(|error| error.to_string(), Option::unwrap);
+            let unfit = bank.resource.why_unfit().await.unwrap().unwrap();
             assert!(unfit.contains(name.trim_start_matches("tx_")), "{kind}: {name}: {unfit}");
             bank.run(&format!("SET GLOBAL {name} = {right}")).await;
         }

@@ -117,6 +117,9 @@ async fn a_login_that_fails_for_lack_of_room_is_no_verdict() {
     bank.run(&format!("ALTER ROLE {role} CONNECTION LIMIT 0")).await;
     let error = limited.why_unfit().await.unwrap_err().to_string();
     assert!(error.starts_with("no connection"), "{error}");
+
+    bank.run(&format!("ALTER ROLE {role} NOLOGIN")).await;
+    assert!(limited.why_unfit().await.unwrap().unwrap().contains("28000"), "a refusal is one");
 }
 
 #[tokio::test]

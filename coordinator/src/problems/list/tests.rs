@@ -157,6 +157,8 @@ fn lock_timeouts_are_a_problem_only_if_no_other_explains_them() {
     let waits = kind::DATABASE_UNFIT.at("orders", "lock timeout (SQLSTATE 55P03)");
     let mut cluster = Cluster { own: node(1, &["orders", "stock"], vec![waits]), ..Cluster::default() };
     assert_eq!(summary(&Findings::default(), &cluster), one("database_unfit:orders", 0));
+    cluster.own.observed.push(kind::BRANCHES_FAILING.at("stock", "refused"));
+    assert_eq!(list(&Findings::default(), &cluster).problems.len(), 2, "that kind pages only by its age");
     cluster.own.observed.push(kind::DATABASE_DOWN.at("stock", "refused"));
     assert_eq!(summary(&Findings::default(), &cluster), one("database_down:stock", 0));
 }

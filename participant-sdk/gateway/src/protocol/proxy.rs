@@ -135,7 +135,7 @@ pub struct Proxy {
     pub to_client: BytesMut,
     /// Why the gateway has cancelled the running statement. The client gets this instead of the server's error.
     pub(crate) cancel_reason: Option<Report>,
-    /// The latest error of a branch's statement. The shell takes it.
+    /// The first error of a branch's statement since the shell has taken one. Later ones only follow from it.
     pub(crate) server_failure: Option<Report>,
     /// Whether the client's last message only checks an idle connection.
     is_pinged: bool,
@@ -340,7 +340,7 @@ impl Proxy {
 
     fn note_server_failure(&mut self, owner: &Owner, body: &[u8]) {
         if *owner == Owner::Client && self.block.role.is_some() {
-            self.server_failure = Some(Report::read(body));
+            self.server_failure.get_or_insert_with(|| Report::read(body));
         }
     }
 

@@ -10,6 +10,7 @@ use super::server::{Kind, Server};
 use super::sessions::{anchor, is_denied};
 use super::sql::{NO_SUCH_TABLE, SYNTAX, Sql, column, number, send};
 use super::state::Inner;
+use crate::resource::ending::Failed;
 use crate::resource::errors::{describe, unsettled};
 use crate::resource::limits::bounded;
 use crate::resource::pooler;
@@ -49,9 +50,12 @@ pub(super) async fn check(inner: &Inner) -> Result<Registration, HookError> {
 /// The hook `why_unfit`.
 pub(super) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError> {
     let server = inner.server().await?;
-    let mut control = inner.phase_two().one_more().await?;
-    let checked = bounded(apply_rules(inner, control.session(), server.kind)).await;
-    Ok(control.conclude(checked, "checking the database")?.err())
+    let checking = async {
+        let mut control = inner.phase_two().one_more().await?;
+        let checked = bounded(apply_rules(inner, control.session(), server.kind)).await;
+        control.conclude(checked.map(Result::err), "checking the database")
+    };
+    checking.await.or_else(Failed::into_unfit)
 }
 
 /// Returns the server's variables and the checks that were denied, or why the database cannot take part. Changes nothing.

@@ -110,12 +110,12 @@ impl Session {
                 if seen.place != Place::Unchecked {
                     self.execute(moving::FORGET).await?;
                 }
-                tracing::error!(
+                tracing::warn!(
                     incarnations = doubted,
                     switches,
                     why,
-                    "the decision log went back in time: transactions without a record are in doubt until their \
-                     coordinator or an operator clears them"
+                    "the decision log went back in time, or has a new primary: transactions without a record are in \
+                     doubt until their coordinator or an operator clears them"
                 );
             }
         }

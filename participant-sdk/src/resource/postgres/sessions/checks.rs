@@ -96,7 +96,10 @@ pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
 
 /// The hook `why_unfit`. It logs in again, because an open session outlasts a revoked login and changed defaults.
 pub(crate) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError> {
-    let mut control = inner.phase_two().connections.one_more().await?;
+    let mut control = match inner.phase_two().connections.one_more().await {
+        Ok(control) => control,
+        Err(failed) => return failed.into_unfit(),
+    };
     let probed = bounded(probe(inner, control.session())).await;
     Ok(control.conclude(probed, "a trial transaction")?)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Gid};
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_guards::sqlstate::Step;
 use pactum_timers::sdk::{TIDY_PERIOD_MAX, VISIT_TRUSTED};
 
 use super::servers::Servers;
@@ -73,9 +74,9 @@ impl LentResource {
     }
 
     /// A client has got this error. Operators are told if its transactions keep failing.
-    pub fn note_error(&self, sqlstate: &str, message: &str) {
+    pub fn note_error(&self, step: Step, sqlstate: &str, message: &str) {
         let reason = AbortReason::of_statement(AbortKind::LocalFailure, sqlstate, None, message);
-        self.inner.availability().failures.add(&reason);
+        self.inner.availability().failures.note(step, &reason);
     }
 
     /// Call this before a client's login. At a full server, the sessions that end branches come first.
