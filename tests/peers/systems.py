@@ -34,7 +34,7 @@ RELEASE_BUILD = ROOT / "target/release/pactum"
 
 QUIET = {"PACTUM_LOG_LEVEL": "error"}
 
-# As in coordinator/bench/src/participant/bank.rs: more connections do not make PostgreSQL faster.
+# As in coordinator/tools/bench/src/participant/bank.rs: more connections do not make PostgreSQL faster.
 CONNECTIONS_MAX = 64
 # A fixed version, so that Maven needs the network only once.
 CLASS_PATH = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath"
@@ -94,7 +94,7 @@ def build(name, directory):
 
 
 class Child(Process):
-    """Takes orders on its standard input, and reports as in coordinator/bench/src/harness/wire.rs."""
+    """Takes orders on its standard input, and reports as in coordinator/tools/bench/src/harness/wire.rs."""
 
     def __init__(self, name, command, orders, directory):
         # Each child has its own directory, because a Java transaction manager writes its log there.
@@ -160,7 +160,7 @@ class Pactum(System):
             self.children.append(bench_child(program, name, orders, directory, wrapper))
             return self.children[-1]
 
-        # As `pool_size` in coordinator/bench/src/participant/bank.rs.
+        # As `pool_size` in coordinator/tools/bench/src/participant/bank.rs.
         connections = min(in_flight + in_flight // 4, CONNECTIONS_MAX) + 2
         if name in IN_BANK:
             log = banks[1]

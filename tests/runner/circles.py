@@ -112,6 +112,6 @@ if __name__ == "__main__":
         sys.stdout.writelines(f"{line}\n" for line in report(Path(sys.argv[1]), 1))
     else:
         manifests = [*Path().glob("*/Cargo.toml"), *Path().glob("*/*/Cargo.toml")]
-        manifests += Path().glob("coordinator/*/*/Cargo.toml")
+        manifests += Path().glob("coordinator/*/*/**/Cargo.toml")
         crates = sorted(manifest.parent for manifest in manifests if manifest.parts[0] != "target")
         sys.exit("\n".join(line for crate in crates for line in report(crate, FILES_MAX)) or None)

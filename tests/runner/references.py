@@ -45,14 +45,14 @@ def outside_the_book() -> Iterator[str]:
 
 def named_in_vain(file: Path) -> Iterator[str]:
     """Each page that a comment or a message names must exist."""
-    for name in re.findall(r"\bdocs/[\w/]+\.md", file.read_text(encoding="utf-8")):
+    for name in re.findall(r"\bdocs/[\w/-]+\.md", file.read_text(encoding="utf-8")):
         if not Path(name).is_file():
             yield f"{file} names {name}, which does not exist"
 
 
 if __name__ == "__main__":
     mains = [*Path().glob("*/tests/main.rs"), *Path().glob("*/*/tests/main.rs")]
-    mains += Path().glob("coordinator/*/*/tests/main.rs")
+    mains += Path().glob("coordinator/*/*/**/tests/main.rs")
     problems = [problem for main in mains for problem in unlisted(main.parent.parent)]
     problems += [problem for page in pages.every() for problem in broken(page)]
     problems += [problem for file in pages.files(".rs", ".toml", ".yaml") for problem in named_in_vain(file)]

@@ -18,17 +18,17 @@ UNCHECKED = [
     "*/tests/*",
     "*mysql*",
     "*sqlite*",
-    "coordinator/demo/src/bank/store*",
-    "coordinator/bench/*",
+    "coordinator/tools/demo/src/bank/store*",
+    "coordinator/tools/bench/*",
 ]
 
 #: How often a file may connect in another way.
 ALLOWED = {
     # The module itself, and its check for a pooler.
-    "coordinator/guards/src/session.rs": 2,
-    "coordinator/guards/src/pooler.rs": 1,
+    "coordinator/shared/guards/src/session.rs": 2,
+    "coordinator/shared/guards/src/pooler.rs": 1,
     # They make pools that follow the primary, and take no connection from them.
-    "coordinator/guards/src/primary.rs": 3,
+    "coordinator/shared/guards/src/primary.rs": 3,
     "participant-sdk/src/resource/postgres/sessions/primary.rs": 3,
     "coordinator/cli/src/command/branch/postgres.rs": 1,
     # Such a pool, for statements that leave nothing in a session.

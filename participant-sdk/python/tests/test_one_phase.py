@@ -96,7 +96,7 @@ def test_the_tables_and_their_guard_are_those_of_rust() -> None:
     root = Path(__file__).parents[3]
     assert _markers.TABLES in (root / "participant-sdk/src/resource/postgres/branch/marker.rs").read_text()
     guard = Path(_markers.__file__).with_name("publications.sql")
-    assert guard.read_text() == (root / "coordinator/guards/src/publications.sql").read_text()
+    assert guard.read_text() == (root / "coordinator/shared/guards/src/publications.sql").read_text()
 
 
 def test_only_a_single_branch_has_a_marker(shop: Shop, orders: Database, stock: Database) -> None:

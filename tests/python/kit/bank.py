@@ -27,7 +27,7 @@ def start_log(wrapper: Command = (), **settings: object) -> Postgres:
 
 
 def start_bank(in_flight: int, wrapper: Command = ()) -> Postgres:
-    """Starts a server with the same accounts as coordinator/bench/src/participant/bank.rs creates.
+    """Starts a server with the same accounts as coordinator/tools/bench/src/participant/bank.rs creates.
 
     The server can also store commit decisions, like one from `start_log`.
     """

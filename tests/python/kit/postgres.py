@@ -24,7 +24,7 @@ from .waiting import Failure, is_empty, until
 Self = TypeVar("Self", bound="Postgres")
 
 #: The folders in which Linux packages install PostgreSQL's programs. The Rust code has such a list in
-#: coordinator/sandbox/postgres-server/src/binaries.rs.
+#: coordinator/tools/sandbox/postgres-server/src/binaries.rs.
 PLACES = (
     "/usr/lib/postgresql/*/bin",
     "/usr/pgsql-*/bin",
@@ -34,7 +34,7 @@ PLACES = (
     "/usr/local/pgsql/bin",
 )
 
-#: The settings of each test server, as in coordinator/sandbox/postgres-server/src/settings.rs. Settings for durability
+#: The settings of each test server, as in coordinator/tools/sandbox/postgres-server/src/settings.rs. Settings for durability
 #: keep their defaults. The write-ahead log has room for all that a benchmark writes, so that no checkpoint starts
 #: during a measurement.
 SETTINGS = {

@@ -105,7 +105,7 @@ def free_port() -> int:
     """Returns a free TCP port of 127.0.0.1, and reserves it so that no other test takes it while its server is down.
 
     The reservation is a UDP socket with the same port number. The tests in Rust reserve their ports in the same way,
-    and coordinator/sandbox/process/src/port.rs explains the method.
+    and coordinator/tools/sandbox/process/src/port.rs explains the method.
     """
     for _ in range(10_000):
         address = "127.0.0.1", 15_000 + secrets.randbelow(15_000)

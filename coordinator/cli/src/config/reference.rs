@@ -38,7 +38,7 @@ const OTHER_LIMITS: &[(&str, &str, &str)] = &[
     ("coordinator/src/service/admin/act.rs", "REASON_BYTES_MAX", "Longest reason of an operator's change"),
     ("coordinator/src/service/admin/act.rs", "WHO_BYTES_MAX", "Longest name of an operator"),
     ("coordinator/src/service/admin/filter.rs", "BYTES_MAX", "Longest `--filter` of `pactum tx list`"),
-    ("coordinator/guards/src/address.rs", "HOSTS_MAX", "Most hosts in a database's URL"),
+    ("coordinator/shared/guards/src/address.rs", "HOSTS_MAX", "Most hosts in a database's URL"),
     ("coordinator/src/metrics/resources.rs", "RESOURCES_MAX", "Most resources with metrics of their own"),
 ];
 
