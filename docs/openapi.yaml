@@ -4,7 +4,7 @@ info:
   version: v1
   summary: Transactions over several databases, for applications in any language.
   description: >
-    On a coordinator's address for applications, port 7600 by default. docs/http.md explains the calls.
+    On a coordinator's address for applications, port 7600 by default. docs/reference/http.md explains the calls.
   license: {name: MIT OR Apache-2.0, identifier: MIT OR Apache-2.0}
 servers:
   - url: http://127.0.0.1:7600

@@ -1,7 +1,7 @@
 -- Makes a database like one of a strict provider. A superuser runs this in it.
 --
 -- The role `customer` owns the database, and is no superuser. It may call no function that reads the server's control
--- data or write-ahead log, or that signals other sessions. That is more than any provider in docs/managed.md is known to withhold.
+-- data or write-ahead log, or that signals other sessions. That is more than any provider in docs/databases/managed.md is known to withhold.
 DO $$
 DECLARE
     withheld regprocedure;

@@ -13,7 +13,7 @@ permissions:
 jobs:
   build:
     runs-on: ubuntu-24.04
-    # The C library of this image decides on which systems the command runs: see docs/install.md.
+    # The C library of this image decides on which systems the command runs: see docs/operations/install.md.
     container: rust:1.95-bookworm
     timeout-minutes: 90
     steps:

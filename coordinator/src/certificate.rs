@@ -82,7 +82,7 @@ const DAYS_WARN: i64 = 30;
 const DAYS_BAD: i64 = 7;
 
 /// The remedy for a certificate whose form TLS clients refuse.
-pub const FORM_REMEDY: &str = "make one as shown under \"Certificates\" in docs/operations.md: version 3, with \
+pub const FORM_REMEDY: &str = "make one as shown under \"Certificates\" in docs/operations/operations.md: version 3, with \
                                basicConstraints = CA:FALSE and the host in subjectAltName, signed by an authority of its own";
 
 /// The time, in seconds since 1970.

@@ -33,7 +33,7 @@ pub const RELOAD_FAILED: &str = "reload_failed.";
 ///
 /// Times never affect an outcome (law 6). A badly chosen one costs waiting time, not consistency.
 ///
-/// `docs/settings.md` is made from the comments below: headings, and for each field its meaning and its default. A test
+/// `docs/reference/settings.md` is made from the comments below: headings, and for each field its meaning and its default. A test
 /// of the command compares them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -42,7 +42,7 @@ pub struct Config {
     /// The address of the decision log: `postgres://user@host/database`, or `sqlite:path/to/log.db`. Default none. A
     /// log on another machine costs a network round trip for each batch; one on the same machine costs processor time.
     /// A log on several servers has a list of addresses in a file, spaces between them in a variable, and the option once
-    /// for each: see `docs/majority.md`.
+    /// for each: see `docs/databases/majority.md`.
     pub log: Option<LogUrl>,
     /// How many synchronous standbys a log in PostgreSQL must wait for. Default 0. With fewer, the coordinator does not
     /// open the log, or stops writing to it. With 1 or more, a failover to such a standby loses no decision. More
@@ -67,7 +67,7 @@ pub struct Config {
     /// Allow other than loopback addresses without TLS. Default false. Anyone who can reach the port could then decide
     /// transactions and read payloads.
     pub unsafe_plaintext: bool,
-    /// A file that lists who may use the coordinator, on both addresses, and what each may do: see `docs/security.md`.
+    /// A file that lists who may use the coordinator, on both addresses, and what each may do: see `docs/operations/security.md`.
     /// It is read again when it changes. Default none. Without it, everyone who can connect to `listen` may begin, vote
     /// for and end transactions.
     pub identities: Option<PathBuf>,
@@ -80,7 +80,7 @@ pub struct Config {
     /// How many open transactions one identity may have. Default 250 000. More lets one application fill
     /// `transactions_open_max`; fewer sheds its transactions sooner.
     pub identity_transactions_max: usize,
-    /// A file with the tokens for the admin address: see `docs/console.md`. It is read again when it changes. Default
+    /// A file with the tokens for the admin address: see `docs/operations/console.md`. It is read again when it changes. Default
     /// none. Without it and without `identities`, no token is needed, and only a loopback address is allowed.
     pub admin_tokens: Option<PathBuf>,
     /// Refuse every change on the admin address, from everyone. Default false.
@@ -143,7 +143,7 @@ pub struct Config {
     #[serde(with = "humantime_serde")]
     pub finished_bound: Duration,
     /// The patience, which you can also set as `patience`: how long requests wait for a database, the log or a coordinator
-    /// that does not answer: see `docs/outages.md`. Default 10 s. More waits through a failover, and keeps the workers of
+    /// that does not answer: see `docs/operations/outages.md`. Default 10 s. More waits through a failover, and keeps the workers of
     /// your services busy meanwhile; less makes requests fail during short stalls.
     #[doc(alias = "patience")]
     #[serde(with = "humantime_serde", alias = "patience")]

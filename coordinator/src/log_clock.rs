@@ -66,7 +66,7 @@ impl LogClock {
         let above = if floor.is_nil() { 0 } else { floor.millis() + 1 };
         if above >> 48 > 0 {
             let message = format!(
-                "the log's floor is {floor}, above which no transaction id can be created; docs/operations.md, \"A \
+                "the log's floor is {floor}, above which no transaction id can be created; docs/operations/operations.md, \"A \
                  floor in the future\", says how to set it right"
             );
             return Err(ServiceError::Act { code: ErrorCode::LogCorrupt, message });

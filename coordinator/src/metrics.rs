@@ -14,7 +14,7 @@
 //!   (`service/admin/waiting.rs`).
 //! * Ids are never labels. Resource names are, up to [`RESOURCES_MAX`](resources::RESOURCES_MAX) of them.
 //!
-//! `docs/metrics.md` lists all metrics; a test compares it with a scrape.
+//! `docs/reference/metrics.md` lists all metrics; a test compares it with a scrape.
 
 mod aborts;
 mod exposition;

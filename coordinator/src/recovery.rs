@@ -281,7 +281,7 @@ fn warn_of_future(view: &LogView) {
         tracing::error!(
             floor = %view.floor,
             "the log's floor is in the future: new transactions get ids above it, and nothing is forgotten until \
-             then; docs/operations.md, \"A floor in the future\", says how to set it right"
+             then; docs/operations/operations.md, \"A floor in the future\", says how to set it right"
         );
     }
 }

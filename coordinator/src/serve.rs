@@ -152,7 +152,7 @@ fn check_addresses(
         if !address.ip().is_loopback() && config.tls.is_some() && config.identities.is_none() {
             tracing::warn!(
                 %address,
-                "everyone who can connect may begin, vote for and end transactions: set identities (docs/security.md)"
+                "everyone who can connect may begin, vote for and end transactions: set identities (docs/operations/security.md)"
             );
         }
     }

@@ -366,8 +366,8 @@ async fn every_metric_that_is_written_about_exists_and_every_one_that_exists_is_
     with_samples.extend(["pactum_log_server_up".to_owned(), "pactum_log_server_without_vote".to_owned()]);
     assert_eq!(with_samples, exist);
 
-    let documented = named(&written("metrics.md"), &known);
-    assert_eq!(documented, exist, "docs/metrics.md has all of them and no other");
+    let documented = named(&written("reference/metrics.md"), &known);
+    assert_eq!(documented, exist, "docs/reference/metrics.md has all of them and no other");
 
     let rules = rules("alerts.yaml");
     let mut asked: Vec<String> = rules.iter().map(|rule| rule.expr.clone()).collect();

@@ -1,5 +1,5 @@
 # The jobs of prometheus.yaml, for the manifests in coordinator/deploy/kubernetes and the namespace `default`. Prometheus
-# finds the pods in the DNS. It needs the files ca.pem and prometheus.token, which the commands in docs/install.md make.
+# finds the pods in the DNS. It needs the files ca.pem and prometheus.token, which the commands in docs/operations/install.md make.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -19,7 +19,7 @@ scrape_configs:
   - job_name: pactum-coordinator
     static_configs:
       - targets: ["127.0.0.1:7601"]
-    # On another machine, the admin address needs TLS and a token with the role viewer: see "Access" in docs/console.md.
+    # On another machine, the admin address needs TLS and a token with the role viewer: see "Access" in docs/operations/console.md.
     # scheme: https
     # tls_config: { ca_file: ca.pem }
     # authorization: { credentials_file: prometheus.token }

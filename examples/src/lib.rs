@@ -11,10 +11,10 @@
 //! * `messages` and `payments`, each with the feature of its name: an order with a message to NATS, and one with a hold at a
 //!   payment service
 //! * `bank`: a bank account as an HTTP service, in Rust and in Python, for an application that uses curl (see
-//!   `docs/http.md`)
+//!   `docs/reference/http.md`)
 //! * `publisher`: a participant and an application with mutual TLS, each a process of its own (see
-//!   `docs/security.md`)
-//! * `tutorial`, with the feature of its name: the four programs of `docs/tutorial.md`
+//!   `docs/operations/security.md`)
+//! * `tutorial`, with the feature of its name: the four programs of `docs/start/tutorial.md`
 //!
 //! This library has the hooks of `full_resource`, `publisher` and `transfer`.
 
@@ -27,20 +27,20 @@ struct Readme;
 
 /// Compiles the program on the page about MySQL and MariaDB.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/mysql.md")]
+#[doc = include_str!("../../docs/rust/mysql.md")]
 struct Mysql;
 
 /// Compiles the program on the page about failover.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/failover.md")]
+#[doc = include_str!("../../docs/databases/failover.md")]
 struct Failover;
 
 /// Compiles the programs on the page about locks.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/locks.md")]
+#[doc = include_str!("../../docs/guides/locks.md")]
 struct Locks;
 
 /// Compiles the program on the page about snapshots.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/snapshots.md")]
+#[doc = include_str!("../../docs/guides/snapshots.md")]
 struct Snapshots;

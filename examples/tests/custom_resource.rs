@@ -1,5 +1,5 @@
 //! Tests the example `custom_resource`, which implements the trait `Store` for a folder of files. Also checks that the
-//! code in `docs/stores.md` is quoted from these sources.
+//! code in `docs/guides/stores.md` is quoted from these sources.
 
 #[path = "../src/custom_resource/folder.rs"]
 mod folder;
@@ -40,5 +40,5 @@ fn a_refusal_in_one_folder_keeps_the_other_unchanged() {
 fn the_guide_quotes_code_that_runs() {
     let sources =
         [FOLDER, include_str!("../src/custom_resource/main.rs"), include_str!("custom_resource.rs")];
-    crate::assert_quotes(include_str!("../../docs/stores.md"), &sources.concat());
+    crate::assert_quotes(include_str!("../../docs/guides/stores.md"), &sources.concat());
 }

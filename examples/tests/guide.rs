@@ -1,4 +1,4 @@
-//! The code of docs/sdk.md, which quotes this file.
+//! The code of docs/rust/sdk.md, which quotes this file.
 
 use std::time::Duration;
 
@@ -140,7 +140,7 @@ async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), Bo
     Ok(())
 }
 
-/// Together with docs/payments.md, in the worse order: the card is held before the repetition shows.
+/// Together with docs/guides/payments.md, in the worse order: the card is held before the repetition shows.
 #[cfg(feature = "payments")]
 #[tokio::test]
 async fn a_request_that_is_sent_three_times_is_charged_once() -> Result<(), BoxError> {
@@ -178,5 +178,5 @@ fn the_guide_quotes_code_that_runs() {
         include_str!("full_resource.rs"),
         include_str!("../src/full_resource/resource.rs")
     );
-    crate::assert_quotes(include_str!("../../docs/sdk.md"), sources);
+    crate::assert_quotes(include_str!("../../docs/rust/sdk.md"), sources);
 }

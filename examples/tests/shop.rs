@@ -21,7 +21,7 @@ fn runs_as_on_its_page(program: &str, source: &str, page: &str) {
 
 #[test]
 fn a_database_in_mariadb_is_changed_together_with_one_in_postgresql() {
-    let (source, page) = (include_str!("../src/shop/mariadb.rs"), include_str!("../../docs/mysql.md"));
+    let (source, page) = (include_str!("../src/shop/mariadb.rs"), include_str!("../../docs/rust/mysql.md"));
     runs_as_on_its_page(env!("CARGO_BIN_EXE_shop_mariadb"), source, page);
 }
 
@@ -31,7 +31,7 @@ macro_rules! with_driver {
         #[test]
         fn $test() {
             let source = include_str!(concat!("../src/shop/with_", stringify!($test), ".rs"));
-            let page = include_str!("../../docs/drivers.md").split_once(concat!("\n## ", $title)).unwrap().1;
+            let page = include_str!("../../docs/rust/drivers.md").split_once(concat!("\n## ", $title)).unwrap().1;
             runs_as_on_its_page(env!(concat!("CARGO_BIN_EXE_shop_", stringify!($test))), source, page);
         }
     )*};

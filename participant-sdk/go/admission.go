@@ -16,7 +16,7 @@ const (
 )
 
 // admission decides when a transaction may take a connection, so that transactions never exhaust the pools in a
-// circle. docs/clients.md explains the rules, under "Pools".
+// circle. docs/reference/clients.md explains the rules, under "Pools".
 type admission struct {
 	mu    sync.Mutex
 	pools map[pool]*usage

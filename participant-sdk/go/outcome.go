@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Outcome is what the gateway knows about how a transaction has ended. docs/gateway.md lists some rare values besides
+// Outcome is what the gateway knows about how a transaction has ended. docs/gateway/gateway.md lists some rare values besides
 // the constants below.
 type Outcome string
 

@@ -13,7 +13,7 @@
 //! ```
 //!
 //! A transaction does this by itself whenever it turns to another database. Call it for work outside of a transaction, and for
-//! the exceptions that `docs/concepts.md` lists. Above READ COMMITTED, call it before the first query in that database.
+//! the exceptions that `docs/start/concepts.md` lists. Above READ COMMITTED, call it before the first query in that database.
 
 use std::fmt;
 use std::time::Duration;

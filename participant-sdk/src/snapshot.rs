@@ -12,7 +12,7 @@
 //! ```
 //!
 //! Each *view* is a read-only transaction on a connection of the resource's pool. It ends when it is dropped. Commits wait for
-//! a moment while the views are taken, and not while they are open. `docs/snapshots.md` has the limits.
+//! a moment while the views are taken, and not while they are open. `docs/guides/snapshots.md` has the limits.
 
 pub(crate) mod gather;
 mod precedence;

@@ -182,7 +182,7 @@ impl Capability {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum AbortCause {
-    /// The message may spell a cause, as released versions do: see docs/protocol.md.
+    /// The message may spell a cause, as released versions do: see docs/reference/protocol.md.
     Unspecified = 0,
     /// The message is only text, whatever it says.
     None = 100,
@@ -6442,7 +6442,7 @@ pub struct Problem {
     /// Names the problem at every coordinator: the kind, a colon, and the part.
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// For programs, for example database_down. docs/problems.md lists the kinds, and later versions may add more.
+    /// For programs, for example database_down. docs/operations/problems.md lists the kinds, and later versions may add more.
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
     /// WARNING or CRITICAL.

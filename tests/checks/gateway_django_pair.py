@@ -1,4 +1,4 @@
-"""Two gateways behind HAProxy, from the files that docs/gateways.md shows. Only addresses and paths are replaced."""
+"""Two gateways behind HAProxy, from the files that docs/gateway/gateways.md shows. Only addresses and paths are replaced."""
 
 import re
 from pathlib import Path
@@ -45,6 +45,6 @@ class Pair:
             text = re.sub(r"gateway-\d|0\.0\.0\.0", "127.0.0.1", text)
             return text.replace("/etc/pactum", ".").replace("gateway.toml", f"{gateway.port}.toml")
 
-        (self.home / f"{gateway.port}.toml").write_text(here(code_blocks("gateways", "toml")[0]))
-        line = code_blocks("gateways", "console")[0].replace("\\", "").removeprefix("$ pactum")
+        (self.home / f"{gateway.port}.toml").write_text(here(code_blocks("gateway/gateways", "toml")[0]))
+        line = code_blocks("gateway/gateways", "console")[0].replace("\\", "").removeprefix("$ pactum")
         return gateway.start(*here(line).split())

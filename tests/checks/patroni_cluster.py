@@ -36,7 +36,7 @@ def psql(port: int, database: str, sql: str) -> list[str] | None:
 
 
 def etcd3_is_safe() -> bool:
-    """Whether the installed Patroni may use etcd's interface v3: see docs/failover.md."""
+    """Whether the installed Patroni may use etcd's interface v3: see docs/databases/failover.md."""
     version = run(["patroni", "--version"], env=ENVIRONMENT)
     return [int(part) for part in re.findall(r"\d+", version)] >= [3, 0, 3]
 

@@ -1,4 +1,4 @@
-"""Follows docs/tutorial-django.md word for word in an empty folder, and prints how many outputs it has compared.
+"""Follows docs/start/tutorial-django.md word for word in an empty folder, and prints how many outputs it has compared.
 
 Arguments: the folder of a release, and that of PostgreSQL's programs. An optional third argument is a `pactum` command
 that was installed in another way. It takes the place of the command's wheel.
@@ -21,7 +21,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-PAGE = Path("docs/tutorial-django.md")
+PAGE = Path("docs/start/tutorial-django.md")
 
 #: Those of the page's server and gateway.
 PORTS = [5544, 7601, 7602, 7603]

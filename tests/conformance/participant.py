@@ -1,5 +1,5 @@
 """A participant with PostgreSQL, for services that speak HTTP. It uses nothing of the Python SDK but the generated code,
-and follows docs/protocol.md, which lists the rules that it leaves out. `broken.py` starts it.
+and follows docs/reference/protocol.md, which lists the rules that it leaves out. `broken.py` starts it.
 
 `POST /buy` does work in the transaction of the header `pactum-context`. In `POST /fail` a statement fails, and the
 service does not notice. `POST /end` commits in the middle. `POST /abandon` does not hand its work over.

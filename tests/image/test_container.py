@@ -132,7 +132,7 @@ class Container(unittest.TestCase):
         image.wait_health(0, admin)
         self.assertRegex(Path(f"/proc/{pid}/status").read_text(), r"\nUid:(\t65532){4}\nGid:(\t65532){4}\n")
 
-        # Run the demo inside the container, as docs/install.md does with `docker compose exec`.
+        # Run the demo inside the container, as docs/operations/install.md does with `docker compose exec`.
         demo = ["demo", "transfer", "--transfers=10", f"--coordinator=http://127.0.0.1:{public}"]
         answer = image.run(["pactum", *demo, f"--postgres={url(banks)}"])
         self.assertEqual(answer.code, 0, answer.text)

@@ -119,7 +119,7 @@ class Stage(unittest.TestCase):
             gateway.kill()
 
     def restart_gateways(self, *options: str) -> None:
-        """The rolling restart of docs/gateways.md."""
+        """The rolling restart of docs/gateway/gateways.md."""
         for gateway in self.gateways:
             gateway.stop()
             gateway.start(*self.options(), *options)

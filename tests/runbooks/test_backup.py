@@ -1,4 +1,4 @@
-"""The sections "Dump and restore everything" and "Restore everything to one time" of docs/backup.md."""
+"""The sections "Dump and restore everything" and "Restore everything to one time" of docs/databases/backup.md."""
 
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""docs/failover.md with synchronous standbys, and "If one is killed" in docs/gateways.md."""
+"""docs/databases/failover.md with synchronous standbys, and "If one is killed" in docs/gateway/gateways.md."""
 
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,4 +1,4 @@
-"""The section "Move the log" of docs/backup.md."""
+"""The section "Move the log" of docs/databases/backup.md."""
 
 from kit import free_port, pactum
 

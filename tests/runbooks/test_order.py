@@ -1,4 +1,4 @@
-"""The section "If a database is down" of docs/order.md, and the two alerts about rows that may be wrong."""
+"""The section "If a database is down" of docs/guides/order.md, and the two alerts about rows that may be wrong."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The section "From an empty server to a restored dump" of docs/managed.md, with the SQL and commands of that page.
+"""The section "From an empty server to a restored dump" of docs/databases/managed.md, with the SQL and commands of that page.
 
 `tests/full provider` runs it. Only the provider's set-up and the checks use a superuser.
 """
@@ -30,7 +30,7 @@ TIME_LIMITS = {
 
 def block(words: str) -> str:
     """The page's only block of code with these words."""
-    [found] = [each for each in code_blocks("managed") if words in each]
+    [found] = [each for each in code_blocks("databases/managed") if words in each]
     return found
 
 

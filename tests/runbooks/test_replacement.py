@@ -1,4 +1,4 @@
-"""The section "Replacing a database" of docs/databases.md."""
+"""The section "Replacing a database" of docs/databases/databases.md."""
 
 from kit import until
 

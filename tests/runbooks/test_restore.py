@@ -1,4 +1,4 @@
-"""The sections "Restore the log" and "Copy a system for tests" of docs/backup.md."""
+"""The sections "Restore the log" and "Copy a system for tests" of docs/databases/backup.md."""
 
 from collections.abc import Callable
 from typing import TypeVar

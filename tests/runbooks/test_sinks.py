@@ -1,4 +1,4 @@
-"""The section "Sinks" of docs/messages.md: TLS, and a receiver that rejects all messages for a while."""
+"""The section "Sinks" of docs/guides/messages.md: TLS, and a receiver that rejects all messages for a while."""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""`pactum.snapshot` at the gateway, as in docs/snapshots.md."""
+"""`pactum.snapshot` at the gateway, as in docs/guides/snapshots.md."""
 
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,4 +1,4 @@
-"""The steps of docs/upgrading.md, under load. `PACTUM_RELEASED` is the command of a released version."""
+"""The steps of docs/operations/upgrading.md, under load. `PACTUM_RELEASED` is the command of a released version."""
 
 import contextlib
 import os

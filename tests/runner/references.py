@@ -1,5 +1,5 @@
 """Checks that no file with tests is left out of its program, that no page is left out of the book, and that what pages
-and code refer to exists: the targets of links, the tests named in docs/failures.md, and the pages that code names."""
+and code refer to exists: the targets of links, the tests named in docs/evidence/failures.md, and the pages that code names."""
 
 import re
 import sys
@@ -56,4 +56,4 @@ if __name__ == "__main__":
     problems = [problem for main in mains for problem in unlisted(main.parent.parent)]
     problems += [problem for page in pages.every() for problem in broken(page)]
     problems += [problem for file in pages.files(".rs", ".toml", ".yaml") for problem in named_in_vain(file)]
-    sys.exit("\n".join([*problems, *outside_the_book(), *missing(Path("docs/failures.md"))]) or None)
+    sys.exit("\n".join([*problems, *outside_the_book(), *missing(Path("docs/evidence/failures.md"))]) or None)

@@ -61,7 +61,7 @@ class Writer:
         """Returns the items that the written program reads from the older snapshot of its report.
 
         In strict mode, a plain `begin` continues the report's local transaction, and so keeps a snapshot from before
-        the program's locks. Version 0.2.0 began a new one. docs/upgrading.md describes this known break.
+        the program's locks. Version 0.2.0 began a new one. docs/operations/upgrading.md describes this known break.
         """
         keeps_snapshot = self.site.is_strict and self.reported in self.plain
         return {item for item in self.program.items("read") if keeps_snapshot and item.database == self.reported}

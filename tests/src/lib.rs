@@ -8,7 +8,7 @@
 //! Tests do not sleep for a fixed time. They wait for a condition, with a limit that only a wrong program reaches. The
 //! waits, the servers and the proxy for faults are those of `pactum-test-kit`.
 //!
-//! `docs/failures.md` lists what can fail, and which tests show it. Comments cite its rows, as in "(D8)".
+//! `docs/evidence/failures.md` lists what can fail, and which tests show it. Comments cite its rows, as in "(D8)".
 
 pub mod authority;
 pub mod bank;

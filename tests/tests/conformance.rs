@@ -95,9 +95,9 @@ async fn the_rust_sdk_keeps_all_rules() {
     keeps_all(&conformance(&arguments).await.unwrap());
 }
 
-/// The program and the command of docs/protocol.md, as a user would copy them.
+/// The program and the command of docs/reference/protocol.md, as a user would copy them.
 fn example() -> (String, String) {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/protocol.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/protocol.md");
     let page = std::fs::read_to_string(page).unwrap();
     let (_, section) = page.split_once("\n## Check a participant\n").unwrap();
     let block = |language: &str| {

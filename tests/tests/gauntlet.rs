@@ -1,6 +1,6 @@
 //! A short run of the gauntlet: processes and servers are killed and links cut, at named steps and at random.
 //!
-//! These rows of `docs/failures.md` occur in it: A1 to A12, B1, B2, B7, C1 to C5, C10, D1 to D4, D9, E1, E9, E14, E15,
+//! These rows of `docs/evidence/failures.md` occur in it: A1 to A12, B1, B2, B7, C1 to C5, C10, D1 to D4, D9, E1, E9, E14, E15,
 //! F2, F3, F6, H10 and H12.
 
 use pactum_tests::gauntlet::Outcome;

@@ -1,5 +1,5 @@
 //! What a service with an embedded coordinator takes from a server that it shares: connections, and entries of
-//! `pg_stat_statements`. `docs/sizing.md` has these figures.
+//! `pg_stat_statements`. `docs/reference/sizing.md` has these figures.
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //! contradicts the coordinator's decision, Pactum records a *heuristic outcome*.
 //!
 //! Each test transfers money from the database of bank `a` to that of bank `b`. Ids such as D3 are rows of
-//! `docs/failures.md`.
+//! `docs/evidence/failures.md`.
 
 use pactum::{HeuristicOutcome, Outcome};
 use pactum_test_kit::wait::until;

@@ -2,7 +2,7 @@
 //! failover. The database then lacks a branch that was prepared, or shows a finished branch as prepared again.
 //!
 //! Each test transfers money from bank `a` to bank `b`, and `b` is the database that loses changes. A *hazard* is the
-//! report that a branch's outcome is unknown. Ids such as D7 are rows of `docs/failures.md`.
+//! report that a branch's outcome is unknown. Ids such as D7 are rows of `docs/evidence/failures.md`.
 
 use pactum::HeuristicOutcome;
 use pactum::application::Standing;

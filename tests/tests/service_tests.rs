@@ -1,4 +1,4 @@
-//! The Pactum for the tests of a service (`docs/sdk.md`), on databases that are not durable.
+//! The Pactum for the tests of a service (`docs/rust/sdk.md`), on databases that are not durable.
 
 use pactum::testing::{self, Fault};
 use pactum::{CommitError, Outcome, Pactum, PostgresResource, Standing, Statement};

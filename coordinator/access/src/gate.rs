@@ -483,7 +483,7 @@ async fn collected(request: Request, changes: bool) -> Result<Request, Box<Respo
 fn misdirected(host: &str) -> Response {
     let shown: String = host.chars().filter(char::is_ascii_graphic).take(80).collect();
     let text = format!(
-        "421: this coordinator does not answer under the name {shown:?}.\n\nIf it should: set admin_hosts (and see docs/console.md for why it has to be set).\n"
+        "421: this coordinator does not answer under the name {shown:?}.\n\nIf it should: set admin_hosts (and see docs/operations/console.md for why it has to be set).\n"
     );
     let mut response = plain(StatusCode::MISDIRECTED_REQUEST, text);
     harden(response.headers_mut());

@@ -117,6 +117,6 @@ fn a_log_with_a_certificate_of_postgresqls_own_recipe_is_told_what_is_wrong_with
             Some(run(&["log", "status", "--log", &url]))
                 .filter(|refused| refused.stderr.contains("certificate"))
         });
-        refused.says(problem).says("docs/operations.md");
+        refused.says(problem).says("docs/operations/operations.md");
     }
 }

@@ -59,7 +59,7 @@ fn money_is_moved_on_a_machine_without_database_servers() {
     run(&["demo", "transfer", "--postgres"]).says("PACTUM-0042");
 }
 
-/// As in `docs/install.md`.
+/// As in `docs/operations/install.md`.
 #[test]
 fn a_visit_to_a_running_coordinator_shows_the_banks_steps_and_spoils_no_backup() {
     let (server, shop) = server_with("shop");

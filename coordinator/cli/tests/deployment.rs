@@ -1,5 +1,5 @@
 //! The files of `coordinator/deploy`: the Debian package with its unit, the image, and the manifests for Kubernetes. Runs
-//! the commands of docs/install.md up to the first commit on PostgreSQL.
+//! the commands of docs/operations/install.md up to the first commit on PostgreSQL.
 //!
 //! Nothing is installed into this system, and no container is started. `tests/full image` does that.
 
@@ -43,7 +43,7 @@ fn open_directory() -> Folder {
 
 #[test]
 fn the_manual_names_files_that_exist() {
-    let page = read("docs/install.md");
+    let page = read("docs/operations/install.md");
     for file in
         ["debian/build", "debian/pactum.service", "container/compose.yaml", "kubernetes/kustomization.yaml"]
     {

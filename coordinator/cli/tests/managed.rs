@@ -1,4 +1,4 @@
-//! Databases as providers run them (`docs/managed.md`): without `fsync`, without a superuser, and with functions withheld.
+//! Databases as providers run them (`docs/databases/managed.md`): without `fsync`, without a superuser, and with functions withheld.
 
 use pactum::Pactum;
 use pactum_postgres_server::PostgresServer;

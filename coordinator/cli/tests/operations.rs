@@ -1,4 +1,4 @@
-//! Runs every command of docs/operations.md and docs/security.md in order, with real processes and databases. The test
+//! Runs every command of docs/operations/operations.md and docs/operations/security.md in order, with real processes and databases. The test
 //! fails if a command's exit code differs from the one in the manual.
 
 use std::collections::BTreeMap;
@@ -154,7 +154,7 @@ fn part(page: &str, name: &str) -> Part {
 #[test]
 fn day_one_and_day_two_are_as_the_manual_says() {
     let server = postgres::own(&[("max_prepared_transactions", "20")]);
-    let part = part("docs/operations.md", "fresh");
+    let part = part("docs/operations/operations.md", "fresh");
     let mut shell = Shell::new(&part, [("LOG", server.superuser_url())]);
     shell.run_all(&part);
     assert_eq!(shell.serving.len(), 1, "the manual starts a coordinator");
@@ -163,7 +163,7 @@ fn day_one_and_day_two_are_as_the_manual_says() {
 /// The manual's certificates work for a coordinator, and for a log's server with full verification.
 #[test]
 fn certificates_made_as_the_manual_says_are_taken_by_both_sides() {
-    let part = part("docs/operations.md", "certificates");
+    let part = part("docs/operations/operations.md", "certificates");
     let mut shell = Shell::new(&part, []);
     shell.run_all(&part);
     assert!(shell.variables["PACTUM_SERVER"].starts_with("https://"), "{:?}", shell.variables);
@@ -180,7 +180,7 @@ fn certificates_made_as_the_manual_says_are_taken_by_both_sides() {
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs the examples: tests/run all")]
 fn mutual_tls_between_three_processes_is_as_the_manual_says() {
     build_example("publisher");
-    let part = part("docs/security.md", "secure");
+    let part = part("docs/operations/security.md", "secure");
     let mut shell = Shell::new(&part, []);
     shell.run_all(&part);
     assert_eq!(shell.directory.read("menu/published/menu.txt"), "soup 5.00");
@@ -209,7 +209,7 @@ fn the_worst_day_is_as_the_manual_says() {
         ("REFUND", gid("refund")),
     ];
 
-    let part = part("docs/operations.md", "outage");
+    let part = part("docs/operations/operations.md", "outage");
     let mut shell =
         Shell::new(&part, variables.map(|(name, value)| (name, value.as_str().unwrap().to_owned())));
     for line in &part.lines {

@@ -1,4 +1,4 @@
-//! Runs all commands of docs/http.md in one shell, as they are written. Only the addresses are replaced, and `cargo`
+//! Runs all commands of docs/reference/http.md in one shell, as they are written. Only the addresses are replaced, and `cargo`
 //! does nothing, because the programs are built already.
 
 use std::fs::read_to_string;
@@ -10,7 +10,7 @@ use pactum_test_kit::postgres;
 use crate::support::page::{blocks, run_script, with_addresses};
 use crate::support::{Folder, PYTHON_PROGRAMS, build_example, in_repository, path_with, programs};
 
-const PAGE: &str = include_str!("../../../docs/http.md");
+const PAGE: &str = include_str!("../../../docs/reference/http.md");
 
 /// Replaces the names of transactions by `…`, as on the page.
 fn without_names(printed: &str) -> String {

@@ -186,7 +186,7 @@ fn a_subscriber_with_a_log_of_its_own_keeps_it_as_the_manual_says() {
     let collision = shop.server.psql("reports", &step(&message, "1. Run")).unwrap_err();
     assert!(collision.to_string().contains("already exists"), "{collision}");
 
-    shop.at_subscriber(&blocks(&read("docs/replication.md"), "sql"));
+    shop.at_subscriber(&blocks(&read("docs/databases/replication.md"), "sql"));
     shop.sql(&step(&message, "2. State"));
     command(&["log", "migrate", "--log", &shop.url]).unwrap();
     shop.refresh();

@@ -114,7 +114,7 @@ fn a_transaction_has_these_fields_and_what_would_help_it() {
     assert!(!server.seen().inspected[1].examine);
 }
 
-/// `docs/cli.md` must document every field.
+/// `docs/reference/cli.md` must document every field.
 #[test]
 fn every_field_is_in_the_reference() {
     fn names(value: &Value, found: &mut Vec<String>) {
@@ -132,7 +132,7 @@ fn every_field_is_in_the_reference() {
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
         }
     }
-    let reference = include_str!("../../../docs/cli.md");
+    let reference = include_str!("../../../docs/reference/cli.md");
     let server = Server::with_problems();
     for (args, code) in [
         (&["problem", "show", "bank-c"][..], 0),

@@ -1,4 +1,4 @@
-//! Follows docs/tutorial.md: writes its files, runs its commands in one shell, and compares all output. The addresses are
+//! Follows docs/start/tutorial.md: writes its files, runs its commands in one shell, and compares all output. The addresses are
 //! replaced, and `PACTUM_GIT` is this repository.
 
 use std::fs::read_to_string;
@@ -55,7 +55,7 @@ fn its_project_builds_outside_the_workspace() {
 #[test]
 #[ignore = "tests/full release"]
 fn a_release_has_all_that_its_project_needs() {
-    let install = read("docs/install.md");
+    let install = read("docs/operations/install.md");
     let commands = block_after(&install, "## The Rust crates of a release", "sh");
     follow(&format!("unpack_crates() {{\n{commands}}}\n{FROM_RELEASE}"));
 }
@@ -64,7 +64,7 @@ fn a_release_has_all_that_its_project_needs() {
 fn follow(setup: &str) {
     let server = postgres::own(&[]);
     let directory = tempfile::tempdir().unwrap();
-    let page = read("docs/tutorial.md");
+    let page = read("docs/start/tutorial.md");
 
     let url = server.superuser_url();
     let [public, admin, stock] = [(); 3].map(|()| pactum_process::free_address().to_string());

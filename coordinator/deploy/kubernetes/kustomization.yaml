@@ -1,5 +1,5 @@
 # Two coordinators on one log: kubectl apply -k coordinator/deploy/kubernetes
-# They need the secrets pactum-log, pactum-tls and pactum-identities: see docs/install.md.
+# They need the secrets pactum-log, pactum-tls and pactum-identities: see docs/operations/install.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

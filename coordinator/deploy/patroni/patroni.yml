@@ -1,5 +1,5 @@
 # Patroni for a decision log, or for the database of a participant. The same file serves all three nodes. Names, addresses,
-# directories and passwords come from the environment: see docs/failover.md.
+# directories and passwords come from the environment: see docs/databases/failover.md.
 scope: pactum
 
 bootstrap:

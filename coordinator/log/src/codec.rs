@@ -2,7 +2,7 @@
 //!
 //! Both databases have the same columns. Branches and details are JSON text, so that people can read them in a database
 //! shell. [`FORMAT`] is the version of this format. A row with another version, or one that cannot be read, is an error
-//! that names the transaction; it is never skipped (`docs/failures.md`, B10).
+//! that names the transaction; it is never skipped (`docs/evidence/failures.md`, B10).
 //!
 //! This module contains no SQL.
 

@@ -1,4 +1,4 @@
-//! The ranges of single settings. `docs/settings.md` shows them too.
+//! The ranges of single settings. `docs/reference/settings.md` shows them too.
 
 use std::time::Duration;
 

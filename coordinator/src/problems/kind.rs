@@ -1,4 +1,4 @@
-//! The kinds of problem, with their names, urgency and next steps. `docs/problems.md` has the same table.
+//! The kinds of problem, with their names, urgency and next steps. `docs/operations/problems.md` has the same table.
 
 use std::time::SystemTime;
 
@@ -77,7 +77,7 @@ pub(crate) const HEURISTIC: Kind = critical(
 );
 pub(crate) const ROWS_SUSPECT: Kind = critical(
     "rows_suspect",
-    "check the rows that these transactions have changed (docs/problems.md shows how to find them); then `pactum problem dismiss {id} --reason TEXT`",
+    "check the rows that these transactions have changed (docs/operations/problems.md shows how to find them); then `pactum problem dismiss {id} --reason TEXT`",
 );
 pub(crate) const VIOLATION: Kind = critical(
     "violation",

@@ -48,7 +48,7 @@ impl Incidents {
                 id.gid
             ),
             next: format!(
-                "check the rows in {resource} that a lock in another database guards: docs/order.md"
+                "check the rows in {resource} that a lock in another database guards: docs/guides/order.md"
             ),
             ..v1::Waiting::default()
         };

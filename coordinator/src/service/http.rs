@@ -1,4 +1,4 @@
-//! The calls of applications as plain HTTP with JSON, for languages without an SDK. docs/http.md describes them.
+//! The calls of applications as plain HTTP with JSON, for languages without an SDK. docs/reference/http.md describes them.
 //!
 //! Each call is turned into the one of the gRPC service, so that all rules and limits are the same. Unlike an SDK, the
 //! caller does not know which coordinator owns a transaction: see [`owners`].

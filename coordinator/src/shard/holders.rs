@@ -4,7 +4,7 @@
 //! Any instance of a resource may finish a branch. An instance learns the decision in two ways: the coordinator sends
 //! it an *order* to commit or abort, or the instance finds the prepared branch in its database and asks. The
 //! coordinator withholds both from other instances until the holder has disconnected, has failed, or has used up its
-//! time (case C5 in `docs/failures.md`).
+//! time (case C5 in `docs/evidence/failures.md`).
 //!
 //! This only chooses which instance does the work. To the protocol's state machine, a withheld order or answer looks
 //! like a lost message, which it tolerates. So no outcome depends on this module (law 6 of the protocol).

@@ -132,7 +132,7 @@ async fn what_a_recovery_listed_outlives_a_crash_of_the_server_before_its_mark()
 
 #[tokio::test]
 async fn a_floor_in_the_future_is_set_right_by_the_statement_of_the_manual() {
-    const MANUAL: &str = include_str!("../../../docs/operations.md");
+    const MANUAL: &str = include_str!("../../../docs/operations/operations.md");
     let (fixture, own, _writer) = Fixture::running().await;
     let mut connection = fixture.connection().await;
     let last = "UPDATE pactum.log_state SET floor = 'ffffffff-ffff-ffff-ffff-ffffffffffff'";

@@ -1,7 +1,7 @@
 //! A bank account in PostgreSQL, as an HTTP service: `bank COORDINATOR PORT DATABASE`.
 //!
 //! `GET /` returns the balance. `POST /-5` takes 5 away, within the transaction of the caller. `bank.py` is the
-//! same in Python. docs/http.md starts both, and transfers money between them with curl.
+//! same in Python. docs/reference/http.md starts both, and transfers money between them with curl.
 
 use std::time::Duration;
 

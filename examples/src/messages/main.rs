@@ -1,4 +1,4 @@
-//! An order in two databases, with a message to NATS and a consumer that acts on it once: the program of `docs/messages.md`.
+//! An order in two databases, with a message to NATS and a consumer that acts on it once: the program of `docs/guides/messages.md`.
 //! Run it with `cargo run -p pactum-examples --features messages --bin messages`. It starts PostgreSQL and `nats-server`.
 
 #![allow(clippy::print_stdout, reason = "the example prints its results")]

@@ -1,4 +1,4 @@
-//! An order with a hold at a payment service: the program of `docs/payments.md`. Run it with
+//! An order with a hold at a payment service: the program of `docs/guides/payments.md`. Run it with
 //! `cargo run -p pactum-examples --features payments --bin payments`. It starts PostgreSQL and the payment service.
 
 #![allow(clippy::print_stdout, reason = "the example prints its results")]

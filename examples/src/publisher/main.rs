@@ -5,7 +5,7 @@
 //! * `publisher publish NAME COORDINATOR CERTS TEXT RESOURCE...` is an application. It publishes a text in
 //!   all of these directories, or in none.
 //!
-//! Each proves who it is with the certificate `CERTS/NAME.pem`. docs/security.md makes the certificates and
+//! Each proves who it is with the certificate `CERTS/NAME.pem`. docs/operations/security.md makes the certificates and
 //! starts all processes.
 
 #![allow(clippy::print_stdout, reason = "the example prints its results")]

@@ -1,4 +1,4 @@
-//! The same service with its stock in MariaDB: the program in `docs/mysql.md`. Run it with
+//! The same service with its stock in MariaDB: the program in `docs/rust/mysql.md`. Run it with
 //! `cargo run -p pactum-examples --bin shop_mariadb`, or with the URLs of two databases of yours as arguments.
 
 #![allow(clippy::print_stdout, reason = "the example prints its results")]

@@ -1,4 +1,4 @@
-//! The four programs of docs/tutorial.md as one, since each more would take seconds to link. It runs the one by whose
+//! The four programs of docs/start/tutorial.md as one, since each more would take seconds to link. It runs the one by whose
 //! name it is called. The files are included, so that they are the same as on the page.
 
 #![allow(clippy::print_stdout, reason = "the programs print their results")]

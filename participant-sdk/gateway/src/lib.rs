@@ -1,5 +1,5 @@
 //! A gateway that speaks PostgreSQL's protocol, so that a service in any language takes part in transactions without an
-//! SDK. `pactum gateway` runs it, and `docs/gateway.md` is its manual.
+//! SDK. `pactum gateway` runs it, and `docs/gateway/gateway.md` is its manual.
 //!
 //! ```text
 //!  client ── one connection ──▶ gateway ── one connection ──▶ PostgreSQL

@@ -1,4 +1,4 @@
-//! The errors that clients get from Pactum, with their SQLSTATE. `docs/gateway.md` lists them.
+//! The errors that clients get from Pactum, with their SQLSTATE. `docs/gateway/gateway.md` lists them.
 
 use std::error::Error;
 
@@ -32,7 +32,7 @@ pub(crate) fn not_prepared(reason: &AbortReason, sent: Option<Report>) -> Report
     match sent.filter(is_cause) {
         Some(sent) if sent.field(Field::Message).is_some_and(|message| message.contains("UNLISTEN")) => sent.hint(
             "Send the NOTIFY after the commit. If a job queue sends it, keep the log in the queue's database, and in Django set \
-             PACTUM_JOB_QUEUE: see \"Job queues\" in docs/gateway.md.",
+             PACTUM_JOB_QUEUE: see \"Job queues\" in docs/gateway/gateway.md.",
         ),
         Some(sent) => sent,
         None => aborted(reason),

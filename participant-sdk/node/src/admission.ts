@@ -1,5 +1,5 @@
 // Decides when a transaction may take a connection, so that transactions never exhaust the pools in a circle.
-// docs/clients.md explains the rules, under "Pools".
+// docs/reference/clients.md explains the rules, under "Pools".
 
 import type { Database } from "./database";
 import { waitUntil } from "./deadline";

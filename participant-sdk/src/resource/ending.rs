@@ -223,7 +223,7 @@ pub(super) async fn abort<D: Phase2>(
 /// The first and the longest pause between looks.
 const LOOK_AGAIN: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 
-/// Makes sure that a failed PREPARE left nothing prepared (`docs/failures.md`, D1). `undo` rolls back what is prepared, and
+/// Makes sure that a failed PREPARE left nothing prepared (`docs/evidence/failures.md`, D1). `undo` rolls back what is prepared, and
 /// returns true when nothing can be any more.
 ///
 /// Gives up some time after the deadline. The next scan finds what is left.

@@ -9,7 +9,7 @@
 //!
 //! # What Pactum promises
 //! Reserve is called at most once for a key. Then confirm or cancel is called until it succeeds, also after a crash, and
-//! never both. A journal in the service's PostgreSQL keeps track of this. `docs/payments.md` has the details.
+//! never both. A journal in the service's PostgreSQL keeps track of this. `docs/guides/payments.md` has the details.
 //!
 //! ```no_run
 //! # mod provider {

@@ -14,7 +14,7 @@
 //! * A branch is durably prepared before it votes yes, unless it commits together with the decision. That needs an embedded
 //!   coordinator whose log is in the same database.
 //! * "Not found" never counts as success (law 8). Evidence tells how the branch ended.
-//! * An xid counts as evidence only if the database has not gone back in time (`docs/failures.md`, H6).
+//! * An xid counts as evidence only if the database has not gone back in time (`docs/evidence/failures.md`, H6).
 //! * Prepared transactions of other clusters or programs are never ended.
 //!
 //! # Isolation
@@ -24,8 +24,8 @@
 //!
 //! # What cannot be prepared
 //! A branch votes no if it uses temporary tables, LISTEN, NOTIFY, cursors WITH HOLD or foreign tables
-//! (`docs/failures.md`, D13). Only a branch that commits with the decision accepts LISTEN, NOTIFY and such cursors
-//! (`docs/databases.md`). So does a branch of the application itself that has neither changes nor locks.
+//! (`docs/evidence/failures.md`, D13). Only a branch that commits with the decision accepts LISTEN, NOTIFY and such cursors
+//! (`docs/databases/databases.md`). So does a branch of the application itself that has neither changes nor locks.
 //!
 //! # Logging
 //! If a commit does not reach a synchronous standby, PostgreSQL only sends a warning. This crate reads it from

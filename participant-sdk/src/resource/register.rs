@@ -3,7 +3,7 @@
 //! A marker says *committed* or *aborted*. It is written once (law 1). The branch inserts *committed* as its last
 //! statement before it commits. Whoever wants to know the outcome later inserts *aborted*, unless there is a marker. The
 //! two inserts conflict on the primary key, and the later one waits. A plain SELECT would miss a commit that is still
-//! running (`docs/failures.md`, H5).
+//! running (`docs/evidence/failures.md`, H5).
 //!
 //! Markers up to a *floor* in gid order are deleted (law 7). Nothing is written there, and nothing can be known.
 

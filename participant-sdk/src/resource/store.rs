@@ -1,7 +1,7 @@
 //! Lets a store of your own take part in transactions, with four hooks.
 //!
 //! Implement [`Store`], add it with [`Pactum::store`](crate::Pactum::store), and call [`StoreResource::add`] in a transaction.
-//! Test the hooks with [`check_store`](crate::testing::check_store). `docs/stores.md` is the guide.
+//! Test the hooks with [`check_store`](crate::testing::check_store). `docs/guides/stores.md` is the guide.
 //!
 //! You promise that only these hooks commit or remove a *branch*, which is one transaction's saved changes. Pactum
 //! therefore counts a branch that the store no longer lists as finished, and does not notice if somebody has deleted it

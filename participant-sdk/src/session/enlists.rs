@@ -1,7 +1,7 @@
 //! Enlistments that are not answered yet.
 //!
 //! An enlistment waits for a stream to the transaction's owner. If the stream ends before the answer, it is
-//! sent again on the next one, and the coordinator recognises the repetition (`docs/failures.md`, E11). It
+//! sent again on the next one, and the coordinator recognises the repetition (`docs/evidence/failures.md`, E11). It
 //! ends with an answer or at the transaction's deadline.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

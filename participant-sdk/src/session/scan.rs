@@ -1,6 +1,6 @@
 //! Regularly asks one resource for its prepared branches, and checks it.
 //!
-//! The core asks a coordinator about every branch that it finds and has no decision for (`docs/failures.md`,
+//! The core asks a coordinator about every branch that it finds and has no decision for (`docs/evidence/failures.md`,
 //! C2, C3, C10). A prepared branch does not count as a vote, and a missing one not as an acknowledgement.
 
 use std::sync::Arc;

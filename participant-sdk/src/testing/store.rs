@@ -64,7 +64,7 @@ type Checked<T = ()> = Result<T, StoreFault>;
 /// * `read` returns the committed value of a key, and must also succeed for a key that was never written. The value
 ///   must not contain the key, because the test compares the values of different keys.
 ///
-/// The test cannot find a missing `fsync`, because it does not simulate a power loss. `docs/stores.md` has an example.
+/// The test cannot find a missing `fsync`, because it does not simulate a power loss. `docs/guides/stores.md` has an example.
 ///
 /// # Errors
 /// The first rule that the store breaks.

@@ -58,7 +58,7 @@ async fn the_contract_holds() {
     }
 }
 
-/// `docs/managed.md`
+/// `docs/databases/managed.md`
 #[tokio::test]
 async fn the_contract_holds_for_a_providers_user_on_storage_that_replaces_the_double_write() {
     for kind in MysqlKind::under_test() {

@@ -1,4 +1,4 @@
-//! What `docs/mysql.md` says about the servers themselves, and Pactum cannot change.
+//! What `docs/rust/mysql.md` says about the servers themselves, and Pactum cannot change.
 
 use pactum::resource::Resource as _;
 use pactum_postgres_server::MysqlKind;

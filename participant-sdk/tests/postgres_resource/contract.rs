@@ -110,7 +110,7 @@ async fn the_contract_holds_on_owned_sessions() {
     holds(Bank::open_with_marker().await, Options { owns_sessions: true, ..Options::default() }, 27).await;
 }
 
-/// `docs/managed.md`
+/// `docs/databases/managed.md`
 #[tokio::test]
 async fn the_contract_holds_for_a_providers_role_with_only_what_the_refusals_ask_for() {
     let (_server, mut bank) = Bank::on_own_server(&[("fsync", "off"), ("full_page_writes", "off")]).await;

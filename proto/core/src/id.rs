@@ -2,7 +2,7 @@
 //!
 //! Each kind of name has a type of its own, so that they cannot be confused. A name from outside is checked here,
 //! once. The name of a prepared branch is written into the text of `PREPARE TRANSACTION`, which takes no bind
-//! parameter, so only the strict alphabet prevents SQL injection (`docs/failures.md`, D12).
+//! parameter, so only the strict alphabet prevents SQL injection (`docs/evidence/failures.md`, D12).
 //!
 //! There is no clock and no random number here: the shell makes the UUIDs.
 
@@ -352,7 +352,7 @@ plain_name!(
 /// A branch's name inside its database: `pactum:<cluster>:<incarnation>:<gid>:<branch>`.
 ///
 /// At most 116 bytes in a strict alphabet; `PREPARE TRANSACTION` takes up to 200 (PostgreSQL manual). It has
-/// everything that an inquiry needs, so a restarted participant needs no memory of its own (`docs/failures.md`,
+/// everything that an inquiry needs, so a restarted participant needs no memory of its own (`docs/evidence/failures.md`,
 /// C10).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct PreparedName {

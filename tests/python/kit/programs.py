@@ -115,9 +115,9 @@ def code_blocks(page: str, language: str = r"\w+") -> list[str]:
 
 
 def start_balancer(gateways: Sequence[Program], output: Path) -> int:
-    """Starts HAProxy for two gateways, with the configuration of docs/gateways.md. Returns its port."""
+    """Starts HAProxy for two gateways, with the configuration of docs/gateway/gateways.md. Returns its port."""
     port, file = free_port(), temporary_directory() / "haproxy.cfg"
-    text = re.sub("bind .*", f"bind 127.0.0.1:{port}", code_blocks("gateways", "haproxy")[0])
+    text = re.sub("bind .*", f"bind 127.0.0.1:{port}", code_blocks("gateway/gateways", "haproxy")[0])
     for number, gateway in enumerate(gateways, 1):
         text = text.replace(f"gateway-{number}:7602 port 7603", f"gateway-{number}:7602 port {gateway.monitor}")
         text = text.replace(f"gateway-{number}:7602", f"127.0.0.1:{gateway.port}")

@@ -5,7 +5,7 @@
 //! `PACTUM_SCALE=full` sets the number of seeds for a full run, `PACTUM_SEEDS=n` any other number, and
 //! `PACTUM_SEED_BASE=n` the first seed. A seed that fails prints the command that replays it.
 //!
-//! These rows of `docs/failures.md` occur in all combinations: A1 to A10, A12, B1, B2, B7, B9, C1 to C5, C8, C10, E1, E4,
+//! These rows of `docs/evidence/failures.md` occur in all combinations: A1 to A10, A12, B1, B2, B7, B9, C1 to C5, C8, C10, E1, E4,
 //! E9, E11, E14, E15, F2, F3, F6, H4, H9 and H10.
 
 #![allow(clippy::print_stdout, reason = "what was executed belongs into the log of the tests")]

@@ -309,7 +309,7 @@ impl Service {
         Ok(())
     }
 
-    /// As `docs/http.md` describes it.
+    /// As `docs/reference/http.md` describes it.
     async fn run_over_http(&'static self, program: &Program) -> Answer {
         let begun = match self.post("begin", &json!({ "timeout_seconds": program.timeout.as_secs() })).await {
             Ok(begun) => begun,

@@ -30,7 +30,7 @@ pub enum IdentitiesError {
     // The line is not repeated: it may contain a token.
     #[error(
         "{path} is not a list of identities: line {line}{problem} is not as `pactum token create --file` writes it; \
-         docs/security.md has every key"
+         docs/operations/security.md has every key"
     )]
     Malformed {
         /// The file.

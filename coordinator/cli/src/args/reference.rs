@@ -1,4 +1,4 @@
-//! Tests that the tables in `docs/cli.md` agree with the definitions of the command line.
+//! Tests that the tables in `docs/reference/cli.md` agree with the definitions of the command line.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -13,7 +13,7 @@ pub(crate) const WRITE: &str = "PACTUM_TEST_WRITE_REFERENCE";
 
 #[test]
 fn the_reference_has_every_command_and_option() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cli.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/cli.md");
     let text = std::fs::read_to_string(&path).unwrap();
     let made = replaced(&replaced(&text, "commands", &commands()), "options", &options());
     if std::env::var_os(WRITE).is_some() {
@@ -21,13 +21,13 @@ fn the_reference_has_every_command_and_option() {
     }
     assert!(
         made == std::fs::read_to_string(&path).unwrap(),
-        "docs/cli.md differs from the command line: run this test with {WRITE}=1, and review the changes"
+        "docs/reference/cli.md differs from the command line: run this test with {WRITE}=1, and review the changes"
     );
 }
 
 #[test]
 fn the_reference_has_every_exit_code() {
-    let text = include_str!("../../../../docs/cli.md");
+    let text = include_str!("../../../../docs/reference/cli.md");
     for word in Exit::HELP.split_whitespace().filter(|word| word.parse::<u8>().is_ok()) {
         assert!(text.contains(&format!("\n| {word} | ")), "{word}");
     }

@@ -67,7 +67,7 @@ impl Server {
         let authority = open(&self.place.dir, output)?;
         let issued = authority.issue("server", &self.hosts, Of::Server)?;
         told(output, &authority.certificate(), &issued)?;
-        output.hint("next: pactum ca client NAME, for each application and participant; docs/security.md has all steps");
+        output.hint("next: pactum ca client NAME, for each application and participant; docs/operations/security.md has all steps");
         Ok(Exit::Ok)
     }
 }

@@ -391,7 +391,7 @@ async fn serve(config: Config, credentials: Option<Credentials>) -> Result<(Coor
             config.listen
         ))
         .code(ErrorCode::UnsafeAddress)
-        .next("set tls.certificate, tls.key and tls.client_ca, as docs/gateways.md shows"));
+        .next("set tls.certificate, tls.key and tls.client_ca, as docs/gateway/gateways.md shows"));
     }
     if config.listen.ip().is_unspecified() && config.advertise.is_none() {
         return Err(Failure::usage("the other gateways could not find this one")

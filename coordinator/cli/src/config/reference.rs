@@ -1,4 +1,4 @@
-//! Tests that `docs/settings.md` agrees with the code. Its tables are made from the comments of [`Config`], from the
+//! Tests that `docs/reference/settings.md` agrees with the code. Its tables are made from the comments of [`Config`], from the
 //! ranges and defaults that the program uses, and from the constants of fixed limits.
 
 use std::collections::BTreeSet;
@@ -55,7 +55,7 @@ fn source(path: &str) -> String {
 
 #[test]
 fn the_reference_has_every_setting_and_limit() {
-    let path = root().join("docs/settings.md");
+    let path = root().join("docs/reference/settings.md");
     let text = std::fs::read_to_string(&path).unwrap();
     let made = replaced(&replaced(&text, "settings", &settings()), "limits", &limits());
     if std::env::var_os(WRITE).is_some() {
@@ -63,7 +63,7 @@ fn the_reference_has_every_setting_and_limit() {
     }
     assert!(
         made == std::fs::read_to_string(&path).unwrap(),
-        "docs/settings.md differs from the code: run this test with {WRITE}=1, and review the changes"
+        "docs/reference/settings.md differs from the code: run this test with {WRITE}=1, and review the changes"
     );
 }
 
@@ -170,7 +170,7 @@ fn linked(text: &str) -> String {
     let mut linked = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let (page, rest) = part.split_once('`').unwrap();
-        write!(linked, "[{page}]({page}){rest}").unwrap();
+        write!(linked, "[{page}](../{page}){rest}").unwrap();
     }
     linked
 }

@@ -103,7 +103,7 @@ fn the_servers_of_a_majority_are_valid_and_have_the_addresses_of_the_manual() {
     let claim = spec.volume_claim_templates.as_ref().unwrap()[0].metadata.name.as_deref();
     assert_eq!(postgres["volumeMounts"][0]["name"].as_str(), claim);
 
-    let page = read("docs/majority.md");
+    let page = read("docs/databases/majority.md");
     let block = block_after(&page, "## Kubernetes", "sh");
     let (user, secret) = (&postgres["env"][0]["value"], &postgres["env"][1]["valueFrom"]["secretKeyRef"]);
     let [user, secret, key] = [user, &secret["name"], &secret["key"]].map(|text| text.as_str().unwrap());
@@ -117,12 +117,12 @@ fn the_servers_of_a_majority_are_valid_and_have_the_addresses_of_the_manual() {
     assert_eq!(urls.lines().collect::<Vec<_>>(), expected);
 }
 
-/// Makes the secrets as docs/install.md says, and puts them where the manifest mounts them, below `root`.
+/// Makes the secrets as docs/operations/install.md says, and puts them where the manifest mounts them, below `root`.
 fn mount_secrets(root: &Path, set: &StatefulSet) {
     let made = root.join("made");
     std::fs::create_dir(&made).unwrap();
     std::fs::write(made.join("log-url"), "memory:").unwrap();
-    let page = read("docs/install.md");
+    let page = read("docs/operations/install.md");
     let (block, path) = (block_after(&page, "## Kubernetes", "sh"), path_with(&[programs()]));
     for line in block.lines().filter(|line| line.starts_with("pactum ")) {
         Command::new("sh").args(["-c", line]).current_dir(&made).env("PATH", &path).run().exits(0);

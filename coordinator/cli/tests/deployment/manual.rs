@@ -1,4 +1,4 @@
-//! docs/install.md from the installation to the first commit. The commands run as they are written, except that the package
+//! docs/operations/install.md from the installation to the first commit. The commands run as they are written, except that the package
 //! is installed into a directory of the test, the ports are free ones, and the test does the work of systemd.
 
 use std::process::Command;
@@ -9,7 +9,7 @@ use crate::support::{Run as _, Running, Site, path_with, programs, read};
 
 /// The commands of a section, from `<!-- scene: NAME -->` to the next such mark.
 fn commands(scene: &str) -> Vec<String> {
-    let page = read("docs/install.md");
+    let page = read("docs/operations/install.md");
     let (_, text) = page.split_once(&format!("<!-- scene: {scene} -->")).unwrap();
     let text = text.split("<!-- scene: ").next().unwrap();
     let blocks = text.split("```sh\n").skip(1).map(|block| block.split("```").next().unwrap());

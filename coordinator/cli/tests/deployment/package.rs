@@ -42,7 +42,7 @@ fn every_subcommand_has_a_manual_page() {
     let directory = tempfile::tempdir().unwrap();
     let place = directory.path().to_str().unwrap();
     assert!(run(&["package-files", place]).status.success());
-    let reference = read("docs/cli.md");
+    let reference = read("docs/reference/cli.md");
     let (_, table) = reference.split_once("<!-- commands:").unwrap();
     let (table, _) = table.split_once("<!-- end of commands -->").unwrap();
     let commands = table.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());

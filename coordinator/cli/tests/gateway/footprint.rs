@@ -1,4 +1,4 @@
-//! `docs/footprint.md` lists all that Pactum creates, and its steps remove that.
+//! `docs/reference/footprint.md` lists all that Pactum creates, and its steps remove that.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::guest::buy;
 use crate::support::page::all_blocks;
 use crate::support::{Run as _, Running, end, gateway_on, pactum, run};
 
-const PAGE: &str = include_str!("../../../../docs/footprint.md");
+const PAGE: &str = include_str!("../../../../docs/reference/footprint.md");
 
 /// Each row of each catalog, also of the shared ones, without the figures that vacuum keeps.
 const CATALOGS: &str = "\

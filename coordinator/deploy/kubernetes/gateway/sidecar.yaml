@@ -1,6 +1,6 @@
 # A service with a gateway beside it. The service connects to 127.0.0.1:7602 instead of its databases. This needs
 # Kubernetes 1.29 or newer, the coordinators of the parent folder, and a secret pactum-gateway with three files:
-# databases (a line NAME=URL for each), ca.crt and token. See docs/install.md.
+# databases (a line NAME=URL for each), ca.crt and token. See docs/operations/install.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

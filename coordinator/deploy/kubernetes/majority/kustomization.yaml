@@ -1,5 +1,5 @@
 # Three independent PostgreSQL servers for a log on several servers: kubectl apply -k coordinator/deploy/kubernetes/majority
-# They need the secret pactum-postgres. The coordinators are those of the folder above: see docs/majority.md.
+# They need the secret pactum-postgres. The coordinators are those of the folder above: see docs/databases/majority.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

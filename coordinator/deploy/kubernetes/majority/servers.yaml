@@ -88,5 +88,5 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests:
-            # docs/sizing.md says how much a log needs.
+            # docs/reference/sizing.md says how much a log needs.
             storage: 20Gi

@@ -1,5 +1,5 @@
 # The relays for one destination of one database. They need the coordinators of the parent folder, and a secret
-# pactum-relay with four files: database-url, to-url, ca.crt and token. See docs/install.md.
+# pactum-relay with four files: database-url, to-url, ca.crt and token. See docs/operations/install.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

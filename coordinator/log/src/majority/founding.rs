@@ -168,7 +168,7 @@ pub(super) fn belongs(
     if member.servers != Some(servers) {
         return Err(refused(
             format!("one of {} servers, and {servers} are given", member.servers.unwrap_or(0)),
-            "give all servers of the log; docs/majority.md says how to add some",
+            "give all servers of the log; docs/databases/majority.md says how to add some",
         ));
     }
     Ok(())

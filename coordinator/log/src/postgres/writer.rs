@@ -1,6 +1,6 @@
 //! Writes a batch of decisions in one statement: the critical path. A single commit has a cheaper statement.
 //!
-//! Each part of these statements prevents a known failure (`docs/failures.md`, H1 and H8) and has a test on a real
+//! Each part of these statements prevents a known failure (`docs/evidence/failures.md`, H1 and H8) and has a test on a real
 //! server:
 //! * The fence row is read `FOR SHARE`. So ending an incarnation waits for batches that saw it live, and a batch that
 //!   waited for the end sees it. `FOR KEY SHARE` and advisory locks would not do this.

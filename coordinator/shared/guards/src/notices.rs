@@ -2,7 +2,7 @@
 //!
 //! If the wait for a synchronous standby is cancelled, `PREPARE TRANSACTION`, `COMMIT PREPARED` and `COMMIT` still
 //! return success, with a WARNING. The change is then durable on this server only, and a failover would lose it. So a
-//! warning makes the result unknown (law 5, `docs/failures.md`, H8).
+//! warning makes the result unknown (law 5, `docs/evidence/failures.md`, H8).
 //!
 //! sqlx reports notices only to `tracing`. Important statements therefore run under our own subscriber, which notes
 //! them and passes all events on to the previous one.

@@ -1,4 +1,4 @@
-//! Keeps Pactum's tables from stopping the user's logical replication (`docs/replication.md`).
+//! Keeps Pactum's tables from stopping the user's logical replication (`docs/databases/replication.md`).
 //!
 //! A subscriber that receives a row for a table or column that it lacks applies nothing more. So all statements that create
 //! tables or add columns in a user's database go through [`guarded`].

@@ -40,7 +40,7 @@ pub(crate) struct Prepared {
 }
 
 impl Anchor {
-    /// Reads the form that docs/protocol.md gives.
+    /// Reads the form that docs/reference/protocol.md gives.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split('/');
         let mut next = || parts.next();

@@ -1,4 +1,4 @@
-//! `pactum conformance`: checks whether a participant keeps the rules of `docs/protocol.md`.
+//! `pactum conformance`: checks whether a participant keeps the rules of `docs/reference/protocol.md`.
 //!
 //! It starts the participant's program, attaches it to two coordinators of its own, and plays one rule after the other.
 //! They are not played at the same time, because the user's work may lock the same rows each time.

@@ -90,7 +90,7 @@ fn text(verdicts: &[Verdict]) -> String {
                 // Writing to a string cannot fail.
                 write!(
                     broken,
-                    "\n\n{}: {}\n  read      docs/protocol.md, \"{}\"\n  expected  {expected}\n  seen      {seen}\n  steps",
+                    "\n\n{}: {}\n  read      docs/reference/protocol.md, \"{}\"\n  expected  {expected}\n  seen      {seen}\n  steps",
                     rule.name, rule.meaning, rule.section
                 )
                 .ok();

@@ -1,4 +1,4 @@
-//! All rules, in the order in which they are checked. Each file is about a part of `docs/protocol.md`.
+//! All rules, in the order in which they are checked. Each file is about a part of `docs/reference/protocol.md`.
 
 mod calls;
 mod connect;
@@ -24,7 +24,7 @@ pub(crate) struct Rule {
     pub(crate) name: &'static str,
     /// What it asks for, in one sentence.
     pub(crate) meaning: &'static str,
-    /// The section of `docs/protocol.md`.
+    /// The section of `docs/reference/protocol.md`.
     pub(crate) section: &'static str,
     /// What it cannot be checked without.
     #[serde(skip)]
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_sections_exist() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/protocol.md");
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/protocol.md");
         let protocol = std::fs::read_to_string(path).unwrap();
         let mut names = BTreeSet::new();
         for rule in all() {

@@ -202,12 +202,12 @@ fn of_tls(cause: &str) -> Option<&'static str> {
         (
             "UnsupportedCertVersion",
             "the server's certificate has X.509 version 1, as with some commands of PostgreSQL's manual: create one \
-             with version 3, as shown under \"Certificates\" in docs/operations.md",
+             with version 3, as shown under \"Certificates\" in docs/operations/operations.md",
         ),
         (
             "CaUsedAsEndEntity",
             "the server uses a CA certificate (CA:TRUE), such as a self-signed one from PostgreSQL's manual: create \
-             one for the server, as shown under \"Certificates\" in docs/operations.md",
+             one for the server, as shown under \"Certificates\" in docs/operations/operations.md",
         ),
         (
             "UnknownIssuer",

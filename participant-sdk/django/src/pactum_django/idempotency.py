@@ -1,4 +1,4 @@
-"""The header `Idempotency-Key`. The rules are in two SQL functions: see docs/idempotency.md.
+"""The header `Idempotency-Key`. The rules are in two SQL functions: see docs/guides/idempotency.md.
 
 A view must not notice the key. So its request is rewound after the digest, and a lazy response is stored only when
 Django produces it.

@@ -1,4 +1,4 @@
-"""A thread that has seen any part of a transaction sees all of it in its later statements: see docs/order.md."""
+"""A thread that has seen any part of a transaction sees all of it in its later statements: see docs/guides/order.md."""
 
 import itertools
 import logging

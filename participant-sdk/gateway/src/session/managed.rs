@@ -1,4 +1,4 @@
-//! The three SQL functions that the gateway offers to client libraries: `enter`, `turn` and `finish`. `docs/clients.md`
+//! The three SQL functions that the gateway offers to client libraries: `enter`, `turn` and `finish`. `docs/reference/clients.md`
 //! says how a library uses them.
 //!
 //! These calls do the work of the lower-level calls `begin`, `join`, `catch_up` and `include`, and add the checks that

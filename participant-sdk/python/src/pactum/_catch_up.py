@@ -4,7 +4,7 @@ Before the program switches to another database, it *catches up* there: it lists
 It waits for a branch if it may have seen a row, or a released lock, of the same transaction. One listing is enough,
 because a transaction shows nothing before its decision, and by then all of its branches are prepared. The wait cannot
 deadlock, because a decided branch needs no further lock. The timers here only decide when to ask a coordinator and when
-to give up, so they never affect correctness. docs/order.md explains the rule.
+to give up, so they never affect correctness. docs/guides/order.md explains the rule.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The transaction that a piece of work belongs to, and the headers that carry it: see docs/protocol.md."""
+"""The transaction that a piece of work belongs to, and the headers that carry it: see docs/reference/protocol.md."""
 
 from __future__ import annotations
 

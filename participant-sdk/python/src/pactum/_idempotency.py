@@ -1,4 +1,4 @@
-"""A transaction that takes effect once for a key. The rules are in two SQL functions: see docs/idempotency.md.
+"""A transaction that takes effect once for a key. The rules are in two SQL functions: see docs/guides/idempotency.md.
 
 A call waits for its turn, looks the key up outside of its transaction, and claims it only after the work. So the work
 chooses the commit order, the isolation level and the time of each snapshot, as it would without a key.

@@ -6,7 +6,7 @@ miss a commit that is under way.
 
 The *floor* is the gid up to which markers may have been deleted. Both inserts lock the floor's row, so that raising the
 floor waits for them. Taking that lock counts as a write, so even a transaction that only finds an existing marker waits
-for the synchronous standby at its COMMIT. docs/protocol.md has the rules.
+for the synchronous standby at its COMMIT. docs/reference/protocol.md has the rules.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The branches of this process, and the messages about them.
 
 Each message may come twice or late. The branch's lock lets one message at a time act, and a repeated one gets the
-remembered answer. Only a decision ends a prepared branch: docs/protocol.md has the rules.
+remembered answer. Only a decision ends a prepared branch: docs/reference/protocol.md has the rules.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`Store`, through which an application adds its own storage to transactions. docs/stores.md has the rules."""
+"""`Store`, through which an application adds its own storage to transactions. docs/guides/stores.md has the rules."""
 
 from __future__ import annotations
 

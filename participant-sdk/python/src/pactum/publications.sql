@@ -97,6 +97,6 @@ $statements$;
         E'\n  2. State that this is done. Run this in the database ', quote_ident(current_database()),
         ' at the publisher, as the owner of the schema:',
         indent, array_to_string(at_publisher, indent),
-        E'\n  If a subscriber has such a table already, or is to replace the publisher, read docs/replication.md first; ',
+        E'\n  If a subscriber has such a table already, or is to replace the publisher, read docs/databases/replication.md first; ',
         'prepare the subscribers with these two steps, and try again');
 END $pactum$;

@@ -1,5 +1,5 @@
 //! The scheduler with receivers that are slow, small, limited or broken. All times are simulated, and those that
-//! `docs/messages.md` promises are checked here. `PACTUM_SEED_BASE` chooses other seeds.
+//! `docs/guides/messages.md` promises are checked here. `PACTUM_SEED_BASE` chooses other seeds.
 
 mod world;
 

@@ -1,6 +1,6 @@
 """Decides when a transaction may take a connection, so that transactions never exhaust the pools in a circle.
 
-docs/clients.md explains the rules, under "Pools".
+docs/reference/clients.md explains the rules, under "Pools".
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@
 //! SET SESSION TRANSACTION READ ONLY       -- for the transactions after this one
 //! ```
 //! The last statement is a guard. If the user ends the branch himself, the marker's insert fails in the next transaction.
-//! Otherwise it would commit there alone, and falsely prove a commit (`docs/failures.md`, C6, seen).
+//! Otherwise it would commit there alone, and falsely prove a commit (`docs/evidence/failures.md`, C6, seen).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! Phase 2: ends a prepared branch, in its own session if that is here.
 //!
 //! On MariaDB, `XA COMMIT` from another session can be answered with OK and commit nothing: shortly after the branch's own
-//! session has ended, or while that is reset (`docs/failures.md`, M2, seen). The branch is then stuck until the server is
+//! session has ended, or while that is reset (`docs/evidence/failures.md`, M2, seen). The branch is then stuck until the server is
 //! restarted. So another session follows these steps:
 //!
 //! ```text

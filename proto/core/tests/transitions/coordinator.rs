@@ -1,5 +1,5 @@
 //! The coordinator's transitions: each test builds a state, feeds events, and compares the exact orders. Rows of
-//! docs/failures.md and laws are cited by id.
+//! docs/evidence/failures.md and laws are cited by id.
 
 mod calls;
 mod deciding;

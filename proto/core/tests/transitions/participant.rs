@@ -1,5 +1,5 @@
 //! The participant's transitions: each test builds a state, feeds facts and compares the exact orders.
-//! Codes such as E2 are explained in docs/failures.md.
+//! Codes such as E2 are explained in docs/evidence/failures.md.
 
 mod inquiring;
 mod register;

@@ -104,7 +104,7 @@ fn of_settings(about: &str, settings: &BTreeMap<String, String>) -> Vec<Finding>
         findings.push(
             Finding::warn(about, statistics::SETTING, statistics::PROBLEM)
                 .next(format!("as a superuser, run: {cure}; then restart the participant"))
-                .more("docs/footprint.md"),
+                .more("docs/reference/footprint.md"),
         );
     }
     if let Some(outbox) = text("outbox") {

@@ -34,7 +34,7 @@ impl Move {
         let from = self.which.url()?;
         let Some(path) = from.reveal().strip_prefix("sqlite:") else {
             return Err(Failure::usage(format!("the log {from} is not a SQLite file")).next(
-                "write --log sqlite:path/to/log.db; docs/backup.md says how to move a log in PostgreSQL",
+                "write --log sqlite:path/to/log.db; docs/databases/backup.md says how to move a log in PostgreSQL",
             ));
         };
         let path = Path::new(path.strip_prefix("//").unwrap_or(path));
@@ -76,7 +76,7 @@ fn failure(from: &LogUrl, to: &LogUrl, error: &MoveError) -> Failure {
     } else if matches!(error, MoveError::Copy) {
         refused().next("use the log in the database, and start no coordinator on this file")
     } else if matches!(error, MoveError::Elsewhere { .. }) {
-        refused().next("give the database of that move; if it is lost, see docs/backup.md")
+        refused().next("give the database of that move; if it is lost, see docs/databases/backup.md")
     } else {
         Failure::new(Exit::Unknown, format!("the move of the log {from} to {to} may be incomplete"))
             .because(error)

@@ -51,7 +51,7 @@ fn without_log(failure: Failure) -> Failure {
     if !failure.is(ErrorCode::LogUnavailable) {
         return failure;
     }
-    failure.cause("unblocking needs the log; docs/order.md says how to free the locks without it")
+    failure.cause("unblocking needs the log; docs/guides/order.md says how to free the locks without it")
 }
 
 /// The gids of the unfinished commits.

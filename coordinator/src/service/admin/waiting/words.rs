@@ -16,7 +16,7 @@ pub(super) const SHEDS_NEXT: &str =
     "applications retry by themselves; if this lasts, add coordinators or check how fast the log writes";
 pub(super) const LOG_HISTORY_NEXT: &str = "if this log is a copy for tests, run `pactum log fork`; otherwise compare what the \
      participants have committed; then `pactum quarantine release`";
-const LOG_SERVER_REFUSED_NEXT: &str = "correct its address. Of two copies, find out which is the original before you empty the other: docs/majority.md";
+const LOG_SERVER_REFUSED_NEXT: &str = "correct its address. Of two copies, find out which is the original before you empty the other: docs/databases/majority.md";
 const LOG_SERVER_AWAY_NEXT: &str =
     "start it; if its data is lost, give an empty database at the same address, and it joins by itself";
 const LOG_SERVER_NOT_READY_NEXT: &str = "do what the reason says, and it joins by itself; `pactum log migrate` needs the addresses of all servers";

@@ -1,7 +1,7 @@
 //! Branches on sessions that belong to another program, such as the client of a gateway.
 //!
 //! Such a session goes on after its COMMIT, so its branch cannot wait for Prepare. It is prepared at that COMMIT, and is
-//! *open, yet prepared* (`docs/failures.md`, C12). That is no vote: `early_votes.rs` keeps the result until a hook takes it.
+//! *open, yet prepared* (`docs/evidence/failures.md`, C12). That is no vote: `early_votes.rs` keeps the result until a hook takes it.
 //!
 //! ```text
 //!  join ─▶ open ── prepare ─▶ prepared ── the prepare hook ─▶ yes

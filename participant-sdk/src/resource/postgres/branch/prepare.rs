@@ -1,7 +1,7 @@
 //! Phase 1: prepares a branch, so that it can promise to commit.
 //!
 //! In a failed transaction, or outside of one, `PREPARE TRANSACTION` returns *success* (with the tag
-//! ROLLBACK, which drivers do not show; `docs/failures.md`, C6, seen). So a guard comes first in the same
+//! ROLLBACK, which drivers do not show; `docs/evidence/failures.md`, C6, seen). So a guard comes first in the same
 //! simple-protocol message. If it fails, the server skips the rest.
 //!
 //! ```text

@@ -188,7 +188,7 @@ const SNAPSHOT_BEFORE_LOCK: &str = "under REPEATABLE READ, this branch may have 
 ///
 /// A branch without an xid votes read-only. It gets one here, and so is prepared, if it
 /// * has an advisory or a table lock, which must last until its turn in the commit order;
-/// * may have written through `postgres_fdw`, which assigns no xid (`docs/failures.md`, C9, H7, seen);
+/// * may have written through `postgres_fdw`, which assigns no xid (`docs/evidence/failures.md`, C9, H7, seen);
 /// * may have sent a NOTIFY, and would have to commit before the decision.
 pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'_>) -> Result<Probe, Unfit> {
     let unfit = |reason| Unfit { reason, is_elsewhere: false };

@@ -1,7 +1,7 @@
 //! Evidence of how a branch ended: its xid, and an anchor that tells whether the xid is still valid.
 //!
 //! After a restore, or a failover that lost transactions, the server uses xids again. `pg_xact_status` then
-//! reports on another transaction (`docs/failures.md`, H6, seen). So the vote also carries the server's
+//! reports on another transaction (`docs/evidence/failures.md`, H6, seen). So the vote also carries the server's
 //! system identifier, its timeline, and a WAL position at or after the PREPARE. If the identifier or timeline
 //! changed, or the position went back, the xid proves nothing. The exception is a promoted standby that had the PREPARE.
 //!

@@ -66,7 +66,7 @@ pub(in crate::resource) fn guard(sql: Sql, name: &PreparedName) -> Sql {
 }
 
 /// An expression that makes the commit durable and replicated, whatever the session had set. Keeps the one
-/// stronger value (`docs/failures.md`, D16).
+/// stronger value (`docs/evidence/failures.md`, D16).
 macro_rules! synchronous {
     () => {
         $crate::resource::postgres::sessions::sql::synchronous!(is_local = true)

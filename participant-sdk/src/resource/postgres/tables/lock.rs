@@ -12,7 +12,7 @@ use crate::resource::postgres::driver::Driver;
 /// The longest name, in bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 200;
 
-/// `docs/locks.md` tells programs in other languages to use this key, so it must not change.
+/// `docs/guides/locks.md` tells programs in other languages to use this key, so it must not change.
 macro_rules! key {
     () => {
         "pg_catalog.hashtextextended('pactum:' || $1::text, 0)"

@@ -1,7 +1,7 @@
 //! Messages that are sent if, and only if, a transaction commits. Needs the feature `outbox`.
 //!
 //! A message is a row in the branch's own database, so it needs no rule of its own for votes or recovery. A *relay* (the
-//! crate `pactum-relay`, or `pactum relay`) sends the committed rows. `docs/messages.md` has the guarantees.
+//! crate `pactum-relay`, or `pactum relay`) sends the committed rows. `docs/guides/messages.md` has the guarantees.
 //!
 //! ```no_run
 //! # async fn example(pactum: pactum::Pactum, orders: pactum::PostgresResource) -> Result<(), pactum::BoxError> {

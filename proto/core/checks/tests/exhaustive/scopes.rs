@@ -1,4 +1,4 @@
-//! The scopes, with the rows of docs/failures.md that they cover. An ordinary run has the first
+//! The scopes, with the rows of docs/evidence/failures.md that they cover. An ordinary run has the first
 //! `Trouble` of a scope, a full run the second.
 
 use pactum_core_checked::commit_order::CommitOrder;

@@ -11,7 +11,7 @@
 //!
 //! It is also counted which message arrived in which state of its receiver (`pairs.rs`).
 //!
-//! Rows of docs/failures.md: A1 to A13, B1, B2, B4, B5, B7 to B9, C1 to C3, C5, C7, C8, C10, C11, D1 to D3,
+//! Rows of docs/evidence/failures.md: A1 to A13, B1, B2, B4, B5, B7 to B9, C1 to C3, C5, C7, C8, C10, C11, D1 to D3,
 //! D8, E1 to E11, E13 to E15, F2 to F4, F6, G1 to G3, H1 to H5, H9 to H11.
 
 #![allow(

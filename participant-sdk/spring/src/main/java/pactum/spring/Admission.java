@@ -22,7 +22,7 @@ import org.springframework.util.ClassUtils;
 
 /**
  * Decides when a transaction may take a connection, so that transactions never exhaust the pools in a circle.
- * docs/clients.md explains the rules, under "Pools".
+ * docs/reference/clients.md explains the rules, under "Pools".
  */
 final class Admission {
     private static final boolean HAS_HIKARI =
