@@ -147,6 +147,7 @@ impl Pactum {
     ///
     /// # Errors
     /// See [`Builder::connect`].
+    #[doc(hidden)]
     #[deprecated(note = "use `Pactum::connect_strict`, which turns on strict mode")]
     pub async fn connect(address: impl Into<String>) -> Result<Self, ConnectError> {
         Builder::new([address]).connect().await
@@ -162,6 +163,7 @@ impl Pactum {
     }
 
     /// The same as [`builder_strict`](Self::builder_strict), without strict mode.
+    #[doc(hidden)]
     #[deprecated(note = "use `Pactum::builder_strict`, which turns on strict mode")]
     pub fn builder<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Builder {
         Builder::new(addresses)

@@ -90,6 +90,7 @@ impl Pactum {
     ///
     /// # Errors
     /// See [`EmbeddedError`]. Nothing is running.
+    #[doc(hidden)]
     #[deprecated(note = "use `Pactum::embedded_strict`, which turns on strict mode")]
     pub async fn embedded(log: impl Into<String>) -> Result<Self, EmbeddedError> {
         Embedded::new(log).start().await
@@ -102,6 +103,7 @@ impl Pactum {
     }
 
     /// The same as [`embedded_strict_with`](Self::embedded_strict_with), without strict mode.
+    #[doc(hidden)]
     #[deprecated(note = "use `Pactum::embedded_strict_with`, which turns on strict mode")]
     pub fn embedded_with(log: impl Into<String>) -> Embedded {
         Embedded::new(log)

@@ -3,24 +3,15 @@
 //!
 //! # What a service needs
 //!
-//! Most services use only these functions:
-//!
-//! | When | Function | What it does |
-//! |---|---|---|
-//! | at the start | [`Pactum::connect_strict`] | Connects to a coordinator. |
-//! | | [`Pactum::postgres`] | Adds a database, so that transactions can change it. |
-//! | for each transaction | [`Pactum::atomic`] | Runs a closure, and commits all of its work or none. |
-//! | | [`PostgresResource::on`] | Returns a handle on which sqlx runs statements of the transaction. It needs the feature `executor`. |
-//! | between services | [`ContextLayer::client`], [`ContextLayer::server`] | Pass the transaction along with each call. |
-//! | | [`Pactum::participate`] | Runs a closure as a part of the caller's transaction. |
-//! | at the end | [`Pactum::shutdown`] | Lets running commits finish, and stops. |
-//!
-//! Once it has started, such a service meets two errors. Both convert into
-//! [the closure's own error type](application#two-ways-to-run-a-transaction), such as `anyhow::Error` or [`BoxError`]:
-//!
-//! * [`BranchError`]: a database could not join the transaction. Pass it on with `?`.
-//! * [`TransactionError`]: the transaction has failed, or its outcome is unknown. Before you repeat the work, ask
-//!   [`certainty`](TransactionError::certainty) whether it may have committed.
+//! | Type | What you do with it |
+//! |---|---|
+//! | [`Pactum`] | Start it once, add your databases, and run each transaction with [`atomic`](Pactum::atomic). |
+//! | [`Context`] | Your closure gets it as `tx`. Pass it to the code that works in the transaction. |
+//! | [`PostgresResource`] | It stands for a database. Run statements on [`orders.on(&tx)`](PostgresResource::on), which needs the feature `executor`. |
+//! | [`ContextLayer`] | It carries a transaction to another service, which calls [`participate`](Pactum::participate). |
+//! | [`Store`] | Implement its four hooks to include files or another store. |
+//! | [`StoreResource`] | It stands for such a store. Add changes to it in a transaction. |
+//! | [`PactumError`] | Any error of Pactum converts into it. Before you repeat work, ask its [`certainty`](PactumError::certainty). |
 //!
 //! # Example
 //!
@@ -36,9 +27,9 @@
 //! #     async fn take(&self, _item: &str) -> std::io::Result<()> { Ok(()) }
 //! # }
 //!
-//! # async fn example<C>(pool: sqlx::PgPool, channel: C) -> anyhow::Result<()> {
+//! # async fn example<C>(channel: C) -> anyhow::Result<()> {
 //! let pactum = Pactum::connect_strict("http://127.0.0.1:7600").await?;
-//! let orders = pactum.postgres("orders", pool).await?;
+//! let orders = pactum.connect_postgres("orders", "postgres://me@localhost/orders").await?;
 //! // The layer passes the transaction along with each call of a tower client, such as one of tonic.
 //! let stock = StockClient::new(ContextLayer::client().layer(channel));
 //!
@@ -67,9 +58,9 @@
 //!     taken.await
 //! }
 //!
-//! # async fn example(pool: sqlx::PgPool, listener: tokio::net::TcpListener) -> anyhow::Result<()> {
+//! # async fn example(listener: tokio::net::TcpListener) -> anyhow::Result<()> {
 //! let pactum = Pactum::connect_strict("http://127.0.0.1:7600").await?;
-//! let stock = pactum.postgres("stock", pool).await?;
+//! let stock = pactum.connect_postgres("stock", "postgres://me@localhost/stock").await?;
 //! let routes = Router::new().route("/take", post(take)).with_state((pactum, stock));
 //! axum::serve(listener, routes.layer(ContextLayer::server())).await?;
 //! # Ok(())
@@ -83,7 +74,7 @@
 //!
 //! **A program has the effect that it would have with nested local transactions, but atomically. Otherwise it gets an error and
 //! has no effect, or it is told that the outcome is unknown.** Each database has one local transaction, from its first use
-//! until the outermost commit. Every constructor that is not deprecated turns this mode on. It refuses:
+//! until the outermost commit. The word `strict` in a constructor's name stands for this rule. Pactum refuses:
 //!
 //! * a `COMMIT` of your own in a branch;
 //! * work that would not see earlier writes of its transaction;
@@ -100,7 +91,7 @@
 //! * [`testing`] has a Pactum for the tests of your service.
 //! * The feature `outbox` adds messages and idempotency keys, and `journal` adds remote systems such as a payment provider.
 //! * With the feature `opentelemetry`, commits and aborts appear in the current trace.
-//! * Before migrations, wait for [`Pactum::recovered`].
+//! * Before migrations, wait for [`Pactum::recovered`]. At the end, [`Pactum::shutdown`] lets running commits finish.
 
 // `ARCHITECTURE.md` describes the layers of these modules.
 mod access;
@@ -134,7 +125,7 @@ pub use crate::context::{Context, ContextLayer};
 #[doc(inline)]
 pub use crate::error::{BoxError, Certainty, TransactionError};
 #[doc(inline)]
-pub use crate::resource::PostgresResource;
+pub use crate::resource::{PostgresResource, Store, StoreResource};
 #[cfg(feature = "journal")]
 #[doc(inline)]
 pub use crate::resource::journal;

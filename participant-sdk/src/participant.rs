@@ -94,6 +94,7 @@ impl Participant {
     }
 
     /// The same as [`builder_strict`](Self::builder_strict), without strict mode.
+    #[doc(hidden)]
     #[deprecated(note = "use `Participant::builder_strict`, which turns on strict mode")]
     pub fn builder<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> ParticipantBuilder {
         ParticipantBuilder::new(addresses)

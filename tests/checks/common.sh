@@ -114,7 +114,7 @@ build_release() {
 keep_programs() {
     use_profiles_of_checkout
     local programs=("${@:2}")
-    run cargo build --locked --package pactum-tests --package pactum-cli "${programs[@]/#/--bin=}"
+    run cargo build --locked --profile test --package pactum-tests --package pactum-cli "${programs[@]/#/--bin=}"
     mv "${programs[@]/#/$CARGO_TARGET_DIR/debug/}" "$1"
 }
 

@@ -17,7 +17,11 @@ FOLDER = "coordinator/deploy/kubernetes"
 
 #: The page and heading of each section in the manual that has installation commands. Later sections depend on earlier
 #: ones.
-SECTIONS = [("databases/majority", "Kubernetes"), ("operations/install", "Kubernetes"), ("operations/install", "Gateway and relay")]
+SECTIONS = [
+    ("databases/majority", "Kubernetes"),
+    ("operations/install", "Kubernetes"),
+    ("operations/install", "Gateway and relay"),
+]
 
 
 class Cluster:

@@ -35,7 +35,7 @@ build_sdks() {
         sed -i 's/Self::Handle(resource) | //; /Handle(/d; /connect_postgres/d' serial/src/databases.rs
     fi
 
-    run cargo build --quiet --package serial
+    run cargo build --quiet --profile test --package serial
     rm -rf "$1"
     mkdir -p "$1"
     cp -R "$CARGO_TARGET_DIR/debug/serial" participant-sdk/python/src/pactum "$1"

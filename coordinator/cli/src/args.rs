@@ -43,7 +43,7 @@ pub(crate) enum Command {
     #[cfg(feature = "demo")]
     #[command(subcommand)]
     Demo(pactum_demo::Demo),
-    /// Measure Pactum on this machine, against the log's own group commit and hand-written two-phase commit
+    /// Measure Pactum on this machine, beside hand-written two-phase commit
     #[cfg(feature = "bench")]
     #[command(subcommand)]
     Bench(pactum_bench::Bench),

@@ -2,7 +2,7 @@
 //! transfer across two databases.
 //!
 //! * [`args`]: the command line. [`global`]: options of every subcommand. [`order`]: a tip if the verb comes before the
-//!   noun. [`command`]: one file per subcommand.
+//!   noun. [`help`]: the pages of `--help`. [`command`]: one file per subcommand.
 //! * [`server`]: runs a coordinator for `dev`, `serve` and the demo. [`service`]: its signals and ready file, and
 //!   a gateway's. [`systemd`]: reports its state to the service manager. [`admin`]: calls to a running coordinator.
 //! * [`act`]: plans, confirms and performs an operator's act. [`ids`]: arguments that name several transactions.
@@ -22,6 +22,7 @@ mod authority;
 mod command;
 mod config;
 mod global;
+mod help;
 mod identities;
 mod ids;
 mod logging;
@@ -55,7 +56,7 @@ fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(told) => {
-            let told = order::with_tip(told);
+            let told = help::arranged(order::with_tip(told), std::env::args_os());
             // If printing fails, the error cannot be reported either.
             drop(print(&told));
             // For a monitoring system, 2 means critical. Wrong usage of `check` must not look like that.

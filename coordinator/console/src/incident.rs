@@ -1,4 +1,4 @@
-//! Prepares the problems of a cluster for the console's templates. The console calls a problem an *incident*.
+//! Prepares the problems of a cluster for the console's templates. An *incident* is a problem in that form.
 
 use pactum_access::link;
 use pactum_proto::v1;

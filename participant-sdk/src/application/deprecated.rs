@@ -16,6 +16,7 @@ impl Pactum {
     ///
     /// # Errors
     /// See [`TransactionError`]. Inside a transaction, only [`TransactionError::Failed`].
+    #[doc(hidden)]
     #[deprecated(
         note = "use `Pactum::participate`, which takes any closure, also `async move`, and returns its own error type"
     )]
@@ -36,6 +37,7 @@ impl Pactum {
     ///
     /// # Errors
     /// As of [`atomic`](Self::atomic). Inside a transaction, only the closure's error.
+    #[doc(hidden)]
     #[deprecated(note = "use `Pactum::participate`, which also tells the caller of a conflict")]
     pub async fn join_once<T, E, W>(&self, work: impl FnOnce(Context) -> W) -> Result<T, E>
     where
@@ -52,6 +54,7 @@ impl Pactum {
     ///
     /// # Errors
     /// See [`TransactionError`].
+    #[doc(hidden)]
     #[deprecated(note = "use `Pactum::atomic`, which returns the closure's own error type")]
     pub async fn transaction<T, F, W>(&self, work: F) -> Result<T, TransactionError>
     where
@@ -65,6 +68,7 @@ impl Pactum {
     ///
     /// # Errors
     /// As of [`atomic`](Self::atomic).
+    #[doc(hidden)]
     #[deprecated(note = "use `Pactum::atomic_once`")]
     pub async fn transaction_once<T, E, W>(&self, work: impl FnOnce(Context) -> W) -> Result<T, E>
     where
@@ -78,6 +82,7 @@ impl Pactum {
     ///
     /// # Errors
     /// As of [`atomic`](Self::atomic).
+    #[doc(hidden)]
     #[deprecated(note = "use `Pactum::atomic`, which is the same")]
     pub async fn transaction_retrying<T, E, W, Kind>(
         &self,
@@ -96,6 +101,7 @@ impl Begin {
     ///
     /// # Errors
     /// See [`TransactionError`].
+    #[doc(hidden)]
     #[deprecated(note = "use `Begin::atomic`, which returns the closure's own error type")]
     pub async fn run<T, F, W>(self, work: F) -> Result<T, TransactionError>
     where
@@ -109,6 +115,7 @@ impl Begin {
     ///
     /// # Errors
     /// As of [`atomic`](Self::atomic).
+    #[doc(hidden)]
     #[deprecated(note = "use `Begin::atomic_once`")]
     pub async fn run_once<T, E, W>(self, work: impl FnOnce(Context) -> W) -> Result<T, E>
     where
@@ -122,6 +129,7 @@ impl Begin {
     ///
     /// # Errors
     /// As of [`atomic`](Self::atomic).
+    #[doc(hidden)]
     #[deprecated(note = "use `Begin::atomic`, which is the same")]
     pub async fn run_retrying<T, E, W, Kind>(self, work: impl FnOnce(Context) -> W + Clone) -> Result<T, E>
     where

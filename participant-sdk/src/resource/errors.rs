@@ -134,7 +134,8 @@ pub(super) fn unsettled(doing: &str, error: &sqlx::Error) -> HookError {
 
 /// Whether a login cannot succeed until an operator acts. A server that is down, starting or full may take a later one.
 pub(super) fn is_refused_login(error: &sqlx::Error) -> bool {
-    sqlstate(error).is_some_and(|code| !["08", "53", "57"].iter().any(|class| code.starts_with(class)))
+    let code = error.as_database_error().and_then(|error| error.code());
+    code.is_some_and(|code| !["08", "53", "57"].iter().any(|class| code.starts_with(class)))
         || matches!(error, sqlx::Error::Configuration(_) | sqlx::Error::Tls(_))
         // The TLS library reports a rejected certificate in this way.
         || matches!(error, sqlx::Error::Io(error) if error.kind() == std::io::ErrorKind::InvalidData)

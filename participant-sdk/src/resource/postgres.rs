@@ -70,6 +70,8 @@ use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 
 pub use self::branch::borrowed::PostgresBranch;
+// For the gateway. Users do not see these types, but the check for breaking changes does.
+#[cfg_attr(not(pactum_interface), doc(hidden))]
 pub use self::branch::client_session::{JoinError, LentBranch, LentResource, Returned};
 pub use self::declared::statement::Statement;
 pub use self::declared::value::Parameter;

@@ -35,6 +35,7 @@ pub async fn start_strict() -> Result<(Pactum, Faults), EmbeddedError> {
 ///
 /// # Errors
 /// See [`EmbeddedError`]. Nothing is running.
+#[doc(hidden)]
 #[deprecated(note = "use `testing::start_strict`, which turns on strict mode")]
 pub async fn start() -> Result<(Pactum, Faults), EmbeddedError> {
     for_tests(Embedded::new("memory:")).await

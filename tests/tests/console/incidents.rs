@@ -43,7 +43,7 @@ async fn look_at(browser: &mut Browser, base: &str, name: &str) {
 pub(super) async fn a_dead_database_is_an_incident_with_its_host_until_it_is_back(browser: &mut Browser) {
     let scene = Scene::start().await;
     browser.visit(scene.url(), Kind::DESK).await;
-    browser.page_says("/", "There is no incident").await;
+    browser.page_says("/", "There is no problem").await;
 
     // The page must show the new incident without being reloaded.
     let gid = scene.in_doubt().await;
@@ -53,7 +53,7 @@ pub(super) async fn a_dead_database_is_an_incident_with_its_host_until_it_is_bac
     for part in ["critical", &host, "Since", "Next step", "transfer", "Retry all"] {
         assert!(incident.contains(part), "{part:?} is missing in {incident}");
     }
-    assert!(browser.client.title().await.unwrap().contains("incident"), "the tab's title changes too");
+    assert!(browser.client.title().await.unwrap().contains("problem"), "the tab's title changes too");
     look_at(browser, &scene.url(), "one").await;
 
     // `/participants` is a path from earlier versions. It redirects to `/cluster`, which lists resources and nodes.
@@ -71,7 +71,7 @@ pub(super) async fn a_dead_database_is_an_incident_with_its_host_until_it_is_bac
     browser.click("database down").await;
     browser.find(".incident:target").await;
     scene.repair();
-    browser.says("There is no incident").await;
+    browser.says("There is no problem").await;
     assert_eq!(browser.problems().await, Vec::<String>::new());
     scene.end(browser).await;
 }
@@ -111,7 +111,7 @@ pub(super) async fn eight_transactions_are_one_incident_with_one_audited_action(
     assert_eq!(audit, [("done", "the disk has room again"), ("begun", "the disk has room again")]);
 
     jam.repair();
-    browser.click_shows("Show the current state", "There is no incident").await;
+    browser.click_shows("Show the current state", "There is no problem").await;
     assert_eq!(browser.problems().await, Vec::<String>::new());
     browser.leave().await;
     cluster.coordinator.stop().await.unwrap();

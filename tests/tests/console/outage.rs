@@ -75,7 +75,7 @@ pub(super) async fn the_demo_outage_can_be_resolved_with_the_console_alone(brows
         let text = browser.text_of(&format!("[id='{incident}']")).await;
         assert!(text.contains(name) && text.contains("Next step"), "{text}");
     }
-    browser.says("3 incidents").await;
+    browser.says("3 problems").await;
     browser.screenshot("demo").await;
 
     // Committed, but its participant is gone. It cannot be aborted any more.

@@ -70,7 +70,7 @@ pub(super) async fn page(State(console): State<Console>, Extension(visitor): Ext
     let mut frame = Frame::new(&console, &visitor, "Overview", "Overview", Live::Overview).await;
     let overview = console.overview(&visitor).await;
     if let Ok(count @ 1..) = overview.as_ref().map(|overview| overview.problems.len()) {
-        frame.title = text::count(count, "incident", "incidents");
+        frame.title = text::count(count, "problem", "problems");
     }
 
     // The page is useful without the summary and the charts, so their errors are not shown.
@@ -123,7 +123,7 @@ impl Card {
             title: "Databases",
             href: "/cluster#databases",
             figure: resources.len().to_string(),
-            more: format!("{troubled} with an incident"),
+            more: format!("{troubled} with a problem"),
         }
     }
 
@@ -210,6 +210,6 @@ mod tests {
     fn without_the_list_the_page_tells_what_waits_and_does_not_claim_health() {
         let html = html(Err(Problem::plain("no list")));
         assert!(html.contains("no list") && html.contains("2 transactions wait"), "{html}");
-        assert!(!html.contains("no incident") && !html.contains("good"), "{html}");
+        assert!(!html.contains("no problem") && !html.contains("good"), "{html}");
     }
 }

@@ -285,6 +285,7 @@ pub fn explain(error: &str) -> Option<String> {
 }
 
 /// Returns one address for each host.
+#[doc(hidden)]
 #[deprecated = "it misses escaped commas and variables: use `Address`"]
 pub fn one_each(url: &str) -> Vec<String> {
     let Some((scheme, rest)) = url.split_once("://") else { return vec![url.to_owned()] };

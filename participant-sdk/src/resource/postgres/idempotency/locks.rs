@@ -11,6 +11,7 @@ use pactum_timers::sdk::{ABANDONED_GRACE, ACQUIRE_TIME_MAX, IDLE_ANSWER_TIME_MAX
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::session::resource::HookError;
 use crate::context::Context;
 use crate::resource::limits::prompt;
 use crate::resource::postgres::branch::settings::milliseconds;
@@ -167,7 +168,7 @@ impl Keeper {
     async fn serve(&mut self) {
         self.exchange().await;
         if !self.wanted.is_empty() && Instant::now() >= self.connects_from {
-            match Box::pin(self.connections.one_more()).await {
+            match Box::pin(self.connections.one_more()).await.map_err(HookError::from) {
                 Ok(session) => self.session = Some(session),
                 Err(error) => {
                     tracing::warn!(%error, "other processes cannot see which idempotency keys are in use");
