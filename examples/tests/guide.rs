@@ -16,14 +16,14 @@ struct Shop {
     stock: PostgresResource,
 }
 
-async fn open(pactum: Pactum, orders: &PgPool, stock: &PgPool) -> Result<Shop, BoxError> {
+async fn open(pactum: Pactum, orders: &str, stock: &str) -> Result<Shop, BoxError> {
     let shop = Shop {
-        orders: pactum.postgres("orders", orders.clone()).await?,
-        stock: pactum.postgres("stock", stock.clone()).await?,
+        orders: pactum.connect_postgres("orders", orders).await?,
+        stock: pactum.connect_postgres("stock", stock).await?,
         pactum,
     };
     shop.pactum.recovered(Duration::from_secs(30)).await?;
-    migrate(orders, stock).await?; // for example sqlx::migrate!().run(…) for each database
+    migrate(shop.orders.own_pool(), shop.stock.own_pool()).await?; // for example with sqlx::migrate!()
     Ok(shop)
 }
 
@@ -103,11 +103,12 @@ async fn answer(shop: &Shop, id: i64, item: &str) -> &'static str {
 #[tokio::test]
 async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), BoxError> {
     let server = PostgresServer::start_with(&[("fsync", "off")])?;
-    let orders = PgPool::connect(&server.create_database("orders")?).await?;
-    let stock = PgPool::connect(&server.create_database("stock")?).await?;
+    let orders = server.create_database("orders")?;
+    let stock = server.create_database("stock")?;
 
     let (pactum, faults) = testing::start_strict().await?;
     let shop = open(pactum, &orders, &stock).await?;
+    let (orders, stock) = (PgPool::connect(&orders).await?, PgPool::connect(&stock).await?);
     let lamps = || sqlx::query_scalar::<_, i64>("SELECT pieces FROM items WHERE name = 'lamp'");
 
     faults.next_commit(Fault::Abort);
@@ -146,9 +147,10 @@ async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), Bo
 async fn a_request_that_is_sent_three_times_is_charged_once() -> Result<(), BoxError> {
     use pactum::journal::{self, Confirmation, Journaled, Reservation};
     let server = PostgresServer::start_with(&[("fsync", "off")])?;
-    let orders = PgPool::connect(&server.create_database("orders")?).await?;
-    let stock = PgPool::connect(&server.create_database("stock")?).await?;
+    let orders = server.create_database("orders")?;
+    let stock = server.create_database("stock")?;
     let shop = open(testing::start_strict().await?.0, &orders, &stock).await?;
+    let orders = PgPool::connect(&orders).await?;
     journal::install(&orders).await?;
     let payments = Journaled::builder("payments", orders.clone())
         .reserve(|_, cents: u64| async move { Ok(Reservation::Reserved(cents)) })

@@ -11,8 +11,8 @@
 //! let stock = pactum.connect_postgres("stock", stock).await?;
 //! pactum
 //!     .atomic(async |tx| -> Result<_, pactum::BoxError> {
-//!         sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(&mut *orders.begin(&tx).await?).await?;
-//!         sqlx::query("UPDATE items SET left = left - 1").execute(&mut *stock.begin(&tx).await?).await?;
+//!         sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(orders.on(&tx)).await?;
+//!         sqlx::query("UPDATE items SET left = left - 1").execute(stock.on(&tx)).await?;
 //!         Ok(())
 //!     })
 //!     .await?;
@@ -28,7 +28,7 @@
 //! # The log in one of the service's databases
 //! This is the fastest choice. The branch in that database is not prepared: it writes the decision in its own commit, after
 //! the others have voted. That saves two of five forced writes. It happens by itself if the branch is begun last, runs at READ
-//! COMMITTED, and its role may write the log. `docs/databases/databases.md` has the details.
+//! COMMITTED, and its role may write the log. `docs/reference/branches.md` has the details.
 //!
 //! # Several copies of a service
 //! Each copy has its own coordinator on the same log. If one dies, the others finish its transactions after 4 to 5 s,

@@ -124,14 +124,14 @@ pub use crate::application::Pactum;
 pub use crate::context::{Context, ContextLayer};
 #[doc(inline)]
 pub use crate::error::{BoxError, Certainty, TransactionError};
-#[doc(inline)]
-pub use crate::resource::{PostgresResource, Store, StoreResource};
 #[cfg(feature = "journal")]
 #[doc(inline)]
 pub use crate::resource::journal;
 #[cfg(feature = "outbox")]
 #[doc(inline)]
 pub use crate::resource::postgres::{idempotency, outbox};
+#[doc(inline)]
+pub use crate::resource::{PostgresResource, Store, StoreResource};
 // This takes one line of the front page. `doc(hidden)` would take these paths out of the interface that is checked.
 #[doc(no_inline)]
 pub use crate::short_paths::*;

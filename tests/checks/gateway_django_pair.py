@@ -1,4 +1,4 @@
-"""Two gateways behind HAProxy, from the files that docs/gateway/gateways.md shows. Only addresses and paths are replaced."""
+"""Two gateways behind HAProxy, from the files in docs/gateway/gateways.md. Only addresses and paths are replaced."""
 
 import re
 from pathlib import Path

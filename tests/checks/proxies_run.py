@@ -1,4 +1,6 @@
-"""Checks what docs/databases/proxies.md calls tested in front of a coordinator. Prints counters to stdout, all else to stderr.
+"""Checks what docs/databases/proxies.md calls tested in front of a coordinator.
+
+Prints counters to stdout, all else to stderr.
 
 The coordinator advertises the proxy's address, and no application or participant is told another one.
 """

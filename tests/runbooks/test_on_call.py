@@ -1,4 +1,4 @@
-"""The section "Problems" of docs/operations/operations.md: whose transaction it is, and the steps in the situations they name."""
+"""The section "Problems" of docs/operations/operations.md: whose transaction it is, and the steps for each case."""
 
 import json
 import re

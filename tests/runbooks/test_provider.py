@@ -1,4 +1,4 @@
-"""The section "From an empty server to a restored dump" of docs/databases/managed.md, with the SQL and commands of that page.
+"""The section "From an empty server to a restored dump" of docs/databases/managed.md, with its SQL and commands.
 
 `tests/full provider` runs it. Only the provider's set-up and the checks use a superuser.
 """

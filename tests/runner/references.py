@@ -1,5 +1,6 @@
 """Checks that no file with tests is left out of its program, that no page is left out of the book, and that what pages
-and code refer to exists: the targets of links, the tests named in docs/evidence/failures.md, and the pages that code names."""
+and code refer to exists: the targets of links, the tests named in docs/evidence/failures.md, and the pages that code
+names."""
 
 import re
 import sys

@@ -70,6 +70,7 @@ async fn combined_programs() {
 #[test]
 fn the_manual_has_the_table_of_ways_and_situations() {
     let manual =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/evidence/evidence.md")).unwrap();
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/evidence/evidence.md"))
+            .unwrap();
     assert!(manual.contains(&ways::table()), "docs/evidence/evidence.md should contain:\n{}", ways::table());
 }

@@ -16,7 +16,8 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Try and measure", &["demo", "bench", "conformance"]),
 ];
 
-const GLOBAL_OPTIONS: &str = "`pactum --help` lists the options of all commands, such as --server, --output and --tls-cert.";
+const GLOBAL_OPTIONS: &str =
+    "`pactum --help` lists the options of all commands, such as --server, --output and --tls-cert.";
 
 /// If clap has answered these arguments with a page of help, returns ours instead. Completions and manual pages still get
 /// every option, because the definitions stay as they are.

@@ -218,7 +218,7 @@ fn the_advice_for_an_empty_replacement_works() {
         server.sql("log", "CREATE ROLE serving_role LOGIN PASSWORD 'serving'");
         server.sql("log", grants);
         // The rights on the audit are passed on by an upgrade.
-        server.sql("log", block_after(&read("docs/operations/upgrading.md"), "### Undo schema 7", "sql"));
+        server.sql("log", block_after(&read("docs/reference/old-versions.md"), "### Undo schema 7", "sql"));
     }
     migrate();
     let urls = servers

@@ -79,7 +79,7 @@ const SCHEMA: &str = "SELECT table_name || '.' || column_name || ' ' || data_typ
 
 #[test]
 fn the_manual_says_how_to_give_a_log_back_the_schema_of_the_first_version() {
-    let manual = include_str!("../../../docs/operations/upgrading.md");
+    let manual = include_str!("../../../docs/reference/old-versions.md");
     let undo = block_after(manual, "### Undo schema 4", "sql");
     let (server, _) = server_with("old");
     server.run_script("old", &fixture("log-postgres.sql")).unwrap();

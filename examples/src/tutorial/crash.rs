@@ -4,15 +4,14 @@ use std::process::Command;
 
 use pactum::observe::{Observer, Step};
 use pactum::{BoxError, Pactum};
-use sqlx::PgPool;
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let pactum = Pactum::embedded_strict(var("STOCK")?).await?;
-    let stock = pactum.postgres("stock", PgPool::connect(&var("STOCK")?).await?).await?;
+    let stock = pactum.connect_postgres("stock", &var("STOCK")?).await?;
     // An observer watches only the databases that are added after it, here `orders`.
     pactum.observe(Observer::new(kill_before_commit));
-    let orders = pactum.postgres("orders", PgPool::connect(&var("ORDERS")?).await?).await?;
+    let orders = pactum.connect_postgres("orders", &var("ORDERS")?).await?;
 
     let ordered = pactum.atomic(async |tx| -> Result<_, BoxError> {
         sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(orders.on(&tx)).await?;

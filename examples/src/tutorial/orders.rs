@@ -3,13 +3,12 @@ use std::env::{args, var};
 
 use pactum::context::CONTEXT_HEADER;
 use pactum::{BoxError, Certainty, Pactum, TransactionError};
-use sqlx::PgPool;
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let item = args().nth(1).ok_or("name an item")?;
     let pactum = Pactum::connect_strict(var("COORDINATOR")?).await?;
-    let orders = pactum.postgres("orders", PgPool::connect(&var("ORDERS")?).await?).await?;
+    let orders = pactum.connect_postgres("orders", &var("ORDERS")?).await?;
     let (http, take) = (reqwest::Client::new(), format!("http://{}/take/{item}", var("STOCK_SERVICE")?));
 
     let ordered = pactum.atomic(async |tx| -> Result<_, BoxError> {

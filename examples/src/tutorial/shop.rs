@@ -3,14 +3,13 @@ use std::env::{args, var};
 use std::time::Duration;
 
 use pactum::{BoxError, Certainty, Pactum, TransactionError};
-use sqlx::PgPool;
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let item = args().nth(1).ok_or("name an item")?;
     let pactum = Pactum::embedded_strict(var("STOCK")?).await?;
-    let stock = pactum.postgres("stock", PgPool::connect(&var("STOCK")?).await?).await?;
-    let orders = pactum.postgres("orders", PgPool::connect(&var("ORDERS")?).await?).await?;
+    let stock = pactum.connect_postgres("stock", &var("STOCK")?).await?;
+    let orders = pactum.connect_postgres("orders", &var("ORDERS")?).await?;
     pactum.recovered(Duration::from_secs(30)).await?;
 
     let ordered = pactum.atomic(async |tx| -> Result<_, BoxError> {

@@ -7,7 +7,6 @@ use axum::routing::{get, post};
 use axum::{Router, http::StatusCode};
 use pactum::observe::{Observer, Step};
 use pactum::{BoxError, ContextLayer, Pactum, PostgresResource};
-use sqlx::PgPool;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -17,7 +16,7 @@ async fn main() -> Result<(), BoxError> {
     if var("CRASH").is_ok() {
         pactum.observe(exit_before_commit());
     }
-    let stock = pactum.postgres("stock", PgPool::connect(&var("STOCK")?).await?).await?;
+    let stock = pactum.connect_postgres("stock", &var("STOCK")?).await?;
 
     let service = Router::new()
         .route("/", get(async || "the stock service is ready\n"))

@@ -1,4 +1,4 @@
-//! The metrics of a gateway. `docs/gateway/gateway.md` lists them.
+//! The metrics of a gateway. `docs/reference/gateway.md` lists them.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;

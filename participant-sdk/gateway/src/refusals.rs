@@ -1,4 +1,4 @@
-//! The errors that clients get from Pactum, with their SQLSTATE. `docs/gateway/gateway.md` lists them.
+//! The errors that clients get from Pactum, with their SQLSTATE. `docs/gateway/gateway.md` and its reference list them.
 
 use std::error::Error;
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use pactum_core::spelling;
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_guards::failures;
 
 use super::postgres::driver::SqlError;
 use super::postgres::sessions::sql as postgres;
@@ -134,8 +135,8 @@ pub(super) fn unsettled(doing: &str, error: &sqlx::Error) -> HookError {
 
 /// Whether a login cannot succeed until an operator acts. A server that is down, starting or full may take a later one.
 pub(super) fn is_refused_login(error: &sqlx::Error) -> bool {
-    let code = error.as_database_error().and_then(|error| error.code());
-    code.is_some_and(|code| !["08", "53", "57"].iter().any(|class| code.starts_with(class)))
+    let may_pass = |code: &str| ["08", "53", "57"].iter().any(|class| code.starts_with(class));
+    error.as_database_error().is_some() && !failures::sqlstate(&abort_reason("", error)).is_some_and(may_pass)
         || matches!(error, sqlx::Error::Configuration(_) | sqlx::Error::Tls(_))
         // The TLS library reports a rejected certificate in this way.
         || matches!(error, sqlx::Error::Io(error) if error.kind() == std::io::ErrorKind::InvalidData)

@@ -25,7 +25,7 @@
 //! # What cannot be prepared
 //! A branch votes no if it uses temporary tables, LISTEN, NOTIFY, cursors WITH HOLD or foreign tables
 //! (`docs/evidence/failures.md`, D13). Only a branch that commits with the decision accepts LISTEN, NOTIFY and such cursors
-//! (`docs/databases/databases.md`). So does a branch of the application itself that has neither changes nor locks.
+//! (`docs/reference/branches.md`). So does a branch of the application itself that has neither changes nor locks.
 //!
 //! # Logging
 //! If a commit does not reach a synchronous standby, PostgreSQL only sends a warning. This crate reads it from

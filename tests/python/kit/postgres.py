@@ -34,8 +34,9 @@ PLACES = (
     "/usr/local/pgsql/bin",
 )
 
-#: The settings of each test server, as in coordinator/tools/sandbox/postgres-server/src/settings.rs. Settings for durability
-#: keep their defaults. The write-ahead log has room for all that a benchmark writes, so that no checkpoint starts
+#: The settings of each test server, as in coordinator/tools/sandbox/postgres-server/src/settings.rs. Settings for
+#: durability keep their defaults.
+#: The write-ahead log has room for all that a benchmark writes, so that no checkpoint starts
 #: during a measurement.
 SETTINGS = {
     "listen_addresses": "127.0.0.1",

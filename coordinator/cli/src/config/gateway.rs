@@ -21,7 +21,7 @@ const KEYS: &str = "databases, database_file, coordinators, socket, listen_cert,
 /// The name that clients use, and the URL.
 pub(crate) type Named = (String, LogUrl);
 
-/// See `docs/gateway/gateway.md`.
+/// See `docs/reference/gateway.md`.
 #[derive(Debug, Default)]
 pub(crate) struct Settings {
     pub(crate) databases: Vec<Named>,

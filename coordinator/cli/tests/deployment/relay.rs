@@ -12,7 +12,8 @@ fn the_unit_delivers_and_the_health_check_accepts_a_relay_and_a_gateway() {
     let ((server, url), (hook, bodies), directory) = (server_with("orders"), receiver(), Folder::new());
     let coordinator = Running::dev(directory.path());
     run(&["outbox", "install", "--database", &url]).exits(0);
-    let (unit, page) = (read("coordinator/deploy/debian/pactum-relay@.service"), read("docs/operations/install.md"));
+    let (unit, page) =
+        (read("coordinator/deploy/debian/pactum-relay@.service"), read("docs/operations/install.md"));
     for (name, value) in [("database-url", &url), ("to-url", &hook)] {
         assert!(unit.contains(&format!("\nLoadCredential={name}:")), "{name}");
         directory.write(name, value);

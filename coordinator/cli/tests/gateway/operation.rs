@@ -21,7 +21,8 @@ fn operators_see_its_health_its_metrics_and_its_coordinator_and_stop_it() {
         let page = gateway.monitor(&format!("/health/{state}"));
         assert_eq!((page.status, page.body), (200, format!("{state}\n")));
     }
-    let (metrics, manual) = (gateway.monitor("/metrics").body, include_str!("../../../../docs/gateway/gateway.md"));
+    let (metrics, manual) =
+        (gateway.monitor("/metrics").body, include_str!("../../../../docs/reference/gateway.md"));
     let committed = "pactum_gateway_branches_total{database=\"orders\",result=\"committed\"} 1\n";
     assert!(metrics.contains(committed), "{metrics}");
     for line in metrics.lines().filter(|line| line.starts_with("pactum_")) {

@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_sections_exist() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/protocol.md");
+        let path =
+            std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/protocol.md");
         let protocol = std::fs::read_to_string(path).unwrap();
         let mut names = BTreeSet::new();
         for rule in all() {

@@ -50,13 +50,16 @@ impl Host for SmallHost {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let output = Output { format: Format::Table, quiet: false, no_input: true, time: None, color: Color::Auto };
+    let output =
+        Output { format: Format::Table, quiet: false, no_input: true, time: None, color: Color::Auto };
     let command = match std::env::args_os().nth(1).unwrap_or_default().to_str() {
         Some("demo-coordinator") => pactum_demo::run_coordinator(&SmallHost),
         Some("demo-bank") => pactum_demo::run_bank(),
         _ => pactum_demo::run(Demo::Transfer(Arguments::parse().transfer), &SmallHost, &output),
     };
-    let result = until_panic(command).await.unwrap_or_else(|panic| Err(Failure::new(Exit::Failed, format!("a task {panic}"))));
+    let result = until_panic(command)
+        .await
+        .unwrap_or_else(|panic| Err(Failure::new(Exit::Failed, format!("a task {panic}"))));
     streams::flush();
     result.inspect_err(|failure| output.failure(failure)).unwrap_or_else(|failure| failure.exit()).into()
 }

@@ -9,7 +9,8 @@ import threading
 logger = logging.getLogger("pactum_django")
 
 #: The id of a branch starts with the first prefix if the branch runs at a gateway. It starts with the second if the
-#: branch is in a remote system, such as a payment provider, which has no local transactions. See docs/reference/protocol.md.
+#: branch is in a remote system, such as a payment provider, which has no local transactions.
+#: See docs/reference/protocol.md.
 _AT_GATEWAY, _REMOTE = "6a7e3a", "7e407eca11"
 _REMEMBERED_MAX = 1000
 

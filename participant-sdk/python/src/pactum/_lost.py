@@ -1,4 +1,4 @@
-"""Remembers the last commits at a database, to notice that a failover has lost them (docs/evidence/failures.md, D19)."""
+"""Remembers the last commits at a database, to notice if a failover has lost them (docs/evidence/failures.md, D19)."""
 
 from __future__ import annotations
 

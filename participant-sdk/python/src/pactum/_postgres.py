@@ -1,7 +1,7 @@
 """A PostgreSQL database as a participant: prepares branches, ends them, and finds out how they ended.
 
-docs/reference/protocol.md explains the rules. Branches have the same names and evidence as those of the Rust SDK, so that
-services in both languages can share a database and finish each other's branches.
+docs/reference/protocol.md explains the rules. Branches have the same names and evidence as those of the Rust SDK, so
+that services in both languages can share a database and finish each other's branches.
 """
 
 from __future__ import annotations

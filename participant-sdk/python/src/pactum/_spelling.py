@@ -1,4 +1,4 @@
-"""How the protocol spells its facts in headers, numbers, labels and messages. docs/reference/protocol.md describes them."""
+"""How the protocol spells its facts in headers, numbers, labels and messages: see docs/reference/protocol.md."""
 
 from __future__ import annotations
 

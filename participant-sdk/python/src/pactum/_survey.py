@@ -1,7 +1,8 @@
 """Finds former primaries among the hosts of one database.
 
 A former primary may go on running, and libpq takes the first host that claims to be a primary. So each host is asked
-regularly, and only the latest timeline that was ever seen counts. coordinator/shared/guards/src/survey.rs has the same rule.
+regularly, and only the latest timeline that was ever seen counts. coordinator/shared/guards/src/survey.rs has the same
+rule.
 """
 
 from __future__ import annotations

@@ -194,7 +194,7 @@ impl Run {
         self.held.iter().rfind(|held| held.database == database)
     }
 
-    /// Follows the list of refusals in `docs/rust/sdk.md`.
+    /// Follows the list of refusals in `docs/reference/branches.md`.
     fn look_for_refusal(&mut self, program: &Program, step: &Step) {
         // Only a call with the program's own headers gets past statements that wait.
         self.overtakes_statements |= self.is_called && self.statements_wait;

@@ -164,7 +164,9 @@ async fn ask(options: &PgConnectOptions, is_member: bool) -> Result<Vec<Finding>
     {
         let found = format!("snapshots and the log's housekeeping wait: {blocker}");
         findings.push(
-            Finding::warn(ABOUT, "maintenance", found).next(maintenance::CURE).more("docs/reference/footprint.md"),
+            Finding::warn(ABOUT, "maintenance", found)
+                .next(maintenance::CURE)
+                .more("docs/reference/footprint.md"),
         );
     }
     findings.extend(schema(&mut connection, is_member).await?);

@@ -11,11 +11,11 @@ use pactum_timers::sdk::{ABANDONED_GRACE, ACQUIRE_TIME_MAX, IDLE_ANSWER_TIME_MAX
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::session::resource::HookError;
 use crate::context::Context;
 use crate::resource::limits::prompt;
 use crate::resource::postgres::branch::settings::milliseconds;
 use crate::resource::postgres::sessions::connections::{Connections, Control};
+use crate::session::resource::HookError;
 
 /// Further calls get no lock. By default, a server has room for about 6400 locks of all its sessions.
 const LOCKS_MAX: usize = 256;
