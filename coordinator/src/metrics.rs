@@ -30,7 +30,7 @@ mod waiting;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
 use pactum_core::outcome::{Decision, HeuristicOutcome};
@@ -49,6 +49,9 @@ use resources::Resources;
 /// The metrics of one coordinator. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Metrics(Arc<Counted>);
+
+/// Has the expiry of the certificate that a gateway in this process shows to its clients.
+pub(crate) static OF_GATEWAY: LazyLock<Metrics> = LazyLock::new(Metrics::default);
 
 #[derive(Debug)]
 struct Counted {

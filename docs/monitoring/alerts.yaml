@@ -284,7 +284,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "A certificate at {{ $labels.instance }} expires within two weeks"
-          description: After that, TLS clients can no longer connect to the coordinator.
+          description: After that, TLS clients can no longer connect to the coordinator or gateway.
           runbook: docs/monitoring/runbooks.md#alert-pactum-certificate-expires
 
       - alert: PactumReloadFailed

@@ -17,7 +17,7 @@ use super::exposition::{self, Page};
 use super::health::{self, Report};
 use super::histogram::{Histogram, to_float};
 use super::shards::{ABORTS, Ended, Phase};
-use super::{Metrics, Shed, problems, waiting};
+use super::{Metrics, OF_GATEWAY, Shed, problems, waiting};
 use crate::journal::Journal;
 use crate::lifecycle::Lifecycle;
 use crate::registry::Registry;
@@ -398,7 +398,8 @@ impl Monitoring {
             "Living coordinators on the same log, this one included, as it sees them.",
             gauge_of(self.lifecycle.members().len()),
         )?;
-        let certificate_ends = load(&self.metrics.0.certificate_ends);
+        let certificate_ends =
+            load(&self.metrics.0.certificate_ends).min(load(&OF_GATEWAY.0.certificate_ends));
         page.gauge(
             "pactum_certificate_expiry_timestamp_seconds",
             "When the first of the certificates that are set expires, in seconds since 1970; 0 without TLS.",

@@ -26,7 +26,7 @@ use crate::certificate::{self, Certificate, Purpose};
 use crate::config::{Config, Tls, to_text};
 use crate::connection::{Connection, Connections};
 use crate::decision_log::causes::chain;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, OF_GATEWAY};
 use crate::seldom::Seldom;
 use crate::service::http::Authorities;
 
@@ -196,7 +196,7 @@ impl Current {
 pub fn follow_certificate(files: Tls) -> Result<impl Fn() -> ServerConfig + Send + Sync, ServeError> {
     let now = Arc::new(RwLock::new(Arc::new(Files::of(&files, false)?)));
     let current = Current { files, tokens: false, timeout: Duration::ZERO, now, warnings: Arc::default() };
-    tokio::spawn(current.clone().follow(Metrics::default()));
+    tokio::spawn(current.clone().follow(OF_GATEWAY.clone()));
     Ok(move || ServerConfig::clone(&current.now().server))
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pactum_postgres_server::PostgresServer;
-use pactum_timers::coordinator::{FAILURES_SPAN, NOTES_PERIOD};
+use pactum_timers::coordinator::{FAILURES_SPAN, NOTES_PERIOD, REPORT_KEPT};
 
 use crate::certificates::certificates;
 use crate::support::{Running, ask_at, gateway, psql, server_with, until};
@@ -12,7 +12,8 @@ fn start(server: &PostgresServer, more: &[&str]) -> Running {
     let url = server.url("orders");
     let mut command =
         gateway(&["--admin-listen=127.0.0.1:0", "--log", &url, &format!("--database=orders={url}")]);
-    let timers = [(NOTES_PERIOD, Duration::from_millis(100)), (FAILURES_SPAN, Duration::from_secs(2))];
+    let short = Duration::from_secs(2);
+    let timers = [(NOTES_PERIOD, Duration::from_millis(100)), (FAILURES_SPAN, short), (REPORT_KEPT, short)];
     Running::start(command.args(more).envs([pactum_timers::variable(&timers)]))
 }
 
@@ -49,4 +50,27 @@ fn a_database_that_the_gateway_does_not_serve_pages() {
     let (server, _) = server_with("orders");
     let gateway = start(&server, &[]);
     until_page(&server, &gateway, &gateway.through(&server.url("misspelt")), "misspelt");
+}
+
+#[test]
+fn doctor_finds_that_the_certificate_for_clients_has_expired() {
+    let (server, _) = server_with("orders");
+    let folder = tempfile::tempdir().unwrap();
+    let [_, certificate, key] = certificates(folder.path(), 2001);
+    let gateway = start(&server, &["--listen-cert", &certificate, "--listen-key", &key]);
+
+    gateway.ask(&["doctor"]).fails().prints("has expired");
+}
+
+#[test]
+fn a_gateway_that_cannot_reach_its_own_coordinator_pages() {
+    let (server, _) = server_with("orders");
+    let nobody = pactum_process::Port::reserve().unwrap();
+    let gateway =
+        start(&server, &["--peer-listen=127.0.0.1:0", &format!("--set=advertise={}", nobody.address())]);
+
+    until("a page", || {
+        let check = gateway.ask(&["check"]);
+        if check.status.code() == Some(2) { Ok(check.prints("advertise")) } else { Err(check.stdout) }
+    });
 }
