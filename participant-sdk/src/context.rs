@@ -15,7 +15,7 @@
 //!
 //! A spawned task does not inherit the context. Wrap its work in [`WithTransaction::with`] again.
 
-mod answer;
+pub(crate) mod answer;
 mod interruption;
 mod layer;
 pub(crate) mod lessons;

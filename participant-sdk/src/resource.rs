@@ -44,7 +44,7 @@ pub(crate) mod waiting;
 mod waits;
 
 pub use self::errors::BranchError;
-pub(crate) use self::errors::is_conflict;
+pub(crate) use self::errors::{blame, is_conflict};
 #[cfg(feature = "mysql")]
 pub use self::handle::MysqlHandle;
 pub use self::handle::{Handle, PostgresHandle};

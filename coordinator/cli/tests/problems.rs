@@ -4,6 +4,7 @@
 mod branches;
 mod databases;
 mod gateways;
+mod jobs;
 mod output;
 mod processes;
 mod statements;

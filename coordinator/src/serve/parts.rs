@@ -251,8 +251,11 @@ impl Parts {
         };
         let evidence = EvidenceServiceServer::new(relays.clone()).max_decoding_message_size(UNARY_BYTES_MAX);
         let relays = RelaysServiceServer::new(relays).max_decoding_message_size(UNARY_BYTES_MAX);
-        let reports =
-            Reports { registry: Arc::clone(&self.registry), lifecycle: Arc::clone(&self.lifecycle) };
+        let reports = Reports {
+            registry: Arc::clone(&self.registry),
+            lifecycle: Arc::clone(&self.lifecycle),
+            metrics: self.metrics.clone(),
+        };
         let reports = ReportsServiceServer::new(reports).max_decoding_message_size(UNARY_BYTES_MAX);
         let snapshots =
             SnapshotsServiceServer::new(self.readers.clone()).max_decoding_message_size(STREAM_BYTES_MAX);

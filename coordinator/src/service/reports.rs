@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pactum_core::id::{InstanceId, ResourceName};
+use pactum_core::spelling::read_reason;
+use pactum_core::vote::AbortKind;
 use pactum_proto::limits::MESSAGE_BYTES_MAX;
 use pactum_proto::v1;
 use pactum_proto::v1::reports_service_server::ReportsService;
@@ -12,7 +14,7 @@ use tonic::{Request, Response, Status};
 use crate::access::caller::Caller;
 use crate::error::ServiceError;
 use crate::lifecycle::Lifecycle;
-use crate::metrics::not_ready;
+use crate::metrics::{Metrics, not_ready};
 use crate::registry::Registry;
 
 const PROBLEMS_MAX: usize = 64;
@@ -21,6 +23,7 @@ const PROBLEMS_MAX: usize = 64;
 pub(crate) struct Reports {
     pub(crate) registry: Arc<Registry>,
     pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) metrics: Metrics,
 }
 
 #[tonic::async_trait]
@@ -37,9 +40,16 @@ impl ReportsService for Reports {
         })?;
         extensions.get::<Caller>().map_or(Ok(()), |caller| caller.speaks_for(problems.keys()))?;
         for (resource, problems) in problems {
-            let (past, present): (Vec<_>, Vec<_>) = problems.into_iter().partition(|one| one.id.is_some());
-            for incident in past {
-                self.registry.incidents.reported(&resource, incident);
+            let mut present = Vec::new();
+            for one in problems {
+                if one.id.is_some() {
+                    self.registry.incidents.reported(&resource, one);
+                } else if one.kind == v1::ReportKind::Database as i32 && one.concern() == v1::Concern::None {
+                    let failure = read_reason(AbortKind::LocalFailure, &one.text);
+                    self.metrics.aborts().failed(&failure, &self.metrics.of_resource(resource.as_str()));
+                } else {
+                    present.push(one);
+                }
             }
             if !present.is_empty() {
                 let is_attached = self.registry.sessions().of_instance(instance, &resource).is_some();

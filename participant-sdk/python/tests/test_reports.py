@@ -27,7 +27,7 @@ from stores import Folder
 from support import PATIENCE, Coordinator, Database, Process, commit, copy_of_the_server, eventually
 
 import pactum
-from pactum import _fitness, _series
+from pactum import _fitness, _reports, _series
 from pactum.v1 import participants_pb2 as p
 from pactum.v1.admin_pb2 import CONCERN_CRITICAL, CONCERN_NONE, CONCERN_WARNING, Waiting
 from pactum.v1.reports_pb2 import REPORT_KIND_DATABASE, REPORT_KIND_MESSAGES, ReportRequest
@@ -243,6 +243,25 @@ def test_errors_that_describe_a_server_are_reported_for_its_database_alone(
 
     commit(shop.stock, "a")
     assert not reported(shop.stock)
+
+
+def test_the_coordinator_counts_the_first_failure_of_a_process_that_has_not_committed(
+    coordinator: Coordinator, orders: Database, stock: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    told = []
+    monkeypatch.setattr(_reports, "report", lambda _target, _instance, problems: told.extend(problems))
+    shop = Shop(coordinator, orders, stock, False)
+
+    with shop.pactum:
+        commit(shop.orders, "a")
+        for database in shop.orders, shop.stock:
+            for sqlstate in "23505", "42501", "42P01":
+                with pytest.raises(psycopg.Error), pactum.transaction(), database.begin() as connection:
+                    connection.execute(f"do $$begin raise sqlstate '{sqlstate}'; end$$".encode())
+
+    (failure,) = told
+    assert (failure.resources, int(failure.kind), failure.concern) == (["stock"], REPORT_KIND_DATABASE, CONCERN_NONE)
+    assert failure.text.endswith("(SQLSTATE 42501)")
 
 
 @pytest.mark.parametrize("role", ["full_alone", "full_in_pool"])

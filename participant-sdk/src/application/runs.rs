@@ -25,20 +25,20 @@ use futures::future::{BoxFuture, Either};
 use pactum_core::deadlock::is_with_itself;
 use pactum_core::id::Gid;
 use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
-use pactum_guards::failures::is_about_data;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Shared;
 use super::losers::RetryPermit;
 use super::transaction::{Begin, Transaction};
 use crate::context::Context;
+use crate::context::answer::Blame;
 use crate::context::lessons::{Lesson, Lessons};
 use crate::error::answers::is_server_error;
 use crate::error::{BeginError, Certainty, Refusal, TransactionError, is_worth_repeating};
 use crate::give_way::{Abort, Run};
 use crate::outcome::Outcome;
 use crate::participant::EnlistError;
-use crate::resource::{SqlError, is_conflict};
+use crate::resource::{SqlError, blame, is_conflict};
 
 /// How often a closure runs at most. If a conflict lasts longer, another run is unlikely to help.
 pub(super) const RUNS_MAX: usize = 5;
@@ -95,7 +95,7 @@ pub(super) struct Failure {
     /// The code of the statement that has failed, if the error shows it.
     sqlstate: Option<String>,
     /// The error of that statement, if the state of a database's server has caused it.
-    of_database: Option<AbortReason>,
+    of_database: Option<Blame>,
     /// Whether it is a status of gRPC or HTTP that does not blame the request.
     is_server_error: bool,
 }
@@ -313,8 +313,8 @@ async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
     if !is_conflict && failure.is_server_error && failure.may_hide_conflict() {
         is_conflict = transaction.context().look_for_hidden_failure(failure.of_database.as_ref()).await;
     }
-    if let Some(reason) = &failure.of_database {
-        transaction.context().blame_database(reason).await;
+    if let Some(blame) = &failure.of_database {
+        transaction.context().blame_database(Some(blame)).await;
     }
 
     // If this does not reach the coordinator, the transaction aborts at its deadline.
@@ -378,22 +378,12 @@ impl Failure {
         };
         let is_certain = !causes().any(is_uncertain);
 
-        let refusal = SqlError::find(error);
-        let sqlstate = refusal.as_ref().and_then(SqlError::sqlstate).map(str::to_owned);
-        let of_database = refusal.and_then(|refusal| {
-            let code = refusal.sqlstate().filter(|code| !is_about_data(code))?;
-            Some(AbortReason::of_statement(AbortKind::LocalFailure, code, None, &refusal.to_string()))
-        });
-        let lost = causes().find(|cause| matches!(cause.downcast_ref(), Some(sqlx::Error::Io(_))));
-        let of_database =
-            of_database.or_else(|| Some(AbortReason::new(AbortKind::LocalFailure, &lost?.to_string())));
-
         Self {
             message: error.to_string(),
             again: again.filter(|_| is_certain),
             is_certain,
-            sqlstate,
-            of_database,
+            sqlstate: SqlError::find(error).as_ref().and_then(SqlError::sqlstate).map(str::to_owned),
+            of_database: blame(error),
             is_server_error: is_server_error(error),
         }
     }
@@ -466,8 +456,8 @@ impl<'a> Joined<'a> {
             if is_outermost && failure.may_hide_conflict() {
                 self.context.look_for_hidden_failure(failure.of_database.as_ref()).await;
             }
-            if is_outermost && let Some(reason) = &failure.of_database {
-                self.context.blame_database(reason).await;
+            if is_outermost && let Some(blame) = &failure.of_database {
+                self.context.blame_database(Some(blame)).await;
             }
             drop(self);
         })

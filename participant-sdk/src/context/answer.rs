@@ -1,26 +1,39 @@
 //! What a called service tells its caller: the branches of the call, or why the transaction must abort.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all};
 use http::header::{HeaderMap, HeaderValue};
 use pactum_core::id::{Branch, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
-use pactum_guards::failures::Failures;
 use pactum_proto::headers::{self, ABORTED_HEADER, EnlistedHeader};
 
 use super::{Context, ENLISTED_HEADER, Enlisted, STILL_JOINED, incomplete};
 
 const LEFT_RUNNING: &str = "a part of its work was still running when it answered";
 
-/// Rolls back the work in one database, and tells whether a statement had failed there.
-type PostMortem = Box<dyn FnOnce() -> BoxFuture<'static, bool> + Send>;
+/// What a failed call can find out about its work in one database.
+pub(crate) trait PostMortem: Send + Sync {
+    /// Rolls the work back, and tells whether a statement had failed.
+    fn has_failed(&self) -> BoxFuture<'_, bool>;
+
+    /// MySQL and MariaDB do not remember a failed statement.
+    fn is_mysql(&self) -> bool;
+
+    /// Counts a failure of the database, for operators.
+    fn count<'a>(&'a self, reason: &'a AbortReason) -> BoxFuture<'a, ()>;
+}
+
+/// A database's error that counts as a failure of that database. It does not say which database has sent it.
+pub(crate) struct Blame {
+    pub(crate) reason: AbortReason,
+    pub(crate) is_of_mysql: bool,
+}
 
 /// What a call knows of its own work.
 #[derive(Default)]
 pub(super) struct Answer {
-    post_mortems: BTreeMap<ResourceName, (Arc<Failures>, PostMortem)>,
+    post_mortems: BTreeMap<ResourceName, Box<dyn PostMortem>>,
     /// A statement has failed, and the handler's error does not show why.
     has_hidden_failure: bool,
 }
@@ -122,36 +135,38 @@ impl Context {
         });
     }
 
-    pub(crate) fn add_post_mortem(&self, resource: &ResourceName, failures: Arc<Failures>, look: PostMortem) {
-        self.lock().answer.post_mortems.insert(resource.clone(), (failures, look));
+    pub(crate) fn add_post_mortem(&self, resource: &ResourceName, post_mortem: Box<dyn PostMortem>) {
+        self.lock().answer.post_mortems.insert(resource.clone(), post_mortem);
     }
 
     /// A closure has failed with an error that shows no error of a database. Returns whether a statement had failed all the same.
-    pub(crate) async fn look_for_hidden_failure(&self, blame: Option<&AbortReason>) -> bool {
-        let has_failed = self.has_failed_database(blame).await;
+    pub(crate) async fn look_for_hidden_failure(&self, blame: Option<&Blame>) -> bool {
+        let has_failed = self.blame_database(blame).await;
         self.lock().answer.has_hidden_failure |= has_failed;
         has_failed
     }
 
-    /// A closure has failed with an error of a database. The error does not name its database, and may come from a
-    /// connection outside of the transaction. So it counts only if a statement has failed in exactly one database.
-    pub(crate) async fn blame_database(&self, reason: &AbortReason) {
-        self.has_failed_database(Some(reason)).await;
-    }
-
     /// Rolls the work back, and returns whether a statement had failed in any database.
-    async fn has_failed_database(&self, blame: Option<&AbortReason>) -> bool {
-        let post_mortems = std::mem::take(&mut self.lock().answer.post_mortems);
-        let (databases, looks): (Vec<_>, Vec<_>) =
-            post_mortems.into_values().map(|(failures, look)| (failures, look())).unzip();
-
-        let have_failed = join_all(looks).await;
-        let failed: Vec<_> =
-            databases.into_iter().zip(have_failed).filter(|(_, has_failed)| *has_failed).collect();
-        if let ([(only, _)], Some(reason)) = (&failed[..], blame) {
-            only.add(reason);
+    ///
+    /// The error of `blame` may come from a connection outside of the transaction. So it counts only if a statement has
+    /// failed in exactly one database. MySQL cannot tell that, so its error counts in each database of that kind.
+    pub(crate) async fn blame_database(&self, blame: Option<&Blame>) -> bool {
+        let databases: Vec<_> = std::mem::take(&mut self.lock().answer.post_mortems).into_values().collect();
+        let mut looks = Vec::new();
+        for database in &databases {
+            looks.push(database.has_failed());
         }
-        !failed.is_empty()
+        let have_failed = join_all(looks).await;
+
+        let failed = have_failed.iter().filter(|has_failed| **has_failed).count();
+        for (database, has_failed) in databases.iter().zip(have_failed) {
+            if let Some(blame) = blame
+                && (if blame.is_of_mysql { database.is_mysql() } else { has_failed && failed == 1 })
+            {
+                database.count(&blame.reason).await;
+            }
+        }
+        failed > 0
     }
 
     /// The handler has returned. `is_server_error`: its status does not blame the request.

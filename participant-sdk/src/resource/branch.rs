@@ -11,6 +11,7 @@
 //! coordinator asks for their vote. This file and those in `branch/` do the steps in the database.
 
 mod begin;
+mod post_mortem;
 mod split;
 mod work;
 
@@ -18,11 +19,11 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use pactum_core::id::{BranchId, PreparedName, TransactionId};
+use pactum_core::id::{BranchId, PreparedName};
 use pactum_core::vote::AbortReason;
-use pactum_timers::sdk::CANCEL_PATIENCE;
 
 use self::begin::{begin_new, first_role};
+use self::post_mortem::FailedWork;
 use self::work::Work;
 use super::database::{Database, Finished, Local as _};
 use super::errors::BranchError;
@@ -30,7 +31,7 @@ use super::options::BeginOptions;
 use super::transaction_view::TransactionView;
 use super::turn::{Purpose, Turn};
 use super::waiting::in_transaction::wait_in_place;
-use crate::access::registry::{Caller, InUse, Keeper, Registry};
+use crate::access::registry::{Caller, InUse, Keeper};
 use crate::context::Context;
 use crate::context::sightings::Loan;
 use crate::lone_commit::State;
@@ -132,13 +133,9 @@ impl<D: Database> Branch<D> {
         }
         options.may_write_later = turn.is_some() && !options.separate;
 
-        let failures = Arc::clone(&enlister.availability(database.name()).failures);
-        let registry = Arc::clone(begun);
-        context.add_post_mortem(
-            database.name(),
-            failures,
-            Box::new(move || Box::pin(post_mortem(registry, id))),
-        );
+        let (resource, registry) = (database.name().clone(), Arc::clone(begun));
+        let post_mortem = FailedWork::<D> { resource, registry, enlister: enlister.clone(), id };
+        context.add_post_mortem(database.name(), Box::new(post_mortem));
 
         let fits = |earlier: &mut Finished<D>| options.may_continue(earlier.local.options()).then_some(());
         if begun.find_idle(id, fits).is_some()
@@ -352,16 +349,6 @@ impl<D: Database> Branch<D> {
 }
 
 const HELD: &str = "the work is taken only by the calls that consume the branch";
-
-/// Finds out whether a statement has failed in this database. It is called only for a transaction that must abort
-/// anyway, to learn whether a retry could succeed.
-async fn post_mortem<D: Database>(begun: Arc<Registry<Finished<D>>>, id: TransactionId) -> bool {
-    let Some((place, mut work)) = begun.resume(id, |_| true) else { return begun.failure(id).is_some() };
-    place.may_lose_work();
-
-    // A failed local transaction answers every query with an error. No answer means that a statement still runs.
-    matches!(tokio::time::timeout(CANCEL_PATIENCE.get(), work.local.isolation()).await, Ok(Err(_)))
-}
 
 impl<D: Database> Drop for Branch<D> {
     fn drop(&mut self) {

@@ -10,6 +10,7 @@ use pactum_guards::failures;
 
 use super::postgres::driver::SqlError;
 use super::postgres::sessions::sql as postgres;
+use crate::context::answer::Blame;
 use crate::error::Refusal;
 use crate::participant::EnlistError;
 use crate::session::resource::HookError;
@@ -97,6 +98,27 @@ pub(crate) fn is_conflict(source: &(dyn Error + 'static)) -> bool {
     }
     source.is::<Conflict>()
         || SqlError::find(source).is_some_and(|error| error.sqlstate().is_some_and(postgres::is_conflict))
+}
+
+/// The failure of a database among the sources of a closure's error: a lost connection, or a refusal that is not about
+/// the request's data.
+pub(crate) fn blame(error: &(dyn Error + 'static)) -> Option<Blame> {
+    let sources = || std::iter::successors(Some(error), |error| (*error).source());
+    let Some(refusal) = SqlError::find(error) else {
+        let lost = sources().find(|source| matches!(source.downcast_ref(), Some(sqlx::Error::Io(_))))?;
+        return Some(Blame {
+            reason: AbortReason::new(AbortKind::LocalFailure, &lost.to_string()),
+            is_of_mysql: false,
+        });
+    };
+    #[cfg(feature = "mysql")]
+    let of_mysql = sources().find_map(super::mysql::counted_sqlstate);
+    #[cfg(not(feature = "mysql"))]
+    let of_mysql = None;
+
+    let code = of_mysql.or(refusal.sqlstate()).filter(|code| !failures::is_about_data(code))?;
+    let reason = AbortReason::of_statement(AbortKind::LocalFailure, code, None, &refusal.to_string());
+    Some(Blame { reason, is_of_mysql: of_mysql.is_some() })
 }
 
 /// The database's error message with its code, or another error's text.

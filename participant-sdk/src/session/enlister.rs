@@ -5,11 +5,15 @@ use std::time::Duration;
 
 use pactum_core::id::{Branch, BranchId, Cluster, InstanceId, PreparedName, ResourceName, TransactionId};
 use pactum_core::outcome::HeuristicOutcome;
+use pactum_core::vote::AbortReason;
 use pactum_guards::last_branch::LastBranches;
+use pactum_proto::v1::Concern;
+use pactum_timers::sdk::{FITNESS_TRUSTED, PING_USUAL};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::leaving::Origin;
+use super::reports::of_database;
 use super::status::SessionStatus;
 use super::turns::OwnResources;
 use super::{Input, Shared};
@@ -202,14 +206,37 @@ impl Enlister {
         self.shared.availabilities.of(resource)
     }
 
+    /// Counts a failed statement. A short job ends before its own failures amount to a problem. So if the first work of
+    /// a process fails, the coordinators count that too.
+    pub(crate) async fn note_failure(&self, resource: &ResourceName, reason: &AbortReason) {
+        let failures = &self.availability(resource).failures;
+        let is_first = failures.is_untried();
+        failures.add(reason);
+        if is_first {
+            let mut failure = of_database(resource, reason.message.to_string(), "");
+            failure.set_concern(Concern::None);
+            timeout(PING_USUAL.get(), self.shared.connections.report(self.shared.instance, failure))
+                .await
+                .ok();
+        }
+    }
+
     /// Whether the resource is registered with a marker table.
     pub(crate) fn has_marker(&self, resource: &ResourceName) -> bool {
         self.shared.has_marker(resource) == Some(true)
     }
 
     /// The name for a branch that nobody will commit. If a crash leaves it prepared, recovery rolls it back like any other.
-    pub(crate) fn trial_name(&self) -> Option<PreparedName> {
-        let incarnation = self.shared.sessions.borrow().values().find_map(SessionStatus::incarnation)?;
+    /// `None` after a recent commit, since that is the better proof, and commits may need all slots for prepared branches.
+    pub(crate) fn trial_name(&self, resource: &ResourceName) -> Option<PreparedName> {
+        let is_idle = self.availability(resource).failures.since_commit() >= FITNESS_TRUSTED.get();
+        let incarnation = self
+            .shared
+            .sessions
+            .borrow()
+            .values()
+            .find_map(SessionStatus::incarnation)
+            .filter(|_| is_idle)?;
         let id = TransactionId { incarnation, gid: pactum_core::id::Gid::from_uuid(uuid::Uuid::now_v7()) };
         Some(PreparedName { cluster: self.shared.cluster()?, id, branch: BranchId::new(1) })
     }

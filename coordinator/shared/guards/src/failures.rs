@@ -107,6 +107,12 @@ impl Failures {
         self.add(reason);
     }
 
+    /// Whether no branch has failed or committed yet.
+    pub fn is_untried(&self) -> bool {
+        let seen = self.seen();
+        seen.series.is_none() && seen.commits == 0
+    }
+
     /// Counts a branch that has committed.
     pub fn note_success(&self) {
         let mut seen = self.seen();

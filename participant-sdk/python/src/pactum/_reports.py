@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, cast
 from ._channel import CallFailed, Target, short
 from ._log import log
 from ._postgres import Postgres
-from .v1.admin_pb2 import CONCERN_CRITICAL, Concern, Waiting, WaitingKind
+from .v1.admin_pb2 import CONCERN_CRITICAL, CONCERN_NONE, Concern, Waiting, WaitingKind
 from .v1.reports_pb2 import REPORT_KIND_DATABASE, ReportKind, ReportRequest, ReportResponse
 
 if TYPE_CHECKING:
@@ -37,6 +37,12 @@ def cannot_take_part(database: Resource, why: object) -> Waiting:
 
     next = "remove the cause that the error names: the service then goes on by itself"
     return problem_of(name, f"{name} cannot take part{at}: {why}", next)
+
+
+def report_first_failure(target: Target, database: Resource) -> None:
+    """A short job ends before its own failures amount to a problem, so the coordinator counts its first one."""
+    if database._participant is not None and (failure := database._availability.failures.take_first()):
+        report(target, database._participant.instance, [problem_of(database.name, failure, "", concern=CONCERN_NONE)])
 
 
 def report(target: Target, instance: bytes, problems: list[Waiting]) -> None:

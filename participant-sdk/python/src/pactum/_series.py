@@ -30,6 +30,7 @@ class Series:
         self._lock = threading.Lock()
         self._count, self._message, self._grave = 0, "", 0
         self.last_commit = self._first_at = self._last_at = float("-inf")
+        self._is_told = False
 
     def note(self, error: BaseException | None) -> None:
         if not isinstance(error, psycopg.Error) or (error.sqlstate or "").startswith(_ABOUT_DATA):
@@ -42,6 +43,13 @@ class Series:
             self._message = short(
                 f"{error.diag.message_primary} (SQLSTATE {error.sqlstate})" if error.sqlstate else error
             )
+
+    def take_first(self) -> str:
+        """Returns a failure once, if this process has never committed here. Otherwise returns an empty string."""
+        with self._lock:
+            is_due = self._count > 0 and self.last_commit == float("-inf") and not self._is_told
+            self._is_told |= is_due
+            return self._message if is_due else ""
 
     def clear(self) -> None:
         self._last_at = float("-inf")

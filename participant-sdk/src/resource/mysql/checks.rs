@@ -6,10 +6,12 @@ use pactum_guards::durability::{self, MYSQL_CURE, Protection};
 use sqlx::MySqlConnection;
 
 use super::marker;
+use super::names::Xid;
 use super::server::{Kind, Server};
 use super::sessions::{anchor, is_denied};
 use super::sql::{NO_SUCH_TABLE, SYNTAX, Sql, column, number, send};
 use super::state::Inner;
+use crate::resource::database::Database as _;
 use crate::resource::ending::Failed;
 use crate::resource::errors::{describe, unsettled};
 use crate::resource::limits::bounded;
@@ -26,6 +28,10 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version'
 /// Tables whose changes cannot be rolled back.
 const UNSAFE_TABLES: &str = "SELECT table_name FROM information_schema.tables \
      WHERE table_schema = DATABASE() AND table_type = 'BASE TABLE' AND engine <> 'InnoDB' ORDER BY table_name LIMIT 6";
+
+/// The lock keeps trial branches from piling up if their prepares hang, and ends with the session. Without it, the sum
+/// is out of range.
+const BEGIN_TRIAL: &str = "SELECT 18446744073709551615 + (GET_LOCK('pactum-probe', 5) = 0); XA START ";
 
 type Variables = BTreeMap<String, String>;
 
@@ -52,10 +58,27 @@ pub(super) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError
     let server = inner.server().await?;
     let checking = async {
         let mut control = inner.phase_two().one_more().await?;
-        let checked = bounded(apply_rules(inner, control.session(), server.kind)).await;
-        control.conclude(checked.map(Result::err), "checking the database")
+        let probed = bounded(probe(inner, control.session(), &server)).await;
+        control.conclude(probed, "a trial transaction").map_err(|failed| Failed::Lost(failed.into()))
     };
     checking.await.or_else(Failed::into_unfit)
+}
+
+async fn probe(
+    inner: &Inner,
+    session: &mut MySqlConnection,
+    server: &Server,
+) -> Result<Option<String>, sqlx::Error> {
+    let refusal = apply_rules(inner, session, server.kind).await?.err();
+    let trial = inner.enlister().and_then(|enlister| enlister.trial_name(&inner.name));
+    if let (None, Some(name)) = (&refusal, trial) {
+        let xid = Xid::new(&name, server);
+        // The server would not force a branch without a write to its disk.
+        let sql = marker::insert(Sql::default().text(BEGIN_TRIAL).splice(&xid).text("; "), server, &name, 1);
+        let ends = ["; XA END ", "; XA PREPARE ", "; XA ROLLBACK "];
+        send(session, ends.iter().fold(sql, |sql, end| sql.text(end).splice(&xid))).await?;
+    }
+    Ok(refusal)
 }
 
 /// Returns the server's variables and the checks that were denied, or why the database cannot take part. Changes nothing.

@@ -9,7 +9,6 @@ use pactum_guards::is_declared_durable;
 use pactum_guards::restore;
 use pactum_guards::rights::{self, WAL_LEVEL_CURE};
 use pactum_guards::statistics::{self, Tracking};
-use pactum_timers::sdk::FITNESS_TRUSTED;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
@@ -116,9 +115,7 @@ async fn probe(inner: &Inner, session: &mut PgConnection) -> Result<Option<Strin
         )));
     }
 
-    // Real commits are the better proof, and they may need all slots for prepared transactions.
-    let is_idle = inner.availability().failures.since_commit() >= FITNESS_TRUSTED.get();
-    if let Some(name) = enlister.trial_name().filter(|_| is_idle) {
+    if let Some(name) = enlister.trial_name(&inner.name) {
         simple(session, Sql::default().text(BEGIN_TRIAL)).await?;
         for command in ["PREPARE TRANSACTION '", "ROLLBACK PREPARED '"] {
             simple(session, Sql::default().text(command).splice(&name).text("'")).await?;
