@@ -6,7 +6,7 @@ use std::process::Command;
 fn the_program_transfers_money_also_through_a_crash_and_refuses_what_it_lacks() {
     let cases: [(&[&str], _, _); 3] = [
         (&[], 0, "committed"),
-        (&["--transfers", "20", "--crash", "coordinator@decided"], 0, "killed"),
+        (&["--transfers", "20", "--crash", "coordinator@decided"], 0, "coordinator  KILLED"),
         (&["--secure"], 2, "needs the whole command"),
     ];
     for (options, code, words) in cases {
