@@ -102,8 +102,10 @@ def _killed_worker(site: Site, part: str) -> Iterator[None]:
     site.copies["front"][0].start()
 
 
-#: The faults of a pair begin in this order, so those that need a working server stand first.
+#: The faults of a pair begin in this order, and end in the opposite one. So those that need a working server for either
+#: step stand first.
 FAULTS: dict[str, Fault] = {
+    "killed-worker": _killed_worker,
     "no-slots": _without_slots,
     "no-login": _changed("ALTER ROLE shop NOLOGIN", "ALTER ROLE shop LOGIN"),
     "expired": _changed("ALTER ROLE shop VALID UNTIL 'epoch'", "ALTER ROLE shop VALID UNTIL 'infinity'"),
@@ -116,7 +118,6 @@ FAULTS: dict[str, Fault] = {
     "no-fsync": _of_server("fsync", "off"),
     "no-standby": _of_server("synchronous_standby_names", "missing"),
     "forgotten-lock": _forgotten_lock,
-    "killed-worker": _killed_worker,
     "closed-port": _closed_port,
     "cut-once": _cut_once,
     "cut-at-writes": _cut_at_writes,
