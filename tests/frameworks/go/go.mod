@@ -6,7 +6,7 @@ require (
 	github.com/jackc/pgx/v5 v5.13.0
 	gorm.io/driver/postgres v1.6.3
 	gorm.io/gorm v1.31.2
-	pactum.invalid/pactum v0.4.0
+	pactum.invalid/pactum v0.5.0
 )
 
 require (
