@@ -85,7 +85,7 @@ impl Aborts {
     pub(crate) fn failed(&self, reason: &AbortReason, meter: &Arc<ResourceMeter>) {
         let mut all = lock(&self.failures);
         let earlier = all.get(&meter.name).map(|earlier| &earlier.series);
-        let series = Series::after(earlier, reason, meter.successes());
+        let series = Series::after_rare(earlier, reason, meter.successes());
         all.insert(Arc::clone(&meter.name), Failures { meter: Arc::clone(meter), series });
     }
 
@@ -157,6 +157,26 @@ mod tests {
         assert_eq!(aborts.failing().len(), 1);
         stock.count(Call::PrepareCommit);
         assert!(aborts.failing().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_job_that_fails_every_five_minutes_is_listed_until_it_succeeds_or_stops() {
+        let (aborts, stock) = (Aborts::default(), Metrics::default().of_resource("stock"));
+        let is_listed_after = async |minutes| {
+            aborts.failed(&refusal("42P01"), &stock);
+            advance(Duration::from_mins(minutes)).await;
+            !aborts.failing().is_empty()
+        };
+        for (minutes, is_listed) in
+            [(5, false), (5, false), (5, true), (5, true), (16, false), (5, false), (5, false)]
+        {
+            assert_eq!(is_listed_after(minutes).await, is_listed);
+        }
+
+        assert!(is_listed_after(5).await);
+        stock.count(Call::PrepareCommit);
+        assert!(aborts.failing().is_empty());
+        assert!(!is_listed_after(5).await);
     }
 
     #[tokio::test(start_paused = true)]

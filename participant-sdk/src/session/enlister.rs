@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::leaving::Origin;
-use super::reports::of_database;
+use super::reports::{of_database, report};
 use super::status::SessionStatus;
 use super::turns::OwnResources;
 use super::{Input, Shared};
@@ -207,17 +207,20 @@ impl Enlister {
     }
 
     /// Counts a failed statement. A short job ends before its own failures amount to a problem. So if the first work of
-    /// a process fails, the coordinators count that too.
-    pub(crate) async fn note_failure(&self, resource: &ResourceName, reason: &AbortReason) {
+    /// a process fails, the transaction's owner counts that too. Other coordinators may never see a commit that ends the series.
+    pub(crate) async fn note_failure(
+        &self,
+        id: TransactionId,
+        resource: &ResourceName,
+        reason: &AbortReason,
+    ) {
         let failures = &self.availability(resource).failures;
         let is_first = failures.is_untried();
         failures.add(reason);
-        if is_first {
+        if is_first && let Some(owner) = self.shared.connections.of(id.incarnation) {
             let mut failure = of_database(resource, reason.message.to_string(), "");
             failure.set_concern(Concern::None);
-            timeout(PING_USUAL.get(), self.shared.connections.report(self.shared.instance, failure))
-                .await
-                .ok();
+            timeout(PING_USUAL.get(), report(owner, self.shared.instance, vec![failure])).await.ok();
         }
     }
 
@@ -248,7 +251,7 @@ impl Enlister {
 
     /// The connections to the attached coordinators.
     pub(crate) fn connections(&self) -> Vec<Connection> {
-        self.shared.connections.lock().values().cloned().collect()
+        self.shared.connections.all()
     }
 
     pub(crate) fn is_strict(&self) -> bool {

@@ -51,7 +51,7 @@ pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
 /// Returns the branches whose evidence no attached coordinator needs. Every coordinator is asked, because an undecided
 /// transaction is known only to the coordinator at which it began.
 async fn needless(resource: &dyn DynResource, shared: &Shared) -> Result<BTreeSet<PreparedName>, BoxError> {
-    let coordinators: Vec<_> = shared.connections.lock().values().cloned().collect();
+    let coordinators = shared.connections.all();
     let Some(cluster) = shared.cluster().filter(|_| !coordinators.is_empty()) else {
         return Ok(BTreeSet::new());
     };

@@ -111,8 +111,13 @@ impl Operators {
             }
         };
         let (inputs, instance) = (self.shared.inputs.clone(), self.shared.instance);
-        let connection =
-            self.shared.connections.lock().get(&to).filter(|_| matches!(asked, Asked::Prepared(..))).cloned();
+        let connection = self
+            .shared
+            .connections
+            .lock()
+            .get(&to)
+            .filter(|_| matches!(asked, Asked::Prepared(..)))
+            .map(|it| it.0.clone());
         let wants_problems = matches!(asked, Asked::Prepared(_, 1..));
         self.tasks.spawn(async move {
             let unfit = async { if wants_problems { turns.fitness.problem().await } else { None } };

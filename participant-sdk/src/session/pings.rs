@@ -132,8 +132,7 @@ impl Pinger<'_> {
             resource: self.resource.name().to_string(),
             problem: problem.to_owned(),
         };
-        let connections = self.shared.connections.lock().clone().into_values();
-        let reports = connections.map(|connection| {
+        let reports = self.shared.connections.all().into_iter().map(|connection| {
             let request = request.clone();
             let sending = async move { OutagesServiceClient::new(connection).report_outage(request).await };
             tokio::spawn(timeout(REPORT_ANSWER.get(), sending))

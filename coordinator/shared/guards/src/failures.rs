@@ -39,6 +39,8 @@ pub struct Series {
     pub message: Arc<str>,
     first_at: Instant,
     last_at: Instant,
+    /// The pause before the latest failure, if [`after_rare`](Self::after_rare) has added it.
+    gap: Duration,
     /// How often in a row the server has said that it is exhausted or damaged. That counts even if other branches succeed.
     grave: u64,
     /// Whether it has no room for a connection. That passes by itself, so it needs no commit to end.
@@ -58,10 +60,20 @@ impl Series {
             message: Arc::clone(&reason.message),
             first_at: earlier.map_or_else(Instant::now, |earlier| earlier.first_at),
             last_at: Instant::now(),
+            gap: Duration::ZERO,
             is_full: sqlstate(reason) == Some("53300"),
             grave: if is_grave { earlier.map_or(0, |earlier| earlier.grave) + 1 } else { 0 },
             successes,
         }
+    }
+
+    /// Like [`after`](Self::after), but rare failures form a series too, as those of a job that runs every five minutes.
+    /// A single process must not use this, because others may commit during its long pauses.
+    pub fn after_rare(earlier: Option<&Self>, reason: &AbortReason, successes: u64) -> Self {
+        let pause = earlier.filter(|it| it.successes == successes).map(|it| it.last_at.elapsed());
+        let gap = pause.filter(|pause| *pause < FAILURES_KEPT.get()).unwrap_or_default();
+        let earlier = earlier.map(|earlier| Self { gap, ..earlier.clone() });
+        Self { gap, ..Self::after(earlier.as_ref(), reason, successes) }
     }
 
     /// Whether the series is long and recent enough to be reported to operators.
@@ -73,7 +85,7 @@ impl Series {
     fn is_over(&self, successes: u64) -> bool {
         let (is_cured, pause) = (successes > self.successes, self.last_at.elapsed());
         if self.grave == 0 {
-            return is_cured || pause >= 6 * FAILURES_SPAN.get();
+            return is_cured || pause >= (6 * FAILURES_SPAN.get()).max(2 * self.gap);
         }
         let kept = if self.is_full { 3 * FAILURES_SPAN.get() } else { FAILURES_KEPT.get() };
         pause >= if is_cured { FAILURES_CURED.get() } else { kept }
