@@ -23,8 +23,9 @@ class Order(Stage):
             waiting = self.one.wait_says(f"pactum tx unblock {sale.gid}", "--output=json", "status")
             self.assertIn("lose an update", waiting)
         self.assertIn("lose an update", self.two.wait_says("tx unblock", "--output=json", "tx", "show", first.gid))
-        page = self.one.get(f"/transactions/{first.gid}", self.one.admin).text
-        self.assertRegex(page, "do=overrule-commit[^>]*resource=orders[^>]*>Unblock<.*lose an update")
+        for node in self.one, self.two:
+            page = node.get(f"/transactions/{first.gid}", node.admin).text
+            self.assertRegex(page, "do=overrule-commit[^>]*resource=orders[^>]*>Unblock<.*lose an update")
         self.assertEqual(self.orders.rows(), set())
 
         until(

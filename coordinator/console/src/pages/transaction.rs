@@ -212,8 +212,15 @@ pub(super) async fn page(
 ) -> Response {
     let live = Live::Transaction { gid: gid.clone() };
     let frame = Frame::new(&console, &visitor, "Transactions", "Transaction", live).await;
-    let examined = query.examine == "1";
-    let transaction = match inspect(&console, &visitor, gid, examined).await {
+    let mut examined = query.examine == "1";
+    let mut inspected = inspect(&console, &visitor, gid.clone(), examined).await;
+    // If another coordinator drives a commit, only the databases can tell what it waits for.
+    let is_elsewhere =
+        |it: &v1::Transaction| it.state() == v1::TransactionState::Committing && !it.driven_by.is_empty();
+    if query.examine.is_empty() && inspected.as_ref().is_ok_and(is_elsewhere) {
+        (inspected, examined) = (inspect(&console, &visitor, gid, true).await, true);
+    }
+    let transaction = match inspected {
         Ok(transaction) => transaction,
         Err(status) => return failed(&console, &visitor, "Transactions", &status),
     };
