@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
-from unittest.mock import DEFAULT, Mock
+from unittest.mock import DEFAULT, Mock, patch
 
 import pytest
 from stores import Async, Change, Folder
@@ -296,6 +296,16 @@ def test_two_stores_cannot_save_their_ids_in_one_place(site: Site, own_coordinat
     with pytest.raises(pactum.Refused, match="the same place as the store files"):
         pactum.Pactum([own_coordinator.url], databases=[pactum.Store("invoices", site.folder)], strict=True)
     site.sell("a")
+
+
+def test_a_store_that_cannot_save_an_overrule_keeps_the_branch_and_names_the_cure(tmp_path: Path) -> None:
+    hooks = Folder(tmp_path)
+    store = pactum.Store("files", hooks)._new_resource()
+    vote = store.prepare(NAME, [("a", 1)], store.registration().identity)
+    disk_is_full = patch.object(Path, "mkdir", side_effect=OSError("no space left"))
+    with disk_is_full, pytest.raises(HookError, match=r"cannot save the overrule: .*no space left.*pactum tx unblock"):
+        store.overrule(NAME, vote, commit=False)
+    assert hooks.branches() == [id_of(NAME)]
 
 
 def test_a_branch_that_an_operator_has_rolled_back_never_counts_as_committed(tmp_path: Path) -> None:

@@ -179,7 +179,11 @@ class StoreResource:
             return self.commit(name, prepared, own=False) == types.BRANCH_OUTCOME_COMMITTED
 
         # The mark comes first, because a branch that is simply gone counts as committed.
-        self._mark(overruled_mark(name))
+        try:
+            self._mark(overruled_mark(name))
+        except HookError as error:
+            message = f"the store cannot save the overrule: {error}. `pactum tx unblock` frees the other branches"
+            raise HookError(message) from error
         self.abort(name, prepared)
         return True
 
