@@ -7,6 +7,7 @@ import random
 import shlex
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -149,13 +150,15 @@ def shortened(name: str, command: str) -> Layer:
 PACKAGES = " ".join(f"--client={name}" for name in CLIENT_PACKAGES)
 ONLY_SCENARIOS = [job for job in SCENARIOS if not matches(job, ["cli/runbooks.*", "system/console"])]
 
+#: These layers do little but compile. For a release, they run in the background while other layers wait for timers.
+COMPILING = ("features", "interface", "rustdoc", "lean", "oldest_rust", "dependencies")
+
 #: What every release must pass besides .ci/run.
 FOR_RELEASE = {
-    **{name: LAYERS[name] for name in ("interface", "versions", "upgrade", "django_packages", "provider")},
-    **{name: LAYERS[name] for name in ("features", "lean", "brokers", "oldest_rust", "dependencies")},
-    **{name: LAYERS[name] for name in ("package", "release", "tutorial", "rustdoc", "book", "traffic", "health")},
-    **{name: LAYERS[name] for name in ("serial", "serial_released", "image", "incidents")},
-    **{name: LAYERS[name] for name in ("gateway_clients", "copied_helpers")},
+    **{name: LAYERS[name] for name in COMPILING},
+    **{name: LAYERS[name] for name in ("incidents", "health", "versions", "upgrade", "django_packages", "provider")},
+    **{name: LAYERS[name] for name in ("brokers", "package", "release", "tutorial", "book", "image")},
+    **{name: LAYERS[name] for name in ("serial", "serial_released", "gateway_clients", "copied_helpers")},
     # CI runs only a sample of these.
     **{name: LAYERS[name] for name in ("simulation", "ways", "repetitions")},
     # `gateway_clients` runs the other variants, and `repetitions` runs the runbooks and the browser.
@@ -173,6 +176,8 @@ FOR_RELEASE = {
     **{name: LAYERS[name] for name in ("mysql", "server_versions")},
     # At full size, a gauntlet takes up to an hour and needs an optimised build. CI and `scenarios` run the other three.
     **{name: shortened(name, f"{TEST} system {name}:: -- --ignored") for name in ONLY_IN_FULL},
+    # This layer counts slow requests, so it comes last, when the compiler has finished.
+    "traffic": LAYERS["traffic"],
 }
 
 #: When to run each layer that a release leaves out or shortens.
@@ -201,13 +206,17 @@ OCCASIONS = {
 }
 
 
+#: Whether a layer has passed, and the goals that it missed.
+Result = tuple[bool, list[str]]
+
+
 def current_commit() -> str | None:
     """The commit under test. It ends with `-dirty` if a file differs from it or is new."""
     outside_git, commit = subprocess.getstatusoutput("git rev-parse HEAD")
     return None if outside_git else commit + "-dirty" * bool(subprocess.getoutput("git status --porcelain"))
 
 
-def earlier_pass(name: str, layer: Layer, reports: Path) -> tuple[bool, list[str]] | None:
+def earlier_pass(name: str, layer: Layer, reports: Path) -> Result | None:
     """The result of `run`, if this layer has passed on this very commit, at this size."""
     try:
         facts = json.loads((reports / f"{name}.json").read_text())
@@ -224,15 +233,25 @@ def earlier_pass(name: str, layer: Layer, reports: Path) -> tuple[bool, list[str
     return True, facts["goals_missed"]
 
 
-def run(name: str, layer: Layer, seed: int, reports: Path) -> tuple[bool, list[str]]:
-    """Runs a layer, and writes its output and report. Returns whether it has passed, and the goals that it missed."""
+def shell(command: str, log: Path, in_background: bool) -> list[str]:
+    """Runs a command and saves its output. In the background it prints nothing, and has the lowest priority."""
+    bash = ["bash", "-o", "pipefail", "-c"]
+    if not in_background:
+        return [*bash, f'({command}) 2>&1 | tee "$0"', str(log)]
+    # Cargo locks its folder, and would make the other layers wait.
+    folder = f"CARGO_TARGET_DIR={log.parent.resolve() / 'background'}"
+    return ["nice", "-n", "19", "env", folder, *bash, f'({command}) >"$0" 2>&1 </dev/null', str(log)]
+
+
+def run(name: str, layer: Layer, seed: int, reports: Path, in_background: bool = False) -> Result:
+    """Runs a layer, and writes its output and report."""
     command, report = layer.command.replace("$SEED", str(seed)), reports / f"{name}.json"
     print(f"\n$ {command}")
     report.unlink(missing_ok=True)
     log, began = report.with_suffix(".log"), time.monotonic()
     commit = current_commit()
     with workspace.scratch(in_memory=False) as environment:
-        status = subprocess.call(["bash", "-o", "pipefail", "-c", f'({command}) 2>&1 | tee "$0"', log], env=environment)
+        status = subprocess.call(shell(command, log, in_background), env=environment)
         sums = counters.executed(Path(environment["PACTUM_EVIDENCE"]).read_text(), name)
     problems = counters.judge(name, sums, full=layer.is_large)
     passed, seconds = not status and not problems, round(time.monotonic() - began)
@@ -251,6 +270,17 @@ def run(name: str, layer: Layer, seed: int, reports: Path) -> tuple[bool, list[s
     }
     report.write_text(json.dumps(facts, indent=2) + "\n")
     return passed, missed
+
+
+def run_all(layers: dict[str, Layer], background: list[str], seed: int, reports: Path) -> dict[str, Result]:
+    """Runs the layers in two queues at once. Those that `background` names form the second queue."""
+    queue = ThreadPoolExecutor(1)
+    try:
+        begun = {name: queue.submit(run, name, layers[name], seed, reports, True) for name in background}
+        results = {name: run(name, layer, seed, reports) for name, layer in layers.items() if name not in begun}
+        return results | {name: future.result() for name, future in begun.items()}
+    finally:
+        queue.shutdown(wait=False, cancel_futures=True)
 
 
 def main() -> int:
@@ -282,10 +312,11 @@ def main() -> int:
     reports = workspace.target_directory() / "tests-full"
     reports.mkdir(exist_ok=True)
     print(f"The seed of this run is {arguments.seed}.")
-    results = {}
-    for name in names:
-        earlier = earlier_pass(name, offered[name], reports) if arguments.resume else None
-        results[name] = earlier or run(name, offered[name], arguments.seed, reports)
+    earlier = {name: earlier_pass(name, offered[name], reports) for name in names if arguments.resume}
+    results = {name: result for name, result in earlier.items() if result}
+    left = {name: offered[name] for name in names if name not in results}
+    background = [name for name in left if arguments.for_release and name in COMPILING]
+    results |= run_all(left, background, arguments.seed, reports)
     print(f"\nThe output and the report of each layer are in {reports}")
     for name, (_, missed) in results.items():
         for goal in missed:

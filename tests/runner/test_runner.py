@@ -118,6 +118,17 @@ class Runner(unittest.TestCase):
         ):
             self.assertIsNone(resumes(*case))
 
+    def test_a_layer_in_the_background_runs_beside_the_others_and_can_fail(self):
+        def meet(own, other):
+            wait = f"for _ in $(seq 600); do [ -e {other} ] && break; sleep 0.1; done; [ -e {other} ]"
+            return full.Layer("", f'touch {own}; echo "$(nice) ${{CARGO_TARGET_DIR##*/}}"; {wait}')
+
+        layers = {"front": meet("a", "b"), "back": meet("b", "a"), "broken": full.Layer("", "false")}
+        with mock.patch("counters.judge", return_value=[]):
+            results = full.run_all(layers, ["back", "broken"], 7, Path())
+        self.assertEqual(results, {"front": (True, []), "back": (True, []), "broken": (False, [])})
+        self.assertEqual(Path("back.log").read_text(), "19 background\n")
+
     def test_each_long_layer_runs_at_some_time(self):
         self.assertEqual(set(full.FOR_RELEASE).union(*full.OCCASIONS.values()), set(full.LAYERS))
 
