@@ -54,7 +54,8 @@ pub(crate) async fn act(
         return Err(Failure::new(Exit::Refused, &refusal.message).stable_code(Some(code)));
     }
     if terms.dry_run {
-        output.hint(format_args!("nothing was done. To do it: {}", view.command));
+        output
+            .hint("nothing was done. To do it, repeat the command with --reason TEXT and without --dry-run");
         return Ok(());
     }
     if terms.asks {

@@ -79,6 +79,6 @@ fn hint<A, B>(rows: &[(A, B, Plan)], log_answers: bool) -> String {
         return format!("{count} prepared. To see what was decided, give a log that answers: --log URL");
     }
     format!(
-        "{count} prepared, {ended} of them can be finished. Next: pactum branch finish --all --reason TEXT --dry-run"
+        "{count} prepared, {ended} of them can be finished. Next, with the same database and log: pactum branch finish --all --reason TEXT --dry-run"
     )
 }

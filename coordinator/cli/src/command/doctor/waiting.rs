@@ -21,12 +21,7 @@ const KINDS: [(WaitingKind, &str, &str, &str); 8] = [
     (WaitingKind::Transaction, "coordinator", "in doubt", "no transaction for longer than a minute"),
     (WaitingKind::Heuristic, "coordinator", "heuristic outcomes", "0 branches ended without the decision"),
     (WaitingKind::Quarantined, "participants", "quarantine", "no prepared branch waits for an operator"),
-    (
-        WaitingKind::Resource,
-        "participants",
-        "absent",
-        "every resource with unfinished branches has a participant",
-    ),
+    (WaitingKind::Resource, "participants", "absent", "no branch has waited a minute for a participant"),
     (
         WaitingKind::OtherCluster,
         "participants",
