@@ -22,6 +22,8 @@ TEST = f"cargo test {' '.join(workspace.TESTED)} --test"
 LARGE = "PACTUM_SCALE=full"
 SEEDED = f"{LARGE} PACTUM_SEED=$SEED"
 FROM_SEED = f"{LARGE} PACTUM_SEED_BASE=$SEED"
+#: tests/run then keeps the servers' files in memory. Some disks need a minute to delete those of one job.
+RUN = "env -u TMPDIR tests/run"
 ALOUD = "-- --nocapture --test-threads 1"
 RELEASE = "cargo build --locked --release && PACTUM=$(realpath ${CARGO_TARGET_DIR:-target}/release/pactum)"
 GAUNTLET = f"{LARGE} cargo run --locked --release -p pactum-tests --bin gauntlet --"
@@ -57,7 +59,7 @@ LAYERS = {
     ),
     "cuts": Layer("every cut on every way", f"{SEEDED} {TEST} system ::cuts -- --include-ignored --test-threads 5"),
     "repetitions": Layer("the variants, rounds and seeds that tests/run leaves out", "tests/checks/repetitions"),
-    "scenarios": Layer("most runbooks, the browser and the other jobs that CI leaves out", "tests/run scenarios"),
+    "scenarios": Layer("most runbooks, the browser and the other jobs that CI leaves out", f"{RUN} scenarios"),
     "ways_mutant": Layer("the suite finds faults that are put in", "tests/checks/ways_mutant"),
     "combined_mutant": Layer("its random programs find faults between features", "tests/checks/combined_mutant"),
     "serial": Layer("concurrent programs with locks in any database", "tests/checks/serial --seed $SEED --rounds 200"),
@@ -163,7 +165,7 @@ FOR_RELEASE = {
     **{name: LAYERS[name] for name in ("simulation", "ways", "repetitions")},
     # `gateway_clients` runs the other variants, and `repetitions` runs the runbooks and the browser.
     "released_clients": shortened("released_clients", f"tests/checks/released_clients --first-variants {PACKAGES}"),
-    "scenarios": shortened("scenarios", f"tests/run {' '.join(ONLY_SCENARIOS)}"),
+    "scenarios": shortened("scenarios", f"{RUN} {' '.join(ONLY_SCENARIOS)}"),
     # The full size needs an optimised build of its own, so a release tries new seeds at CI's size.
     "full_stack": shortened("full_stack", f"PACTUM_SEED_BASE=$SEED {TEST} full_stack"),
     # Every cut on the README's ways, and a new sample on all ways.
