@@ -106,6 +106,13 @@ fn is_unfinished(branch: &v1::BranchStatus) -> bool {
     branch.outcome() == v1::BranchOutcome::Unspecified && branch.vote != "read-only"
 }
 
+/// Only the coordinator that drives a commit knows which branch waits for another. The others must ask the databases.
+fn may_hide_blocked_branch(transaction: &v1::Transaction) -> bool {
+    transaction.state() == v1::TransactionState::Committing
+        && transaction.branches.iter().filter(|branch| is_unfinished(branch)).count() > 1
+        && TransactionView::from(transaction.clone()).blocked().is_none()
+}
+
 /// The resources that have to do something, and have no participant.
 fn absent(transaction: &v1::Transaction) -> Vec<&str> {
     let absent = transaction.branches.iter().filter(|branch| is_unfinished(branch) && !branch.attached);
@@ -214,10 +221,7 @@ pub(super) async fn page(
     let frame = Frame::new(&console, &visitor, "Transactions", "Transaction", live).await;
     let mut examined = query.examine == "1";
     let mut inspected = inspect(&console, &visitor, gid.clone(), examined).await;
-    // If another coordinator drives a commit, only the databases can tell what it waits for.
-    let is_elsewhere =
-        |it: &v1::Transaction| it.state() == v1::TransactionState::Committing && !it.driven_by.is_empty();
-    if query.examine.is_empty() && inspected.as_ref().is_ok_and(is_elsewhere) {
+    if query.examine.is_empty() && inspected.as_ref().is_ok_and(may_hide_blocked_branch) {
         (inspected, examined) = (inspect(&console, &visitor, gid, true).await, true);
     }
     let transaction = match inspected {
