@@ -12,6 +12,7 @@ use pactum::idempotency::Key;
 use pactum::resource::{BeginOptions, MysqlBranch, MysqlResource};
 use pactum::{Context, Pactum, PostgresBranch, PostgresResource, Statement};
 use sea_orm::DatabaseConnection;
+use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 use sqlx::{MySqlPool, PgPool};
 use tokio::task::JoinHandle;
 use tokio_postgres::{Client, Config, NoTls};
@@ -72,11 +73,16 @@ impl Connect for Address {
     }
 }
 
+/// MySQL and newer versions of MariaDB offer TLS by themselves, which would hide the commits from the tap.
+fn without_tls(url: &str) -> sqlx::Result<MySqlConnectOptions> {
+    Ok(url.parse::<MySqlConnectOptions>()?.ssl_mode(MySqlSslMode::Disabled))
+}
+
 impl Database {
     pub(super) async fn add(pactum: &Pactum, way: Way, name: &str, url: &str) -> anyhow::Result<Self> {
         let address = Address(Arc::new(Mutex::new(url.to_owned())));
         Ok(if url.starts_with("mysql:") {
-            let pool = MySqlPool::connect(url).await?;
+            let pool = MySqlPool::connect_with(without_tls(url)?).await?;
             Self::Mysql(pactum.mysql(name, pool.clone()).await?, pool)
         } else if way == Way::TokioPostgres {
             let manager = Manager::from_connect(
@@ -158,7 +164,7 @@ impl Database {
 
     pub(super) fn connect_to(&self, url: &str) -> sqlx::Result<()> {
         match self {
-            Self::Mysql(_, pool) => pool.set_connect_options(url.parse()?),
+            Self::Mysql(_, pool) => pool.set_connect_options(without_tls(url)?),
             Self::TokioPostgres(_, address) | Self::Diesel(_, address) => url.clone_into(&mut address.url()),
             Self::Postgres(_) | Self::SeaOrm(_) | Self::Remote(_) => {}
         }
