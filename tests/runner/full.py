@@ -7,7 +7,7 @@ import random
 import shlex
 import subprocess
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -155,6 +155,9 @@ ONLY_SCENARIOS = [job for job in SCENARIOS if not matches(job, ["cli/runbooks.*"
 #: These layers do little but compile. For a release, they run in the background while other layers wait for timers.
 COMPILING = ("features", "interface", "rustdoc", "lean", "oldest_rust", "dependencies")
 
+#: These layers count slow requests, so they wait until the background has finished.
+ALONE = ("traffic",)
+
 #: What every release must pass besides .ci/run.
 FOR_RELEASE = {
     **{name: LAYERS[name] for name in COMPILING},
@@ -178,8 +181,7 @@ FOR_RELEASE = {
     **{name: LAYERS[name] for name in ("mysql", "server_versions")},
     # At full size, a gauntlet takes up to an hour and needs an optimised build. CI and `scenarios` run the other three.
     **{name: shortened(name, f"{TEST} system {name}:: -- --ignored") for name in ONLY_IN_FULL},
-    # This layer counts slow requests, so it comes last, when the compiler has finished.
-    "traffic": LAYERS["traffic"],
+    **{name: LAYERS[name] for name in ALONE},
 }
 
 #: When to run each layer that a release leaves out or shortens.
@@ -279,7 +281,11 @@ def run_all(layers: dict[str, Layer], background: list[str], seed: int, reports:
     queue = ThreadPoolExecutor(1)
     try:
         begun = {name: queue.submit(run, name, layers[name], seed, reports, True) for name in background}
-        results = {name: run(name, layer, seed, reports) for name, layer in layers.items() if name not in begun}
+        results = {}
+        for name in (name for name in layers if name not in begun):
+            if name in ALONE:
+                wait(begun.values())
+            results[name] = run(name, layers[name], seed, reports)
         return results | {name: future.result() for name, future in begun.items()}
     finally:
         queue.shutdown(wait=False, cancel_futures=True)

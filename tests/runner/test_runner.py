@@ -129,6 +129,11 @@ class Runner(unittest.TestCase):
         self.assertEqual(results, {"front": (True, []), "back": (True, []), "broken": (False, [])})
         self.assertEqual(Path("back.log").read_text(), "19 background\n")
 
+    def test_slow_requests_are_counted_only_after_the_background_has_finished(self):
+        layers = {"back": full.Layer("", "sleep 0.5; touch done"), "traffic": full.Layer("", "[ -e done ]")}
+        with mock.patch("counters.judge", return_value=[]):
+            self.assertEqual(full.run_all(layers, ["back"], 7, Path())["traffic"], (True, []))
+
     def test_each_long_layer_runs_at_some_time(self):
         self.assertEqual(set(full.FOR_RELEASE).union(*full.OCCASIONS.values()), set(full.LAYERS))
 
