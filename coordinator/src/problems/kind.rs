@@ -77,7 +77,7 @@ pub(crate) const HEURISTIC: Kind = critical(
 );
 pub(crate) const ROWS_SUSPECT: Kind = critical(
     "rows_suspect",
-    "check the rows that these transactions have changed (docs/operations/problems.md shows how to find them); then `pactum problem dismiss {id} --reason TEXT`",
+    "when these transactions have finished, check the rows that they have changed (docs/operations/problems.md shows how to find them); then `pactum problem dismiss {id} --reason TEXT`",
 );
 pub(crate) const VIOLATION: Kind = critical(
     "violation",

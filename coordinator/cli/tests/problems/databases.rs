@@ -111,10 +111,10 @@ fn a_database_that_is_down_is_one_problem_at_both_gateways_and_one_action_frees_
     let suspect = only_problem(two, |problem| {
         problem["kind"] == "rows_suspect" && problem["transactions_affected"] == 8
     });
-    document_at(
-        two,
-        &["problem", "dismiss", suspect["id"].as_str().unwrap(), "--reason", "compared", "--yes"],
-    );
+    let id = suspect["id"].as_str().unwrap();
+    let plan = document_at(two, &["problem", "dismiss", id, "--dry-run"]);
+    assert!(plan.to_string().contains("an earlier check of the rows may miss it"), "{plan}");
+    document_at(two, &["problem", "dismiss", id, "--reason", "compared", "--yes"]);
     for admin in [one, two] {
         until_no_problem(admin);
     }

@@ -22,7 +22,7 @@ use super::state::heuristic_name;
 use super::{Caller, End, Refusal, caller, reason};
 use crate::decision_log::{AuditDraft, AuditKind, HeuristicRecord};
 use crate::error::ServiceError;
-use crate::problems::kind::PROCESS_VANISHED;
+use crate::problems::kind::{PROCESS_VANISHED, ROWS_SUSPECT};
 use crate::problems::note::{Cluster, Driven};
 
 /// How many transactions are changed concurrently.
@@ -306,7 +306,12 @@ fn describe(problem: &v1::Problem, action: &str, acts: &[Act], notes: &[String])
         _ => (
             format!("Dismiss {}", problem.id),
             "stop listing the problem; the audit still shows it".to_owned(),
-            String::new(),
+            if ROWS_SUSPECT.includes(problem) {
+                "an update can be lost until these transactions have finished, so an earlier check of the rows may miss it"
+                    .to_owned()
+            } else {
+                String::new()
+            },
         ),
     };
 
