@@ -28,7 +28,7 @@ pub(crate) enum Problem {
     /// This is `pactum tx unblock` for each of them. The transactions stay all or nothing. But until their late branches
     /// have committed, other transactions can read old rows, and lose an update. If you can wait for the repair, wait.
     Unblock(Risky),
-    /// Dismiss all heuristic outcomes of a problem, after the data has been corrected
+    /// Forget all heuristic outcomes of a problem, after the data has been corrected
     Forget(Risky),
     /// Remove a problem that does not end by itself, after you have dealt with it
     ///

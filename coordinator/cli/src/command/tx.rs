@@ -44,7 +44,7 @@ pub(crate) enum Tx {
     /// The result is a heuristic outcome. It is kept next to the real decision, with who, when and why, until it is
     /// forgotten. The transaction's branches may then differ for good. If you can wait for the decision, wait.
     Overrule(overrule::Overrule),
-    /// Dismiss the heuristic outcomes of transactions, after the data has been corrected
+    /// Forget the heuristic outcomes of transactions, after the data has been corrected
     Forget(acts::Forget),
 }
 

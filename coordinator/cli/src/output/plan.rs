@@ -22,9 +22,7 @@ pub(crate) fn text(plan: &PlanView) -> String {
     if let Some(heuristic) = &plan.heuristic {
         write(
             &mut text,
-            format_args!(
-                "\n  afterwards: {heuristic}, recorded until you dismiss it with `pactum tx forget`"
-            ),
+            format_args!("\n  afterwards: {heuristic}, recorded until you run `pactum tx forget`"),
         );
     }
     text
@@ -69,7 +67,7 @@ mod tests {
             text,
             "plan: overrule bank-b of 4a7f2a: roll back\n  known now:\n    - the log says commit\n  would be done:\n    \
              - bank-b rolls its branch back\n  risk: bank-a has committed: the books differ\n  afterwards: \
-             heuristic_mixed, recorded until you dismiss it with `pactum tx forget`"
+             heuristic_mixed, recorded until you run `pactum tx forget`"
         );
     }
 

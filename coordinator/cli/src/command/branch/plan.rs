@@ -183,7 +183,7 @@ impl Plan {
                 };
                 match outcome {
                     Some(outcome) => format!(
-                        "{does}: a heuristic outcome ({}), kept until an operator dismisses it",
+                        "{does}: a heuristic outcome ({}), kept until an operator forgets it",
                         heuristic(*outcome)
                     ),
                     None => does.to_owned(),

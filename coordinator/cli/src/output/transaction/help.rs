@@ -74,7 +74,7 @@ pub(crate) fn next(transaction: &TransactionView) -> Vec<NextView> {
         add("pactum heuristic list".to_owned(), "see which branches ended without the decision");
         add(
             format!("pactum tx forget {id} --reason \"...\""),
-            "dismiss the heuristic outcome, after the data is correct in every database",
+            "forget the heuristic outcome, after the data is correct in every database",
         );
     }
     next
