@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use pactum_core::id::Cluster;
 use pactum_core::majority::majority;
 use pactum_timers::majority::{
@@ -439,7 +439,7 @@ impl Server {
             log.bind();
             Ok::<_, DecisionLogError>(())
         };
-        let problem = admit.await.err().map(|error| crate::causes::chain(&error));
+        let problem = admit.boxed().await.err().map(|error| crate::causes::chain(&error));
         let before = std::mem::replace(&mut *self.not_admitted(), problem.clone());
         match problem {
             None => tracing::warn!(
@@ -470,7 +470,8 @@ impl Server {
             log.bind();
             Ok::<_, DecisionLogError>(Arc::new(log))
         };
-        let log = open.await;
+        // Without the box, the compiler would examine this large future again for each kind of question.
+        let log = open.boxed().await;
         *opened = Opened { log: log.as_ref().ok().cloned(), failed_at: log.is_err().then(Instant::now) };
         let is_empty = self.options.access == Access::Read && log.as_ref().is_err_and(seat::is_empty);
         self.is_empty.store(is_empty, Ordering::Relaxed);

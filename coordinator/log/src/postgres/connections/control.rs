@@ -14,6 +14,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use pactum_timers::log::{CONNECT_AGAIN, IDLE_ANSWER, TRUSTED_IDLE_MAX, TURN_WAIT_MAX, UNUSED_MAX};
 use sqlx::postgres::PgRow;
@@ -161,7 +162,7 @@ impl Control {
 
     /// A new connection of this pool.
     pub(crate) async fn connect(&self) -> Result<Session, DecisionLogError> {
-        let mut session = Box::pin(self.server.session(self.commits)).await?;
+        let mut session = self.server.session(self.commits).boxed().await?;
         session.counted = Some(self.open.subscribe());
         Ok(session)
     }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use pactum_guards::durability::{POSTGRES_CURE, Protection};
 use pactum_guards::{is_declared_durable, notices, rights};
 use pactum_timers::log::{CONNECT_LIMIT_MAX, CONNECT_LIMIT_MIN};
@@ -147,7 +148,7 @@ impl Session {
         commits: Commits,
         limit: Duration,
     ) -> Result<Self, DecisionLogError> {
-        let connecting = Self::connect_unlimited(options, commits, limit);
+        let connecting = Self::connect_unlimited(options, commits, limit).boxed();
         Self::within_limit(limit, connecting).await
     }
 
