@@ -10,7 +10,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 
 from jobs import Job, Lane
-from workspace import TESTED, Program, cargo, clippy
+from workspace import TESTED, Program, clippy
 
 #: A job belongs to the first group that has a pattern for it.
 GROUPS = {
@@ -140,7 +140,7 @@ def checks(python: Path) -> list[Job]:
         *(Job(f"clients/{name}", [*clients, "--client", name], Lane.WAITS) for name in CLIENT_PACKAGES),
         Job("clients/together", [*clients, "-k", "all_languages"], Lane.WAITS),
         # It comes before clippy, since it would wait for cargo's lock until that has ended.
-        Job("docs/examples", cargo("test", *TESTED, "--doc", "--no-fail-fast"), tests=1),
+        Job("docs/examples", ["cargo", "test", *TESTED, "--doc", "--no-fail-fast"], tests=1),
         Job("lints/rustfmt", ["cargo", "fmt", "--all", "--check"]),
         Job("lints/ruff", [ruff, "check", "--no-cache"]),
         Job("lints/ruff_format", [ruff, "format", "--check", "--no-cache"]),

@@ -42,13 +42,6 @@ def target_directory() -> Path:
     return Path(json.loads(metadata)["target_directory"])
 
 
-def cargo(*arguments: str) -> list[str]:
-    """A call of cargo that compiles. With huge pages for its allocator, rustc is about a sixth faster."""
-    has_huge_pages = Path("/sys/kernel/mm/transparent_hugepage").exists()
-    settings = ["MALLOC_CONF=thp:always,metadata_thp:always"] if has_huge_pages else []
-    return ["env", *settings, "cargo", *arguments]
-
-
 def without_c_libraries() -> list[str]:
     """Options for a call of cargo that links nothing. They skip the long builds of Kafka's C libraries."""
     system = subprocess.check_output(["rustc", "--print", "host-tuple"], text=True).strip()
@@ -61,12 +54,12 @@ def clippy() -> list[str]:
     # With `--all-targets`, libraries and programs that have no tests would be linted a second time, as benchmarks.
     targets = ["--lib", "--bins", "--tests", "--examples", "--bench=*"]
     options = [*without_c_libraries(), "--workspace", "--all-features", "--locked"]
-    return cargo("clippy", *options, *targets, "--", "-Dwarnings")
+    return ["cargo", "clippy", *options, *targets, "--", "-Dwarnings"]
 
 
 def build(only: Sequence[str] = ()) -> list[Program]:
     """Builds these test programs or all, and the programs that they start."""
-    command = cargo("test", *TESTED, "--no-run", "--quiet", "--message-format=json-render-diagnostics")
+    command = ["cargo", "test", *TESTED, "--no-run", "--quiet", "--message-format=json-render-diagnostics"]
     command += [f"--test={name}" for name in only]
     programs = []
     for message in map(json.loads, subprocess.check_output(command).splitlines()):
