@@ -103,7 +103,7 @@ impl Admin {
         let cannot_connect = || {
             Failure::new(Exit::CannotConnect, format!("no connection to {server}")).code(ErrorCode::CannotConnect).next(
                 "start your coordinator or gateway, or give its address with --server (port 7601 by default); \
-                 for development, run `pactum dev`",
+                 for development, run `pactum dev`. `pactum branch list` needs no coordinator",
             )
         };
         let endpoint = endpoint.connect_timeout(global.connect_timeout);

@@ -251,7 +251,9 @@ impl Site {
             output.note("there is nothing to finish");
         }
         if !done.is_empty() && failures.is_empty() {
-            output.hint("Next: pactum branch list shows what is still prepared");
+            output.hint(
+                "Next: pactum branch list shows what is still prepared. Run it for the other databases too",
+            );
         }
         if count == 1
             && let Some(only) = failures.pop()

@@ -261,6 +261,7 @@ fn heuristics(waiting: &v1::GetWaitingResponse, limits: &Thresholds) -> Item {
     let level = if count == 0 { Level::Ok } else { heuristic_level(limits) };
     let text = match count {
         0 => "none".to_owned(),
+        1 => "1 branch ended without the decision (pactum heuristic list)".to_owned(),
         count => format!("{count} branches ended without the decision (pactum heuristic list)"),
     };
     item("heuristics", level, text).count("heuristics", count)

@@ -90,8 +90,9 @@ fn of_info(info: &v1::GetServerInfoResponse) -> Vec<Finding> {
     ];
     let living = info.coordinators.len();
     if info.log == "postgres" {
+        let noun = if living == 1 { "coordinator" } else { "coordinators" };
         findings.push(
-            Finding::warn(ABOUT, "others alive", format!("{living} coordinators on this log"))
+            Finding::warn(ABOUT, "others alive", format!("{living} {noun} on this log"))
                 .next("run a second coordinator or gateway, which can take over transactions at once")
                 .unless(living > 1),
         );

@@ -31,6 +31,12 @@ pub(crate) fn next(transaction: &TransactionView) -> Vec<NextView> {
                     "not attached: start this participant, and the branch ends by itself",
                 );
             }
+            if unfinished.iter().any(|branch| !branch.attached) {
+                add(
+                    format!("pactum branch finish {id} --database URL --log URL --reason \"...\""),
+                    "if you cannot start it: safely end the branch in each SQL database, as the log says",
+                );
+            }
             if let Some((branch, why)) = transaction.blocked() {
                 add(
                     format!("pactum tx unblock {id} --reason \"...\" --dry-run"),
@@ -129,7 +135,12 @@ mod tests {
         let commands = commands(&sample::transaction("committing"));
         assert_eq!(
             commands,
-            ["pactum tx watch 0000004a7f2a", "pactum participant show bank-b", "pactum explain PACTUM-0028",]
+            [
+                "pactum tx watch 0000004a7f2a",
+                "pactum participant show bank-b",
+                r#"pactum branch finish 0000004a7f2a --database URL --log URL --reason "...""#,
+                "pactum explain PACTUM-0028",
+            ]
         );
     }
 
