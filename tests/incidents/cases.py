@@ -197,7 +197,14 @@ def node_is_killed(scene: Scene) -> Incident:
 def copy_is_killed(scene: Scene) -> Incident:
     copy = scene.nodes[0]
     copy.kill()
-    return Incident(vanished(copy.process.pid), lambda it: it.run("pactum problem dismiss KIND:PART --reason TEXT"))
+
+    def cure(runbook: Runbook) -> None:
+        runbook.run("pactum problem dismiss KIND:PART --reason TEXT")
+        runbook.says("remove it from Prometheus's targets")
+        ports = [node.admin for node in scene.nodes]
+        scene.monitoring.replace_targets(ports, ports[1:])
+
+    return Incident(vanished(copy.process.pid), cure)
 
 
 #: All incidents by name. The part of a name before the dot chooses the test deployment from tests/traffic/sites.py.

@@ -87,6 +87,11 @@ class Monitoring:
         until("Prometheus has scraped all targets", is_scraped)
         until("Prometheus has evaluated its rules", self.firing)
 
+    def replace_targets(self, old: list[int], new: list[int]) -> None:
+        """Gives one job other ports, and lets Prometheus read its configuration again."""
+        self._replace("prometheus.yaml", _addresses(old), _addresses(new))
+        self._prometheus.process.send_signal(signal.SIGHUP)
+
     def query(self, expression: str) -> list[Labels]:
         return [series["metric"] for series in self._ask("query", query=expression)["result"]]
 
