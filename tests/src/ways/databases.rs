@@ -233,8 +233,7 @@ impl Databases {
     }
 
     async fn perform(&mut self, program: &Program) -> anyhow::Result<Rows> {
-        let (declared, begun): (Vec<_>, Vec<_>) = program.parts.iter().partition(|part| part.declared);
-        for part in begun.into_iter().chain(declared) {
+        for part in &program.parts {
             self.all[part.database].session().perform_part(part).await?;
         }
         ensure!(!program.fails);

@@ -44,9 +44,7 @@ async fn run(world: &mut World, way: Way, seed: u64) -> anyhow::Result<bool> {
     }
     let mut dice = Dice::new(seed);
     let mut programs = std::iter::repeat_with(|| program(&mut dice));
-    let mut program = programs.find(|program| way.lacks(program).is_none()).expect("there is no end");
-    // This decides the order in the local transactions.
-    program.parts.iter_mut().for_each(|part| part.declared |= way.declares());
+    let program = programs.find(|program| way.lacks(program).is_none()).expect("there is no end");
     Ok(world.compare(&program).await? == Answer::Committed)
 }
 

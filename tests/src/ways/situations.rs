@@ -81,6 +81,7 @@ fn of_programs() -> Vec<Situation> {
     let fails = |database, guard| Part::new(database, [Sql::insert(1).guard(guard)]);
     let left = in_both(transfer(), &|database| Part { end: End::Leave, ..fails(database, Guard::Caught) });
     let declared = || Part { declared: true, ..Part::new(0, [double()]) };
+    let add = Part::new(0, [Sql::new("UPDATE items SET amount = amount + 3")]);
     let conflict = |id, database| {
         Program::transfer(id).and(Part::new(database, [Sql::new("SELECT conflict()").guard(Guard::Conflict)]))
     };
@@ -128,6 +129,7 @@ fn of_programs() -> Vec<Situation> {
         of("a second `begin` is left", &[(in_both(transfer(), &second(End::Leave)), Commits)]),
         of("the same after it failed, and a third follows", &[(in_both(left, &second(End::Drop)), Commits)]),
         of("`at_commit` changes a row of a `begin`", &[(transfer().and(declared()), Commits)]),
+        of("a `begin` follows `at_commit`", &[(transfer().and(declared()).and(add), Commits)]),
         of(
             "a conflict is wrapped by anyhow, and repeated",
             &[(conflict(1, 0), Commits), (conflict(2, 1), Commits)],
