@@ -5,6 +5,8 @@
 
 mod databases;
 
+use std::time::Duration;
+
 use pactum::{BoxError, Pactum};
 
 use self::databases::Databases;
@@ -18,6 +20,7 @@ async fn main() -> Result<(), BoxError> {
     let pactum = Pactum::embedded_strict(stock).await?;
     let orders = pactum.connect_postgres("orders", orders).await?;
     let stock = pactum.connect_postgres("stock", stock).await?;
+    pactum.recovered(Duration::from_secs(30)).await?; // finishes the commits of a run that has crashed
 
     pactum
         .atomic(async |tx| -> Result<_, BoxError> {
