@@ -51,6 +51,13 @@ struct Unused {
     has_snapshot: bool,
 }
 
+impl Unused {
+    /// Whether the program has worked elsewhere since the guard took the snapshot.
+    fn has_old_snapshot(&self, now: u64) -> bool {
+        self.has_snapshot && now > self.since
+    }
+}
+
 impl Uses {
     pub(super) fn holds_any(&self) -> bool {
         !self.held.is_empty()
@@ -62,11 +69,7 @@ impl Uses {
 
     /// A branch takes its snapshot now at the latest. In `helper(&mut *order, &mut *shelf)`, that is before the helper's lock.
     fn is_early(&self, unused: &Unused) -> bool {
-        if unused.has_snapshot {
-            self.clock > unused.since
-        } else {
-            self.held.iter().any(|(_, borrowed)| *borrowed > unused.since)
-        }
+        unused.has_old_snapshot(self.clock) || self.held.iter().any(|(_, borrowed)| *borrowed > unused.since)
     }
 }
 
@@ -118,6 +121,13 @@ impl Context {
     pub(crate) fn make_strict(&self) {
         self.lock().uses.is_strict = true;
         self.refuse_split_work();
+    }
+
+    /// Statements of `at_commit` run in the branch now. If they get a fresh snapshot, as they would in a local transaction,
+    /// a later borrow is not the branch's first use.
+    pub(crate) fn note_statements_run(&self, branch: BranchId) {
+        let uses = &mut self.lock().uses;
+        uses.unused.retain(|unused| unused.branch != branch || unused.has_old_snapshot(uses.clock));
     }
 
     /// Whether a lock may have been taken elsewhere between the branch's snapshot and its first statement.

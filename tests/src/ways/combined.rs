@@ -40,7 +40,7 @@ const ROUND: u64 = 1000;
 const FEW_SEEDS: u64 = 200;
 
 /// Later seeds that have found a fault. They run with each placement of the drivers.
-const KEPT: [u64; 3] = [3635, 82_583_369_394_114, 82_583_369_394_269];
+const KEPT: [u64; 4] = [3635, 82_583_369_394_114, 82_583_369_394_269, 167_664_148_275_697];
 
 enum Verdict {
     /// With the name of its counter.

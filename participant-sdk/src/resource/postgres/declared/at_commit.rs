@@ -139,8 +139,12 @@ async fn run_now(
         Err(_) if inner.begun.failure(context.id()).is_some() => return Ok(()),
         begun => begun?,
     };
-    branch.local().declared = statements();
-    match run_declared(branch.local_for_statements()).await {
+    let local = branch.local_for_statements();
+    local.declared = statements();
+    if !local.declared.is_empty() {
+        context.note_statements_run(local.name.branch);
+    }
+    match run_declared(local).await {
         Ok(()) => branch.keep(),
         Err(reason) => branch.fail(reason).await,
     }
