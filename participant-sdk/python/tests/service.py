@@ -94,7 +94,7 @@ else:
     from fastapi import BackgroundTasks, Depends, FastAPI
     from fastapi.responses import StreamingResponse
 
-    api = FastAPI(on_startup=[ready])
+    api = FastAPI()
     if kind == "fastapi-with-middleware":
 
         @api.middleware("http")
@@ -183,4 +183,11 @@ else:
         write(database, key)
         return "done"
 
-    uvicorn.run(api, host=host, port=int(port), log_level="critical")
+    class Server(uvicorn.Server):
+        """Reports that it is ready once it listens. FastAPI's own hooks for the start run before that."""
+
+        async def startup(self, sockets: Any = None) -> None:
+            await super().startup(sockets)
+            ready()
+
+    Server(uvicorn.Config(api, host=host, port=int(port), log_level="critical")).run()
