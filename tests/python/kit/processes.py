@@ -49,9 +49,23 @@ class Answer(NamedTuple):
         return self.stdout + self.stderr
 
 
+def _with_account(command: Command, options: dict[str, Any]) -> dict[str, Any]:
+    """Returns the arguments for `subprocess`, in which `setpriv` takes the place of the options `user` and `group`.
+
+    With those options, `subprocess` would call `fork`. If this process uses gRPC, that starts threads in the child,
+    which sometimes crash it before it runs the program.
+    """
+    others = dict(options)
+    if "user" in others:
+        account = f"--reuid={others.pop('user')}", f"--regid={others.pop('group')}", "--clear-groups"
+        command = ["setpriv", *account, *command]
+    return {"args": command, **others}
+
+
 def attempt(command: Command, input: str = "", **options: Any) -> Answer:
     """Runs a program to its end. The options are those of `subprocess.run`."""
-    ended = subprocess.run(command, input=input, capture_output=True, text=True, **{"env": INHERITED, **options})
+    arguments = _with_account(command, {"env": INHERITED, **options})
+    ended = subprocess.run(input=input, capture_output=True, text=True, **arguments)
     return Answer(ended.returncode, ended.stdout, ended.stderr)
 
 
@@ -104,9 +118,8 @@ class Process:
         with self.output.open("a") if self.output else contextlib.nullcontext() as output, uninterrupted():
             self._earlier_output = output.tell() if output else 0
             options: Any = {"stdin": subprocess.DEVNULL, "stdout": output or 2, "stderr": output, **self.options}
-            self.process: subprocess.Popen[str] = subprocess.Popen(
-                self.command_line(), start_new_session=True, **options
-            )
+            options = _with_account(self.command_line(), options)
+            self.process: subprocess.Popen[str] = subprocess.Popen(start_new_session=True, **options)
             cleanup.callback(_end, self.process, self._last_signal)
 
     def command_line(self) -> Command:

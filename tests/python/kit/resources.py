@@ -62,14 +62,14 @@ def _clean_up() -> None:
 
 
 def server_account() -> dict[str, Any]:
-    """Returns the options of `subprocess` that run a server as an ordinary user. PostgreSQL refuses to run as root."""
+    """Returns the options with which `start` and `run` use an ordinary account. PostgreSQL refuses to run as root."""
     if os.geteuid() != 0:
         return {}
 
     for name in ("postgres", "nobody"):
         with contextlib.suppress(KeyError):
             entry = pwd.getpwnam(name)
-            return {"user": entry.pw_uid, "group": entry.pw_gid, "extra_groups": []}
+            return {"user": entry.pw_uid, "group": entry.pw_gid}
     raise Failure("PostgreSQL does not run as root, and there is no user `postgres` or `nobody`. Use another account.")
 
 
