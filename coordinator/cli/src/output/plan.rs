@@ -19,7 +19,8 @@ pub(crate) fn text(plan: &PlanView) -> String {
     if let Some(risk) = &plan.risk {
         write(&mut text, format_args!("\n  risk: {risk}"));
     }
-    if let Some(heuristic) = &plan.heuristic {
+    // The plan of `forget` names the outcome that it removes.
+    if let Some(heuristic) = plan.heuristic.as_ref().filter(|_| plan.act != "forget") {
         write(
             &mut text,
             format_args!("\n  afterwards: {heuristic}, recorded until you run `pactum tx forget`"),
@@ -69,6 +70,11 @@ mod tests {
              - bank-b rolls its branch back\n  risk: bank-a has committed: the books differ\n  afterwards: \
              heuristic_mixed, recorded until you run `pactum tx forget`"
         );
+    }
+
+    #[test]
+    fn a_plan_to_forget_does_not_say_that_the_outcome_stays() {
+        assert!(!text(&PlanView::new("forget", plan())).contains("afterwards"));
     }
 
     #[test]

@@ -76,6 +76,16 @@ fn a_transaction_without_a_cause_is_a_problem_only_when_it_is_old() {
 }
 
 #[test]
+fn an_absent_participant_has_safe_cures_before_the_risky_one() {
+    let mut findings = commits(1, Concern::None, "");
+    findings.blocked.insert(Gid::from_slice(&[0; 16]).unwrap());
+    let cluster = Cluster { own: node(1, &["orders"], Vec::new()), ..Cluster::default() };
+    let next = list(&findings, &cluster).problems.remove(0).next;
+    let (before, _) = next.split_once("problem unblock").unwrap();
+    assert!(before.contains("tx resolve") && before.contains("branch finish"), "{next}");
+}
+
+#[test]
 fn a_participant_is_absent_only_if_no_coordinator_has_it() {
     let findings = commits(3, Concern::None, "");
     let mut cluster = Cluster { own: node(1, &["orders"], Vec::new()), ..Cluster::default() };

@@ -224,6 +224,9 @@ impl Cast {
                     "pactum tx resolve {tail} --reason practice --dry-run   # refused: the log says commit"
                 ),
                 format!(
+                    "pactum branch finish {tail} --database BANK_B_URL --log LOG_URL --reason practice --dry-run   # the safe way"
+                ),
+                format!(
                     "pactum tx unblock {tail} --dry-run   # how to free bank-a's locks, and at what risk"
                 ),
                 "start bank-b   # type this here: bank-b restarts, and both branches commit".to_owned(),
@@ -273,7 +276,8 @@ impl Cast {
         Ok(Troubled {
             name: "refund",
             gid: gid.to_string(),
-            happened: "commit was decided, but bank-d's branch was rolled back by hand in psql; only bank-a committed",
+            happened: "commit was decided, but bank-d's branch was rolled back by hand in psql; only bank-a committed, so \
+                       bank-d's account 3 lacks 100",
             exercises: vec![
                 "pactum heuristic list".to_owned(),
                 format!("pactum tx show {tail}"),
@@ -371,7 +375,7 @@ fn tell(scene: &Scene, output: &Output) -> Result<(), Failure> {
         }
     }
     output.text(
-        "\nafterwards\n    pactum tx list --in-doubt\n    pactum audit list\n    pactum audit verify\n\n\
+        "\nafterwards\n    pactum status\n    pactum tx list --in-doubt\n    pactum audit list\n    pactum audit verify\n\n\
          The demo runs until you press Ctrl-C, and then removes everything.",
     )
 }
