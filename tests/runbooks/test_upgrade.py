@@ -38,6 +38,21 @@ class Upgrade(Stage):
             gateway.command = [command]
             gateway.start(*self.options())
             self.wait_for_more()
+            if by_kill:
+                self.wait_until_replaced()
+
+    def wait_until_replaced(self) -> None:
+        """Waits until the log has notes of the running gateways alone.
+
+        Until then, the other gateway may count the killed one too. If it is killed with that count, `check` misses a
+        third gateway: docs/operations/problems.md states this limit.
+        """
+        notes = "SELECT name FROM pactum.notes WHERE content <> '' AND name ~ '^(node|vanished)/'"
+        until(
+            "the killed gateway counts as replaced",
+            lambda: [name.partition("/")[0] for name in self.log.sql(notes)],
+            lambda kinds: kinds == ["node"] * len(self.gateways),
+        )
 
     def replace_relay(self, command: str) -> None:
         self.relay.stop()
