@@ -59,12 +59,14 @@ pub(super) struct Shown {
 
 impl Shown {
     pub(super) fn new(plan: &v1::Plan) -> Self {
+        // The plan of `forget` names the outcome that it removes.
+        let forgets = matches!(plan.act, Some(v1::Act { act: Some(v1::act::Act::Forget(_)) }));
         Self {
             title: plan.title.clone(),
             facts: plan.facts.clone(),
             steps: plan.steps.clone(),
             risk: plan.risk.clone(),
-            heuristic: show::outcome(plan.heuristic()),
+            heuristic: show::outcome(plan.heuristic()).filter(|_| !forgets),
             refusal: plan
                 .refusal
                 .as_ref()
@@ -306,6 +308,17 @@ pub(super) async fn perform(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_plan_to_forget_does_not_say_that_the_outcome_stays() {
+        let stays = |act| {
+            let heuristic = v1::BranchOutcome::HeuristicMixed.into();
+            let plan = v1::Plan { act: Some(v1::Act { act: Some(act) }), heuristic, ..v1::Plan::default() };
+            Shown::new(&plan).heuristic.is_some()
+        };
+        assert!(stays(v1::act::Act::Retry(v1::RetryAct::default())));
+        assert!(!stays(v1::act::Act::Forget(v1::ForgetAct::default())));
+    }
 
     #[test]
     fn what_changed_between_two_plans_is_told_line_by_line() {
