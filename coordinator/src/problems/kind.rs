@@ -62,7 +62,8 @@ pub(crate) const TRANSACTIONS_FAILING: Kind = critical(
 pub(crate) const PARTICIPANT_ABSENT: Kind = critical(
     "participant_absent",
     "start a process of that service, or its gateway: it finishes the branches by itself. If you cannot, two commands free locks \
-     safely: `pactum tx resolve` aborts an undecided transaction, and `pactum branch finish` ends a branch directly in its database",
+     safely: `pactum tx resolve` aborts an undecided transaction, and `pactum branch finish` ends a branch directly in \
+     PostgreSQL, MySQL or MariaDB",
 );
 pub(crate) const BRANCHES_FAILING: Kind = critical(
     "branches_failing",
