@@ -18,6 +18,8 @@ pub(crate) fn certificates(directory: &Path, year: i32) -> [String; 3] {
     authority.distinguished_name.push(rcgen::DnType::CommonName, directory.display().to_string());
     let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
     let mut server = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    // Before version 15, libpq finds an IP address only in the common name.
+    server.distinguished_name.push(rcgen::DnType::CommonName, "127.0.0.1");
     server.not_after = date_time_ymd(year, 1, 1);
     let key = KeyPair::generate().unwrap();
     let certificate = server.signed_by(&key, &authority).unwrap();
