@@ -88,7 +88,9 @@ class Scripted:
             with contextlib.suppress(grpc.RpcError):
                 for request in requests:
                     for message in request.messages:
-                        self.received.put(message)
+                        # Recovery asks about a probe's trial branch if it happens to see one.
+                        if not message.HasField("inquiry"):
+                            self.received.put(message)
             sending.put(None)
 
         sending.put(p.CoordinatorMessage(welcome=Welcome(cluster="c1", incarnation=bytes(range(16)))))
