@@ -91,12 +91,15 @@ fn no_demand_for_tls_ends_in_plain_text() {
 #[test]
 fn a_certificate_is_verified_whenever_libpq_would_notice_another_server() {
     let site = start(true);
+    // Before version 15, libpq takes the home directory from the user's account, whatever `HOME` says.
+    let reads_home =
+        site.sql("postgres", "SELECT current_setting('server_version_num')::int >= 150000") == "t";
     for (case, is_like_libpq) in [
         ("sslmode=require&sslrootcert=own/ca.pem", true),
         ("sslmode=verify-ca&sslrootcert=own/ca.pem", true),
         ("sslmode=verify-full&sslrootcert=own/ca.pem", true),
         ("ssl=true PGSSLROOTCERT=own/ca.pem", true),
-        ("sslmode=require HOME=own", true),
+        ("sslmode=require HOME=own", reads_home),
         ("sslrootcert=system SSL_CERT_FILE=own/ca.pem", false),
         ("sslmode=require&channel_binding=require SSL_CERT_FILE=own/ca.pem", false),
     ] {
