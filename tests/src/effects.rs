@@ -122,7 +122,8 @@ pub async fn run_with_fault(fault: Rule) -> anyhow::Result<()> {
 
     let told = || std::fs::read_to_string(&answers);
     let has_decided = |told: String| told.lines().filter(|line| !line.starts_with("failed")).count() >= 20;
-    until("answers", async || told().is_ok_and(has_decided)).await;
+    until("answers", async || told().is_ok_and(has_decided).then_some(()).with_context(|| stage.tail()))
+        .await;
     stage.finish(&provider, told).await?.check().map(drop)
 }
 
