@@ -104,7 +104,7 @@ async fn one_force_serves_a_batch_and_an_abort_costs_one_only_if_it_is_written()
     let batch: Vec<Proposal> = (3..=1000).map(|n| commit(own, gid(n), n)).collect();
     let (won, forces) = forces_of(batch).await;
     assert!(won.iter().all(|result| *result == ProposalResult::Won));
-    assert!(forces <= 2, "a batch of 998 costs one, and one more if it fills the buffers: {forces}");
+    assert!(forces <= 2, "a batch of 998 costs one, and one more if it fills a segment: {forces}");
     let (won, forces) = forces_of(vec![abort(own, gid(2000))]).await;
     assert_eq!(won, [ProposalResult::Won]);
     assert!((1..=2).contains(&forces), "closing costs one, as a commit does: {forces}");
@@ -172,7 +172,8 @@ async fn syncs(url: &str) -> i64 {
     let count = if version < 180_000 {
         "SELECT wal_sync FROM pg_stat_wal"
     } else {
-        "SELECT sum(fsyncs)::bigint FROM pg_stat_io WHERE object = 'wal'"
+        // The context `init` counts the creation of an empty WAL segment, which `wal_sync` leaves out too.
+        "SELECT sum(fsyncs)::bigint FROM pg_stat_io WHERE object = 'wal' AND context = 'normal'"
     };
     connection.value(count).await
 }
