@@ -56,6 +56,35 @@ def test_a_worker_ends_after_its_caller_has_committed(how: str, coordinator: Coo
     agree(stock, stock, ["a"])
 
 
+LAST_STEPS = """
+import atexit, sys, threading
+
+def work():
+    with pactum.transaction(), database.begin() as connection:
+        connection.execute("insert into ledger values ('a', '0', 0)")
+
+class Last:
+    def __del__(self):
+        scan.join(float(sys.argv[3]) / 2)
+        print("ready", "running" if scan.is_alive() else "ended", flush=True)
+
+# This handler runs after Pactum's, because it is older. Python then drops the handlers from the oldest to the newest.
+atexit.register(work)
+import pactum
+
+database = pactum.Postgres("stock", sys.argv[2])
+pactum.connect(sys.argv[1], databases=[database])
+[scan] = [thread for thread in threading.enumerate() if thread.name == "pactum-scan"]
+atexit.register(id, Last())
+"""
+
+
+def test_the_timers_end_only_after_the_last_exit_handler(coordinator: Coordinator, stock: Database) -> None:
+    with Process(sys.executable, "-c", LAST_STEPS, coordinator.url, stock.url, str(PATIENCE)) as worker:
+        assert (worker.address, worker.wait()) == ("ended", 0)
+    agree(stock, stock, ["a"])
+
+
 @pytest.mark.parametrize("kind", ["flask", "fastapi"])
 def test_sigterm_after_the_answer_fails_no_caller(kind: str, coordinator: Coordinator, stock: Database) -> None:
     with start_service(kind, coordinator, "stock", stock) as service:

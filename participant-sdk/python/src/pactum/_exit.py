@@ -18,9 +18,11 @@ from weakref import WeakSet
 
 
 class Finishing(Protocol):
-    """A participant, whose `finish` waits until its branches have ended."""
+    """A participant. Its `finish` waits until its branches have ended, and its `halt` ends its timers."""
 
     def finish(self) -> None: ...
+
+    def halt(self) -> None: ...
 
 
 _participants: WeakSet[Finishing] = WeakSet()
@@ -73,10 +75,29 @@ def finish() -> None:
         participant.finish()
 
 
-@atexit.register
 def _exiting() -> None:
     _is_exiting.set()
     finish()
+
+
+class _ExitHandler:
+    """Waits for the branches, and halts the participants once the program's other exit handlers have run too.
+
+    Python may end a thread that wakes up during the exit. If that thread has used libpq, and ends just while
+    OpenSSL cleans up, the process crashes. So no thread may sleep on a timer until that last moment.
+    """
+
+    def __call__(self) -> None:
+        _exiting()
+
+    def __del__(self) -> None:
+        # `atexit` drops its handlers after calling the last one. Later, an ended thread could still hold a lock.
+        if _is_exiting.is_set() and not sys.is_finalizing():
+            for participant in list(_participants):
+                participant.halt()
+
+
+atexit.register(_ExitHandler())
 
 
 def _terminated(*_: object) -> None:

@@ -293,6 +293,15 @@ class Participant:
         for _, work in self._open_work():
             work.stop("the service stopped")
 
+    def halt(self) -> None:
+        """Wakes the threads that sleep on a timer, so that they end now. It does not wait for them."""
+        self.stopping.set()
+        with self.changed:
+            self.changed.notify_all()
+        for database in self.databases.values():
+            if isinstance(database, Postgres):
+                database.own.survey.stop()
+
     def close(self, until: float) -> bool:
         """Stops after `finish`, and returns whether all streams have ended."""
         self.stopping.set()
