@@ -84,7 +84,7 @@ class _ExitHandler:
     """Waits for the branches, and halts the participants once the program's other exit handlers have run too.
 
     Python may end a thread that wakes up during the exit. If that thread has used libpq, and ends just while
-    OpenSSL cleans up, the process crashes. So no thread may sleep on a timer until that last moment.
+    OpenSSL cleans up, the process crashes. So such a thread must not sleep on a timer until that last moment.
     """
 
     def __call__(self) -> None:

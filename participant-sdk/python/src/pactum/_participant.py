@@ -659,8 +659,8 @@ class Participant:
             streams = self._attached(b"")
             now_attached = {stream.incarnation for stream in streams}
             news = now_attached - attached
-            if news:
-                self.stopping.wait(TOLD_WITHIN)
+            if news and self.stopping.wait(TOLD_WITHIN):
+                return
             attached = now_attached
             self._give_up(database)
             if streams:
