@@ -1,6 +1,9 @@
 package pactum
 
-import "context"
+import (
+	"cmp"
+	"context"
+)
 
 // binding records whether statements go through a Tx of the application. A Tx that began in a block runs as a nested
 // block, which the field block holds. For a Tx that began elsewhere, the field plain is set.
@@ -21,53 +24,39 @@ type plainTx struct {
 func (bound binding) route(ctx context.Context) (*block, error) {
 	current := blockOf(ctx)
 	switch {
-	case bound.plain != nil:
-		return nil, bound.plain.admit(ctx, current)
-	case bound.block != nil && current != nil && bound.block.transaction != current.transaction:
+	case bound.plain != nil && current != nil && current.transaction.mayBypass:
+		s, err := current.start(ctx, fixture{bound.plain})
+		return nil, s.end(err)
+	case current != nil && (bound.plain != nil || bound.block != nil && bound.block.transaction != current.transaction):
 		return nil, current.transaction.lockAndFail(errForeignTx)
-	case bound.block != nil:
-		return bound.block, nil
-	case current != nil:
-		return current, nil
+	case bound.block != nil || current != nil:
+		return cmp.Or(bound.block, current), nil
 	}
-	return nil, abortStrict(checkContext(ctx))
+
+	// The context names no block. Run aborts after a refusal, because the application may ignore the error.
+	t, err := checkContext(ctx)
+	switch isStrict := t != nil && t.isStrict; {
+	case bound.plain == nil && isStrict:
+		t.lockAndFail(err)
+	case bound.plain != nil && isStrict && t != bound.plain.around:
+		return nil, t.lockAndFail(errForeignTx)
+	case bound.plain != nil:
+		return nil, nil
+	}
+	return nil, err
 }
 
-// admit returns an error if a block uses this Tx, which would commit alone.
-func (tx *plainTx) admit(ctx context.Context, current *block) error {
-	if current != nil && isWithoutGateway.Load() {
-		s, err := current.start(ctx, fixture{tx})
-		return s.end(err)
-	}
-	if current != nil {
-		return current.transaction.lockAndFail(errForeignTx)
-	}
-	if t := transactionOfGoroutine(); t != nil && t.isStrict && t != tx.around && checkContext(ctx) != nil {
-		return t.lockAndFail(errForeignTx)
-	}
-	return nil
-}
-
-// checkContext returns an error if work inside a block uses a context that does not come from that block.
-func checkContext(ctx context.Context) error {
+// checkContext returns an error if work inside a block uses a context that does not come from that block. It then also
+// returns the transaction of this goroutine, if there is one.
+func checkContext(ctx context.Context) (*transaction, error) {
 	marker, isMarked := ctx.Value(contextKey{}).(*local)
 	if isMarked && marker.isGuarded && marker.openBlocks.Load() > 0 {
-		return errOuterContext
+		return transactionOfGoroutine(), errOuterContext
 	}
-	if isMarked && marker.openBlocks.Load() == 0 {
-		return nil
+	if !isMarked {
+		if t := transactionOfGoroutine(); t != nil {
+			return t, ErrNoBlock
+		}
 	}
-	// The stack still shows a block if a tracer has replaced the goroutine's labels.
-	if isInBlock, _ := inspectStack(); isInBlock || transactionOfGoroutine() != nil {
-		return ErrNoBlock
-	}
-	return nil
-}
-
-// abortStrict keeps this goroutine's call of Run from committing after a refusal, which the application may ignore.
-func abortStrict(refusal error) error {
-	if t := transactionOfGoroutine(); refusal != nil && t != nil && t.isStrict {
-		t.lockAndFail(refusal)
-	}
-	return refusal
+	return nil, nil
 }

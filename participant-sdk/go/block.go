@@ -29,7 +29,7 @@ func (b *block) run(ctx context.Context, work func(context.Context) error) error
 	// This deferred call rolls the block back after a panic or runtime.Goexit. Otherwise the block has already ended,
 	// and the call does nothing.
 	defer b.end(errRollback)
-	return b.end(callBlock(context.WithValue(ctx, contextKey{}, b), work))
+	return b.end(work(context.WithValue(ctx, contextKey{}, b)))
 }
 
 func (b *block) nest(isolation sql.IsolationLevel) (*block, error) {

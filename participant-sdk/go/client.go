@@ -46,22 +46,23 @@ func (c *Client) Atomic(ctx context.Context, work func(context.Context) error, o
 		return inner.run(ctx, work)
 	}
 
-	if err := checkContext(ctx); err != nil {
-		if settings.isStrict {
-			return abortStrict(err)
+	if settings.isStrict {
+		if _, err := (binding{}).route(ctx); err != nil {
+			return err
 		}
+	} else if _, err := checkContext(ctx); err != nil {
 		warnOfSeparateBlock()
 	}
 
 	pauseLimit := 10 * time.Millisecond
 	for attempt := 0; ; attempt++ {
-		t := &transaction{client: c, settings: settings}
+		t := &transaction{client: c, settings: settings, mayBypass: isWithoutGateway.Load()}
 		err := t.run(ctx, work)
 		if t.lostAnswer != nil {
 			err = t.resolve(context.WithoutCancel(ctx))
 		}
 		if err == nil {
-			if t.id == "" && len(c.pools) > 0 && !isWithoutGateway.Load() {
+			if t.id == "" && len(c.pools) > 0 && !t.mayBypass {
 				warnOfEmptyBlock()
 			}
 			for _, hook := range t.hooks {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"reflect"
 	"time"
 )
 
@@ -24,12 +25,13 @@ const (
 type pool interface {
 	acquire(context.Context) (connection, error)
 	size() int
-	// limit returns how many connections the pool may open, or 0 if it has no limit.
-	limit() int
+	// newSpare returns a pool with the same connections, but without a limit.
+	newSpare() pool
+	close()
 }
 
 type connection interface {
-	begin(context.Context, sql.IsolationLevel) error
+	begin(ctx context.Context, level sql.IsolationLevel, isAtGateway bool) error
 	commit(context.Context) error
 	rollBack(context.Context) error
 	exec(ctx context.Context, query string) error
@@ -45,9 +47,9 @@ type connection interface {
 // connect takes a connection from the pool, runs start on it, and returns the connection if start succeeds. If the
 // connection turns out to be closed, connect tries another one.
 func connect(ctx context.Context, p pool, start func(connection) error) (connection, error) {
-	for spare := p.size() + 2; ; spare-- {
+	for tries := p.size() + 2; ; tries-- {
 		conn, err := p.acquire(ctx)
-		if isInterruptedLogin(err) && spare > 0 && ctx.Err() == nil {
+		if isInterruptedLogin(err) && tries > 0 && ctx.Err() == nil {
 			continue
 		}
 		if err != nil {
@@ -58,7 +60,7 @@ func connect(ctx context.Context, p pool, start func(connection) error) (connect
 		}
 
 		rollBackAndRelease(ctx, conn)
-		if !isDisconnect(err) || spare == 0 || ctx.Err() != nil {
+		if !isDisconnect(err) || tries == 0 || ctx.Err() != nil {
 			return nil, err
 		}
 	}
@@ -87,4 +89,13 @@ func rollBackAndRelease(ctx context.Context, conn connection) {
 	} else {
 		conn.discard()
 	}
+}
+
+// privateField returns a pointer to a field of another package's struct. It panics if that package has changed it.
+func privateField[T any](owner any, name string) *T {
+	field := reflect.ValueOf(owner).Elem().FieldByName(name)
+	if !field.IsValid() || field.Type() != reflect.TypeFor[T]() {
+		panic(fmt.Sprintf("pactum: this module does not support this version of %T, which lacks %s", owner, name))
+	}
+	return (*T)(field.Addr().UnsafePointer())
 }

@@ -16,11 +16,6 @@ type local struct {
 	// isGuarded is true for [Local], whose context is refused while openBlocks is not 0.
 	isGuarded  bool
 	openBlocks atomic.Int32
-
-	// outer is the block in which Local was called, if any, and handlers the number of HTTP handlers at that call.
-	outer          *block
-	handlers       int
-	isOfMiddleware atomic.Bool
 }
 
 var warnOfLocal = sync.OnceFunc(func() {
@@ -36,35 +31,27 @@ func Outside(ctx context.Context) context.Context {
 // statements that use this context are refused, also in other goroutines. Such a statement probably comes from inside
 // the block, which has used the outer ctx variable by mistake.
 //
-// Inside a block, Local leaves that block as [Outside] does, and logs a warning. But if a middleware passes the context
-// on to another http.Handler, that handler stays in the block.
+// In a called service whose block has done nothing yet, Local returns ctx, so a middleware can call it for all routes.
+// In any other block, Local leaves that block as [Outside] does, and logs a warning.
 func Local(ctx context.Context) context.Context {
-	marker := &local{isGuarded: true, outer: blockOf(ctx)}
-	if marker.outer != nil {
-		_, marker.handlers = inspectStack()
+	b := blockOf(ctx)
+	// The lock is held during this module's own statements, whose tracer may call Local.
+	if b != nil && b.transaction.isJoined && b.transaction.mu.TryLock() {
+		defer b.transaction.mu.Unlock()
+		if b.transaction.outermost.steps == 0 && b.refusal() == nil {
+			return ctx
+		}
 	}
-	return context.WithValue(ctx, contextKey{}, marker)
-}
-
-func (l *local) block() *block {
-	if l.outer == nil || l.isOfMiddleware.Load() {
-		return l.outer
+	if b != nil {
+		warnOfLocal()
 	}
-	if _, handlers := inspectStack(); handlers > l.handlers {
-		l.isOfMiddleware.Store(true)
-		return l.outer
-	}
-	warnOfLocal()
-	return nil
+	return context.WithValue(ctx, contextKey{}, &local{isGuarded: true})
 }
 
 // InBlock reports whether ctx belongs to a block, which is a function that Atomic or Join runs in a transaction.
 func InBlock(ctx context.Context) bool { return blockOf(ctx) != nil }
 
 func blockOf(ctx context.Context) *block {
-	if marker, ok := ctx.Value(contextKey{}).(*local); ok {
-		return marker.block()
-	}
 	b, _ := ctx.Value(contextKey{}).(*block)
 	return b
 }

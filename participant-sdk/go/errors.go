@@ -29,6 +29,7 @@ var (
 	errHookInService = errors.New("a called service cannot have hooks: write to the outbox instead")
 	errForeignTx     = errors.New("the block used a Tx that began outside of it: begin the Tx in the block")
 	errForeignConn   = errors.New("the block used a Conn whose session lies outside of it: take the Conn in the block")
+	errMixed         = errors.New("one pool leads to a gateway and another does not, so they cannot commit together")
 	errUnfinished    = errors.New("a block ended before its statements, rows, calls or inner transactions did")
 	errBranchEnded   = errors.New("a connection was lost, or its transaction was ended by hand")
 	errSwallowed     = errors.New("a statement failed, and its error was ignored")

@@ -1,41 +1,51 @@
 package pactum
 
 import (
-	"runtime/pprof"
+	"fmt"
+	"runtime"
 	"sync"
-	"unsafe"
+	"sync/atomic"
 )
 
-// A new goroutine inherits the profiler's labels of its parent, and nothing else. So these labels show that a block has
-// started a goroutine, even if that goroutine lacks the block's context. They serve only to refuse such work.
+// A context says where work belongs, but it cannot show that a block has passed the wrong one. So each block notes the
+// goroutine that runs it. That note serves only to refuse such work, and never routes a statement.
 
-// labelled maps the labels of each running transaction to that transaction.
-var labelled sync.Map
+var (
+	running      sync.Map // From the id of a goroutine to its innermost transaction.
+	runningCount atomic.Int64
+)
 
-// The runtime promises to keep these two functions: see go.dev/issue/67401.
-
-//go:linkname currentLabels runtime/pprof.runtime_getProfLabel
-func currentLabels() unsafe.Pointer
-
-//go:linkname setLabels runtime/pprof.runtime_setProfLabel
-func setLabels(unsafe.Pointer)
-
-// labelGoroutine marks this goroutine and those that it starts, until the returned function is called.
-func (t *transaction) labelGoroutine() (undo func()) {
-	before := currentLabels()
-	pprof.SetGoroutineLabels(pprof.WithLabels(t.ctx, pprof.Labels("pactum", t.name)))
-	labels := currentLabels()
-	labelled.Store(labels, t)
+// noteGoroutine notes that this goroutine runs the transaction, until the returned function is called.
+func (t *transaction) noteGoroutine() (undo func()) {
+	id := goroutineID()
+	outer, isNested := running.Swap(id, t)
+	runningCount.Add(1)
 
 	return func() {
-		labelled.Delete(labels)
-		setLabels(before)
+		runningCount.Add(-1)
+		if isNested {
+			running.Store(id, outer)
+		} else {
+			running.Delete(id)
+		}
 	}
 }
 
-// transactionOfGoroutine returns the running transaction that this goroutine works for, if that is known.
+// transactionOfGoroutine returns the transaction whose block this goroutine runs, or nil.
 func transactionOfGoroutine() *transaction {
-	value, _ := labelled.Load(currentLabels())
+	if runningCount.Load() == 0 {
+		return nil
+	}
+	value, _ := running.Load(goroutineID())
 	t, _ := value.(*transaction)
 	return t
+}
+
+// goroutineID reads the heading of a stack trace, since Go has no other way to tell goroutines apart.
+func goroutineID() (id uint64) {
+	heading := make([]byte, 32)
+	if _, err := fmt.Sscanf(string(heading[:runtime.Stack(heading, false)]), "goroutine %d", &id); err != nil {
+		panic("pactum: this module does not support " + runtime.Version() + ", whose stack traces name no goroutine")
+	}
+	return id
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"math"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -60,13 +61,22 @@ func (p *Pool) Reset() { p.pool.Reset() }
 // Close closes the pool.
 func (p *Pool) Close() {
 	p.pool.Close()
-	admitted.forget(p.pool)
+	closeSpare(p.pool)
 }
 
 type pgxPool struct{ *pgxpool.Pool }
 
-func (p pgxPool) limit() int { return int(p.Stat().MaxConns()) }
-func (p pgxPool) size() int  { return int(p.Stat().TotalConns()) }
+func (p pgxPool) size() int { return int(p.Stat().TotalConns()) }
+func (p pgxPool) close()    { p.Close() }
+
+func (p pgxPool) newSpare() pool {
+	config := p.Config()
+	config.MaxConns, config.MinConns, config.MinIdleConns = math.MaxInt32, 0, 0
+	config.MaxConnIdleTime, config.HealthCheckPeriod = spareIdleTime, spareIdleTime/2
+	// The only possible error is a size below 1.
+	spare, _ := pgxpool.NewWithConfig(context.Background(), config)
+	return pgxPool{spare}
+}
 
 func (p pgxPool) acquire(ctx context.Context) (connection, error) {
 	pooled, err := p.Acquire(ctx)
@@ -81,7 +91,7 @@ type pgxConnection struct {
 	conn   *pgx.Conn
 }
 
-func (c pgxConnection) begin(ctx context.Context, level sql.IsolationLevel) error {
+func (c pgxConnection) begin(ctx context.Context, level sql.IsolationLevel, _ bool) error {
 	return c.exec(ctx, beginStatement(level))
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"reflect"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -198,7 +197,6 @@ func (tx *pgxTx) Conn() *pgx.Conn {
 
 // LargeObjects returns large objects that send their statements through this Tx. pgx has no constructor for them.
 func (tx *pgxTx) LargeObjects() (objects pgx.LargeObjects) {
-	field := reflect.ValueOf(&objects).Elem().FieldByName("tx")
-	reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem().Set(reflect.ValueOf(tx))
+	*privateField[pgx.Tx](&objects, "tx") = tx
 	return objects
 }

@@ -30,28 +30,31 @@ func Call(ctx context.Context, request http.Header, send func() (Reply, error)) 
 	if b == nil {
 		return ErrNoBlock
 	}
-	if isWithoutGateway.Load() {
-		_, err := send()
+	isPassedOn, err := b.startCall(ctx, request)
+	if err != nil {
 		return err
 	}
-	if err := b.startCall(ctx, request); err != nil {
+	if !isPassedOn {
+		_, err := send()
 		return err
 	}
 	return b.endCall(send())
 }
 
-func (b *block) startCall(ctx context.Context, request http.Header) error {
+func (b *block) startCall(ctx context.Context, request http.Header) (isPassedOn bool, err error) {
 	t := b.transaction
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	if err := b.refusal(); err != nil {
-		return err
+		return false, err
+	}
+	// The context comes from a database. In tests without a gateway there is none, so the call passes nothing on.
+	if t.id == "" && len(t.branches) == 0 && (len(t.client.pools) > 0 || !t.mayBypass) {
+		err = t.enterFirst(ctx)
 	}
 	if t.id == "" {
-		if err := t.enterFirst(ctx); err != nil {
-			return err
-		}
+		return false, err
 	}
 	b.unfinished++
 	b.countStep()
@@ -60,7 +63,7 @@ func (b *block) startCall(ctx context.Context, request http.Header) error {
 	if request.Get(traceHeader) == "" && t.traceparent != "" {
 		request.Set(traceHeader, t.traceparent)
 	}
-	return nil
+	return true, nil
 }
 
 func (b *block) endCall(reply Reply, err error) error {
@@ -102,8 +105,10 @@ func (c *Client) Join(
 	}
 	t := &transaction{client: c, settings: c.settings(ctx, options), isJoined: true}
 	t.traceparent = cmp.Or(t.traceparent, request.Get(traceHeader))
-	if err := t.adopt(strings.Join(request.Values(contextHeader), ",")); err != nil && !isWithoutGateway.Load() {
-		return err
+	// A real context needs a real transaction, whatever the switch for tests says.
+	t.hasCaller = t.adopt(strings.Join(request.Values(contextHeader), ",")) == nil
+	if t.mayBypass = !t.hasCaller; t.mayBypass && !isWithoutGateway.Load() {
+		return ErrInvalidContext
 	}
 
 	// Set the abort headers in a deferred function, so that the caller learns of a conflict even if the handler panics.

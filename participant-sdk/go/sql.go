@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"math"
 	"slices"
 	"sync"
 
@@ -35,22 +36,31 @@ type sqlConnector struct {
 // could keep the holder of that lock from sending its next statement.
 func (c *sqlConnector) Connect(context.Context) (driver.Conn, error) {
 	if limit := c.handle.Stats().MaxOpenConnections; limit > 0 {
-		c.SetMaxOpenConns(min(limit, cmp.Or(c.limit(), limit)))
+		c.SetMaxOpenConns(min(limit, cmp.Or(c.Stats().MaxOpenConnections, limit)))
 		c.handle.SetMaxOpenConns(0)
 	}
 	return &sqlRouter{pool: c.sqlPool}, nil
 }
 
 func (c *sqlConnector) Close() error {
-	admitted.forget(c.sqlPool)
+	closeSpare(c.sqlPool)
 	return c.DB.Close()
 }
 
 // sqlPool wraps the application's *sql.DB.
 type sqlPool struct{ *sql.DB }
 
-func (p sqlPool) limit() int { return p.Stats().MaxOpenConnections }
-func (p sqlPool) size() int  { return p.Stats().OpenConnections }
+func (p sqlPool) size() int { return p.Stats().OpenConnections }
+func (p sqlPool) close()    { p.Close() }
+
+// newSpare reads a private field, because database/sql has no other way to open one more connection of a full pool.
+func (p sqlPool) newSpare() pool {
+	// The struct hides the connector's Close, which only the application's pool may call.
+	spare := sql.OpenDB(struct{ driver.Connector }{*privateField[driver.Connector](p.DB, "connector")})
+	spare.SetMaxIdleConns(math.MaxInt)
+	spare.SetConnMaxIdleTime(spareIdleTime)
+	return sqlPool{spare}
+}
 
 func (p sqlPool) acquire(ctx context.Context) (connection, error) {
 	conn, err := p.Conn(ctx)
@@ -65,8 +75,8 @@ type sqlConnection struct {
 	testTx *sql.Tx
 }
 
-func (c *sqlConnection) begin(ctx context.Context, level sql.IsolationLevel) (err error) {
-	if !isWithoutGateway.Load() {
+func (c *sqlConnection) begin(ctx context.Context, level sql.IsolationLevel, isAtGateway bool) (err error) {
+	if isAtGateway {
 		return c.exec(ctx, beginStatement(level))
 	}
 	c.testTx, err = c.conn.BeginTx(context.WithoutCancel(ctx), &sql.TxOptions{Isolation: level})

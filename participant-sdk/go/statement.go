@@ -8,13 +8,14 @@ import (
 
 // branch is a transaction's connection to one database.
 type branch struct {
-	pool       pool
-	conn       connection
-	running    *statement
-	needsTurn  bool
-	hadError   bool // Whether PostgreSQL has refused one of its statements.
-	isExposed  bool // Whether the application has the driver's connection, on which it can take locks unseen.
-	savepoints []*block
+	pool        pool
+	conn        connection
+	running     *statement
+	isAtGateway bool // Only tests have other branches: see [WithoutGateway].
+	needsTurn   bool
+	hadError    bool // Whether PostgreSQL has refused one of its statements.
+	isExposed   bool // Whether the application has the driver's connection, on which it can take locks unseen.
+	savepoints  []*block
 }
 
 // statement is a running statement. It has exclusive use of its branch's connection until its results are read.
@@ -93,7 +94,7 @@ func (s *statement) prepare() error {
 	othersRun := slices.ContainsFunc(t.branches, func(other *branch) bool {
 		return other.running != nil || other != br && other.isExposed
 	})
-	if (br.needsTurn || othersRun) && !isWithoutGateway.Load() {
+	if (br.needsTurn || othersRun) && br.isAtGateway {
 		if _, err := br.conn.text(s.ctx, "SELECT pactum.turn()"); err != nil {
 			return err
 		}
@@ -107,7 +108,7 @@ func (br *branch) checkOpen(ctx context.Context) error {
 	switch status := br.conn.status(); {
 	case status == statusIdle:
 		return errBranchEnded
-	case status == statusUnknown && !isWithoutGateway.Load():
+	case status == statusUnknown && br.isAtGateway:
 		// SAVEPOINT fails outside of a transaction. 25P02 means a failed transaction, which ROLLBACK TO can still save.
 		if err := br.conn.exec(ctx, "SAVEPOINT pactum; RELEASE pactum"); !hasState(err, "25P02") {
 			return err

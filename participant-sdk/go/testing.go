@@ -4,14 +4,38 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"sync"
 	"sync/atomic"
 )
 
-var isWithoutGateway atomic.Bool
+var (
+	isWithoutGateway atomic.Bool
+	directPools      sync.Map // The pools that are known to lead to PostgreSQL itself.
+)
 
-// WithoutGateway lets this process commit its databases one after the other, with ordinary commits. Call it only in
-// tests, for example in TestMain. The pools may then lead to PostgreSQL itself, to SQLite or to a mock.
+// WithoutGateway lets pools lead to PostgreSQL itself, to SQLite or to a mock. Such databases commit one after the
+// other, so call it only in tests, for example in TestMain. Transactions at a gateway stay atomic.
 func WithoutGateway() { isWithoutGateway.Store(true) }
+
+// expectsGateway reports whether the connection must take part through a gateway. In tests, it asks the server.
+func (t *transaction) expectsGateway(ctx context.Context, p pool, conn connection) (bool, error) {
+	if _, isDirect := directPools.Load(p); isDirect || !t.mayBypass {
+		return !t.mayBypass, nil
+	}
+	answer, err := conn.text(ctx, "SELECT pactum.catch_up('')")
+	if hasState(err, "3F", "42") {
+		directPools.Store(p, true)
+	} else if hasState(err, "") {
+		return false, err
+	}
+	// After an error without a SQLSTATE, either this is not PostgreSQL, or the connection is closed and BEGIN fails.
+	return answer == "ok", nil
+}
+
+// hasFailedAlone reports whether a branch without a gateway has failed. Its COMMIT would roll back without an error.
+func (br *branch) hasFailedAlone(ctx context.Context) bool {
+	return !br.isAtGateway && (br.conn.status() == statusFailed || br.hadError && br.conn.exec(ctx, "SELECT 1") != nil)
+}
 
 // fixture is a Tx that a test has begun, and will roll back. A block uses it like a pool with one connection, on which
 // a savepoint stands for the transaction.
@@ -19,12 +43,13 @@ type fixture struct{ *plainTx }
 
 func (f fixture) acquire(context.Context) (connection, error) { return f, nil }
 func (f fixture) size() int                                   { return 1 }
-func (f fixture) limit() int                                  { return 1 }
+func (f fixture) newSpare() pool                              { return f }
+func (f fixture) close()                                      {}
 func (f fixture) status() byte                                { return statusUnknown }
 func (f fixture) release()                                    {}
 func (f fixture) discard()                                    {}
 
-func (f fixture) begin(ctx context.Context, _ sql.IsolationLevel) error {
+func (f fixture) begin(ctx context.Context, _ sql.IsolationLevel, _ bool) error {
 	return f.send(ctx, "SAVEPOINT pactum")
 }
 

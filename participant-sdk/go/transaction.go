@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// firstWait is the time limit for waits in a transaction for which no timeout was set. It applies only until the
+// firstWait is the time limit for statements in a transaction for which no timeout was set. It applies only until the
 // gateway has reported its default timeout.
 const firstWait = 30 * time.Second
 
@@ -24,24 +24,26 @@ var contextForm = regexp.MustCompile(`^([0-9a-f]{32}-[0-9a-f]{32})-([0-9]{1,7})$
 // transaction is one attempt to run an outermost call of Atomic or Join. Each retry gets a new transaction.
 type transaction struct {
 	settings
-	client   *Client
-	isJoined bool
+	client    *Client
+	isJoined  bool
+	hasCaller bool // It differs from isJoined only in tests, whose requests may name no transaction.
+	mayBypass bool // Whether the switch for tests lets it use databases that are not behind a gateway.
 
 	// mu guards the fields below, and all blocks and branches. It is held while this package runs its own statements,
 	// but not while the application's statements run.
-	mu         sync.Mutex
-	ctx        context.Context
-	id         string
-	deadline   time.Time
-	outermost  *block
-	branches   []*branch // The first is the root, whose COMMIT commits all, unless the transaction is joined.
-	ticket     ticket
-	hooks      []hook
-	enlisted   []string
-	savepoints int
-	abortSent  string // The first pactum-aborted header that a called service has sent.
-	finished   string // The last answer of pactum.finish: the receipt, or the branches of a joined transaction.
-	lostAnswer error
+	mu          sync.Mutex
+	ctx         context.Context
+	id          string
+	deadline    time.Time
+	outermost   *block
+	branches    []*branch // The first is the root, whose COMMIT commits all, unless the transaction is joined.
+	hasBypassed bool
+	hooks       []hook
+	enlisted    []string
+	savepoints  int
+	abortSent   string // The first pactum-aborted header that a called service has sent.
+	finished    string // The last answer of pactum.finish: the receipt, or the branches of a joined transaction.
+	lostAnswer  error
 }
 
 func (t *transaction) run(ctx context.Context, work func(context.Context) error) error {
@@ -56,7 +58,7 @@ func (t *transaction) run(ctx context.Context, work func(context.Context) error)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	t.ctx, t.outermost = ctx, &block{transaction: t}
-	defer t.labelGoroutine()()
+	defer t.noteGoroutine()()
 	return t.outermost.run(ctx, work)
 }
 
@@ -117,14 +119,25 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 			return open, nil
 		}
 	}
-	ctx, cancel := t.bounded(ctx)
-	defer cancel()
-
-	if err := admitted.wait(ctx, &t.ticket, p); err != nil {
-		return nil, t.fail(fmt.Errorf("no connection from the pool: %w", err))
+	// Without a deadline yet, the transaction waits for the pool as long as it would without Pactum.
+	if !t.deadline.IsZero() {
+		var cancel context.CancelFunc
+		ctx, cancel = t.bounded(ctx)
+		defer cancel()
 	}
-	conn, err := connect(ctx, p, func(conn connection) error {
-		if err := conn.begin(ctx, t.isolation); err != nil || isWithoutGateway.Load() {
+
+	_, isFixture := p.(fixture)
+	opened, source := &branch{pool: p}, p
+	if len(t.branches) > 0 && t.id != "" && !isFixture {
+		source = later(t.branches, p)
+	}
+	conn, err := connect(ctx, source, func(conn connection) (err error) {
+		ctx, cancel := t.bounded(ctx)
+		defer cancel()
+		if opened.isAtGateway, err = t.expectsGateway(ctx, p, conn); err != nil {
+			return err
+		}
+		if err := conn.begin(ctx, t.isolation, opened.isAtGateway); err != nil || !opened.isAtGateway {
 			return err
 		}
 		text, err := conn.text(ctx, "SELECT pactum.enter($1)", t.enterOptions())
@@ -140,8 +153,10 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 		return nil, t.fail(err)
 	}
 
-	opened := &branch{pool: p, conn: conn}
-	t.branches = append(t.branches, opened)
+	opened.conn, t.branches = conn, append(t.branches, opened)
+	if t.hasBypassed = t.hasBypassed || !opened.isAtGateway && !isFixture; t.hasBypassed && t.id != "" {
+		return nil, t.fail(errMixed)
+	}
 	return opened, nil
 }
 
@@ -154,44 +169,29 @@ func (t *transaction) enterFirst(ctx context.Context) error {
 }
 
 func (t *transaction) commit(ctx context.Context) (err error) {
-	if isWithoutGateway.Load() {
-		return t.commitEach(ctx)
-	}
-	if t.isJoined && len(t.branches)+len(t.enlisted) == 0 {
+	if t.hasCaller && len(t.branches)+len(t.enlisted) == 0 {
 		if err := t.enterFirst(ctx); err != nil {
 			return err
 		}
 	}
+	if slices.ContainsFunc(t.branches, func(br *branch) bool { return br.hasFailedAlone(ctx) }) {
+		return t.fail(errSwallowed)
+	}
 
 	t.finished = strings.Join(t.enlisted, ",")
+	root := slices.IndexFunc(t.branches, func(br *branch) bool { return br.isAtGateway })
 	for i, br := range slices.Backward(t.branches) {
-		if t.finished, err = br.conn.text(ctx, "SELECT pactum.finish($1)", t.finished); err != nil {
-			return t.fail(err)
+		if br.isAtGateway {
+			if t.finished, err = br.conn.text(ctx, "SELECT pactum.finish($1)", t.finished); err != nil {
+				return t.fail(err)
+			}
 		}
-		if i == 0 && !t.isJoined {
+		if i == root && !t.hasCaller {
 			err = t.commitRoot(ctx, br.conn)
 		} else {
 			err = br.conn.commit(ctx)
 		}
 		if err != nil {
-			return t.fail(err)
-		}
-		br.conn.release()
-		t.branches = t.branches[:i]
-	}
-	return nil
-}
-
-// commitEach commits the databases one after the other, for tests without a gateway.
-func (t *transaction) commitEach(ctx context.Context) error {
-	hasFailed := func(br *branch) bool {
-		return br.conn.status() == statusFailed || br.hadError && br.conn.exec(ctx, "SELECT 1") != nil
-	}
-	if slices.ContainsFunc(t.branches, hasFailed) {
-		return t.fail(errSwallowed)
-	}
-	for i, br := range slices.Backward(t.branches) {
-		if err := br.conn.commit(ctx); err != nil {
 			return t.fail(err)
 		}
 		br.conn.release()
@@ -224,5 +224,4 @@ func (t *transaction) close() {
 		}
 	}
 	t.branches = nil
-	admitted.release(&t.ticket)
 }
