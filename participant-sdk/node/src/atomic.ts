@@ -4,7 +4,6 @@ import { isConflict, UsageError, warnOnce } from "./errors";
 import { type IdempotencyKey, runOnce } from "./idempotency";
 import { currentBlock, outside, type Work } from "./scope";
 import { watchDriver } from "./strays";
-import { testing } from "./testing";
 import { activeTraceparent } from "./trace";
 import { Transaction, type TransactionOptions } from "./transaction";
 
@@ -63,7 +62,7 @@ async function runBlock<T>(work: Work<T>, options: AtomicOptions, isStrict: bool
     }
 
     await transaction.close();
-    if (transaction.isEmpty && !testing.isWithoutGateway) {
+    if (transaction.isEmpty && !transaction.mayBypass) {
       warnOnce(
         "a block has seen no statement. If it has used a database, that work has committed alone: wrap the pool",
       );

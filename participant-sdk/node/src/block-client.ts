@@ -4,7 +4,6 @@ import type { Block } from "./block";
 import type { Database } from "./database";
 import { UsageError } from "./errors";
 import { controlOf, LibraryTransaction } from "./library-transaction";
-import { checkForPrisma } from "./prisma";
 import { currentBlock, scopes } from "./scope";
 import { shareClass } from "./shared";
 
@@ -74,7 +73,6 @@ export class BlockClient extends EventEmitter {
       this.#nested = undefined;
       await nested?.rollBack();
     } else {
-      checkForPrisma(block, config);
       return nested ? nested.query(block, config, values) : block.query(this.source, config, values);
     }
     return emptyResult(command);

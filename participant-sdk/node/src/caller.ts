@@ -1,10 +1,9 @@
 // Calls other services from inside a block (a call of atomic() or join()), so that their work joins the transaction.
 
 import type { Block } from "./block";
-import { firstDatabase } from "./database";
+import { databases, firstDatabase } from "./database";
 import { TransactionAborted } from "./errors";
 import { currentBlock, outside } from "./scope";
-import { testing } from "./testing";
 import { activeTraceparent } from "./trace";
 
 export interface ServiceResponse {
@@ -42,12 +41,15 @@ export async function callService<R extends ServiceResponse>(
   send: (headers: Record<string, string>) => Promise<R>,
 ): Promise<R> {
   const block = currentBlock();
-  if (!block || testing.isWithoutGateway) return send({});
+  if (!block) return send({});
   const { transaction } = block;
 
   return block.track(async () => {
-    await transaction.enqueue(async () => transaction.context ?? transaction.enter(firstDatabase()));
+    // The context comes from a database. In tests without a gateway there is none, so the call passes nothing on.
+    const needsBranch = () => !transaction.context && transaction.isEmpty && (databases.size || !transaction.mayBypass);
+    await transaction.enqueue(async () => needsBranch() && transaction.enter(firstDatabase()));
     block.check();
+    if (!transaction.context) return send({});
 
     const traceparent = activeTraceparent() ?? transaction.options.traceparent;
     try {

@@ -6,12 +6,13 @@ import { waitUntil } from "./deadline";
 import { ignore, sqlState, UsageError } from "./errors";
 import { outside, scopes } from "./scope";
 import { shared } from "./shared";
-import { testing } from "./testing";
 
 const LOGINS_MAX = 3;
 const QUICK_FAILURE_MS = 2000;
+/** With the growing pauses between them, so many broken connections take about 30 s. */
+const SKIPPED_MAX = 250;
 
-interface Lease {
+export interface Lease {
   client: ClientBase;
   release(mustClose: boolean): unknown;
 }
@@ -19,8 +20,10 @@ interface Lease {
 /** A pool of node-postgres, Knex or Sequelize. */
 export interface Database {
   acquire(): Promise<Lease>;
-  /** How many connections the pool may open, and how long it lets a caller wait for one. */
-  limits(): { size: number | undefined; waitMs: number | undefined };
+  /** Takes a connection from a second pool with the same settings, which never makes its caller wait. */
+  acquireSpare?(): Promise<Lease>;
+  /** How long the pool lets a caller wait for a connection. */
+  limits(): { waitMs: number | undefined };
 }
 
 /** The open pools, in the order of their creation. The key is a wrapped pool, a Knex client or Sequelize. */
@@ -29,11 +32,9 @@ export const databases = shared("databases", new Map<unknown, Database>());
 /** Finds the database of a wrapped pool, or of an instance of Knex, Drizzle, Sequelize or TypeORM. */
 export function databaseOf(handle: unknown): Database {
   const { client, $client, driver } = Object(handle);
-  const database = databases.get($client ?? client ?? driver?.master ?? handle);
+  const database = databases.get($client ?? client?.config?.connectionPool ?? client ?? driver?.master ?? handle);
   if (!database)
-    throw new UsageError(
-      "Pactum needs a database that was set up with wrapPool or PactumClient: for Prisma or Kysely, pass the pool",
-    );
+    throw new UsageError("Pactum needs a database that was set up with wrapPool: for Prisma or Kysely, pass the pool");
   return database;
 }
 
@@ -41,11 +42,16 @@ export function firstDatabase(): Database {
   return databaseOf(databases.keys().next().value);
 }
 
+/** The connections that are known to lead to PostgreSQL itself. */
+const directClients = new WeakSet<object>();
+
 export class Connection {
+  /** Only tests have other branches: see `withoutGateway`. */
+  isAtGateway = true;
   /** Whether the connection is unusable, because it was closed or the driver has stopped waiting for an answer. */
   isBroken = false;
   /** Whether the branch is an open savepoint in the transaction of a test's fixture. */
-  #isInFixture = false;
+  isInFixture = false;
   #isBusy = false;
   #lease: Lease | undefined;
 
@@ -82,20 +88,32 @@ export class Connection {
     }
   }
 
-  /** Begins the branch. In tests without a gateway, a fixture may have begun a transaction on this connection. */
-  async begin(isolation: string | undefined): Promise<void> {
-    this.#isInFixture = testing.isWithoutGateway && this.status === "T";
+  /** Begins the branch. In tests, a fixture may have begun a transaction on this connection. */
+  async begin(isolation: string | undefined, mayBypass: boolean): Promise<void> {
+    this.isInFixture = mayBypass && this.status === "T";
+    this.isAtGateway = !mayBypass || (!this.isInFixture && (await this.#leadsToGateway()));
     const begin = isolation ? `BEGIN ISOLATION LEVEL ${isolation}` : "BEGIN";
-    await this.query(this.#isInFixture ? "SAVEPOINT pactum" : begin);
+    await this.query(this.isInFixture ? "SAVEPOINT pactum" : begin);
+  }
+
+  async #leadsToGateway(): Promise<boolean> {
+    const client = Object(this.#lease?.client);
+    try {
+      return !directClients.has(client) && (await this.call("catch_up", "")) === "ok";
+    } catch (error) {
+      if (!["3F", "42"].includes(sqlState(error)?.slice(0, 2) ?? "")) throw error;
+      directClients.add(client);
+      return false;
+    }
   }
 
   async commit(): Promise<void> {
     // In a fixture, set the savepoint again, so that the rollback in `release` undoes nothing.
-    await this.query(this.#isInFixture ? "RELEASE pactum; SAVEPOINT pactum" : "COMMIT");
+    await this.query(this.isInFixture ? "RELEASE pactum; SAVEPOINT pactum" : "COMMIT");
   }
 
   /** Calls one of the gateway's SQL functions, such as `pactum.enter`, and returns its result. */
-  async call(name: "enter" | "turn" | "finish" | "outcome", ...values: [string] | []): Promise<string> {
+  async call(name: "enter" | "turn" | "finish" | "outcome" | "catch_up", ...values: [string] | []): Promise<string> {
     const result = await this.query(`SELECT pactum.${name}(${values.length ? "$1" : ""}) AS answer`, values);
     return result.rows[0].answer;
   }
@@ -112,7 +130,7 @@ export class Connection {
 
     let mustClose = this.isBroken || this.#isBusy;
     try {
-      const rollback = this.#isInFixture ? "ROLLBACK TO pactum; RELEASE pactum" : "ROLLBACK";
+      const rollback = this.isInFixture ? "ROLLBACK TO pactum; RELEASE pactum" : "ROLLBACK";
       if (!mustClose && lease.client.getTransactionStatus() !== "I") await outside(() => lease.client.query(rollback));
     } catch {
       mustClose = true;
@@ -161,7 +179,7 @@ export async function connect<T>(database: Database, deadline: number, firstUse:
       return { connection, answer: await firstUse(connection) };
     } catch (error) {
       await connection.release();
-      if (!connection.isBroken || performance.now() >= deadline) throw error;
+      if (!connection.isBroken || skipped === SKIPPED_MAX || performance.now() >= deadline) throw error;
     }
 
     // Pause a little longer each time, so that a server which closes every new connection is not flooded.

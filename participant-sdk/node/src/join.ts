@@ -37,7 +37,7 @@ export async function join<T>(context: unknown, work: Work<T>, options: JoinOpti
     const value = await new Block(transaction).run(work);
     // Begin a local transaction (a branch) even if there was no work, so that the response lists one. Otherwise the
     // caller could not tell this service from one that has ignored the context.
-    if (transaction.isEmpty) await transaction.enter(firstDatabase());
+    if (transaction.isEmpty && !transaction.mayBypass) await transaction.enter(firstDatabase());
 
     const enlisted = await transaction.commit();
     transaction.check();

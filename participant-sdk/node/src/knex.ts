@@ -3,9 +3,10 @@
 
 import type { Knex } from "knex";
 import { BlockClient } from "./block-client";
-import { type Database, databases } from "./database";
+import { type Database, databases, type Lease } from "./database";
 import { ignore, TransactionAborted, UsageError } from "./errors";
 import { currentBlock, refuseInBlock, runIn, scopes } from "./scope";
+import { SPARE } from "./spares";
 import type { Isolation } from "./transaction";
 
 type Container = (trx: Knex.Transaction) => unknown;
@@ -63,19 +64,28 @@ class NestedTransaction extends BaseTransaction {
   }
 }
 
+async function lease(owner: Knex.Client): Promise<Lease> {
+  const { acquireConnection, releaseConnection } = PostgresClient.prototype;
+  const client = await acquireConnection.call(owner);
+  const release = async (mustClose: boolean) => {
+    if (mustClose) await owner.destroyRawConnection(client).catch(ignore);
+    await releaseConnection.call(owner, client);
+  };
+  return { client, release };
+}
+
 /** Give Knex this class as its `client`, instead of "pg". Its queries then belong to the surrounding block. */
 export class PactumClient extends PostgresClient {
-  // This field is not a #private one, because Knex copies its clients without calling their constructor, and such a
+  // These fields are not #private ones, because Knex copies its clients without calling their constructor, and such a
   // copy would lack a #private field.
+  private spare: Knex.Client | undefined;
   private readonly source: Database = {
-    limits: () => ({ size: Object(this.pool).max, waitMs: Object(this.pool).acquireTimeoutMillis }),
-    acquire: async () => {
-      const client = await super.acquireConnection();
-      const release = async (mustClose: boolean) => {
-        if (mustClose) await this.destroyRawConnection(client).catch(ignore);
-        await super.releaseConnection(client);
-      };
-      return { client, release };
+    limits: () => ({ waitMs: Object(this.pool).acquireTimeoutMillis }),
+    acquire: () => lease(this),
+    acquireSpare: async () => {
+      if (!this.pool) return lease(this);
+      this.spare ??= new PostgresClient({ ...this.config, pool: { ...this.config.pool, ...SPARE } });
+      return lease(this.spare);
     },
   };
 
@@ -90,9 +100,10 @@ export class PactumClient extends PostgresClient {
     if (this.source) databases.set(this, this.source);
   }
 
-  override destroy(callback: unknown) {
+  override async destroy(callback: unknown) {
     databases.delete(this);
-    return super.destroy(callback);
+    await Promise.all([super.destroy(callback), this.spare?.destroy(undefined)]);
+    this.spare = undefined;
   }
 
   override async acquireConnection() {

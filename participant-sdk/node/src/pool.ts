@@ -5,6 +5,7 @@ import { ignore } from "./errors";
 import { overlay } from "./overlay";
 import { currentBlock, refuseInBlock } from "./scope";
 import { shared } from "./shared";
+import { SPARE } from "./spares";
 
 /**
  * The wrapper of each pool. A pool is wrapped only once, as two wrappers would open two local transactions in one
@@ -20,11 +21,14 @@ export function wrapPool(pool: Pool): Pool {
   const known = wrappers.get(pool);
   if (known) return known;
 
+  let spare: Pool | undefined;
+  const lease = (from: Pool) => from.connect().then((client) => ({ client, release: client.release }));
   const database: Database = {
-    limits: () => ({ size: pool.options?.max, waitMs: pool.options?.connectionTimeoutMillis }),
-    async acquire() {
-      const client = await pool.connect();
-      return { client, release: client.release };
+    limits: () => ({ waitMs: pool.options?.connectionTimeoutMillis }),
+    acquire: () => lease(pool),
+    acquireSpare() {
+      spare ??= pool.ending ? undefined : newSpare(pool);
+      return lease(spare ?? pool);
     },
   };
 
@@ -49,6 +53,7 @@ export function wrapPool(pool: Pool): Pool {
 
     end(...parameters: unknown[]) {
       databases.delete(wrapper);
+      spare?.end().catch(ignore);
       return Reflect.apply(pool.end, pool, parameters);
     },
   });
@@ -59,6 +64,15 @@ export function wrapPool(pool: Pool): Pool {
   wrappers.set(pool, wrapper).set(wrapper, wrapper);
   databases.set(wrapper, database);
   return wrapper;
+}
+
+function newSpare(pool: Pool): Pool {
+  // The password is hidden from the spread.
+  const options = { ...pool.options, password: pool.options.password, ...SPARE, allowExitOnIdle: true };
+  const spare: Pool = Reflect.construct(pool.constructor, [options]);
+  // The application's listeners may set up each connection, for example with a search_path.
+  spare.emit = pool.emit.bind(pool);
+  return spare;
 }
 
 /** Wraps the module `pg`, for a library such as TypeORM that makes its pools itself. Each new pool is then wrapped. */

@@ -15,8 +15,6 @@ interface Scope {
    * COMMIT or ROLLBACK is then not sent.
    */
   isMuted?: boolean;
-  /** Set for a query of Prisma that cannot be merged with those of other requests. */
-  hasOwnTick?: boolean;
   /** Set inside a transaction that Knex or Drizzle has begun outside of any block. Returns whether it is still open. */
   isInLocalTransaction?: () => boolean;
 }

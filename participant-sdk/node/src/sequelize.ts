@@ -5,11 +5,13 @@ import { BlockClient } from "./block-client";
 import { type Database, databases } from "./database";
 import { UsageError } from "./errors";
 import { currentBlock } from "./scope";
+import { SPARE } from "./spares";
 import { testing } from "./testing";
 
-/** The part of Sequelize's connection manager that is used here. */
+/** The part of Sequelize's connection manager that is used here. It is private, so `wrapSequelize` checks it. */
 interface Manager {
-  config: { pool: { max?: number; acquire?: number } };
+  config: { pool: { acquire?: number } };
+  initPools(): void;
   getConnection(options?: object): Promise<unknown>;
   releaseConnection(connection: unknown): unknown;
   destroyConnection(connection: unknown): unknown;
@@ -35,15 +37,23 @@ export function wrapSequelize<S extends Sequelize>(sequelize: S): S {
   }
 
   const manager = sequelize.connectionManager as Manager;
-  const { getConnection, releaseConnection, destroyConnection, close } = manager;
+  const inserter = sequelize.getQueryInterface() as Inserter;
+  const { getConnection, releaseConnection, destroyConnection, close, initPools } = manager ?? {};
+  if (![getConnection, releaseConnection, destroyConnection, close, initPools, inserter.insert].every(Boolean)) {
+    throw new UsageError("wrapSequelize does not support this version of Sequelize: use Sequelize 6");
+  }
+
+  let spare: Manager | undefined;
+  const lease = async (from: Manager) => {
+    const client = (await getConnection.call(from)) as ClientBase;
+    return { client, release: (isBad: boolean) => (isBad ? destroyConnection : releaseConnection).call(from, client) };
+  };
   const database: Database = {
-    limits: () => ({ size: manager.config.pool.max, waitMs: manager.config.pool.acquire }),
-    async acquire() {
-      const client = (await getConnection.call(manager)) as ClientBase;
-      return {
-        client,
-        release: (mustClose) => (mustClose ? destroyConnection : releaseConnection).call(manager, client),
-      };
+    limits: () => ({ waitMs: manager.config.pool.acquire }),
+    acquire: () => lease(manager),
+    async acquireSpare() {
+      spare ??= newSpare(manager);
+      return lease(spare);
     },
   };
 
@@ -55,12 +65,20 @@ export function wrapSequelize<S extends Sequelize>(sequelize: S): S {
   manager.destroyConnection = (client) => client instanceof BlockClient || destroyConnection.call(manager, client);
   manager.close = () => {
     databases.delete(sequelize);
-    return close.call(manager);
+    return Promise.all([spare && close.call(spare), close.call(manager)]).then(() => undefined);
   };
 
-  avoidTemporaryFunctions(sequelize.getQueryInterface() as Inserter);
+  avoidTemporaryFunctions(inserter);
   databases.set(sequelize, database);
   return sequelize;
+}
+
+/** Returns a manager that has a pool of its own, and shares the settings and hooks. */
+function newSpare(manager: Manager): Manager {
+  const pool = { ...manager.config.pool, ...SPARE, idle: SPARE.idleTimeoutMillis };
+  const spare: Manager = Object.assign(Object.create(manager), { config: { ...manager.config, pool } });
+  spare.initPools();
+  return spare;
 }
 
 /**

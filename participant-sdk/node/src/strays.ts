@@ -3,7 +3,7 @@
 
 import type { Client, Pool } from "pg";
 import * as driver from "pg";
-import { ignore } from "./errors";
+import { ignore, warnOnce } from "./errors";
 import { controlOf } from "./library-transaction";
 import { currentBlock, scopes } from "./scope";
 import { shared } from "./shared";
@@ -11,6 +11,7 @@ import { shared } from "./shared";
 const DRIVER_PATH = /[\\/]pg[\\/]lib[\\/]index\.js$/;
 
 let isWatching = false;
+export const prisma = shared("prisma", { isWrapped: false });
 const watchedDrivers = shared("watchedDrivers", new WeakSet<object>());
 const independentClients = shared("independentClients", new WeakSet<object>());
 /** The block, if any, in which a client has connected by itself. */
@@ -29,6 +30,12 @@ export function watchDriver(): void {
   watch(driver);
   for (const [path, loaded] of Object.entries(require.cache ?? {})) {
     if (DRIVER_PATH.test(path)) watch(Object(loaded?.exports));
+  }
+  try {
+    require.resolve("@prisma/adapter-pg");
+    if (!prisma.isWrapped) warnOnce("a Prisma client needs wrapPrisma(), or its queries can run in another block");
+  } catch {
+    // Prisma's statements look like any others, so this can only ask whether its adapter is installed.
   }
 }
 

@@ -2,7 +2,10 @@ import { shared } from "./shared";
 
 export const testing = shared("testing", { isWithoutGateway: false });
 
-/** Lets this process commit its databases one after the other, with ordinary commits. Call it only in tests. */
+/**
+ * Lets pools lead to PostgreSQL itself. Such databases commit one after the other, so call it only in tests.
+ * Transactions at a gateway stay atomic.
+ */
 export function withoutGateway(isOn = true): void {
   testing.isWithoutGateway = isOn;
 }

@@ -1,18 +1,21 @@
 // One attempt at a transaction: its branches (one local transaction in each database), the order of its statements, and
 // its commit.
 
-import { Ticket } from "./admission";
 import { type Connection, connect, type Database } from "./database";
 import { ignore, isConflict, sqlState, TransactionAborted, UsageError, warnOnce } from "./errors";
 import { recoverOutcome } from "./outcome";
 import { scopes } from "./scope";
+import { acquireLater } from "./spares";
 import { testing } from "./testing";
 
 export const ISOLATION_LEVELS = ["read uncommitted", "read committed", "repeatable read", "serializable"] as const;
 export type Isolation = (typeof ISOLATION_LEVELS)[number];
 
-/** The time limit for getting the first connection. After that, the gateway's default timeout is known and applies. */
+/** The time limit for a nested block's wait, until the gateway's default timeout is known. */
 const DEFAULT_TIMEOUT_MS = 30_000;
+
+/** The form of the contexts that a gateway makes. Tests may make up others. */
+const REAL_CONTEXT = /^[0-9a-f]{32}-[0-9a-f]{32}-/;
 
 export interface TransactionOptions {
   /** The time limit for each attempt, in milliseconds. The default is set by the gateway, and is usually 30 000. */
@@ -31,6 +34,8 @@ export class Transaction {
   readonly options: TransactionOptions;
   /** Whether a calling service has begun the transaction, and will commit it. */
   readonly isJoined: boolean;
+  /** Whether the switch for tests lets it use databases that are not behind a gateway. */
+  readonly mayBypass: boolean;
   /** The branches that called services have reported in their `pactum-enlisted` headers. */
   readonly enlisted: string[] = [];
   context: string | undefined;
@@ -49,7 +54,6 @@ export class Transaction {
    */
   upToDate: Connection | undefined;
 
-  readonly #ticket = new Ticket();
   readonly #branches = new Map<Database, Connection>();
   /** For each branch whose local transaction has failed, the error that caused the failure. */
   readonly #errors = new Map<Connection, unknown>();
@@ -66,7 +70,8 @@ export class Transaction {
 
     this.options = options;
     this.isJoined = context !== undefined;
-    this.context = context;
+    this.mayBypass = testing.isWithoutGateway && !REAL_CONTEXT.test(context ?? "");
+    this.context = this.mayBypass ? undefined : context;
     this.deadline = context ? deadlineOf(context) : performance.now() + (options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
   }
 
@@ -114,7 +119,7 @@ export class Transaction {
     const hadFailed = branch.status === "E";
 
     try {
-      if (this.upToDate !== branch && !testing.isWithoutGateway) await this.#turn(branch);
+      if (this.upToDate !== branch && branch.isAtGateway) await this.#turn(branch);
       return await statements(branch);
     } catch (error) {
       if (!hadFailed) this.#errors.set(branch, error);
@@ -138,13 +143,21 @@ export class Transaction {
   }
 
   async enter(database: Database): Promise<Connection> {
-    const { isolation } = this.options;
+    const { isolation, timeoutMs } = this.options;
+    // Without a deadline yet, the transaction waits for the pool as long as it would without Pactum.
+    const deadline = this.context || timeoutMs ? this.deadline : Infinity;
     try {
-      if (!this.#isClosed) await this.#ticket.waitFor(database, this.deadline);
-      const { connection } = await connect(database, this.deadline, async (branch) => {
-        await branch.begin(isolation);
+      const held = this.context ? [...this.#branches.keys()] : [];
+      const source = held.length > 0 ? { ...database, acquire: () => acquireLater(held, database) } : database;
+      const { connection } = await connect(source, deadline, async (branch) => {
+        await branch.begin(isolation, this.mayBypass);
+        const real = [branch, ...this.#branches.values()].filter((each) => !each.isInFixture);
+        if (real.some((each) => each.isAtGateway !== real[0]?.isAtGateway)) {
+          throw new UsageError("one pool leads to a gateway and another does not, so they cannot commit together");
+        }
+
         this.upToDate = branch;
-        const context = testing.isWithoutGateway ? undefined : await branch.call("enter", this.#enterOptions());
+        const context = branch.isAtGateway ? await branch.call("enter", this.#enterOptions()) : undefined;
         if (this.#isClosed) throw new UsageError("the block of this statement has ended");
 
         if (context && !this.context) this.deadline = deadlineOf(context);
@@ -176,12 +189,12 @@ export class Transaction {
    */
   async commit(): Promise<string> {
     const branches = [...this.#branches.values()];
-    const root = this.isJoined || testing.isWithoutGateway ? undefined : branches[0];
+    const root = this.isJoined && !this.mayBypass ? undefined : branches.find((branch) => branch.isAtGateway);
     this.check(branches);
 
     let answer = this.enlisted.join(",");
     for (const branch of branches.toReversed()) {
-      if (!testing.isWithoutGateway) answer = await branch.call("finish", answer);
+      if (branch.isAtGateway) answer = await branch.call("finish", answer);
       // Check again, because a task that was not awaited may have tried a statement in the meantime.
       this.check();
 
@@ -200,7 +213,6 @@ export class Transaction {
   async close(): Promise<void> {
     this.#isClosed = true;
     await Promise.all([...this.#branches.values()].map((branch) => branch.release()));
-    this.#ticket.release();
   }
 }
 
