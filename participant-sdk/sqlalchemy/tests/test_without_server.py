@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 from opentelemetry import trace
-from pactum_sqlalchemy import Pactum, Refused
+from pactum_sqlalchemy import Pactum, Refused, commit_together
 from pactum_sqlalchemy.asyncio import AsyncPactum
 from pactum_sqlalchemy.traces import current_traceparent
 from sqlalchemy import create_engine, event, select
-from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 from sqlalchemy.orm import sessionmaker
 
 
@@ -38,6 +38,11 @@ def test_a_dependency_cannot_be_a_block(function):
 def test_a_coroutine_function_needs_async_pactum():
     with pytest.raises(Refused, match="AsyncPactum"):
         Pactum(sessionmaker()).atomic()(asyncio.sleep)
+
+
+def test_a_sessionmaker_of_async_sessions_is_told_the_cure():
+    with pytest.raises(TypeError, match="with async_sessionmaker"):
+        commit_together(sessionmaker(class_=AsyncSession))
 
 
 def test_sqlite_is_refused():

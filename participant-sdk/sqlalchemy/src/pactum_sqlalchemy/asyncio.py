@@ -11,19 +11,18 @@ from functools import partial, wraps
 from typing import Any, ParamSpec, TypeVar, cast
 
 from greenlet import getcurrent  # type: ignore[import-untyped, unused-ignore]
-from sqlalchemy import Engine
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker
 from sqlalchemy.orm import sessionmaker
 from sqlalchemy.util import await_only, greenlet_spawn
 from typing_extensions import Unpack
 
 from . import blocks, keys, statements
-from .arguments import check_arguments, warn_of_unsaved_changes
 from .calls import Call
-from .databases import Databases, Maker, Question, ask_outcome
+from .databases import Databases, Job, Maker
 from .errors import Refused
 from .keys import Key
 from .options import BlockOptions, JoinOptions, Options
+from .outside_objects import check_arguments
 from .own_sessions import blocking_session
 from .sessions import BlockSession, new_session
 from .transactions import Transaction
@@ -56,13 +55,7 @@ class AsyncPactum:
             @wraps(function)
             async def block(*arguments: P.args, **keywords: P.kwargs) -> T:
                 check_arguments(self.databases, [*arguments, *keywords.values()])
-
-                async def work() -> T:
-                    result = await function(*arguments, **keywords)
-                    warn_of_unsaved_changes([*arguments, *keywords.values()])
-                    return result
-
-                return await self.run(work, **options)
+                return await self.run(lambda: function(*arguments, **keywords), **options)
 
             return block
 
@@ -133,19 +126,6 @@ def own_session_class(maker: Maker) -> Any:
     return own
 
 
-class GreenletSignal:
-    """Like `threading.Event`, but the wait lets other tasks run."""
-
-    def __init__(self) -> None:
-        self.done = asyncio.get_running_loop().create_future()
-
-    def set(self) -> None:
-        self.done.get_loop().call_soon_threadsafe(self.done.set_result, None)
-
-    def wait(self, timeout: float) -> None:
-        await_only(asyncio.wait([self.done], timeout=timeout))
-
-
 class GreenletLock(asyncio.Lock):
     def __enter__(self) -> None:
         await_only(self.acquire())
@@ -155,11 +135,11 @@ class GreenletLock(asyncio.Lock):
 
 
 class AsyncDatabases(Databases):
-    def start_question(self, engine: Engine, receipt: str) -> Question:
-        return asyncio.create_task(greenlet_spawn(ask_outcome, engine, receipt))
+    def start(self, work: Callable[[], object]) -> Job:
+        return asyncio.create_task(greenlet_spawn(work))
 
-    def is_done_within(self, question: Question, seconds: float) -> bool:
-        done, _ = await_only(asyncio.wait([question], timeout=seconds))
+    def is_done_within(self, job: Job, seconds: float | None) -> bool:
+        done, _ = await_only(asyncio.wait([asyncio.wrap_future(job)], timeout=seconds))
         return bool(done)
 
     def new_session(self, maker: Maker) -> tuple[Any, BlockSession]:
@@ -168,9 +148,6 @@ class AsyncDatabases(Databases):
 
     def new_lock(self) -> GreenletLock:
         return GreenletLock()
-
-    def new_signal(self) -> GreenletSignal:
-        return GreenletSignal()
 
     def sleep(self, seconds: float) -> None:
         await_only(asyncio.sleep(seconds))

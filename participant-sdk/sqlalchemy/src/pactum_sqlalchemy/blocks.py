@@ -12,12 +12,12 @@ from sqlalchemy.orm import Session, sessionmaker
 from typing_extensions import Unpack
 
 from . import ending, keys, statements
-from .arguments import check_arguments, warn_of_unsaved_changes
 from .calls import Call
 from .databases import Databases
 from .errors import Aborted, OutcomeUnknown, Refused, is_conflict, logger
 from .keys import Key
 from .options import BlockOptions, JoinOptions, Options
+from .outside_objects import check_arguments, note_changes, warn_of_unsaved_changes
 from .own_sessions import blocking_session, shared_transaction
 from .results import load_result
 from .savepoints import Savepoint
@@ -46,6 +46,8 @@ class Pactum:
     def __init__(self, first: sessionmaker[Any], *others: sessionmaker[Any], independent: Iterable[Any] = ()) -> None:
         if not all(isinstance(maker, sessionmaker) for maker in (first, *others)):
             raise TypeError("Pactum takes sessionmakers, and AsyncPactum takes async_sessionmakers")
+        if any(hasattr(maker.class_, "sync_session_class") for maker in (first, *others)):
+            raise TypeError("replace sessionmaker(class_=AsyncSession) with async_sessionmaker")
         self.databases = Databases((first, *others), independent)
         statements.listen()
 
@@ -58,13 +60,7 @@ class Pactum:
             @wraps(function)
             def block(*arguments: P.args, **keywords: P.kwargs) -> T:
                 check_arguments(self.databases, [*arguments, *keywords.values()])
-
-                def work() -> T:
-                    result = function(*arguments, **keywords)
-                    warn_of_unsaved_changes([*arguments, *keywords.values()])
-                    return result
-
-                return self.run(work, **options)
+                return self.run(lambda: function(*arguments, **keywords), **options)
 
             return block
 
@@ -148,6 +144,7 @@ def run(databases: Databases, work: Callable[[], T], options: Options, key: Key 
         with Savepoint(outer):
             return work()
 
+    note_changes()
     retries, pause_max = DEFAULT_RETRIES if options.retries is None else options.retries, 0.01
     while True:
         transaction = Transaction(databases, options)
@@ -184,6 +181,7 @@ def run_once(transaction: Transaction, work: Callable[[], T], key: Key | None) -
         return cast(T, json.loads(stored))
 
     result = work()
+    warn_of_unsaved_changes(transaction)
     load_result(transaction, result)
     if key:
         transaction.flush()
@@ -193,7 +191,7 @@ def run_once(transaction: Transaction, work: Callable[[], T], key: Key | None) -
 
 
 def join(transaction: Transaction, work: Callable[[], T], reply: MutableMapping[str, str]) -> T:
-    if not transaction.context:
+    if not (transaction.context or transaction.may_bypass):
         raise Refused("the caller's pactum-context is empty")
     try:
         with inside(transaction):

@@ -37,6 +37,8 @@ QUICK_FAILURE_SECONDS = 2
 
 
 class Branch:
+    is_at_gateway = True
+
     def __init__(self, connection: Connection) -> None:
         self.connection = connection.execution_options(**UNWATCHED)
         self.driver: Any = self.connection.connection.driver_connection
@@ -98,6 +100,8 @@ class Branch:
 class BranchWithoutGateway(Branch):
     """A branch in an application's tests. On the open connection of a fixture, it is a savepoint."""
 
+    is_at_gateway = False
+
     def __init__(self, bind: Engine | Connection, options: ExecutionOptions) -> None:
         super().__init__(bind.connect() if isinstance(bind, Engine) else bind)
         self.owns_connection = isinstance(bind, Engine)
@@ -111,9 +115,6 @@ class BranchWithoutGateway(Branch):
         if is_sqlite and not self.driver.in_transaction:
             self.connection.exec_driver_sql("BEGIN")
         self.level = outermost or self.connection.begin_nested()
-
-    def ask(self, call: TextClause, **values: object) -> Any:
-        return "" if call in (TURN, FINISH) else super().ask(call, **values)
 
     def is_open(self) -> bool:
         return self.level.is_active

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from . import testing
 from .errors import Aborted
 from .traces import current_traceparent
 from .transactions import Transaction
@@ -17,12 +16,18 @@ class Call:
     """Wraps one request to a service. Send `headers` with the request, and pass the response to `accept`."""
 
     def __init__(self, transaction: Transaction | None) -> None:
-        self._transaction, self._has_response = None if testing.is_without_gateway else transaction, False
-        self.headers: dict[str, str] = {}
-        if not (transaction := self._transaction):
+        self._transaction: Transaction | None = None
+        self._has_response, self.headers = False, dict[str, str]()
+        if not transaction:
             return
-
         transaction.check()
+        # In tests without a gateway, there is no context to pass on.
+        if transaction.may_bypass and not transaction.context:
+            binds = transaction.databases.binds()
+            if transaction.places - {"gateway"} or not binds or transaction.bypasses(binds[0]):
+                return
+
+        self._transaction = transaction
         if transaction.context is None:
             transaction.branch(transaction.databases.first())
         self.headers["pactum-context"] = str(transaction.context)

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import AbstractContextManager, suppress
 from contextvars import copy_context
+from functools import partial
 from typing import Any, TypeVar
 from weakref import WeakKeyDictionary
 
 from sqlalchemy import Connection, Engine
 
-from .admission import Signal
 from .branches import OUTCOME, OWN_CALL
 from .errors import Refused
 from .sessions import BlockSession, new_session
@@ -21,8 +21,8 @@ from .sessions import BlockSession, new_session
 #: is installed.
 Maker = Any
 
-#: A running call of `ask_outcome`: the `Future` of a thread, or a task of asyncio.
-Question = Any
+#: Work that runs in the background: the `Future` of a thread, or a task of asyncio.
+Job = Any
 
 T = TypeVar("T")
 
@@ -67,9 +67,6 @@ class Databases:
         #: The engines that the application's own sessions have used. A session may have binds that its maker lacks.
         self.used: WeakKeyDictionary[Engine, None] = WeakKeyDictionary()
 
-    def add(self, engine: Engine) -> None:
-        self.used[engine] = None
-
     def binds(self) -> list[Engine | Connection]:
         """Returns all binds that take part. They are not cached, since `sessionmaker.configure()` may change them."""
         binds = [bind for maker in self.makers for bind in binds_of(maker)]
@@ -95,12 +92,12 @@ class Databases:
         """Asks through each engine in turn. Each question runs in the background, because it can hang."""
         deadline = time.monotonic() + OUTCOME_SECONDS
         answer, engines = "unknown", self.engines()
-        questions: dict[Engine, Question] = {}
+        questions: dict[Engine, Job] = {}
         try:
             while True:
                 for engine in list(engines):
                     if engine not in questions:
-                        questions[engine] = self.start_question(engine, receipt)
+                        questions[engine] = self.start(partial(ask_outcome, engine, receipt))
                     if not self.is_done_within(questions[engine], min(TURN_SECONDS, deadline - time.monotonic())):
                         continue
 
@@ -117,22 +114,23 @@ class Databases:
             for question in questions.values():
                 question.cancel()
 
-    def start_question(self, engine: Engine, receipt: str) -> Question:
-        question: Future[str | None] = Future()
-        question.set_running_or_notify_cancel()
+    def start(self, work: Callable[[], object]) -> Job:
+        """Runs work in the background. It must not raise."""
+        job: Future[object] = Future()
+        job.set_running_or_notify_cancel()
 
-        def ask() -> None:
-            question.set_result(ask_outcome(engine, receipt))
+        def run() -> None:
+            job.set_result(work())
 
         try:
             # A hanging thread of the pool `threads` would keep the program from exiting.
-            threading.Thread(target=copy_context().run, args=[ask], name="pactum-outcome", daemon=True).start()
+            threading.Thread(target=copy_context().run, args=[run], name="pactum", daemon=True).start()
         except RuntimeError:  # The system has no thread to give, or the program exits.
-            ask()
-        return question
+            run()
+        return job
 
-    def is_done_within(self, question: Question, seconds: float) -> bool:
-        return bool(wait([question], seconds).done)
+    def is_done_within(self, job: Job, seconds: float | None) -> bool:
+        return bool(wait([job], seconds).done)
 
     def new_session(self, maker: Maker) -> tuple[Any, BlockSession]:
         """Creates a session, and returns it twice: for the application, and for Pactum. Only asyncio needs two."""
@@ -141,9 +139,6 @@ class Databases:
 
     def new_lock(self) -> AbstractContextManager[object]:
         return threading.Lock()
-
-    def new_signal(self) -> Signal:
-        return threading.Event()
 
     def sleep(self, seconds: float) -> None:
         time.sleep(seconds)

@@ -77,12 +77,14 @@ class Commit:
 
 def commit_branches(transaction: Transaction) -> None:
     branches = seal(transaction)
-    if not (branches and transaction.is_global):
-        for branch in reversed(branches):
+    together = [branch for branch in branches if transaction.is_global and branch.is_at_gateway]
+    for branch in reversed(branches):
+        if branch not in together:
             branch.commit()
+    if not together:
         return close_branches(transaction)
 
-    root, *others = branches
+    root, *others = together
     transaction.receipt = root.ask(FINISH, branches=prepare(others, transaction.enlisted))
 
     try:
@@ -129,19 +131,28 @@ def prepare(branches: list[Branch], enlisted: list[str]) -> str:
     return names
 
 
+def needs_outcome(session: Session) -> bool:
+    """Whether the session has after_commit listeners, apart from this package's own."""
+    return any(not hasattr(listener, "is_of_pactum") for listener in session.dispatch.after_commit)
+
+
 def prepare_service(transaction: Transaction) -> dict[str, str]:
     """Prepares a called service's work for the caller's commit, and returns the headers for its response."""
     for session in transaction.sessions:
         session.dispatch.before_commit(session)
     transaction.flush()
-    if any(session.dispatch.after_commit for session in transaction.sessions):
+    if any(map(needs_outcome, transaction.sessions)):
         transaction.refuse(NO_OUTCOME)
     for link in list(transaction.links):
         link.refuse_open_work()
 
-    if not transaction.branches and not transaction.enlisted:
-        transaction.branch(transaction.databases.first())
-    enlisted = prepare(seal(transaction), transaction.enlisted)
+    if transaction.may_bypass:  # A test has made the context up, so no caller will commit.
+        enlisted = ""
+        commit_branches(transaction)
+    else:
+        if not transaction.branches and not transaction.enlisted:
+            transaction.branch(transaction.databases.first())
+        enlisted = prepare(seal(transaction), transaction.enlisted)
     close_branches(transaction)
     close_sessions(transaction)
     return {"pactum-enlisted": enlisted}
@@ -180,7 +191,6 @@ def close_branches(transaction: Transaction) -> None:
     for link in list(transaction.links):
         link.detach()
     with ExitStack() as closing:
-        closing.callback(transaction.ticket.release)
         for branch in transaction.branches.values():
             closing.callback(branch.close)
 

@@ -1,23 +1,44 @@
 """The private parts of SQLAlchemy that this package uses. They are the same in SQLAlchemy 2.0 and 2.1.
 
-No public event comes before a session takes a connection, or between its last flush and its COMMIT. If a later version
-renames one of these parts, the session raises an AttributeError before anything commits.
+No public event comes before a session takes a connection, between its last flush and its COMMIT, or before a wait in a
+pool. If a later version renames one of these parts, an AttributeError comes before anything commits. If it bypasses a
+replaced method of a session, the listeners in own_sessions.py raise `Refused`.
 """
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
 from sqlalchemy import Connection, Engine, QueuePool
 from sqlalchemy.orm import SessionTransaction
+from sqlalchemy.util.queue import Empty
 
 from .errors import AFTER_COMMIT
 
 ExecutionOptions = Mapping[str, Any]
 
 
-def connections_max(pool: QueuePool) -> int:
-    """Returns the number of connections that the pool may open, or 0 if it has no limit."""
-    return 0 if pool._max_overflow < 0 else pool.size() + pool._max_overflow
+class PoolQueue:
+    """The queue in which a full pool's callers wait for an *entry*, which holds a connection."""
+
+    def __init__(self, pool: QueuePool, take: Callable[["PoolQueue", float | None], Any]) -> None:
+        """Makes the pool call `take` where it would wait."""
+        self.get, self.give_back, self.spare = pool._pool.get, pool._return_conn, pool.recreate()
+        vars(pool._pool)["get"] = lambda block, timeout=None: take(self, timeout) if block else self.get(False)
+
+        # The spare pool is a copy without a limit. An entry knows its pool, and returns there.
+        self.take_spare, self.keep_spare = self.spare._do_get, self.spare._return_conn
+        self.spare._max_overflow = min(self.spare._max_overflow, -1)
+        vars(self.spare)["_return_conn"] = self.return_spare
+
+    def try_get(self, block: bool, timeout: float | None = None) -> Any:
+        with suppress(Empty):
+            return self.get(block, timeout)
+
+    def return_spare(self, entry: Any) -> None:
+        self.keep_spare(entry)
+        if self.spare.checkedout() <= 0:
+            self.spare.dispose()
 
 
 def supply_connections(
@@ -56,17 +77,18 @@ def take_back(native: SessionTransaction, connection: Connection) -> None:
 def after_last_flush(native: SessionTransaction, step: Callable[[], object]) -> None:
     """Runs `step` in the commit, after the before_commit listeners and the flush.
 
-    If `step` raises, the session accepts only a rollback, as after a failed COMMIT.
+    If `step` raises, the session accepts only a rollback, as after a failed COMMIT. It returns whether a database has
+    committed.
     """
     commit = native.commit
 
     def commit_with_step(**options: bool) -> None:
         native._prepare_impl()
-        step()
+        has_committed = step()
         try:
             commit(**options)
         except Exception as error:
-            if not native.nested:
+            if has_committed and not native.nested:
                 setattr(error, AFTER_COMMIT, True)
             raise
 

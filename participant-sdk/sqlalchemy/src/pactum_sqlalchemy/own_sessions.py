@@ -20,6 +20,8 @@ from .transactions import Transaction, current
 #: The attribute of a session's outermost `SessionTransaction` that holds its `Link`.
 LINK = "pactum_link"
 
+BYPASSED = "this version of SQLAlchemy has bypassed Pactum: use a version that the README names"
+
 
 class Link:
     """Gives one transaction of a session its connections, and ends with it."""
@@ -31,6 +33,9 @@ class Link:
         self.native, self.transaction = native, transaction
         #: A bind that cannot take part. The session may use it only while it uses nothing else.
         self.outsider: Engine | Connection | None = None
+        #: What has gone through the replaced methods of `native`: requests for these engines, and the commit.
+        self.engines: set[Engine] = set()
+        self.has_seen_commit = False
         #: For each open savepoint, the number of services that had joined before it.
         self.enlisted_before: dict[SessionTransaction, int] = {}
         internals.supply_connections(native, self.supply, self.mode)
@@ -38,7 +43,8 @@ class Link:
 
     def supply(self, bind: Engine | Connection, options: ExecutionOptions) -> Connection | None:
         transaction = self.transaction
-        if transaction.databases.is_independent(bind.engine):
+        self.engines.add(bind.engine)
+        if transaction.databases.is_independent(bind.engine) or transaction.bypasses(bind):
             return None
 
         if self.native.session.twophase:
@@ -46,7 +52,7 @@ class Link:
         if bind is not self.outsider:
             self.refuse_outsider()
         if isinstance(bind, Engine) and bind.driver in DRIVERS:
-            transaction.databases.add(bind)
+            transaction.databases.used[bind] = None
             return self.branch(bind, options).connection
 
         self.outsider = bind
@@ -68,7 +74,6 @@ class Link:
             # A session that has got no connection yet may try again, as it may without Pactum.
             if not transaction.branches:
                 transaction.failure = None
-                transaction.ticket.release()
             raise
 
     def share(self) -> Transaction:
@@ -76,7 +81,7 @@ class Link:
         self.refuse_outsider()
         self.transaction.make_global()
         if not self.transaction.branches and isinstance(bind := self.native.session.bind, Engine):
-            self.transaction.databases.add(bind)
+            self.transaction.databases.used[bind] = None
         return self.transaction
 
     def watch(self, level: SessionTransaction) -> None:
@@ -91,9 +96,12 @@ class Link:
         if level is self.native:
             self.close()
 
-    def commit(self) -> None:
+    def commit(self) -> bool:
+        """Returns whether a database has committed."""
+        self.has_seen_commit = True
         try:
             ending.commit_branches(self.transaction)
+            return bool(self.transaction.branches)
         except CancelledError:
             # The task must end, as it would without Pactum. So the receipt goes to the log.
             if self.transaction.receipt:
@@ -155,10 +163,12 @@ class ServiceLink(Link):
             self.watch(self.native)
         return self.transaction
 
-    def commit(self) -> None:
-        if self.native.session.dispatch.after_commit:
+    def commit(self) -> bool:
+        self.has_seen_commit = True
+        if ending.needs_outcome(self.native.session):
             self.transaction.refuse(ending.NO_OUTCOME)
         self.enlisted_before.pop(self.native, None)
+        return False
 
     def refuse_open_work(self) -> None:
         """Raises `Refused` if the session has work of which nobody knows yet whether it should commit."""
@@ -181,7 +191,7 @@ def listen(sessions: Any, databases: Databases, options: Options) -> None:
         link = link_of(session)
         if link and level.nested:
             link.watch(level)
-        elif not (link or level.parent or testing.is_without_gateway or isinstance(session, BlockSession)):
+        elif not (link or level.parent or isinstance(session, BlockSession)):
             outer = current.get()
             vars(level)[LINK] = (
                 ServiceLink(level, outer)
@@ -196,10 +206,18 @@ def listen(sessions: Any, databases: Databases, options: Options) -> None:
     def note_savepoint(session: Session, level: SessionTransaction, connection: Connection) -> None:
         """The connection's newest savepoint is that of the session, which sets one in each database that it uses."""
         link = link_of(session)
+        if link and connection.engine not in link.engines:
+            link.transaction.refuse(BYPASSED)
         branch = link.transaction.branches.get(connection.engine) if link else None
         if branch and branch.lone_savepoints and (level.nested or isinstance(link, ServiceLink)):
             branch.lone_savepoints.popitem()
 
+    def check_commit(session: Session) -> None:
+        if (link := link_of(session)) and not (link.has_seen_commit or session.in_nested_transaction()):
+            link.transaction.refuse(BYPASSED)
+
+    vars(check_commit)["is_of_pactum"] = True
+    event.listen(sessions, "after_commit", check_commit, insert=True)
     event.listen(sessions, "after_begin", note_savepoint, insert=True)
     event.listen(sessions, "after_transaction_create", begin, insert=True)
     event.listen(sessions, "after_transaction_end", end, insert=True)
@@ -216,7 +234,7 @@ def link_of(session: Session) -> Link | None:
 
 
 def shared_transaction(session: Session) -> Transaction | None:
-    """Returns the session's transaction for use with a service or a key. There is none in tests without a gateway."""
+    """Returns the session's transaction for use with a service or a key. In tests, it may have none."""
     if not session.in_transaction():
         session.begin()
     if link := link_of(session):

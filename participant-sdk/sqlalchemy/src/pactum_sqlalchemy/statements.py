@@ -16,6 +16,7 @@ from sqlalchemy.sql.expression import ReleaseSavepointClause, RollbackToSavepoin
 
 from .branches import OWNER, TURN
 from .errors import Aborted, Refused, is_conflict, warn_once
+from .outside_objects import note_mapper
 from .own_sessions import ServiceLink, link_of
 from .sessions import BlockSession
 from .transactions import Transaction, current
@@ -31,6 +32,7 @@ def listen() -> None:
     event.listen(Engine, "after_cursor_execute", after_statement)
     event.listen(Engine, "handle_error", after_error)
     event.listen(Session, "before_attach", before_attach)
+    event.listen(Session, "do_orm_execute", lambda state: note_mapper(state.bind_mapper))
 
 
 def refuse_bypass(engine: Engine) -> None:
@@ -50,6 +52,7 @@ def warn_of_other_database(engine: Engine, context: Any) -> None:
 
 
 def before_attach(session: Session, instance: object) -> None:
+    note_mapper(object_mapper(instance))
     if isinstance(session, BlockSession):
         if not session.pactum.is_restoring:
             session.pactum.transaction.check()
@@ -94,7 +97,8 @@ def before_statement(connection: Connection, _cursor: Any, _sql: str, _values: A
             transaction.check()
         if not branch.is_open():
             raise Aborted("the transaction has aborted: one of its connections was rolled back or lost")
-        if (branch.needs_turn or transaction.has_cursor) and not isinstance(clause, SAVEPOINT_CLAUSES):
+        is_due = branch.is_at_gateway and (branch.needs_turn or transaction.has_cursor)
+        if is_due and not isinstance(clause, SAVEPOINT_CLAUSES):
             branch.needs_turn = False
             branch.ask(TURN)
     except BaseException as error:

@@ -8,9 +8,9 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from sqlalchemy import Connection, Engine
+from sqlalchemy.orm import InstanceState
 
-from . import testing
-from .admission import Ticket
+from . import spares, testing
 from .branches import BEGIN, OWNER, Branch, BranchWithoutGateway, connect
 from .databases import Databases, Maker
 from .errors import OTHER_DATABASES, Aborted, Refused, is_conflict
@@ -43,11 +43,15 @@ class Transaction:
     def __init__(
         self, databases: Databases, options: Options, context: str | None = None, *, is_of_session: bool = False
     ) -> None:
-        self.databases, self.options, self.context = databases, options, context
+        #: Whether the switch for tests lets it use databases that are not behind a gateway.
+        self.may_bypass = testing.is_without_gateway and not testing.REAL_CONTEXT.match(context or "")
+        #: In tests, where its binds have led: to a "fixture", a "server" or a "gateway".
+        self.places: set[str] = set()
+        self.databases, self.options, self.context = databases, options, None if self.may_bypass else context
         self.is_joined = context is not None
         self.is_of_session = is_of_session
         #: Whether the gateway commits it. That of a session is an ordinary one until it uses a second database.
-        self.is_global = not (is_of_session or testing.is_without_gateway)
+        self.is_global = not (is_of_session or self.may_bypass)
         #: What `pactum.outcome` needs. It is set just before the COMMIT that decides.
         self.receipt = ""
         self.traceparent = options.traceparent or current_traceparent()
@@ -55,7 +59,6 @@ class Transaction:
         #: The local transaction (branch) in each database. The first is the root, whose COMMIT commits all others. If
         #: this service has joined its caller's transaction, the root is in the caller.
         self.branches: dict[Engine, Branch] = {}
-        self.ticket = Ticket()
         self.opening = databases.new_lock()
         self.sessions: list[BlockSession] = []
         self.sessions_by_maker: dict[Maker, Any] = {}
@@ -78,6 +81,8 @@ class Transaction:
         #: Whether a detached object with unsaved changes was added to a session. A rollback erases those changes, so
         #: the block cannot be retried.
         self.has_outside_changes = False
+        #: The objects that a block has changed, although they belonged to none of its sessions.
+        self.outside_objects: set[InstanceState[Any]] = set()
 
         #: Why the transaction cannot commit, even if the application has caught the error.
         self.failure: BaseException | None = None
@@ -160,7 +165,8 @@ class Transaction:
         if not self.is_global:
             with self.essential():
                 for root in self.branches.values():
-                    self._enter(root)
+                    if root.is_at_gateway:
+                        self._enter(root)
             self.is_global = True
 
     def _enter(self, branch: Branch) -> None:
@@ -171,20 +177,27 @@ class Transaction:
         context = branch.enter(options)
         self.context = self.context or context
 
+    def bypasses(self, bind: Engine | Connection) -> bool:
+        """Whether the switch for tests lets this bind commit by itself."""
+        if not self.may_bypass:
+            return False
+        is_fixture = isinstance(bind, Connection) and bind.in_transaction()
+        place = "fixture" if is_fixture else "gateway" if testing.leads_to_gateway(bind.engine) else "server"
+        self.places.add(place)
+        if self.places >= {"gateway", "server"}:
+            self.refuse("one engine leads to a gateway and another does not: list that one in independent=")
+        return place != "gateway"
+
     def _connect(self, bind: Engine | Connection, options: ExecutionOptions) -> Branch:
-        if testing.is_without_gateway:
+        if self.bypasses(bind):
             return BranchWithoutGateway(bind, options)
         if isinstance(bind, Connection) and bind in self.databases.binds():
             self.refuse(f"a sessionmaker is bound to an open connection. {OTHER_DATABASES}")
 
-        if self.branches:
+        if self.branches or not self.is_of_session:
             self.make_global()
-        self.ticket.wait_for(bind.engine.pool, self.databases.new_signal())
-        try:
+        with spares.later({engine.pool for engine in self.branches}, bind.engine.pool, self.databases):
             return connect(bind.engine, options, self._enter if self.is_global else lambda branch: branch.ask(BEGIN))
-        finally:
-            if self.is_over:
-                self.ticket.release()
 
     def _open(self, bind: Engine | Connection, options: ExecutionOptions) -> None:
         engine = bind.engine
