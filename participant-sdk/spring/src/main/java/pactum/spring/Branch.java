@@ -2,6 +2,8 @@ package pactum.spring;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.ArrayDeque;
+import java.util.Deque;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
@@ -13,18 +15,25 @@ import org.postgresql.core.BaseConnection;
 import org.postgresql.core.TransactionState;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.transaction.TransactionDefinition;
+import org.springframework.util.ClassUtils;
 
 /** A transaction's connection to one database. The connection is taken from the pool when it is first used. */
 final class Branch {
     private static final Log LOG = LogFactory.getLog(Branch.class);
+
+    private static final boolean HAS_HIKARI =
+            ClassUtils.isPresent("com.zaxxer.hikari.HikariDataSource", Branch.class.getClassLoader());
 
     /** For each JDBC URL, whether it leads to a gateway. The key is not the pool, since that may route to several. */
     private static final Map<String, Boolean> GATEWAYS = new ConcurrentHashMap<>();
 
     final DataSource pool;
 
-    /** Whether JDBC has reported a statement without rows, which may have written. */
-    boolean hasUpdated;
+    /**
+     * The statements whose rows the application has not asked for, and whether a routing key led elsewhere for each.
+     * Other statements may write too, so this serves only to refuse work.
+     */
+    final Deque<Boolean> writes = new ArrayDeque<>();
 
     /** Whether code that calls getConnection itself has used this branch. */
     boolean isShared;
@@ -45,6 +54,7 @@ final class Branch {
      */
     boolean hasHiddenWork;
 
+    private @Nullable Seat seat;
     private @Nullable Connection connection;
     private @Nullable BaseConnection driver;
     private @Nullable Integer previousIsolation;
@@ -64,10 +74,12 @@ final class Branch {
     }
 
     void connect() throws SQLException {
+        release();
         route = Routes.current(pool);
+        seat = HAS_HIKARI ? Seat.in(pool) : null;
         // The pool may wrap another bean, which must not answer with this transaction's connection.
         JoiningDataSources.with(DataSource::getConnection, () -> {
-            connection = pool.getConnection();
+            connection = seat == null ? pool.getConnection() : seat.connect(pool);
             previousAutoCommit = connection.getAutoCommit();
             driver = connection.isWrapperFor(BaseConnection.class) ? connection.unwrap(BaseConnection.class) : null;
         });
@@ -95,12 +107,13 @@ final class Branch {
         return GATEWAYS.get(url);
     }
 
-    /** Asks PostgreSQL whether the branch has written. Throws if a later error has discarded such a write. */
+    boolean isPostgres() {
+        return driver != null;
+    }
+
+    /** Whether the branch is known to have written. Only PostgreSQL can also prove that it has not. */
     boolean hasWritten() throws SQLException {
-        if (driver == null || hasFailed() && !hasUpdated) {
-            return hasUpdated;
-        }
-        return call("SELECT txid_current_if_assigned()") != null;
+        return driver == null || hasFailed() ? !writes.isEmpty() : call("SELECT txid_current_if_assigned()") != null;
     }
 
     void begin(TransactionDefinition definition, boolean entersNext) throws SQLException {
@@ -154,11 +167,10 @@ final class Branch {
 
     /** Rolls back what has not committed, and returns the connection to its pool. */
     void release() {
-        if (connection == null) {
-            return;
-        }
-
         try (var used = connection) {
+            if (used == null) {
+                return;
+            }
             try {
                 if (!used.getAutoCommit()) {
                     used.rollback();
@@ -175,6 +187,10 @@ final class Branch {
             LOG.debug("Discarded a broken connection", error);
         } finally {
             connection = null;
+            if (seat != null) {
+                seat.release();
+                seat = null;
+            }
         }
     }
 }

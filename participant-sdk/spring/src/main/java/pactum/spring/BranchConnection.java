@@ -5,9 +5,9 @@ import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.sql.Connection;
-import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Statement;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 import org.springframework.transaction.support.DefaultTransactionDefinition;
 
@@ -48,6 +48,8 @@ final class BranchConnection implements InvocationHandler {
             case "isClosed" -> resources.isClosed;
             case "getAutoCommit" -> false;
             case "close" -> null;
+            case "isWrapperFor" -> arguments[0] == BranchConnection.class
+                    || (boolean) forward(open(), method, arguments);
             case "getWarnings", "clearWarnings" -> branch.isConnected()
                     ? forward(branch.connection(), method, arguments) : null;
             case "setAutoCommit" -> arguments[0].equals(true) ? refuse(method) : null;
@@ -70,6 +72,7 @@ final class BranchConnection implements InvocationHandler {
 
     private Object watch(Statement statement, Class<?> type, Object connection) {
         var isInTransaction = !transaction.isOver;
+        var isCounted = new AtomicBoolean();
         return proxy(type, (self, method, arguments) -> switch (method.getName()) {
             case "equals" -> self == arguments[0];
             case "getConnection" -> connection;
@@ -78,8 +81,18 @@ final class BranchConnection implements InvocationHandler {
                 checkAccess(resources.isClosed || isInTransaction && transaction.isOver);
                 branch.hasHiddenWork |= statement.getFetchSize() > 0;
                 var result = execute(statement, method, arguments);
-                branch.hasUpdated |= !(result instanceof ResultSet || Boolean.TRUE.equals(result));
+                isCounted.set(!method.getName().equals("executeQuery") && !transaction.definition.isReadOnly());
+                if (isCounted.get()) {
+                    // At the commit, Hibernate writes entities to where they came from, whatever the key is by then.
+                    branch.writes.push(resources.uncommitted == null && Routes.hasMoved(branch));
+                }
                 yield result;
+            }
+            case "getResultSet" -> {
+                if (isCounted.getAndSet(false)) {
+                    branch.writes.pop();
+                }
+                yield forward(statement, method, arguments);
             }
             default -> forward(statement, method, arguments);
         });
@@ -131,7 +144,8 @@ final class BranchConnection implements InvocationHandler {
     }
 
     private Object refuse(Method method) {
-        throw transaction.fail("only the transaction manager may call " + method.getName());
+        throw transaction.fail("only the transaction manager may call " + method.getName()
+                + ". If the connection is from getConnection(), see the property " + Settings.GET_CONNECTION);
     }
 
     static @Nullable Object forward(Object target, Method method, Object[] arguments) throws Throwable {

@@ -26,7 +26,6 @@ final class Engine extends AbstractPlatformTransactionManager {
             .of("jakarta.persistence.EntityManager", "org.springframework.orm.jpa.EntityManagerHolder")
             .allMatch(name -> ClassUtils.isPresent(name, Engine.class.getClassLoader()));
 
-    final Admission admission = new Admission();
     final Settings settings;
     final List<DataSource> pools;
     private final List<JpaUnit> units;

@@ -28,14 +28,6 @@ final class Hooks implements TransactionSynchronization {
         return TransactionSynchronizationManager.getSynchronizations();
     }
 
-    static void logFailure(Runnable hook) {
-        try {
-            hook.run();
-        } catch (RuntimeException error) {
-            LOG.error("A hook has failed after the end of its transaction", error);
-        }
-    }
-
     /**
      * Whether a hook acts on the outcome. One that can be suspended only looks after a resource of the thread, as that
      * of MyBatis does, and its afterCompletion cleans up.
@@ -118,7 +110,7 @@ final class Hooks implements TransactionSynchronization {
         }
         try {
             var connection = jdbc.getConnection();
-            return connection.isWrapperFor(JoiningConnection.class)
+            return connection.isWrapperFor(BranchConnection.class)
                     || "on".equals(connection.unwrap(PGConnection.class).getParameterStatus("in_hot_standby"));
         } catch (SQLException notPostgres) {
             return false;

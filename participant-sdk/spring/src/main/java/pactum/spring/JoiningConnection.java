@@ -12,11 +12,13 @@ import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.jspecify.annotations.Nullable;
+import pactum.spring.Settings.Meaning;
 
 /**
  * What a DataSource bean's getConnection returns during a transaction. Its statements belong to that transaction.
  *
- * <p>A transaction that the code begins on it becomes a savepoint, or gets a real connection: see {@link #nests}.
+ * <p>A transaction that the code begins on it becomes a savepoint. If the application has not said what getConnection
+ * means, such a transaction may get a real connection instead: see {@link #nests}.
  */
 final class JoiningConnection implements InvocationHandler {
     private static final Log LOG = LogFactory.getLog(JoiningConnection.class);
@@ -44,15 +46,27 @@ final class JoiningConnection implements InvocationHandler {
     }
 
     static Connection of(Resources resources, Branch branch, DataSource pool) throws SQLException {
+        var meaning = resources.transaction.settings.meaning();
+        if (meaning == Meaning.UNSET && WARNINGS.add(Settings.GET_CONNECTION)) {
+            LOG.error("A transaction has called getConnection() of " + pool + ", which may or may not commit alone. "
+                    + "Set pactum.get-connection=join, or pactum.get-connection=separate if such connections must "
+                    + "commit alone, as in Pactum 0.4.0 and in plain Spring.");
+        }
+
         var route = Routes.current(pool);
         if (route != null) {
             resources.transaction.open(branch);
             if (route != branch.route) {
-                warnOnce(pool + " has changed its target in a transaction. A target that is no bean commits alone.");
+                var problem = pool + " has changed its target in a transaction. A target that is no bean commits alone";
+                if (meaning != Meaning.UNSET && !(route instanceof JoiningDataSources.Wrapper)) {
+                    throw resources.transaction.fail(problem);
+                }
+                warnOnce(problem);
                 return pool.getConnection();
             }
         }
-        return BranchConnection.proxy(Connection.class, new JoiningConnection(resources, branch, pool));
+        return meaning == Meaning.JOIN ? BranchConnection.of(resources, branch)
+                : BranchConnection.proxy(Connection.class, new JoiningConnection(resources, branch, pool));
     }
 
     private static void warnOnce(String warning) {
@@ -67,7 +81,7 @@ final class JoiningConnection implements InvocationHandler {
         if (method.getDeclaringClass() == Object.class) {
             return name.equals("equals") ? self == arguments[0] : method.invoke(this);
         }
-        if (name.equals("isWrapperFor") && arguments[0] == JoiningConnection.class) {
+        if (name.equals("isWrapperFor") && arguments[0] == BranchConnection.class) {
             return own == null;
         }
         if (own == null && (name.equals("close") || name.equals("isClosed"))) {
@@ -92,7 +106,8 @@ final class JoiningConnection implements InvocationHandler {
             return !hasJoined || isAutoCommit && resources.transaction.isOver;
         }
 
-        var beginsOwn = !hasJoined && (method.equals("setTransactionIsolation")
+        var mayBeginOwn = !hasJoined && resources.transaction.settings.meaning() == Meaning.UNSET;
+        var beginsOwn = mayBeginOwn && (method.equals("setTransactionIsolation")
                 || method.equals("setAutoCommit") && arguments[0].equals(false) && !nests());
         if (beginsOwn) {
             warnOnce("A connection of " + pool + " has begun its own transaction inside Pactum's, so it commits alone. "
@@ -102,9 +117,8 @@ final class JoiningConnection implements InvocationHandler {
     }
 
     /**
-     * Whether a transaction that begins now becomes a savepoint. Generators of ids and locks for schedulers are correct
-     * only if their commit is final, so unknown code gets a connection of its own. But on that it would miss the rows
-     * that it has written in the branch, and wait for their locks.
+     * Whether a transaction that begins now becomes a savepoint, if the application has not said so. This is a guess
+     * from the call stack. It must stay as it is, so that programs for Pactum 0.5.0 keep their rows.
      */
     private boolean nests() {
         return !isCalledBy("org.hibernate.") && (branch.isShared || isCalledBy("org.jooq.") || isCalledBy("org.jdbi."));

@@ -29,6 +29,15 @@ final class JoiningDataSources implements BeanPostProcessor {
     /** While it is set, it decides what the beans return on this thread. */
     private static final ThreadLocal<@Nullable Source> OVERRIDE = new ThreadLocal<>();
 
+    /** Whether Hibernate takes a connection for work that must commit alone, such as that of a generator of ids. */
+    static final ThreadLocal<Boolean> IS_ISOLATED = ThreadLocal.withInitial(() -> false);
+
+    private final Settings.Meaning meaning;
+
+    JoiningDataSources(Settings.Meaning meaning) {
+        this.meaning = meaning;
+    }
+
     /** Without RawTargetAccess, Spring's proxy would return itself in place of the pool. */
     public interface Wrapper extends InfrastructureProxy, RawTargetAccess {
         @Override
@@ -57,7 +66,8 @@ final class JoiningDataSources implements BeanPostProcessor {
 
     @Override
     public Object postProcessAfterInitialization(Object bean, String name) {
-        if (!(bean instanceof DataSource pool) || bean instanceof TransactionAwareDataSourceProxy) {
+        if (!(bean instanceof DataSource pool) || bean instanceof TransactionAwareDataSourceProxy
+                || meaning == Settings.Meaning.SEPARATE) {
             return bean;
         }
 
@@ -91,7 +101,7 @@ final class JoiningDataSources implements BeanPostProcessor {
             return source.connect(pool);
         }
 
-        var resources = Resources.current();
+        var resources = IS_ISOLATED.get() ? null : Resources.current();
         for (var branch : resources == null ? List.<Branch>of() : resources.transaction.branches) {
             // Another manager may have suspended the branch.
             var bound = TransactionSynchronizationManager.getResource(pool);

@@ -9,6 +9,7 @@ import java.util.Objects;
 import javax.sql.DataSource;
 import org.hibernate.FlushMode;
 import org.hibernate.Session;
+import org.hibernate.SessionEventListener;
 import org.hibernate.SessionFactory;
 import org.hibernate.cfg.AvailableSettings;
 import org.hibernate.engine.spi.SessionFactoryImplementor;
@@ -91,6 +92,20 @@ final class JpaUnit {
         }
     }
 
+    /** A session has the transaction's connection, so it takes another only for work that must commit alone. */
+    @SuppressWarnings("serial")
+    private static final class Isolation implements SessionEventListener {
+        @Override
+        public void jdbcConnectionAcquisitionStart() {
+            JoiningDataSources.IS_ISOLATED.set(true);
+        }
+
+        @Override
+        public void jdbcConnectionAcquisitionEnd() {
+            JoiningDataSources.IS_ISOLATED.remove();
+        }
+    }
+
     /** The unit's persistence context in one transaction. */
     final class Context implements Entities {
         private final Branch branch;
@@ -109,6 +124,7 @@ final class JpaUnit {
                 session = ofRequest.getEntityManager().unwrap(SessionImplementor.class);
             }
 
+            session.addEventListeners(new Isolation());
             flushMode = session.getHibernateFlushMode();
             if (isReadOnly) {
                 session.setHibernateFlushMode(FlushMode.MANUAL);

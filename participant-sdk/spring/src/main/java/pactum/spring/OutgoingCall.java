@@ -19,11 +19,11 @@ public final class OutgoingCall {
         var resources = Resources.current();
         Assert.state(resources != null, "There is no transaction to pass on");
         transaction = resources.transaction;
-        if (transaction.settings.isWithoutGateway()) {
-            return;
+        var context = transaction.context();
+        if (context != null) {
+            headers.put("pactum-context", context);
+            headers.compute("traceparent", (name, absent) -> Traces.orCurrent(transaction.traceparent));
         }
-        headers.put("pactum-context", transaction.context());
-        headers.compute("traceparent", (name, absent) -> Traces.orCurrent(transaction.traceparent));
     }
 
     /** Returns the headers for the request. */
@@ -58,7 +58,7 @@ public final class OutgoingCall {
         var branches = String.join(",", response.apply("pactum-enlisted"));
         if (!branches.isBlank()) {
             transaction.enlisted.add(branches);
-        } else if (isSuccess && !transaction.settings.isWithoutGateway()) {
+        } else if (isSuccess && !headers.isEmpty()) {
             throw transaction.fail("a called service has not joined, so it may have committed alone");
         }
     }

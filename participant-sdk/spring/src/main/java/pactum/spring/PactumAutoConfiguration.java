@@ -45,8 +45,8 @@ public final class PactumAutoConfiguration {
     }
 
     @Bean
-    static JoiningDataSources pactumDataSources() {
-        return new JoiningDataSources();
+    static JoiningDataSources pactumDataSources(Environment environment) {
+        return new JoiningDataSources(Settings.Meaning.of(environment));
     }
 
     @Bean

@@ -31,7 +31,8 @@ final class Resources {
     final Savepoints savepoints;
     boolean isClosed;
 
-    private @Nullable Iterator<Entities> uncommitted;
+    /** It is null until the commit begins. */
+    @Nullable Iterator<Entities> uncommitted;
     private @Nullable RuntimeException commitError;
     private boolean hasCommitted;
 
@@ -76,7 +77,8 @@ final class Resources {
         if (TransactionSynchronizationManager.hasResource(key)) {
             close();
             throw new IllegalTransactionStateException(key + " is already in use on this thread. Remove other "
-                    + "transaction managers. With spring.jpa.open-in-view, its DataSource must be a bean.");
+                    + "transaction managers. With spring.jpa.open-in-view, its DataSource must be a bean, and "
+                    + Settings.GET_CONNECTION + " must not be separate.");
         }
 
         holder.setSynchronizedWithTransaction(true);
@@ -116,12 +118,12 @@ final class Resources {
     void commit() {
         try {
             transaction.check();
+            uncommitted = contexts.iterator();
             if (contexts.size() > 1) {
                 // Flush all contexts first, because an entity callback in one unit may change an entity of another
                 // unit.
                 contexts.forEach(Entities::flush);
             }
-            uncommitted = contexts.iterator();
             continueCommit();
         } catch (TransactionTimedOutException error) {
             // Replace the timeout by an exception that means a rollback. For a timeout, Spring would report
@@ -183,7 +185,13 @@ final class Resources {
     /** Rolls back the connections and persistence contexts that have not committed. */
     void rollBack() {
         end();
-        contexts.forEach(context -> Hooks.logFailure(context::rollBack));
+        for (var context : contexts) {
+            try {
+                context.rollBack();
+            } catch (RuntimeException error) {
+                LOG.error("A hook has failed after the end of its transaction", error);
+            }
+        }
     }
 
     /**

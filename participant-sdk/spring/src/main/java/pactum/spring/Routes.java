@@ -10,22 +10,32 @@ import org.springframework.util.ReflectionUtils;
 
 /** Finds out where a routing DataSource leads. Its key, such as a tenant, can change during a transaction. */
 final class Routes {
-    private static final Method TARGET = Objects.requireNonNull(
-            ReflectionUtils.findMethod(AbstractRoutingDataSource.class, "determineTargetDataSource"));
-
-    static {
-        ReflectionUtils.makeAccessible(TARGET);
-    }
+    private static final Method TARGET = protectedMethod("determineTargetDataSource");
+    private static final Method KEY = protectedMethod("determineCurrentLookupKey");
 
     private Routes() {}
 
+    private static Method protectedMethod(String name) {
+        var method = ReflectionUtils.findMethod(AbstractRoutingDataSource.class, name);
+        ReflectionUtils.makeAccessible(Objects.requireNonNull(method, "Pactum does not support this Spring"));
+        return method;
+    }
+
     /** Returns the pool that a new connection would come from, or null if this DataSource does not route. */
     static @Nullable DataSource current(DataSource source) {
+        return (DataSource) ask(source, TARGET);
+    }
+
+    /** Whether the application has set a key that leads to another pool than that of the branch's connection. */
+    static boolean hasMoved(Branch branch) {
+        return branch.route != null && ask(branch.pool, KEY) != null && current(branch.pool) != branch.route;
+    }
+
+    private static @Nullable Object ask(DataSource source, Method method) {
         var pool = Resources.poolOf(source);
         if (pool instanceof DelegatingDataSource wrapper && wrapper.getTargetDataSource() != null) {
-            return current(wrapper.getTargetDataSource());
+            return ask(wrapper.getTargetDataSource(), method);
         }
-        return pool instanceof AbstractRoutingDataSource
-                ? (DataSource) ReflectionUtils.invokeMethod(TARGET, pool) : null;
+        return pool instanceof AbstractRoutingDataSource ? ReflectionUtils.invokeMethod(method, pool) : null;
     }
 }

@@ -12,10 +12,25 @@ import org.springframework.core.env.StandardEnvironment;
 /**
  * The application's properties for this package.
  *
- * @param isWithoutGateway whether the databases commit one after the other, which is only for tests
+ * @param isWithoutGateway whether databases without a gateway may commit one after the other, which is only for tests
+ * @param meaning what getConnection() means in a transaction
  * @param independent the data sources that take no part in transactions
  */
-record Settings(boolean isWithoutGateway, List<DataSource> independent) {
+record Settings(boolean isWithoutGateway, Meaning meaning, List<DataSource> independent) {
+    static final String GET_CONNECTION = "pactum.get-connection";
+
+    /** The values of that property. The README describes them. */
+    enum Meaning {
+        UNSET, JOIN, SAVEPOINT, SEPARATE;
+
+        static Meaning of(Environment environment) {
+            var text = environment.getProperty(GET_CONNECTION);
+            return text == null ? UNSET : Stream.of(JOIN, SAVEPOINT, SEPARATE)
+                    .filter(value -> value.name().equalsIgnoreCase(text.strip())).findAny().orElseThrow(
+                            () -> new IllegalStateException(GET_CONNECTION + " must be join, savepoint or separate"));
+        }
+    }
+
     static Settings of(ListableBeanFactory beans) {
         var environment = beans.getBeanProvider(Environment.class).getIfUnique(StandardEnvironment::new);
         var line = environment.getProperty("pactum.independent", String[].class, new String[0]);
@@ -23,6 +38,7 @@ record Settings(boolean isWithoutGateway, List<DataSource> independent) {
                 .map(index -> environment.getProperty("pactum.independent[" + index + "]")).takeWhile(Objects::nonNull);
         var names = Stream.concat(Stream.of(line), list);
         return new Settings(environment.getProperty("pactum.without-gateway", Boolean.class, false),
+                Meaning.of(environment),
                 names.map(name -> Resources.poolOf(beans.getBean(name, DataSource.class))).toList());
     }
 

@@ -65,7 +65,10 @@ final class Transaction {
     boolean isJoined;
     boolean isOver;
 
-    private final Admission.Ticket ticket;
+    /** Whether the switch for tests applies, which it does until the transaction meets a gateway or a real caller. */
+    boolean mayBypass;
+    boolean hasCaller;
+
     private final long began = System.nanoTime();
     private @Nullable String context;
     private boolean wasEndedByHand;
@@ -74,11 +77,14 @@ final class Transaction {
         this.definition = definition;
         settings = engine.settings;
         branches = engine.pools.stream().map(Branch::new).toList();
-        ticket = engine.admission.new Ticket();
+        mayBypass = settings.isWithoutGateway();
     }
 
     void join(String callersContext) {
-        context = callersContext;
+        // Tests may make a context up. One that a gateway has made needs a real transaction.
+        hasCaller = !mayBypass || callersContext.matches("[0-9a-f]{32}-[0-9a-f]{32}-.*");
+        mayBypass = !hasCaller;
+        context = hasCaller ? callersContext : null;
         isGlobal = true;
         isJoined = true;
     }
@@ -120,8 +126,9 @@ final class Transaction {
 
     /**
      * Makes the transaction global, and returns its context: the text by which other connections and services join it.
+     * In tests without a gateway, there is none.
      */
-    String context() {
+    @Nullable String context() {
         isGlobal = true;
         check();
         if (context == null && used.isEmpty()) {
@@ -148,7 +155,9 @@ final class Transaction {
                 return;
             }
         }
-        throw fail(branches.get(0).pool + " " + Outsiders.CURE);
+        if (!mayBypass) {
+            throw fail(branches.get(0).pool + " " + Outsiders.CURE);
+        }
     }
 
     void open(Branch branch) {
@@ -158,7 +167,6 @@ final class Transaction {
         }
 
         try {
-            ticket.waitFor(branch.pool);
             begin(branch);
             for (var name : savepoints) {
                 branch.execute("SAVEPOINT " + name);
@@ -176,7 +184,7 @@ final class Transaction {
         while (true) {
             try {
                 branch.connect();
-                if (settings.isWithoutGateway() || !branch.isAtGateway()) {
+                if (!branch.isAtGateway()) {
                     branch.begin(definition, false);
                     outsiders.branches.add(branch);
                     return;
@@ -190,6 +198,7 @@ final class Transaction {
                     context = branch.enter(options());
                 }
                 used.add(branch);
+                mayBypass = false;
                 return;
             } catch (SQLException error) {
                 var wasDead = branch.isConnected() && Errors.hasState(error, "08", "57P01", "57P02", "57P05");
@@ -265,7 +274,7 @@ final class Transaction {
     /** Commits the transaction. A called service only prepares its branches. */
     void commit() {
         check();
-        if (isJoined && used.isEmpty() && enlisted.isEmpty() && !settings.isWithoutGateway()) {
+        if (hasCaller && used.isEmpty() && enlisted.isEmpty()) {
             openAny();
         }
 
@@ -279,7 +288,7 @@ final class Transaction {
                 if (isGlobal) {
                     finished = branch.call("SELECT pactum.finish(?)", finished);
                 }
-                mayHaveCommitted = index == 0 && !isJoined;
+                mayHaveCommitted = index == 0 && !hasCaller;
                 branch.connection().commit();
             } catch (SQLException error) {
                 if (!mayHaveCommitted || !Errors.isLostAnswer(error)) {
@@ -288,14 +297,19 @@ final class Transaction {
                 recover(error);
             }
         }
-        outsiders.commitWriters();
+        outsiders.commitOthers();
     }
 
-    /** After an error that the application has caught, the driver would roll back and report a commit. */
     private void refuseLostWork() {
         for (var branch : opened()) {
-            var mayHaveWritten = branch.hasUpdated || branch.isShared && steps > 1;
-            if (!isGlobal && mayHaveWritten && branch.hasFailed()) {
+            if (branch.writes.contains(true)) {
+                throw fail(branch.pool + " has changed its key, so a write has gone to the database of the earlier "
+                        + "key. Give each database a DataSource bean of its own, or use REQUIRES_NEW");
+            }
+
+            // After an error that the application has caught, the driver would roll back and report a commit.
+            var mayHaveWritten = !branch.writes.isEmpty() || branch.isShared && steps > 1 && !definition.isReadOnly();
+            if (mayHaveWritten && branch.hasFailed() && !(isGlobal && used.contains(branch))) {
                 throw fail(new SQLException("a statement has failed, and its error was caught", "25P02"));
             }
         }
@@ -322,6 +336,5 @@ final class Transaction {
     void end() {
         isOver = true;
         branches.forEach(Branch::release);
-        ticket.release();
     }
 }
