@@ -20,7 +20,7 @@ HERE = Path(__file__).resolve().parent
 PACKAGES = {
     "sqlalchemy": ["sync", "async", "session", "async_session"],
     "go": ["gorm", "pgx", "sql"],
-    "node": ["knex", "drizzle", "pg"],
+    "node": ["knex", "knex_client", "drizzle", "pg"],
     "spring": ["jpa", "jdbc"],
 }
 CLIENTS = PACKAGES | {"rails": ["default"], "laravel": ["default"]}
@@ -53,20 +53,23 @@ class Failed(Exception):
 
 
 class Driver(Process):
-    """The process of a running driver. `name` has the form `client:variant`, as in `go:gorm`."""
+    """The process of a running driver. `name` has the form `client:variant`, as in `go:gorm`.
 
-    def __init__(self, name, stage, port=None, **variables):
+    `pools` has the database and the size of each pool that differs from the default, by its name in steps.
+    """
+
+    def __init__(self, name, stage, port=None, pools=None, **variables):
         self.client, self.variant = name.split(":")
         self.port = free_port()
         self.url = f"http://127.0.0.1:{self.port}"
 
+        pools = {"orders": ("orders", 8), "stock": ("stock", 8)} | (pools or {})
         environment = INHERITED | {
             "PORT": str(self.port),
             "GATEWAY_PORT": str(port or stage.balancer.port),
             "DIRECT_PORT": str(stage.server.port),
             "CERTIFICATE": str(stage.folder / "cert.pem"),
-            "ORDERS": "orders",
-            "STOCK": "stock",
+            "POOLS": " ".join(f"{pool}:{database}:{size}" for pool, (database, size) in pools.items()),
         }
         command = task(self.client, "start", built(self.client), self.variant)
         output = temporary_directory() / "driver.log"

@@ -35,6 +35,16 @@ def transaction(db, *steps):
     return {"op": "transaction", "db": db, "steps": steps}
 
 
+def plain(db, *steps):
+    """Returns a step that runs the framework's own transaction without Pactum."""
+    return {"op": "plain", "db": db, "steps": steps}
+
+
+def together(*steps, n=1):
+    """Returns a step that runs `n` copies of each step at the same time."""
+    return {"op": "together", "n": n, "steps": steps}
+
+
 def write(db, n):
     return {"op": "write", "db": db, "n": n}
 

@@ -1,15 +1,14 @@
-"""Tests what an existing application needs from each package: no hidden repeat, no frozen pool, and plain unit tests.
+"""Tests what an existing application needs from each package: no hidden repeat or commit, and plain unit tests.
 
-The fixture `app` is a *driver*, which runs the steps of steps.py. Each of its two pools has 8 connections.
+The fixture `app` is a *driver*, which runs the steps of steps.py.
 """
 
-import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 from clients import Driver
-from kit import LIMIT, side_by_side, until
+from kit import until
 from kit.sql import value
 from steps import (
     DATABASES,
@@ -17,21 +16,18 @@ from steps import (
     atomic,
     both,
     both_now,
+    call,
     caught,
     conflict,
     fails,
     hook,
     insert,
-    lock,
     note,
     once,
-    other,
     sql,
 )
 
 pytestmark = pytest.mark.packages
-
-POOL = 8
 
 
 def test_the_form_of_the_readme_runs_once(app, stage):
@@ -53,40 +49,6 @@ def test_work_that_would_commit_alone_joins_or_is_refused(app):
     stray = insert("stock", 1) | {"op": "stray"}
     with fails("raised" if app.client == "spring" else "alone|AUTOCOMMIT|pass the block's context"):
         app.run(once(insert("orders", 1), stray, RAISE))
-
-
-@pytest.mark.parametrize("stall", [0.3, 1.5], ids=["burst", "stall"])
-def test_opposite_orders_do_not_freeze_the_pools(app, stage, stall):
-    """All sales pause after their first database. In a burst, they also queue for one row."""
-    end = time.monotonic() + stall
-    pause = stage.visit(lambda: time.sleep(max(0, end - time.monotonic())))
-
-    def work(db, n):
-        return [insert(db, n), *([lock(db)] if db == "stock" and stall < 1 else [])]
-
-    def sell(n):
-        first = DATABASES[n % 2]
-        app.run(once(*work(first, n), pause, *work(other(first), n)))
-
-    numbers = range(1, 3 * POOL + 1)
-    side_by_side(len(numbers), sell, numbers)
-    stage.expect(numbers, numbers)
-
-
-def test_a_stalled_pool_leaves_the_other_one_usable(app, stage):
-    all_stall, may_end = threading.Barrier(POOL + 1, timeout=LIMIT), threading.Event()
-    stall = stage.visit(lambda: (all_stall.wait(), may_end.wait(LIMIT)))
-    meet = stage.visit(threading.Barrier(POOL - 1, timeout=LIMIT).wait)
-
-    with ThreadPoolExecutor(POOL) as threads:
-        stalled = threads.map(app.run, [once(sql("stock", "SELECT 1"), stall)] * POOL)
-        try:
-            all_stall.wait()
-            side_by_side(POOL, lambda n: app.run(once(insert("orders", n), meet)), range(1, POOL))
-        finally:
-            may_end.set()
-        list(stalled)
-    stage.expect(range(1, POOL))
 
 
 def test_a_deadlock_with_a_plain_transaction_is_an_ordinary_one(app, stage):
@@ -111,4 +73,28 @@ def test_one_switch_lets_tests_run_without_a_gateway(variant, stage):
         assert direct.run(once(*both_now(1), nested, *both(3), hook(note("hook"))))[-1] == "hook"
         with fails("raised"):
             direct.run(once(*both_now(4), RAISE))
-    stage.expect([1, 3], [1, 3])
+
+        contexts = []
+        service = stage.serve(lambda headers: (contexts.append(headers.get("pactum-context")) or 200, {}))
+        direct.run(once(call(service), insert("orders", 4), call(service)))
+        assert contexts == [None, None]
+
+        with closing(stage.connect("fourth")) as root:
+            assert direct.join(value(root, "SELECT pactum.begin()"), *both_now(5)).status >= 400
+    stage.expect([1, 3, 4], [1, 3])
+
+
+def test_the_switch_cannot_split_a_transaction_at_a_gateway(variant, stage):
+    port = stage.add_gateway(tls=False)
+    with Driver(variant, stage, port, WITHOUT_GATEWAY="1") as app:
+        for db in DATABASES:
+            with fails("notes_n_key"):
+                app.run(once(*both_now(1), insert(db, 1)))
+
+        serving = call(f"{app.url}/join", insert("stock", 2))
+        for steps in (serving, insert("orders", 2)), (insert("orders", 2), serving):
+            with fails("raised"):
+                app.run(once(*steps, RAISE))
+        app.run(once(serving, insert("orders", 2)))
+    stage.expect([2], [2])
+    stage.stop_gateway(port)

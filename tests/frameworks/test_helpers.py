@@ -66,7 +66,7 @@ def test_the_example_buys_in_both_databases_or_in_none(app, stage):
 
 
 def test_strict_names_allow_writes_only_in_a_block(app, stage):
-    with Driver(app.name, stage, ORDERS="orders_strict", STOCK="stock_strict") as strict:
+    with Driver(app.name, stage, pools={db: (f"{db}_strict", 8) for db in DATABASES}) as strict:
         strict.run(atomic(*both(1), caught(transaction("stock", *both(2), RAISE)), *both(3)))
         for db in DATABASES:
             with fails("read-only"):

@@ -156,9 +156,12 @@ def test_one_transaction_passes_through_all_languages(all_packages, stage):
         further = [call(f"{services[1].url}/join", *chain(services[1:], n, last))] if services[1:] else last
         return [write("orders", n), *further]
 
+    def pools_for(db):
+        return {"orders": (db, 8), "stock": ("fourth" if db == "stock" else "stock", 8)}
+
     with ExitStack() as stack:
         services = [
-            stack.enter_context(Driver(name, stage, ORDERS=db, STOCK="fourth" if db == "stock" else "stock"))
+            stack.enter_context(Driver(name, stage, pools=pools_for(db)))
             for name, db in zip(all_packages, NAMES, strict=True)
         ]
         for first, root in enumerate(services):

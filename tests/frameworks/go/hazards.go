@@ -5,12 +5,22 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 
 	"github.com/jackc/pgx/v5"
 	"pactum.invalid/pactum"
+)
+
+var (
+	jobs        = make(chan func())
+	startWorker = sync.OnceFunc(func() {
+		go func() {
+			for job := range jobs {
+				job()
+			}
+		}()
+	})
 )
 
 // goStep runs the steps that only test_go.py uses.
@@ -35,14 +45,12 @@ func (p program) goStep(ctx context.Context, s step) (err error) {
 		return p.run(ctx, s.Steps)
 	case "cancel":
 		p.cancel()
-	case "together":
-		var group sync.WaitGroup
-		failures := make([]error, len(s.Steps))
-		for i, each := range s.Steps {
-			group.Go(func() { failures[i] = p.step(ctx, parse(each)) })
-		}
-		group.Wait()
-		return errors.Join(failures...)
+	case "on_worker":
+		// Like a pool of goroutines, this starts its worker at the first use, which may be in a block.
+		startWorker()
+		done := make(chan error)
+		jobs <- func() { done <- p.run(ctx, s.Steps) }
+		return <-done
 	case "spawn":
 		go p.run(context.WithoutCancel(ctx), s.Steps)
 	case "panic":

@@ -9,6 +9,8 @@ import (
 	"log"
 	"net/http"
 	"os"
+	"strconv"
+	"strings"
 
 	"pactum.invalid/pactum"
 )
@@ -24,8 +26,10 @@ func main() {
 	if os.Getenv("WITHOUT_GATEWAY") != "" {
 		pactum.WithoutGateway()
 	}
-	handles["orders"], pools["orders"] = open(os.Args[1], os.Getenv("ORDERS"))
-	handles["stock"], pools["stock"] = open(os.Args[1], os.Getenv("STOCK"))
+	for pool := range strings.FieldsSeq(os.Getenv("POOLS")) {
+		fields := strings.Split(pool, ":")
+		handles[fields[0]], pools[fields[0]] = open(os.Args[1], fields[1], must(strconv.Atoi(fields[2])))
+	}
 
 	http.HandleFunc("POST /run", func(w http.ResponseWriter, r *http.Request) {
 		notes, err := serve(r)
@@ -47,8 +51,9 @@ func main() {
 		}
 	})
 	http.Handle("POST /join", client.Middleware()(service))
+	// This middleware calls the next handler as a plain function, as those of Gin do.
 	http.Handle("POST /join/local", client.Middleware()(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		service.ServeHTTP(w, r.WithContext(pactum.Local(r.Context())))
+		service(w, r.WithContext(pactum.Local(r.Context())))
 	})))
 	log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), nil))
 }

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -76,6 +77,18 @@ func (p program) step(ctx context.Context, s step) (err error) {
 			return client.Atomic(ctx, func(ctx context.Context) error { return p.begin(ctx, s) })
 		}
 		return p.begin(ctx, s)
+	case "plain":
+		p.databases = pools
+		return p.begin(ctx, s)
+	case "together":
+		var group sync.WaitGroup
+		steps := slices.Repeat(s.Steps, max(1, s.N))
+		failures := make([]error, len(steps))
+		for i, each := range steps {
+			group.Go(func() { failures[i] = p.step(ctx, parse(each)) })
+		}
+		group.Wait()
+		return errors.Join(failures...)
 	case "write":
 		return p.databases[s.DB].write(ctx, s.N)
 	case "sql":

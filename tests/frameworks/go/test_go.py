@@ -46,6 +46,24 @@ def test_a_middleware_with_local_stays_in_the_callers_transaction(app):
         app.run(once(write("orders", 1), call(f"{app.url}/join/local", write("stock", 1)), RAISE))
 
 
+def test_local_leaves_the_block_of_a_service_that_has_worked(app, stage):
+    serving = call(f"{app.url}/join", write("stock", 1), with_context("local", write("stock", 2)))
+    with fails("raised"):
+        app.run(once(write("orders", 1), serving, RAISE))
+    stage.expect(stock=[2])
+
+
+def test_a_worker_that_a_block_has_started_serves_other_requests(app, stage):
+    beside = stage.visit(lambda: app.run(op("on_worker", write("stock", 2), once(*both(3)))))
+    app.run(once(op("on_worker", *both(1)), beside))
+    stage.expect([1, 3], [1, 2, 3])
+
+
+def test_a_shared_outside_context_is_never_refused(app, stage):
+    app.run(with_context("outside", op("keep_context"), once(*both(1), with_context("kept", write("stock", 2)))))
+    stage.expect([1], [1, 2])
+
+
 def test_local_finds_the_outer_context_in_a_goroutine(app):
     stray = op("together", with_context("kept", write("stock", 1)))
     with fails("pass the block's context"):
@@ -53,10 +71,8 @@ def test_local_finds_the_outer_context_in_a_goroutine(app):
 
 
 def test_an_ignored_refusal_aborts_the_block(app):
-    stray = with_context("background", write("stock", 1))
-    for step in stray, op("together", stray):
-        with fails("pass the block's context"):
-            app.run(once(write("orders", 1), caught(step)))
+    with fails("pass the block's context"):
+        app.run(once(write("orders", 1), caught(with_context("background", write("stock", 1)))))
 
 
 def test_a_tx_from_outside_is_refused_without_a_context_too(app):
@@ -64,11 +80,15 @@ def test_a_tx_from_outside_is_refused_without_a_context_too(app):
         app.run(begin(once(write("stock", 1), with_context("background", write("orders", 1)))))
 
 
-def test_without_a_gateway_a_block_is_a_savepoint_in_the_tx_of_a_fixture(variant, stage):
-    with Driver(variant, stage, stage.server.port, WITHOUT_GATEWAY="1") as direct:
+@pytest.mark.parametrize("is_at_gateway", [False, True])
+def test_with_the_switch_a_block_is_a_savepoint_in_the_tx_of_a_fixture(variant, stage, is_at_gateway):
+    port = stage.add_gateway(tls=False) if is_at_gateway else stage.server.port
+    with Driver(variant, stage, port, WITHOUT_GATEWAY="1") as direct:
         direct.run(begin(once(write("orders", 1)), caught(once(write("orders", 2), RAISE))))
-        direct.run(caught(begin(once(write("orders", 3)), RAISE)))
-    stage.expect([1])
+        direct.run(caught(begin(once(*both(3)), RAISE)))
+    stage.expect([1], [3])
+    if is_at_gateway:
+        stage.stop_gateway(port)
 
 
 def test_a_block_with_a_forgotten_context_is_refused(app):

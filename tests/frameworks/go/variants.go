@@ -33,27 +33,27 @@ type database interface {
 	leaveRowsOpen(context.Context) error
 }
 
-func open(variant, name string) (handle, plain database) {
+func open(variant, name string, size int) (handle, plain database) {
 	url := fmt.Sprintf("postgres://me:secret@127.0.0.1:%s/%s?sslmode=verify-full&sslrootcert=%s",
 		os.Getenv("GATEWAY_PORT"), name, os.Getenv("CERTIFICATE"))
 	if os.Getenv("WITHOUT_GATEWAY") != "" {
 		url = strings.Replace(url, "verify-full", "disable", 1)
 	}
 	if variant == "pgx" {
-		pool := must(pgxpool.New(context.Background(), url+"&pool_max_conns=8"))
+		pool := must(pgxpool.New(context.Background(), fmt.Sprint(url, "&pool_max_conns=", size)))
 		return withPgx{client.Pool(pool)}, withPgx{pool}
 	}
 
 	pool := must(sql.Open("pgx", url))
-	pool.SetMaxIdleConns(8)
+	pool.SetMaxIdleConns(size)
 	if variant == "sql" {
-		pool.SetMaxOpenConns(8)
+		pool.SetMaxOpenConns(size)
 		return withSQL{client.SQL(pool)}, withSQL{pool}
 	}
 
 	// Users of GORM set the limit on db.DB(), which is the handle.
 	wrapped := client.SQL(pool)
-	wrapped.SetMaxOpenConns(8)
+	wrapped.SetMaxOpenConns(size)
 	return openGorm(wrapped), openGorm(pool)
 }
 

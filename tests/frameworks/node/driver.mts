@@ -12,7 +12,7 @@ import {
   transaction,
   withoutGateway,
 } from "pactum-pg";
-import { openStore } from "./variants.mjs";
+import { openStore, type Store } from "./variants.mjs";
 
 interface Step {
   op: string;
@@ -32,10 +32,11 @@ interface Step {
 
 withoutGateway("WITHOUT_GATEWAY" in process.env);
 
-const openStores = (usesPackage: boolean) => ({
-  orders: openStore(`${process.argv[2]}`, `${process.env.ORDERS}`, usesPackage),
-  stock: openStore(`${process.argv[2]}`, `${process.env.STOCK}`, usesPackage),
-});
+function openStores(usesPackage: boolean) {
+  const pools = `${process.env.POOLS}`.split(" ").map((pool) => pool.split(":"));
+  const open = (database = "", size = "") => openStore(`${process.argv[2]}`, database, Number(size), usesPackage);
+  return Object.fromEntries(pools.map(([name, ...rest]) => [name, open(...rest)])) as Record<Step["db"], Store>;
+}
 const stores = openStores(true);
 const plainStores = openStores(false);
 
@@ -58,6 +59,15 @@ async function runStep(step: Step, state: State): Promise<unknown> {
       return plainStores[db].sql(text);
     case "transaction":
       return state[db].transaction((inner) => run(steps, { ...state, [db]: inner }), state.isInBlock);
+    case "plain":
+      return plainStores[db].transaction((inner) => run(steps, { ...state, [db]: inner }));
+    case "together": {
+      const copies: Step[] = Array(step.n ?? 1)
+        .fill(steps)
+        .flat();
+      const tasks = copies.map((each) => runStep(each, state));
+      return Promise.allSettled(tasks).then(() => Promise.all(tasks));
+    }
     case "write":
       return state[db].write(step.n);
     case "sql":

@@ -14,6 +14,7 @@ const { atomic, independent, outside, transaction, withoutGateway, wrapDriver, w
 
 // The libraries are loaded without their types, whose check would take longer than these tests.
 const require = createRequire(import.meta.url);
+const knex = require("knex");
 const { Kysely, PostgresDialect } = require("kysely");
 const { PrismaClient } = require("../prisma");
 const { PrismaPg } = require("@prisma/adapter-pg");
@@ -59,6 +60,13 @@ const libraries: Record<string, (database: string, isWrapped: boolean) => Promis
     const db = new Kysely({ dialect: new PostgresDialect({ pool: isWrapped ? wrapPool(pool) : pool }) });
     const writer = (on: Untyped) => (n: number) => on.insertInto("notes").values({ n }).execute();
     return { write: writer(db), transaction: (work) => db.transaction().execute((tx: Untyped) => work(writer(tx))) };
+  },
+
+  async Knex(database, isWrapped) {
+    const pool = newPool(database);
+    const db = knex({ client: "pg", connectionPool: isWrapped ? wrapPool(pool) : pool });
+    const writer = (on: Untyped) => (n: number) => on("notes").insert({ n });
+    return { write: writer(db), transaction: (work) => db.transaction((trx: Untyped) => work(writer(trx))) };
   },
 
   async Prisma(database, isWrapped) {
@@ -169,11 +177,38 @@ test("Prisma keeps the queries of concurrent blocks apart", async () => {
   const write = async (n: number) => prisma.$transaction([prisma.notes.create({ data: { n } })]);
   await Promise.allSettled([transaction(() => write(1).then(raise)), transaction(() => write(2)), write(3)]);
   await expectRows([2, 3], []);
+});
 
-  await assert.rejects(
-    transaction(() => newPrisma(ordersPool).notes.findUnique({ where: { id: 1 } })),
-    /wrapPrisma/,
+test("a plain query may have the same fields as those of Prisma", async () => {
+  const query = { text: "SELECT $1::int", values: [7], rowMode: "array", types: pg.types };
+  assert.deepEqual((await transaction(() => ordersPool.query(query))).rows, [[7]]);
+});
+
+test("two transactions of Knex may be open at once", async () => {
+  const [orders, stock] = [ordersPool, stockPool].map((connectionPool) => knex({ client: "pg", connectionPool }));
+  await transaction(async () => {
+    const open = [await orders.transaction(), await stock.transaction()];
+    for (const trx of open) await trx("notes").insert({ n: 1 });
+    for (const trx of open) await trx.commit();
+  });
+  await expectRows([1], [1]);
+});
+
+test("a spare connection has the setup of its pool", async () => {
+  const pools = ["orders", "stock"].map((database) =>
+    wrapPool(newPool(database).on("connect", (client) => client.query("SET shop.tenant = 7"))),
   );
+  for (const order of [pools, pools.toReversed(), pools]) {
+    await transaction(async () => {
+      for (const pool of order) assert.deepEqual((await pool.query("SHOW shop.tenant")).rows, [{ "shop.tenant": "7" }]);
+    });
+  }
+});
+
+test("a Sequelize without the expected private parts is refused", () => {
+  const db = newSequelize("orders");
+  db.connectionManager.initPools = undefined;
+  assert.throws(() => wrapSequelize(db), /this version of Sequelize/);
 });
 
 test("Sequelize's findOrCreate creates a row once", async () => {
@@ -236,17 +271,22 @@ test("a second copy of the package shares blocks and errors", async () => {
   assert.ok(!(new copy.KeyReused() instanceof class extends pactum.KeyReused {}));
 });
 
-test("without a gateway, a fixture's transaction encloses the blocks", async (t) => {
-  withoutGateway();
-  t.after(() => withoutGateway(false));
-  const pool = wrapPool(newPool("orders", { port: Number(process.env.SERVER_PORT), ssl: false, max: 1 }));
+for (const [place, options] of Object.entries({
+  "a gateway": {},
+  PostgreSQL: { port: Number(process.env.SERVER_PORT), ssl: false },
+})) {
+  test(`with the switch, a fixture's transaction at ${place} encloses the blocks`, async (t) => {
+    withoutGateway();
+    t.after(() => withoutGateway(false));
+    const pool = wrapPool(newPool("orders", { ...options, max: 1 }));
 
-  await pool.query("BEGIN");
-  await transaction(() => insert(pool, 1));
-  await assert.rejects(
-    transaction(() => insert(pool, 2).then(raise)),
-    /raised/,
-  );
-  assert.deepEqual((await pool.query("SELECT n FROM notes")).rows, [{ n: 1 }]);
-  await pool.query("ROLLBACK");
-});
+    await pool.query("BEGIN");
+    await transaction(() => insert(pool, 1));
+    await assert.rejects(
+      transaction(() => insert(pool, 2).then(raise)),
+      /raised/,
+    );
+    assert.deepEqual((await pool.query("SELECT n FROM notes")).rows, [{ n: 1 }]);
+    await pool.query("ROLLBACK");
+  });
+}

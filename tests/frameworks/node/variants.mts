@@ -25,23 +25,33 @@ export function settings(database: string) {
   return { host: "127.0.0.1", port: Number(process.env.GATEWAY_PORT), user: "me", password: "secret", database, ssl };
 }
 
-export function openStore(variant: string, database: string, usesPackage: boolean): Store {
+export function openStore(variant: string, database: string, max: number, usesPackage: boolean): Store {
   const connection = settings(database);
-  if (variant === "knex")
-    return knexStore(knex({ client: usesPackage ? PactumClient : "pg", connection, pool: { max: 8 } }));
+  if (variant === "knex_client") {
+    return knexStore(knex({ client: usesPackage ? PactumClient : "pg", connection, pool: { max } }));
+  }
 
-  const pool = new pg.Pool({ ...connection, max: 8 });
+  const pool = new pg.Pool({ ...connection, max });
+  // Without the package, a closed idle connection would end the process.
+  if (!usesPackage) pool.on("error", () => {});
+  if (variant === "knex") {
+    return knexStore(knex({ client: "pg", connectionPool: usesPackage ? wrapPool(pool) : pool }), atomic);
+  }
   if (variant === "drizzle") return drizzleStore(usesPackage ? wrapDrizzle(drizzle(wrapPool(pool))) : drizzle(pool));
   return pgStore(usesPackage ? wrapPool(pool) : pool);
 }
 
-function knexStore(db: Knex): Store {
+/** In a block, `nest` surrounds each transaction of Knex, so that its rollback covers the other databases too. */
+function knexStore(db: Knex, nest: typeof atomic = async (work) => work()): Store {
   return {
     handle: db,
     write: (n) => db("notes").insert({ n }),
     sql: (text) => db.raw(text),
     call: async (name, argument) => (await db.raw(`SELECT pactum.${name}(?) AS a`, [argument])).rows[0].a,
-    transaction: (work) => db.transaction((trx) => work(knexStore(trx))),
+    transaction(work, isInBlock) {
+      const run = () => db.transaction((trx) => work(knexStore(trx, nest)));
+      return isInBlock ? nest(run) : run();
+    },
   };
 }
 

@@ -25,6 +25,7 @@ from steps import (
     hook,
     insert,
     note,
+    once,
     sql,
     write,
 )
@@ -113,7 +114,59 @@ def test_a_connection_of_a_bean_joins_unless_it_begins_its_own_transaction(app, 
     )
     app.run(caught(atomic(write("orders", 1), own, stray, wrapper, RAISE)), atomic(write("orders", 2), stray, wrapper))
     assert "commits alone" in app.printed()
+    assert any("ERROR" in line and "pactum.get-connection=separate" in line for line in app.printed().splitlines())
     stage.expect([2], [1, 2, 3])
+
+
+@with_jpa
+@pytest.mark.parametrize(("meaning", "rows"), [("separate", [1, 2, 3]), ("savepoint", []), ("join", [])])
+def test_the_application_says_what_get_connection_means(variant, stage, meaning, rows):
+    def stock(op, n):
+        return insert("stock", n) | {"op": op}
+
+    with Driver(variant, stage, PACTUM_GETCONNECTION=meaning) as app:
+        # The result must not depend on whether another connection has joined before.
+        before, after = [stock("own_transaction", 1)], [stock("stray", 2), stock("own_transaction", 3)]
+        for work in before, after:
+            with fails("pactum.get-connection" if meaning == "join" else "raised"):
+                app.run(once(write("orders", 1), *work, RAISE))
+        stage.expect(stock=rows)
+
+        own = [] if meaning == "join" else [stock("own_transaction", 5)]
+        app.run(once(stock("stray", 4), *own, write("orders", 4)), caught(once(stock("isolated", 6), RAISE)))
+        stage.expect([4], [4, 6] if meaning == "join" else [4, 5, 6])
+        assert "ERROR" not in app.printed()
+
+
+def test_a_caught_error_fails_only_a_transaction_that_may_have_written(app):
+    error = caught(sql("stock", "SELECT 1 / 0"))
+    app.run(step("read_only", sql("stock", "SET LOCAL statement_timeout = 5000"), error))
+    app.run(once(*(step(op, db="stock", text="SELECT 1") for op in ("query", "execute_query")), error))
+    with fails("its error was caught"):
+        app.run(once(insert("stock", 1), error))
+
+
+def test_another_kind_of_database_commits_last(app, stage):
+    def in_h2(text):
+        return step("query", db="h2", text=text)
+
+    app.run(sql("h2", "CREATE TABLE notes (n int)"))
+    with fails("notes_n_key"):
+        app.run(
+            once(in_h2("SELECT n FROM FINAL TABLE (INSERT INTO notes VALUES (1))"), *both_now(1), insert("stock", 1))
+        )
+    with fails("would commit alone"):
+        app.run(once(insert("h2", 2), *both_now(2)))
+    assert app.run(once(in_h2("SELECT count(*) FROM notes"), *both_now(3))) == ["0"]
+    stage.expect([3], [3])
+
+
+def test_a_write_after_a_change_of_the_routing_key_is_refused(app, stage):
+    first, read = step("shard", insert("shards", 1), db="fourth"), step("query", db="shards", text="SELECT 1")
+    with fails("changed its key"):
+        app.run(once(first, step("shard", insert("shards", 2), db="third")))
+    app.run(once(first, step("shard", read, db="third"), insert("shards", 2)))
+    stage.expect(fourth=[1, 2])
 
 
 def test_an_own_transaction_after_joined_work_is_a_savepoint(app, stage):
@@ -201,9 +254,9 @@ def test_an_unmanaged_data_source_is_reported(app):
 
 def test_another_manager_commits_no_part(app):
     with fails("other transaction managers"):
-        app.run(step("other_manager", step("nested", *both(1)), db="stock"))
+        app.run(step("plain", step("nested", *both(1)), db="stock"))
     with fails("raised"):
-        app.run(atomic(caught(step("other_manager", *both_now(1), db="stock")), RAISE))
+        app.run(atomic(caught(step("plain", *both_now(1), db="stock")), RAISE))
 
 
 def test_a_connection_serves_only_its_transaction(app):

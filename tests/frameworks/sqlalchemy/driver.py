@@ -10,6 +10,7 @@ awaits each asynchronous call.
 import asyncio
 import os
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from functools import partial
 from urllib.parse import urlencode
@@ -43,8 +44,9 @@ def new_model():
 
 
 new_engine, new_maker = (create_async_engine, async_sessionmaker) if IS_ASYNC else (create_engine, sessionmaker)
-models = {db: new_model() for db in ("orders", "stock")}
-engines = {db: new_engine(URL + os.environ[db.upper()], pool_size=8, max_overflow=0) for db in models}
+pools = [pool.split(":") for pool in os.environ["POOLS"].split()]
+engines = {db: new_engine(URL + database, pool_size=int(size), max_overflow=0) for db, database, size in pools}
+models = {db: new_model() for db in engines}
 if os.environ.get("BINDS"):
     makers = dict.fromkeys(models, new_maker(binds={models[db]: engines[db] for db in models}))
 else:
@@ -113,6 +115,10 @@ class Program:
                 within(session().begin_nested(), lambda _: self.run(steps, None))
             case "transaction" | "own_session":
                 within(makers[db].begin(), lambda own: self.run(steps, {db: own}))
+            case "plain":
+                within(new_maker(engines[db]).begin(), lambda own: self.run(steps, {db: own}))
+            case "together":
+                self.together([native(self.step, each, sessions) for each in steps * step.get("n", 1)])
             case "write":
                 session().add(models[db](n=step["n"]))
             case "sql":
@@ -165,6 +171,15 @@ class Program:
                 wait(asyncio.gather(*self.tasks))
             case unknown:
                 raise ValueError(f"unknown step {unknown}")
+
+    def together(self, tasks):
+        if IS_ASYNC:
+            results = wait(asyncio.gather(*(task() for task in tasks), return_exceptions=True))
+        else:
+            with ThreadPoolExecutor(len(tasks)) as threads:
+                results = [future.exception() for future in [threads.submit(task) for task in tasks]]
+        for error in filter(None, results):
+            raise error
 
     def atomic(self, step):
         options = {name: step[name] for name in ("timeout", "name", "retries", "traceparent") if name in step}

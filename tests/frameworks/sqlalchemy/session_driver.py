@@ -49,7 +49,8 @@ class Program(driver.Program):
             case "hook":
                 self.add_hook(session.sync_session if IS_ASYNC else session, steps)
             case "call":
-                wait(services.post(step["url"], json=steps, extensions={"session": session})).raise_for_status()
+                caller = None if step["url"].endswith("/run") else session
+                wait(services.post(step["url"], json=steps, extensions={"session": caller})).raise_for_status()
             case "stray":
                 wait(session.execute(text(step["text"]), bind_arguments={"bind": blocking(without_transactions)}))
             case _:

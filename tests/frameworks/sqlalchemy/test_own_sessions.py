@@ -4,7 +4,7 @@ import gc
 import itertools
 import threading
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 from types import SimpleNamespace
 from uuid import uuid4
 
@@ -12,10 +12,10 @@ import httpx
 import pytest
 from kit import LIMIT, side_by_side
 from kit.sql import value
-from pactum_sqlalchemy import Aborted, Key, Pactum, Refused, commit_together, is_conflict
+from pactum_sqlalchemy import Aborted, Key, Pactum, Refused, commit_together, is_conflict, without_gateway
 from pactum_sqlalchemy.httpx import Transport
 from sqlalchemy import Column, Integer, create_engine, event, exc, select, text
-from sqlalchemy.orm import Session, declarative_base, scoped_session, sessionmaker
+from sqlalchemy.orm import Session, SessionTransaction, declarative_base, scoped_session, sessionmaker
 
 pytestmark = [pytest.mark.only("sqlalchemy:session"), pytest.mark.filterwarnings("error::sqlalchemy.exc.SAWarning")]
 
@@ -137,6 +137,59 @@ def test_a_block_warns_of_work_that_it_does_not_commit(shop, stage, caplog):
     shop.pactum.atomic()(sell)(user, 5)
     assert "commits alone" in caplog.text and "does not commit the changes" in caplog.text
     stage.expect([10])
+
+
+def test_a_block_warns_of_a_change_to_the_object_of_an_open_session(shop, stage, caplog):
+    class Customer(Item):
+        """The warning comes once for each class."""
+
+    with shop.Session() as session:
+        session.add(Customer(n=10))
+        session.commit()
+        request = SimpleNamespace(user=session.scalar(select(Customer)))
+
+        shop.pactum.run(lambda: request.user.n)
+        assert not caplog.text
+        shop.pactum.run(lambda: setattr(request.user, "n", 5))
+        assert "does not commit the changes of a Customer" in caplog.text
+    stage.expect(stock=[10])
+
+
+@pytest.mark.parametrize("method", ["commit", "_connection_for_bind"])
+def test_a_version_that_bypasses_a_replaced_method_fails(shop, method):
+    with shop.Session() as session, pytest.raises(Refused, match="version of SQLAlchemy"):
+        native = session.begin()
+        setattr(native, method, getattr(SessionTransaction, method).__get__(native))
+        session.add_all([Order(n=1), Item(n=1)])
+        session.commit()
+
+
+def test_a_fixture_rolls_back_at_a_gateway(shop, request):
+    without_gateway()
+    request.addfinalizer(lambda: without_gateway(False))
+    with shop.binds[Order].connect() as orders, shop.binds[Item].connect() as stock, orders.begin(), stock.begin():
+        commit_together(maker := sessionmaker(binds={Order: orders, Item: stock}))
+        with maker.begin() as session:
+            session.add_all([Order(n=1), Item(n=1)])
+        assert [each.scalar(select(Order.n)) for each in (orders, stock)] == [1, 1]
+        orders.rollback()
+        stock.rollback()
+
+
+def test_a_spare_connection_has_the_setup_of_its_pool(shop, stage):
+    engine = shop.binds[Item]
+    event.listen(engine, "connect", lambda raw, _: (raw.execute("SET shop.tenant = 7"), raw.commit()))
+
+    def tenants(*order):
+        with shop.Session.begin() as session:
+            ask = text("SELECT current_setting('shop.tenant', true)")
+            return [session.scalar(ask, bind_arguments={"mapper": model}) for model in order]
+
+    tenants(Item, Order)
+    with ExitStack() as stack:
+        for _ in range(4):
+            stack.enter_context(engine.connect())
+        assert tenants(Order, Item) == [None, "7"]
 
 
 def test_a_helpers_commit_waits_for_the_result_of_its_key(shop, stage):

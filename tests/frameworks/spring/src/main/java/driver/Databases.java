@@ -3,7 +3,6 @@ package driver;
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
 import java.util.HashMap;
-import java.util.List;
 import java.util.Map;
 import javax.sql.DataSource;
 import org.springframework.context.ApplicationContext;
@@ -27,7 +26,8 @@ class Databases {
 
     Databases(ApplicationContext beans) {
         this.beans = beans;
-        for (var db : List.of("orders", "stock")) {
+        for (var fields : Driver.POOLS) {
+            var db = fields[0];
             if (beans.containsBean(db + "Unit")) {
                 var unit = beans.getBean(db + "Unit", EntityManagerFactory.class);
                 entities.put(db, SharedEntityManagerCreator.createSharedEntityManager(unit));

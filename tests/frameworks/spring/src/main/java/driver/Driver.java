@@ -1,11 +1,18 @@
 package driver;
 
 import com.zaxxer.hikari.HikariDataSource;
+import java.util.List;
+import java.util.Map;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.boot.web.servlet.FilterRegistrationBean;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.support.GenericApplicationContext;
+import org.springframework.jdbc.datasource.DelegatingDataSource;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.resilience.annotation.EnableResilientMethods;
 import pactum.spring.PactumFilter;
@@ -19,8 +26,24 @@ import pactum.spring.PactumTransactionManager;
 @SpringBootApplication
 @EnableResilientMethods
 public class Driver {
+    static final List<String[]> POOLS = Stream.of(System.getenv("POOLS").split(" ")).map(it -> it.split(":")).toList();
+
+    /** The key of the bean `shards`. */
+    static final ThreadLocal<String> SHARD = new ThreadLocal<>();
+
     public static void main(String[] arguments) {
-        SpringApplication.run(Driver.class, arguments);
+        var application = new SpringApplication(Driver.class);
+        application.addInitializers((GenericApplicationContext beans) -> {
+            for (var fields : POOLS) {
+                beans.registerBean(fields[0], DataSource.class, () -> {
+                    var pool = pool(fields[1]);
+                    pool.setMaximumPoolSize(Integer.parseInt(fields[2]));
+                    // Tests of sizes must also hold behind a wrapper.
+                    return fields[2].equals("3") ? new DelegatingDataSource(pool) : pool;
+                });
+            }
+        });
+        application.run(arguments);
     }
 
     static HikariDataSource pool(String database) {
@@ -37,13 +60,21 @@ public class Driver {
     }
 
     @Bean
-    DataSource orders() {
-        return pool(System.getenv("ORDERS"));
+    DataSource shards() {
+        var shards = new AbstractRoutingDataSource() {
+            @Override
+            protected Object determineCurrentLookupKey() {
+                return SHARD.get();
+            }
+        };
+        shards.setTargetDataSources(Map.of("third", pool("third"), "fourth", pool("fourth")));
+        shards.setDefaultTargetDataSource(pool("third"));
+        return shards;
     }
 
     @Bean
-    DataSource stock() {
-        return pool(System.getenv("STOCK"));
+    DataSource h2() {
+        return new DriverManagerDataSource("jdbc:h2:mem:h2;DB_CLOSE_DELAY=-1");
     }
 
     /** Bypasses the gateway, as a replica would. */

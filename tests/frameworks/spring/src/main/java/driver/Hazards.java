@@ -8,11 +8,13 @@ import io.opentelemetry.context.Context;
 import jakarta.persistence.OptimisticLockException;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.sql.Statement;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import javax.sql.DataSource;
 import org.hibernate.engine.spi.SessionFactoryImplementor;
+import org.hibernate.engine.spi.SessionImplementor;
 import org.hibernate.event.spi.EventType;
 import org.hibernate.event.spi.PostCommitInsertEventListener;
 import org.hibernate.event.spi.PostInsertEvent;
@@ -53,7 +55,25 @@ class Hazards {
             case "not_supported" -> methods.notSupported(inner);
             case "read_only" -> methods.readOnly(inner);
             case "serializable" -> methods.serializable(inner);
-            case "other_manager" -> databases.withOtherManager(step.db(), inner);
+            case "query" -> notes.addAll(databases.jdbc(step.db()).queryForList(step.text(), String.class));
+            case "execute_query" -> databases.jdbc(step.db()).execute((Statement statement) -> {
+                statement.execute(step.text());
+                return statement.getResultSet().next();
+            });
+            case "shard" -> {
+                Driver.SHARD.set(step.db());
+                try {
+                    inner.run();
+                } finally {
+                    Driver.SHARD.remove();
+                }
+            }
+            // Hibernate's generators of ids send their statements in this way.
+            case "isolated" -> databases.entities(step.db()).unwrap(SessionImplementor.class).getTransactionCoordinator()
+                    .createIsolationDelegate().delegateWork((executor, connection) -> {
+                        execute(connection, step.text());
+                        return null;
+                    }, true);
             case "unmanaged" -> new JdbcTemplate(unmanaged).execute("SELECT 1");
             case "respond_500" -> throw new ResponseStatusException(HttpStatus.INTERNAL_SERVER_ERROR);
             case "synchronization" -> synchronize(inner, notes);
@@ -99,9 +119,12 @@ class Hazards {
 
     private void useConnection(Step step) {
         try (var connection = databases.pool(step.db()).getConnection()) {
-            connection.setAutoCommit(step.op().equals("stray"));
+            var isOwn = step.op().equals("own_transaction");
+            if (isOwn) {
+                connection.setAutoCommit(false);
+            }
             execute(connection, step.text());
-            if (!connection.getAutoCommit()) {
+            if (isOwn) {
                 connection.commit();
             }
         } catch (SQLException error) {

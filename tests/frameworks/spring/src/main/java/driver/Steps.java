@@ -2,9 +2,11 @@ package driver;
 
 import java.net.http.HttpClient;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
 import java.util.stream.IntStream;
 import org.springframework.context.ApplicationContext;
 import org.springframework.http.MediaType;
@@ -79,6 +81,8 @@ class Steps {
         switch (step.op()) {
             case "atomic" -> atomic(step, inner, notes);
             case "transaction", "once" -> methods.required(inner);
+            case "plain" -> databases.withOtherManager(step.db(), inner);
+            case "together" -> together(step, notes);
             case "write" -> databases.write(step.db(), step.n());
             case "sql" -> databases.jdbc(step.db()).execute(step.text());
             case "note" -> notes.add(step.text());
@@ -99,6 +103,12 @@ class Steps {
             case "by_hand" -> databases.byHand(step.steps().get(0).text(), step.steps().get(1).text());
             default -> hazards.run(step, inner, notes);
         }
+    }
+
+    private void together(Step step, List<String> notes) {
+        var tasks = Collections.nCopies(step.n() == null ? 1 : step.n(), step.steps()).stream().flatMap(List::stream)
+                .map(each -> CompletableFuture.runAsync(() -> runOne(each, notes), task -> new Thread(task).start()));
+        CompletableFuture.allOf(tasks.toArray(CompletableFuture<?>[]::new)).join();
     }
 
     private void atomic(Step step, Runnable inner, List<String> notes) {
