@@ -49,8 +49,8 @@ final class JoiningConnection implements InvocationHandler {
         var meaning = resources.transaction.settings.meaning();
         if (meaning == Meaning.UNSET && WARNINGS.add(Settings.GET_CONNECTION)) {
             LOG.error("A transaction has called getConnection() of " + pool + ", which may or may not commit alone. "
-                    + "Set pactum.get-connection=join, or pactum.get-connection=separate if such connections must "
-                    + "commit alone, as in Pactum 0.4.0 and in plain Spring.");
+                    + "Set pactum.get-connection=join, or =savepoint if code such as jOOQ or Jdbi begins transactions "
+                    + "on it. Set pactum.get-connection=separate if it must commit alone, as in plain Spring.");
         }
 
         var route = Routes.current(pool);
