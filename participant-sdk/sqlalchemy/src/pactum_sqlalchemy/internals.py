@@ -27,7 +27,7 @@ class PoolQueue:
         vars(pool._pool)["get"] = lambda block, timeout=None: take(self, timeout) if block else self.get(False)
 
         # The spare pool is a copy without a limit. An entry knows its pool, and returns there.
-        self.take_spare, self.keep_spare = self.spare._do_get, self.spare._return_conn
+        self.keep_spare = self.spare._return_conn
         self.spare._max_overflow = min(self.spare._max_overflow, -1)
         vars(self.spare)["_return_conn"] = self.return_spare
 
@@ -35,8 +35,17 @@ class PoolQueue:
         with suppress(Empty):
             return self.get(block, timeout)
 
+    def take_spare(self) -> Any:
+        try:
+            return self.spare._do_get()
+        finally:
+            self.close_unused_spares()  # Opening one may have failed, or was cancelled.
+
     def return_spare(self, entry: Any) -> None:
         self.keep_spare(entry)
+        self.close_unused_spares()
+
+    def close_unused_spares(self) -> None:
         if self.spare.checkedout() <= 0:
             self.spare.dispose()
 
