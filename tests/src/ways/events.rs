@@ -31,6 +31,7 @@ const IDLE: Duration = Duration::from_millis(1500);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Event {
     WiderColumns,
+    ShorterLimits,
     NewPassword,
     NewLogin,
     Twin,
@@ -45,13 +46,14 @@ pub(super) enum Event {
 impl Event {
     /// Whether it takes seconds, or changes the server of the databases.
     pub(super) fn is_slow(self) -> bool {
-        !matches!(self, Self::WiderColumns | Self::NewPassword)
+        !matches!(self, Self::WiderColumns | Self::ShorterLimits | Self::NewPassword)
     }
 
     /// `server` has the world's databases.
     pub(super) async fn happen(self, world: &mut World, server: &PostgresServer) -> anyhow::Result<()> {
         match self {
             Self::WiderColumns => wider_columns(world).await,
+            Self::ShorterLimits => shorter_limits(world, server).await,
             Self::NewPassword => new_password(world).await,
             Self::NewLogin => new_login(world).await,
             Self::Twin => twin(world, server).await,
@@ -83,6 +85,25 @@ async fn wider_columns(world: &mut World) -> anyhow::Result<()> {
         let insert = "INSERT INTO items (id, amount, large, price, moment) VALUES (?, 1, ?, ?, ?)";
         let part = |database| Part::new(database, [Sql::new(insert).values(values.clone())]);
         commit(world, &Program::new([0, 1].map(part))).await?;
+    }
+    Ok(())
+}
+
+/// All ways set the same time limits in a branch, and leave those of the login that are shorter.
+async fn shorter_limits(world: &mut World, server: &PostgresServer) -> anyhow::Result<()> {
+    const LIMITS: [&str; 3] = ["lock_timeout", "idle_in_transaction_session_timeout", "statement_timeout"];
+    let role = format!("ALTER ROLE \"{}\"", world.login.name);
+    for (id, usual, expected) in [(1, "'100s'", "= '100s'"), (2, "DEFAULT", "BETWEEN '101s' AND '11min'")] {
+        let mut program = Program::transfer(id);
+        for limit in LIMITS {
+            server.psql("postgres", &format!("{role} SET {limit} = {usual}"))?;
+            let holds = format!("current_setting('{limit}')::interval {expected}");
+            let check = Sql::new(format!("UPDATE items SET amount = amount WHERE id = 0 AND {holds}"));
+            program.parts[0].statements.push(check.rows(1));
+        }
+        world.restart().await?;
+        let answer = world.run(&program, &[]).await?.answer;
+        ensure!(answer == Answer::Committed, "with the limits {usual}: {answer:?}");
     }
     Ok(())
 }

@@ -186,6 +186,7 @@ fn of_events() -> Vec<Situation> {
     let no_standby = "it needs a standby, and the tests start none of MariaDB";
     vec![
         of("columns get wider types between two runs", Event::WiderColumns),
+        of("the login has shorter time limits", Event::ShorterLimits),
         of("the password changes", Event::NewPassword),
         of("a branch is left to a process with another login", Event::NewLogin),
         of("two databases have one name", Event::Twin),

@@ -20,7 +20,7 @@ from ._exchange import row_of
 from ._failure import Failure, is_conflict
 from ._guard import ADVICE, Guard
 from ._log import log
-from ._session import Found, Session
+from ._session import LIMITS, Found, Session
 from ._threads import Threads, result_of
 from ._turn import Turn
 from ._uses import Uses
@@ -40,8 +40,8 @@ def _milliseconds(seconds: float) -> int:
     return max(1, round(seconds * 1000))  # 0 means no limit.
 
 
-def _limits(lock: float, statement: float) -> dict[str, object]:
-    return {"lock_timeout": _milliseconds(lock), "statement_timeout": _milliseconds(statement)}
+def _limits(seconds: list[float]) -> dict[str, object]:
+    return dict(zip(LIMITS, map(_milliseconds, seconds), strict=True))
 
 
 class LocalWork(Work[Session]):
@@ -162,12 +162,11 @@ class LocalWork(Work[Session]):
                 self.database.own.note_host(session.connection)
             left = self.time_left
             # A lock timeout comes before the deadline, so that it is reported as such.
-            limits = (left * 0.9, left)
+            limits = [left * 0.9, left + _GRACE, left]
             settings: dict[str, object] = {
                 "pactum.branch": self.name,
                 "application_name": self._session_name(),
-                "idle_in_transaction_session_timeout": _milliseconds(left + _GRACE),
-                **_limits(*limits),
+                **_limits(limits),
             }
             # In a transaction that the pool has begun, the look at the session takes the snapshot.
             has_snapshot = session.connection.pgconn.transaction_status != TransactionStatus.IDLE
@@ -177,10 +176,9 @@ class LocalWork(Work[Session]):
             if patience and (not found.takes_writes or survey.is_former(found.place)):
                 return session.release(close=True)
             survey.refuse_former(found.place)
-            lock, statement = limits
-            shorter = min(lock, found.lock_timeout or lock), min(statement, found.statement_timeout or statement)
+            shorter = [min(ours, usual or ours) for ours, usual in zip(limits, found.limits, strict=True)]
             if shorter != limits:
-                shorten = self.database.own.statistics.set_local(_limits(*shorter), has_snapshot=has_snapshot)
+                shorten = self.database.own.statistics.set_local(_limits(shorter), has_snapshot=has_snapshot)
                 await session.send(shorten, self.answer_wait)
         except BaseException as error:
             session.release(close=True)

@@ -60,10 +60,14 @@ _SETTINGS: LiteralString = (
     "current_setting('statement_timeout'), current_setting('lock_timeout')))"
 )
 
+#: The time limits that a branch sets. The Rust SDK has the same list in `marks.rs`.
+LIMITS = ("lock_timeout", "idle_in_transaction_session_timeout", "statement_timeout")
+
 #: The columns of `Found`.
 _LOOK: LiteralString = (
     "SELECT NOT (pg_is_in_recovery() OR current_setting('default_transaction_read_only')::bool), "
     "extract(epoch FROM current_setting('lock_timeout')::interval)::float8, "
+    "extract(epoch FROM current_setting('idle_in_transaction_session_timeout')::interval)::float8, "
     "extract(epoch FROM current_setting('statement_timeout')::interval)::float8, "
     f"{_SETTINGS}, {PLACE}, pg_backend_pid()"
 )
@@ -89,9 +93,8 @@ class Found(NamedTuple):
     """A session before its branch."""
 
     takes_writes: bool
-    #: In seconds; 0 for no limit.
-    lock_timeout: float
-    statement_timeout: float
+    #: The seconds of each of `LIMITS`; 0 for no limit.
+    limits: list[float]
     settings: str
     place: str
     process: int
@@ -148,8 +151,8 @@ class Session(ABC):
             # No query runs in the new transaction, so that the service can still choose its isolation level.
             between = "; BEGIN; COMMIT; " + _begin_statement(self.connection)
         results = await self.send(_LOOK + between + then, seconds)
-        writes, lock, statement, settings, place, process = row_of(results[0])
-        self._found = Found(writes == "t", float(lock), float(statement), settings, place, int(process))
+        writes, *limits, settings, place, process = row_of(results[0])
+        self._found = Found(writes == "t", [float(limit) for limit in limits], settings, place, int(process))
         return self._found
 
     @property
