@@ -64,10 +64,10 @@
 //!    changes, `resource/branch/split.rs` refuses it.
 //!
 //! A statement of a handle asks for the turn like a `begin`, and neither exception applies to it. But it may
-//! [overtake](Access::overtake) a request that nobody polls. A savepoint of a handle keeps
-//! the turn, and the requests of the code *within* it take turns only with each other.
+//! [overtake](Access::overtake) a `begin` that nobody polls. A savepoint of a handle keeps the turn, and the requests of the
+//! code *within* it take turns only with each other. `access/owners.rs` has the rules for statements and savepoints that nobody polls.
 
-pub(crate) mod enclosure;
+pub(crate) mod owners;
 pub(crate) mod registry;
 #[cfg(test)]
 mod tests;
@@ -352,6 +352,11 @@ impl<L, C: PartialEq> Access<L, C> {
 
     /// Removes a request. Returns the request that gets the turn because of that, which the registry must wake.
     pub(crate) fn release(&mut self, id: RequestId) -> Option<RequestId> {
+        // A request that has entered a savepoint can outlast it. It then takes turns with those around that savepoint.
+        let around = self.within(id);
+        for inner in self.requests.iter_mut().filter(|request| request.asker.within == Some(id)) {
+            inner.asker.within = around;
+        }
         self.requests.retain(|request| request.id != id);
         let next = self.admit(|_| true)?;
         self.set_unclaimed(next, true);
@@ -384,6 +389,32 @@ impl<L, C: PartialEq> Access<L, C> {
                 .for_each(|it| (it.state, it.is_unclaimed) = (RequestState::Queued, false));
             self.requests[own].state = RequestState::Beginning;
         }
+    }
+
+    /// The request that has the turn for which this one is queued.
+    pub(crate) fn blocker(&self, id: RequestId) -> Option<RequestId> {
+        let within = self.within(id);
+        self.holders()
+            .find(|holder| holder.asker.within == within)
+            .map(|holder| holder.id)
+            .filter(|it| *it != id)
+    }
+
+    /// Lets a queued request go on within a savepoint, instead of waiting for its end.
+    pub(crate) fn enter(&mut self, id: RequestId, savepoint: RequestId) {
+        if let Some(request) = self.requests.iter_mut().find(|request| request.id == id) {
+            request.asker.within = Some(savepoint);
+        }
+        self.admit(|request| request.id == id);
+    }
+
+    /// How many savepoints are around a request.
+    pub(crate) fn depth(&self, id: RequestId) -> usize {
+        std::iter::successors(self.within(id), |outer| self.within(*outer)).count()
+    }
+
+    fn within(&self, id: RequestId) -> Option<RequestId> {
+        self.requests.iter().find(|request| request.id == id)?.asker.within
     }
 
     fn set_unclaimed(&mut self, id: RequestId, is_unclaimed: bool) {

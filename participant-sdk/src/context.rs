@@ -16,10 +16,12 @@
 //! A spawned task does not inherit the context. Wrap its work in [`WithTransaction::with`] again.
 
 pub(crate) mod answer;
+mod handles;
 mod interruption;
 mod layer;
 pub(crate) mod lessons;
 mod running;
+pub(crate) mod savepoint;
 pub(crate) mod sightings;
 mod split;
 mod statements;
@@ -49,8 +51,8 @@ use self::sightings::Sightings;
 use self::split::Splits;
 use self::statements::Statements;
 use self::tasks::Lineage;
-pub(crate) use self::uses::Held;
 use self::uses::Uses;
+pub(crate) use self::uses::{Held, note_use_on_thread};
 pub use self::with::{InTransaction, WithTransaction};
 use crate::lone_commit::Watch;
 use pactum_proto::headers;
@@ -83,8 +85,8 @@ struct Inner {
     enlisted: Mutex<Enlisted>,
     end: Mutex<End>,
     interruption: interruption::Interruption,
-    /// The lock guards no data, so a panic cannot leave any broken.
-    savepoints: AssertUnwindSafe<tokio::sync::Mutex<()>>,
+    /// It guards no data, so a panic cannot leave any broken.
+    savepoint_ended: AssertUnwindSafe<tokio::sync::Notify>,
 }
 
 /// What waits until the application is done with its transaction.
@@ -140,6 +142,7 @@ struct Enlisted {
     splits: Splits,
     uses: Uses,
     sightings: Sightings,
+    handles: handles::Handles,
     /// The clones of this context with which tasks have begun work.
     tasks: Vec<tasks::Exists>,
     lessons: Lessons,
@@ -201,7 +204,7 @@ impl Context {
                 enlisted: Mutex::new(enlisted),
                 end: Mutex::default(),
                 interruption: interruption::Interruption::default(),
-                savepoints: AssertUnwindSafe::default(),
+                savepoint_ended: AssertUnwindSafe::default(),
             }),
             closure: None,
             lineage: None,
@@ -377,7 +380,9 @@ impl Context {
 
     /// Whether a part of the work, here or in a called service, has failed because of a conflict.
     pub(crate) fn has_met_conflict(&self) -> bool {
-        self.lock().broken.as_ref().is_some_and(|reason| reason.kind == AbortKind::LockTimeout)
+        let enlisted = self.lock();
+        enlisted.handles.is_doomed()
+            || enlisted.broken.as_ref().is_some_and(|reason| reason.kind == AbortKind::LockTimeout)
     }
 
     /// Until [`end_joined`](Self::end_joined), the transaction cannot commit.
@@ -401,11 +406,6 @@ impl Context {
     /// Whether a branch that is dropped now is enlisted.
     pub(crate) fn enlists_dropped(&self) -> bool {
         self.closure.as_ref().is_some_and(|running| running.load(Ordering::Acquire))
-    }
-
-    /// The lock that the outermost savepoint of a handle holds.
-    pub(crate) fn savepoints(&self) -> &tokio::sync::Mutex<()> {
-        &self.inner.savepoints
     }
 
     /// Calls `then` when the application is done with the transaction, if that was begun in this process.

@@ -320,6 +320,19 @@ impl AsError<Self> for Box<dyn Error> {
     }
 }
 
+/// An error type that implements `From<TransactionError>`, so that it can say why a transaction did not commit. This trait only
+/// gives the compiler a better message. To implement the conversion for an enum, use [`errors_into!`](crate::errors_into).
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot hold Pactum's errors, which say whether the transaction has committed",
+    note = "let the closure return `Result<_, pactum::BoxError>` or `anyhow::Result<_>`. If it ends with a call that returns `sqlx::Result`, write `Ok(call.await?)`",
+    note = "or, if `{Self}` is an enum of your own, add the variant `#[error(transparent)] Pactum(pactum::PactumError)`, and the line `pactum::errors_into!({Self}::Pactum);`",
+    note = "or implement `From<pactum::TransactionError>` for a type of your own"
+)]
+pub trait FromTransactionError: From<TransactionError> {}
+
+#[diagnostic::do_not_recommend]
+impl<E: From<TransactionError>> FromTransactionError for E {}
+
 /// A [transaction](crate::Pactum::atomic) did not commit as requested.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

@@ -47,7 +47,7 @@ pub use self::errors::BranchError;
 pub(crate) use self::errors::{blame, is_conflict};
 #[cfg(feature = "mysql")]
 pub use self::handle::MysqlHandle;
-pub use self::handle::{Handle, PostgresHandle};
+pub use self::handle::{Handle, HandleConnection, PostgresHandle};
 #[cfg(feature = "mysql")]
 pub use self::mysql::{MysqlBranch, MysqlResource};
 pub use self::operation::{NoVote, OperationFuture};

@@ -1,5 +1,9 @@
 //! Tests handles, with PostgreSQL and with MariaDB. `waiting.rs` tests that their statements catch up.
 
+mod concurrent;
+mod connection;
+mod failures;
+
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -19,6 +23,10 @@ const ALL: &str = "SELECT n FROM numbers ORDER BY n";
 
 fn insert(number: i32) -> AssertSqlSafe<String> {
     AssertSqlSafe(format!("INSERT INTO numbers VALUES ({number})"))
+}
+
+async fn numbers(pool: &sqlx::PgPool) -> Vec<i32> {
+    sqlx::query_scalar(ALL).fetch_all(pool).await.unwrap()
 }
 
 #[track_caller]
@@ -49,7 +57,7 @@ async fn add_mariadb(pactum: &Pactum, name: &str) -> (pactum::MysqlResource, sql
 }
 
 macro_rules! suite {
-    ($module:ident, $add:ident, $pool:ty, $sleep:literal) => {
+    ($module:ident, $add:ident, $pool:ty, $sleep:literal, $large:literal) => {
         mod $module {
             use super::*;
 
@@ -123,6 +131,30 @@ macro_rules! suite {
             }
 
             #[tokio::test]
+            async fn only_the_unread_rows_of_a_stream_have_a_limit() {
+                TASKS_PATIENCE.set(Duration::from_millis(200));
+                let (pactum, _) = service().await;
+                let (database, pool) = $add(&pactum, "main").await;
+                let run = async |mebibytes: i32, writes_in_loop: bool| {
+                    let done = pactum.atomic(async |tx| -> Done {
+                        let a = &database.on(&tx);
+                        let mut rows = a.fetch(AssertSqlSafe(format!($large, mebibytes)));
+                        rows.try_next().await?;
+                        if writes_in_loop {
+                            a.execute(insert(mebibytes)).await.ok();
+                        }
+                        assert_eq!(rows.try_fold(1, async |count, _| Ok(count + 1)).await?, mebibytes);
+                        Ok(())
+                    });
+                    done.await
+                };
+                run(70, false).await.unwrap();
+                run(60, true).await.unwrap();
+                assert_refused(run(70, true).await, "64 MiB of unread rows");
+                assert_eq!(rows(&pool).await, [60]);
+            }
+
+            #[tokio::test]
             async fn a_cancelled_statement_or_savepoint_aborts() {
                 let (pactum, _) = service().await;
                 let (database, pool) = $add(&pactum, "main").await;
@@ -147,23 +179,13 @@ macro_rules! suite {
 
             #[tokio::test]
             async fn a_use_that_cannot_work_names_its_cure_and_aborts() {
-                TASKS_PATIENCE.set(Duration::from_millis(50));
                 let (pactum, _) = service().await;
                 let (database, pool) = $add(&pactum, "main").await;
-                let in_stream = pactum.atomic(async |tx| -> Done {
-                    let a = &database.on(&tx);
-                    a.execute(insert(1)).await?;
-                    let mut stream = a.fetch(ALL);
-                    stream.try_next().await?;
-                    a.execute(insert(2)).await.unwrap_err();
-                    Ok(())
-                });
-                assert_refused(in_stream.await, "fetch_all");
-
-                let beside_begin = pactum.atomic(async |tx| -> Done {
-                    let _held = database.begin(&tx).await?;
-                    Ok(database.on(&tx).execute(insert(1)).await.map(drop)?)
-                });
+                let beside_begin =
+                    pactum.begin().timeout(Duration::from_secs(3)).atomic(async |tx| -> Done {
+                        let _held = database.begin(&tx).await?;
+                        Ok(database.on(&tx).execute(insert(1)).await.map(drop)?)
+                    });
                 assert_refused(beside_begin.await, "drop that branch");
 
                 let level = BeginOptions::new().repeatable_read();
@@ -192,8 +214,20 @@ macro_rules! suite {
     };
 }
 
-suite!(postgres, add_postgres, sqlx::PgPool, "SELECT pg_sleep(2)");
-suite!(mariadb, add_mariadb, sqlx::MySqlPool, "SELECT SLEEP(2)");
+suite!(
+    postgres,
+    add_postgres,
+    sqlx::PgPool,
+    "SELECT pg_sleep(2)",
+    "SELECT repeat('x', 1 << 20) FROM generate_series(1, {})"
+);
+suite!(
+    mariadb,
+    add_mariadb,
+    sqlx::MySqlPool,
+    "SELECT SLEEP(2)",
+    "SELECT repeat('x', 1 << 20) FROM seq_1_to_{}"
+);
 
 #[tokio::test]
 async fn statements_set_no_savepoints_and_a_savepoint_covers_declared_ones() {
@@ -258,11 +292,36 @@ async fn no_half_of_a_task_commits() {
 }
 
 #[tokio::test]
+async fn a_savepoint_never_undoes_half_of_a_task() {
+    let (pactum, database) = service().await;
+    let done = pactum.atomic(async |tx| -> Done {
+        let (a, mut task) = (&database.on(&tx), None);
+        let ((half_done, is_half_done), (go_on, may_go_on)) = (oneshot::channel(), oneshot::channel());
+        let undone = a.savepoint(async {
+            let a = a.clone();
+            task = Some(tx.spawn(async move |_| {
+                half_done.send((&a).execute(insert(1)).await).ok();
+                may_go_on.await.ok();
+                a.execute(insert(2)).await
+            }));
+            is_half_done.await??;
+            Done::Err("no".into())
+        });
+        undone.await.unwrap_err();
+        go_on.send(()).ok();
+        task.unwrap().await?.ok();
+        Ok(())
+    });
+    assert_refused(done.await, "a savepoint cannot roll back");
+}
+
+#[tokio::test]
 async fn a_loop_over_buffered_statements_can_run_its_own() {
     let (pactum, database) = service().await;
     let done = pactum.atomic(async |tx| -> Done {
         let a = &database.on(&tx);
-        let echo = |number: i32| sqlx::query_scalar("SELECT $1").bind(number).fetch_one(a);
+        let echo =
+            |number: i32| sqlx::query_scalar("SELECT $1 FROM pg_sleep(0.01)").bind(number).fetch_one(a);
         let mut numbers = futures::stream::iter(0..9).map(echo).buffered(4);
         while let Some(number) = numbers.try_next().await? {
             a.execute(insert(number)).await?;

@@ -23,7 +23,7 @@ def main() -> int:
     releases, seeds = options.release, range(options.seed, options.seed + options.rounds)
     sites = runs.choose(parser, options.runs, list(SITES | LAX_SITES if releases or options.runs else SITES))
     # No release has handles yet.
-    sites = [site for site in sites if not (releases and site == "handles")]
+    sites = [site for site in sites if not (releases and site in ("handles", "borrowed"))]
     queue = [
         Run(site, sdks, seeds, bool(releases), options.logs) for site in sites for sdks in (options.sdks, *releases)
     ]

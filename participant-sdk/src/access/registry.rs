@@ -13,17 +13,19 @@ use std::fmt;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
 use foldhash::HashMap;
 use pactum_core::id::{BranchId, TransactionId};
 use pactum_core::vote::AbortReason;
-use pactum_timers::sdk::{TASKS_PATIENCE, TURN_MARGIN};
+use pactum_timers::sdk::{TASKS_PATIENCE, TURN_MARGIN, UNPOLLED_AFTER};
 use tokio::task;
 use tokio::time::{Instant, timeout};
 
-use super::enclosure::{Enclosure, innermost};
+use super::owners::Owner;
 use super::{Access, Asker, Event, OpenBranches, RequestId, Role, State};
 use crate::context::Context;
+use crate::context::savepoint::use_innermost;
 use crate::lone_commit::Watch;
 
 /// The branches that this process has begun at one resource, until their first hook. `L` is an open local transaction.
@@ -42,18 +44,8 @@ struct Record<L> {
     /// For each branch that the program could commit by sending its own `COMMIT`, a handle that shows whether it has
     /// done so.
     watches: Vec<(BranchId, Watch)>,
-    /// The request whose connection is in the program's hands, and since when.
-    kept: Option<(RequestId, Keeper, Instant)>,
-}
-
-/// What keeps a branch until the program goes on. If that program waits for the branch instead, it waits for itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Keeper {
-    /// The result of this caller's `begin`.
-    Begin(Caller),
-    /// A stream that has handed out a row.
-    #[cfg_attr(not(feature = "executor"), expect(dead_code, reason = "only an executor has streams"))]
-    Stream,
+    /// The owners of the requests of handles. A job is listed only until it is detached.
+    owners: Vec<(RequestId, Owner)>,
 }
 
 /// Identifies the code that asks for a turn, by its task and its `Context`. A called service has a separate context for
@@ -147,19 +139,21 @@ impl<L> Registry<L> {
         self.with(id, |record| record.access.contains(branch))
     }
 
-    /// Asks for the turn of a transaction at this resource. The request keeps its place in the queue until it is dropped.
-    pub(crate) fn ask(self: &Arc<Self>, id: TransactionId, asker: Asker<Caller>) -> Request<L> {
+    /// Asks for the turn of a transaction at this resource. The request keeps its place in the queue until it is dropped. It is
+    /// within the savepoint of this resource that is around the calling code, if there is one.
+    pub(crate) fn ask(self: &Arc<Self>, id: TransactionId, mut asker: Asker<Caller>) -> Request<L> {
         let mut records = self.lock();
         records.last_request += 1;
         let request = RequestId(records.last_request);
-        let has_turn = records.by_transaction.entry(id).or_default().access.ask(request, asker);
+        let record = records.by_transaction.entry(id).or_default();
+        asker.within = use_innermost(|savepoint| {
+            let owns = |owner: &Owner| matches!(owner, Owner::Savepoint(it) if Arc::ptr_eq(it, savepoint));
+            record.owners.iter().find(|(_, owner)| owns(owner)).map(|(request, _)| *request)
+        });
+        record.owners.extend(Owner::current().map(|owner| (request, owner)));
+        let has_turn = record.access.ask(request, asker);
 
         Request { registry: Arc::clone(self), id, number: request, was_queued: !has_turn }
-    }
-
-    /// The request of the savepoint in which the current code runs.
-    pub(crate) fn enclosing(self: &Arc<Self>, id: TransactionId) -> Option<RequestId> {
-        innermost(Arc::as_ptr(self).addr(), id)
     }
 
     /// Runs `act` on the record of a transaction, and removes the record if that leaves it empty. Without a record, the result is
@@ -277,54 +271,72 @@ pub(crate) struct Request<L> {
     was_queued: bool,
 }
 
-/// Why a request did not get its turn.
+/// A request did not get its turn before the transaction's deadline.
 #[derive(Debug)]
-pub(crate) enum NoTurn {
-    /// The transaction's deadline has come.
-    TooLate,
-    /// The program has kept the branch for a second, and is probably waiting for this very request.
-    Kept(Keeper),
-}
+pub(crate) struct TooLate;
 
 impl<L> Request<L> {
-    /// Waits for the turn, at most until the deadline of the context. A statement of a handle does not wait for long
-    /// behind a `begin` of its own task. Another `begin` does, because released programs join slow helpers.
-    pub(crate) async fn wait(&self, context: &Context, is_statement: bool) -> Result<(), NoTurn> {
+    /// Waits for the turn, at most until the deadline of the context.
+    pub(crate) async fn wait(&self, context: &Context, is_statement: bool) -> Result<(), TooLate> {
         // Most requests get their turn at once. Box the waiting future, so that its timer does not enlarge the futures
         // of those requests.
         if self.was_queued { Box::pin(self.wait_in_queue(context, is_statement)).await } else { Ok(()) }
     }
 
-    async fn wait_in_queue(&self, context: &Context, is_statement: bool) -> Result<(), NoTurn> {
+    async fn wait_in_queue(&self, context: &Context, is_statement: bool) -> Result<(), TooLate> {
+        let began = Instant::now();
         loop {
-            if is_statement {
-                self.registry.with(self.id, |record| record.access.overtake(self.number));
-            }
+            let pause = self.look_at_others(is_statement);
             let left = context.time_left().saturating_sub(TURN_MARGIN.get());
-            if timeout(left.min(TASKS_PATIENCE.get()), self.turn()).await.is_ok() {
+            if timeout(left.min(pause), self.turn()).await.is_ok() {
                 return Ok(());
             }
             if left.is_zero() {
-                return Err(NoTurn::TooLate);
-            }
-            if let Some((_, keeper, since)) = self.registry.with(self.id, |record| record.kept)
-                && since.elapsed() >= TASKS_PATIENCE.get()
-                && match keeper {
-                    Keeper::Begin(caller) => is_statement && caller == Caller::current(context),
-                    Keeper::Stream => true,
-                }
-            {
-                return Err(NoTurn::Kept(keeper));
+                return Err(TooLate);
             }
 
-            let is_behind_own_task = self.registry.with(self.id, |record| {
-                record.access.has_waited(self.number);
-                !record.access.has_turn(self.number) && record.access.is_held_by(&Caller::current(context))
-            });
+            let is_behind_own_task = began.elapsed() >= TASKS_PATIENCE.get()
+                && self.registry.with(self.id, |record| {
+                    record.access.has_waited(self.number);
+                    !record.access.has_turn(self.number)
+                        && record.access.is_held_by(&Caller::current(context))
+                });
             if is_behind_own_task && !is_statement {
                 warn_of_wait_for_own_task(self.id);
             }
         }
+    }
+
+    /// Makes sure that this request waits for no future that nobody polls. Returns when to look again.
+    fn look_at_others(&self, is_statement: bool) -> Duration {
+        let (jobs, pause) = self.registry.with(self.id, |Record { access, owners, .. }| {
+            let mut pause = TASKS_PATIENCE.get();
+            if is_statement {
+                access.overtake(self.number);
+            }
+            while let Some(blocker) = access.blocker(self.number)
+                && let Some((_, Owner::Savepoint(savepoint))) =
+                    owners.iter().find(|(request, _)| *request == blocker)
+            {
+                if !savepoint.has_stopped() {
+                    pause = pause.min(UNPOLLED_AFTER.get());
+                    break;
+                }
+                savepoint.enter();
+                access.enter(self.number, blocker);
+            }
+            let is_other_job =
+                |(request, owner): &mut _| *request != self.number && matches!(owner, Owner::Job(_));
+            (owners.extract_if(.., is_other_job).collect::<Vec<_>>(), pause)
+        });
+        for (_, owner) in jobs {
+            if let Owner::Job(job) = owner
+                && let Some(job) = job.upgrade()
+            {
+                job.detach();
+            }
+        }
+        pause
     }
 
     /// Waits for the turn, without a limit.
@@ -348,16 +360,9 @@ impl<L> Request<L> {
         self.registry.with(self.id, |record| record.access.has_begun(self.number));
     }
 
-    /// Returns a function that records what keeps the branch of this request, if anything does.
-    pub(crate) fn keeper(&self) -> impl Fn(Option<Keeper>) + use<L> {
-        let (registry, id, number) = (Arc::clone(&self.registry), self.id, self.number);
-        move |keeper| {
-            registry.with(id, |record| record.kept = keeper.map(|keeper| (number, keeper, Instant::now())));
-        }
-    }
-
-    pub(crate) fn enclosure(&self) -> Enclosure {
-        Enclosure { registry: Arc::as_ptr(&self.registry).addr(), id: self.id, request: self.number }
+    /// How many savepoints of this database are around the request.
+    pub(crate) fn depth(&self) -> usize {
+        self.registry.with(self.id, |record| record.access.depth(self.number))
     }
 }
 
@@ -365,7 +370,7 @@ impl<L> Drop for Request<L> {
     fn drop(&mut self) {
         let next = self.registry.with(self.id, |record| {
             record.wakers.retain(|(request, _)| *request != self.number);
-            record.kept.take_if(|(request, ..)| *request == self.number);
+            record.owners.retain(|(request, _)| *request != self.number);
             let next = record.access.release(self.number)?;
             record.wakers.extract_if(.., |(request, _)| *request == next).next()
         });
@@ -398,7 +403,7 @@ impl<L> Default for Registry<L> {
 
 impl<L> Default for Record<L> {
     fn default() -> Self {
-        Self { access: Access::default(), wakers: Vec::new(), watches: Vec::new(), kept: None }
+        Self { access: Access::default(), wakers: Vec::new(), watches: Vec::new(), owners: Vec::new() }
     }
 }
 

@@ -13,7 +13,7 @@ use super::repeatable::Repeatable;
 use super::runs::{Failure, Joined, Next, RUNS_MAX, Runs, give_up};
 use super::transaction::Begin;
 use crate::context::{Context, WithTransaction as _};
-use crate::error::{AsError, BeginError, BoxError, TransactionError};
+use crate::error::{AsError, BeginError, BoxError, FromTransactionError, TransactionError};
 
 impl Pactum {
     /// Runs the closure as one transaction. It commits if the closure returns `Ok`, and aborts if that returns `Err` or is
@@ -51,7 +51,7 @@ impl Pactum {
     /// a deadlock, you get [`TransactionError::Aborted`] instead of the error that this caused.
     pub async fn atomic<T, E, W, Kind>(&self, work: impl FnOnce(Context) -> W + Repeatable) -> Result<T, E>
     where
-        E: From<TransactionError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
+        E: FromTransactionError + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
         W: Future<Output = Result<T, E>>,
     {
         self.begin().atomic(work).await
@@ -64,7 +64,7 @@ impl Pactum {
     /// As of [`atomic`](Self::atomic).
     pub async fn atomic_once<T, E, W, Kind>(&self, work: impl FnOnce(Context) -> W) -> Result<T, E>
     where
-        E: From<TransactionError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
+        E: FromTransactionError + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
         W: Future<Output = Result<T, E>>,
     {
         self.begin().atomic_once(work).await
@@ -97,7 +97,7 @@ impl Pactum {
     /// You then get [`BeginError::NothingToJoin`], converted into your type.
     pub async fn participate<T, E, W, Kind>(&self, work: impl FnOnce(Context) -> W) -> Result<T, E>
     where
-        E: From<TransactionError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
+        E: FromTransactionError + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
         W: Future<Output = Result<T, E>>,
     {
         let joined =
@@ -113,7 +113,7 @@ impl Begin {
     /// As of [`Pactum::atomic`].
     pub async fn atomic<T, E, W, Kind>(self, work: impl FnOnce(Context) -> W + Repeatable) -> Result<T, E>
     where
-        E: From<TransactionError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
+        E: FromTransactionError + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
         W: Future<Output = Result<T, E>>,
     {
         let work = move |context| work.for_one_run()(context);
@@ -126,7 +126,7 @@ impl Begin {
     /// As of [`Pactum::atomic`].
     pub async fn atomic_once<T, E, W, Kind>(self, work: impl FnOnce(Context) -> W) -> Result<T, E>
     where
-        E: From<TransactionError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
+        E: FromTransactionError + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
         W: Future<Output = Result<T, E>>,
     {
         once(self, work, |error| Failure::of(error.as_error())).await

@@ -15,7 +15,7 @@ use super::repeatable::{Cloned, Repeatable};
 use super::unfinished::unfinished;
 use super::{Begin, Pactum};
 use crate::context::Context;
-use crate::error::{AsError, TransactionError, Unreachable};
+use crate::error::{AsError, FromTransactionError, Unreachable};
 use crate::resource::PostgresResource;
 use crate::resource::postgres::driver::Driver;
 use crate::resource::postgres::idempotency::steps::{Call, Coordinators};
@@ -36,7 +36,7 @@ impl Pactum {
     ) -> Result<T, E>
     where
         T: Serialize + DeserializeOwned,
-        E: From<TransactionError> + From<KeyError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
+        E: FromTransactionError + From<KeyError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
         W: Future<Output = Result<T, E>>,
     {
         self.begin().idempotent(database, key, work).await
@@ -56,7 +56,7 @@ impl Begin {
     ) -> Result<T, E>
     where
         T: Serialize + DeserializeOwned,
-        E: From<TransactionError> + From<KeyError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
+        E: FromTransactionError + From<KeyError> + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
         W: Future<Output = Result<T, E>>,
     {
         let pactum = Pactum { shared: Arc::clone(&self.shared) };

@@ -238,7 +238,12 @@ impl Runs {
             let has_learnt = self.learn(transaction.context(), failure.as_ref());
             let (error, again) = match &failure {
                 _ if gives_way => give_way(transaction).await,
-                None => commit(transaction).await,
+                None => match transaction.context().why_rollback_only() {
+                    Some(reason) if transaction.context().has_failed_statement() => {
+                        abort_after_error(transaction, reason).await
+                    }
+                    Some(_) | None => commit(transaction).await,
+                },
                 Some(failure) => abort(transaction, failure).await,
             };
             let can_do_better = has_learnt && is_certain_abort(error.as_ref(), failure.as_ref());
@@ -292,11 +297,11 @@ fn has_lost_deadlock(error: &TransactionError) -> bool {
 type Ended = (Option<TransactionError>, Option<Duration>);
 
 async fn commit(transaction: Transaction) -> Ended {
-    let id = transaction.id();
+    let (id, has_met_conflict) = (transaction.id(), transaction.context().has_met_conflict());
     match transaction.commit().run().await {
         Ok(outcome) => {
             let error = TransactionError::unless_committed(id, outcome).err();
-            let again = matches!(&error, Some(TransactionError::Aborted { reason, .. }) if is_worth_repeating(reason));
+            let again = matches!(&error, Some(TransactionError::Aborted { reason, .. }) if has_met_conflict || is_worth_repeating(reason));
             (error, again.then_some(Duration::ZERO))
         }
         Err(error) => {
@@ -334,6 +339,15 @@ async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
         }
         Ok(_) | Err(_) => (None, failure.again.or(is_conflict.then_some(Duration::ZERO))),
     }
+}
+
+/// Ends a run that cannot commit, although its closure has caught a statement's error and succeeded. Only the coordinator knows
+/// whether that statement was cancelled to end a deadlock.
+async fn abort_after_error(transaction: Transaction, reason: AbortReason) -> Ended {
+    let (id, again) = (transaction.id(), is_worth_repeating(&reason).then_some(Duration::ZERO));
+    let (error, again) =
+        abort(transaction, &Failure { is_certain: true, again, ..Failure::last(&reason) }).await;
+    (error.or(Some(TransactionError::Aborted { id, reason })), again)
 }
 
 /// Ends a run that was aborted because it waited behind a deadlock, whatever its closure has returned.
@@ -434,6 +448,15 @@ impl<'a> Joined<'a> {
 
     pub(super) fn succeeded(mut self) {
         self.has_succeeded = true;
+        // The closure has caught the error, but its branch will vote no. Only the answer can tell the caller to run again.
+        if self.is_outermost() && self.context.has_met_conflict() {
+            self.context
+                .set_rollback_only_by_conflict("a closure that had joined it went on after a conflict");
+        }
+    }
+
+    fn is_outermost(&self) -> bool {
+        !self.context.is_own() && !self.context.enlists_dropped()
     }
 
     /// Notes why the transaction must abort. A caller is told that, but not the error's text, which the service may want to hide.
@@ -445,14 +468,14 @@ impl<'a> Joined<'a> {
             }
             None => String::from("a closure that had joined it failed"),
         };
-        if failure.again.is_some() {
+        if failure.again.is_some() || failure.is_certain && self.context.has_met_conflict() {
             self.context.set_rollback_only_by_conflict(&why);
         } else {
             self.context.set_rollback_only(&why);
         }
         Box::pin(async move {
             // A closure around this one may still use a connection.
-            let is_outermost = !self.context.is_own() && !self.context.enlists_dropped();
+            let is_outermost = self.is_outermost();
             if is_outermost && failure.may_hide_conflict() {
                 self.context.look_for_hidden_failure(failure.of_database.as_ref()).await;
             }

@@ -9,6 +9,9 @@
 //! a `begin`, the SDK does not see the statements. So the database then counts as used each time the program borrows its
 //! connection, and again when the program gives the branch back. Other services count as used at each call that this
 //! process makes, and at the start of each call that it serves.
+//!
+//! The program may keep a borrowed connection for many statements. So each such connection catches up when a call or a handle's
+//! statement returns.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Once};
@@ -76,7 +79,8 @@ struct LoanState {
     /// identifies the entry.
     since: u64,
     name: ResourceName,
-    database: Arc<dyn HeldDatabase>,
+    /// `None` for a statement of a handle, after which the program does not keep the connection.
+    database: Option<Arc<dyn HeldDatabase>>,
     last_borrow: Option<PollId>,
 }
 
@@ -170,11 +174,16 @@ impl Context {
         self.lock().sightings.database(name).caught_up_at = clock;
     }
 
+    #[cfg(feature = "executor")]
+    pub(crate) fn holds_connection(&self) -> bool {
+        self.lock().sightings.loans.iter().any(|loan| loan.database.is_some())
+    }
+
     /// Starts a task that catches up in each database where the program holds a branch. Returns `None` if it holds no
     /// branch.
-    pub(super) fn catch_up_where_held(&self) -> Option<JoinHandle<Vec<()>>> {
+    pub(crate) fn catch_up_where_held(&self) -> Option<JoinHandle<Vec<()>>> {
         let held: Vec<_> =
-            self.lock().sightings.loans.iter().map(|loan| Arc::clone(&loan.database)).collect();
+            self.lock().sightings.loans.iter().filter_map(|loan| loan.database.clone()).collect();
         let waits: Vec<_> =
             held.into_iter().map(|database| database.catch_up_or_abort(self.clone())).collect();
         (!waits.is_empty()).then(|| tokio::spawn(join_all(waits)))
@@ -192,7 +201,11 @@ pub(crate) struct Borrower {
 }
 
 impl Loan {
-    pub(crate) fn new(context: &Context, name: &ResourceName, database: Arc<dyn HeldDatabase>) -> Self {
+    pub(crate) fn new(
+        context: &Context,
+        name: &ResourceName,
+        database: Option<Arc<dyn HeldDatabase>>,
+    ) -> Self {
         let sightings = &mut context.lock().sightings;
         let since = sightings.tick();
         sightings.loans.push(LoanState { since, name: name.clone(), database, last_borrow: None });

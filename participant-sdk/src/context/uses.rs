@@ -12,6 +12,10 @@ thread_local! {
     static COUNT: Cell<usize> = const { Cell::new(0) };
 }
 
+pub(crate) fn note_use_on_thread() {
+    COUNT.set(COUNT.get().wrapping_add(1));
+}
+
 /// Sets a flag if this thread uses a connection before the watch is dropped, which a panic does too.
 pub(super) struct UseWatch<'a> {
     before: usize,
@@ -95,7 +99,7 @@ impl Held {
 
     /// The program borrows the connection.
     pub(crate) fn note_use(&self, resource: &ResourceName, branch: BranchId) {
-        COUNT.set(COUNT.get().wrapping_add(1));
+        note_use_on_thread();
         let mut enlisted = self.context.lock();
         enlisted.check_work_after_statements(resource);
         let uses = &mut enlisted.uses;

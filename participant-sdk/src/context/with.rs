@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::task::futures::TaskLocalFuture;
 
 use super::running::Scope;
+use super::savepoint::inherit;
 use super::{CURRENT, Context};
 
 /// Runs a future inside a transaction: `client.reserve(request).with(&tx).await?`.
@@ -32,7 +33,8 @@ impl<F: Future> WithTransaction for F {}
 impl Context {
     /// Runs work of this transaction in a task of its own: `tx.spawn(async move |tx| { … })`. Wait for the task before the commit.
     ///
-    /// The transaction aborts unless the task returns `Ok`. So none of its work commits if it fails, panics or is aborted.
+    /// The transaction aborts unless the task returns `Ok`. So none of its work commits if it fails, panics or is aborted. A task that
+    /// is started inside a handle's savepoint is a part of that savepoint.
     pub fn spawn<T, E, W>(&self, work: impl FnOnce(Self) -> W) -> JoinHandle<Result<T, E>>
     where
         E: Send + 'static, // write `async move |tx| -> Result<_, BoxError> { … }`
@@ -40,7 +42,7 @@ impl Context {
         W: Future<Output = Result<T, E>> + Send + 'static,
     {
         let (work, task) = (work(self.clone()), Spawned::new(self));
-        tokio::spawn(async move { work.await.inspect(|_| task.succeeded()) }.with(self))
+        tokio::spawn(inherit(async move { work.await.inspect(|_| task.succeeded()) }).with(self))
     }
 }
 

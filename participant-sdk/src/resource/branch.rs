@@ -31,7 +31,7 @@ use super::options::BeginOptions;
 use super::transaction_view::TransactionView;
 use super::turn::{Purpose, Turn};
 use super::waiting::in_transaction::wait_in_place;
-use crate::access::registry::{Caller, InUse, Keeper};
+use crate::access::registry::InUse;
 use crate::context::Context;
 use crate::context::sightings::Loan;
 use crate::lone_commit::State;
@@ -66,11 +66,7 @@ impl<D: Database> Branch<D> {
         options: BeginOptions,
     ) -> Result<Self, BranchError> {
         context.note_task();
-        let branch = Self::begin_for(Purpose::Work, database, &context.untracked(), options).await?;
-        if let Some(request) = branch.turn.as_ref().and_then(|turn| turn.request.as_ref()) {
-            request.keeper()(Some(Keeper::Begin(Caller::current(context))));
-        }
-        Ok(branch)
+        Self::begin_for(Purpose::Work, database, &context.untracked(), options).await
     }
 
     /// Begins or continues a branch, for the program's work or for the SDK's own statements, as `purpose` says. Fails
@@ -93,7 +89,8 @@ impl<D: Database> Branch<D> {
         }
         branch.turn.as_ref().inspect(|turn| turn.has_begun());
         branch.interruptible = Some(availability.used_by(context));
-        branch.loan = Some(Loan::new(context, database.name(), Arc::<D>::clone(database)));
+        let held = purpose.lends_connection().then(|| Arc::<D>::clone(database) as _);
+        branch.loan = Some(Loan::new(context, database.name(), held));
         Ok(branch)
     }
 
@@ -258,16 +255,12 @@ impl<D: Database> Branch<D> {
         TransactionView::new(D::of_sqlx(self), Box::new(before_borrow)).await
     }
 
-    /// Returns a function by which a stream says whether it has handed out a row, and waits for the program.
+    /// Returns a function by which a stream says that it has got a row, which may have taken a lock.
     #[cfg(feature = "executor")]
-    pub(super) fn pauses(&self) -> impl Fn(bool) + Send + use<D> {
+    pub(super) fn use_noter(&self) -> impl Fn() + Send + use<D> {
         let (name, borrower) = (self.database.name().clone(), self.loan.as_ref().map(|loan| loan.0.clone()));
-        let keeper = self.turn.as_ref().and_then(|turn| Some(turn.request.as_ref()?.keeper()));
-        move |is_paused| {
-            if let Some(keeper) = &keeper {
-                keeper(is_paused.then_some(Keeper::Stream));
-            }
-            if let Some(borrower) = borrower.as_ref().filter(|_| is_paused) {
+        move || {
+            if let Some(borrower) = &borrower {
                 borrower.note_use(&name);
             }
         }

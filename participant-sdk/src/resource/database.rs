@@ -50,6 +50,15 @@ pub(super) trait Database: Listing + Sized + 'static {
     /// The connection of a branch whose driver is sqlx.
     fn of_sqlx(connection: &mut Self::Connection) -> &mut SqlxConnection<Self>;
 
+    fn of_sqlx_shared(connection: &Self::Connection) -> &SqlxConnection<Self>;
+
+    /// About how many bytes the values of a row have.
+    #[cfg(feature = "executor")]
+    fn size_of(row: &<Self::Sqlx as sqlx::Database>::Row) -> usize;
+
+    /// Whether a statement's error is a conflict after which the local transaction cannot go on.
+    fn is_doomed_by(error: &sqlx::Error) -> bool;
+
     fn enlister(&self) -> Option<Enlister>;
 
     /// Without a participant nothing pings the database, and it never counts as down.
@@ -107,6 +116,11 @@ pub(super) trait Database: Listing + Sized + 'static {
         std::future::ready(())
     }
 
+    /// Like [`stop_waiting`](Self::stop_waiting), but cancels any statement. Call it only while the service has the connection.
+    fn stop_statement(&self, name: &PreparedName) -> impl Future<Output = ()> + Send {
+        self.stop_waiting(name)
+    }
+
     /// Checks that finished work can be prepared.
     fn check(
         &self,
@@ -158,11 +172,13 @@ pub(super) trait Local: Send + 'static {
     /// Asks for the name of its isolation level.
     fn isolation(&mut self) -> impl Future<Output = Result<String, AbortReason>> + Send;
 
-    /// Gets finished work ready for more, with these options. Sets a savepoint for [`undo_part`](Self::undo_part).
+    /// Gets finished work ready for more, with these options. [`undo_part`](Self::undo_part) needs a savepoint. The
+    /// time limits stay as they are, since the service may have set its own, unless the options have a lock timeout.
     fn begin_part(
         &mut self,
         deadline: Instant,
         options: BeginOptions,
+        has_savepoint: bool,
     ) -> impl Future<Output = Result<(), AbortReason>> + Send;
 
     /// Ends the current part of the service's work.
@@ -328,7 +344,7 @@ pub(super) async fn give_up<D: Database>(database: &D, name: &PreparedName) -> b
             local.roll_back().await;
         }
         // The service has the connection, and rolls the work back when it drops the branch.
-        Some(state) if state.is_in_use() => database.stop_waiting(name).await,
+        Some(state) if state.is_in_use() => database.stop_statement(name).await,
         Some(_) => {}
         None => return false,
     }

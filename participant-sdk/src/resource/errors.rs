@@ -100,6 +100,11 @@ pub(crate) fn is_conflict(source: &(dyn Error + 'static)) -> bool {
         || SqlError::find(source).is_some_and(|error| error.sqlstate().is_some_and(postgres::is_conflict))
 }
 
+/// Whether an error or one of its sources is a conflict.
+pub(super) fn has_conflict(error: &(dyn Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |error| (*error).source()).any(is_conflict)
+}
+
 /// The failure of a database among the sources of a closure's error: a lost connection, or a refusal that is not about
 /// the request's data.
 pub(crate) fn blame(error: &(dyn Error + 'static)) -> Option<Blame> {

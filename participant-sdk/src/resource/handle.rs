@@ -1,17 +1,28 @@
 //! A *handle* runs sqlx statements in one database, as a part of a transaction.
 //!
-//! It has no state of its own. Each statement does what a `begin` does: it waits for its turn (`access.rs`), begins or
+//! Each statement does what a `begin` does: it waits for its turn (`access.rs`), begins or
 //! continues the branch, and catches up (`waiting.rs`). When it has ended, it hands the branch back.
 
+mod connection;
 #[cfg(feature = "executor")]
 mod executor;
 pub(super) mod lending;
 mod savepoint;
+mod statement;
+#[cfg(feature = "executor")]
+mod stream;
 
-use std::sync::Arc;
+use std::any::Any;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, io};
 
+use futures::future::BoxFuture;
+use pactum_core::vote::AbortKind;
+
+pub use self::connection::HandleConnection;
 use self::lending::{Lender, Lent};
+use super::branch::Branch;
+use super::database::Database;
 use super::errors::BranchError;
 use super::options::BeginOptions;
 use super::turn::Purpose;
@@ -42,32 +53,58 @@ pub type MysqlHandle = Handle<sqlx::MySql>;
 /// # }
 /// ```
 ///
-/// All statements for one database run in one local transaction, one after the other. So a statement fails if a stream
-/// of rows from that database is still open. If you drop a statement that has begun, as a timeout does, the
+/// All statements for one database run in one local transaction, one after the other. If a statement follows a stream that is
+/// still open, up to 64 MiB of that stream's rows are kept in memory. If you drop a statement that has begun, as a timeout does, the
 /// transaction aborts. To use a handle in another task, start that task with [`Context::spawn`].
 ///
-/// If the database cannot take part, a statement fails with [`sqlx::Error::Io`], which has a [`BranchError`] among its
-/// sources.
+/// If the database cannot take part, a statement fails with an error that has a [`BranchError`] among its sources. That error is
+/// [`sqlx::Error::Configuration`] after a mistake of the program, and otherwise [`sqlx::Error::Io`].
 pub struct Handle<DB: sqlx::Database> {
     database: Arc<dyn Lender<DB>>,
     context: Context,
     options: BeginOptions,
+    /// The connection of a transaction that `Acquire::begin` has begun.
+    kept: Mutex<Option<HandleConnection<DB>>>,
 }
 
 impl<DB: sqlx::Database> Handle<DB> {
     pub(super) fn new(database: Arc<dyn Lender<DB>>, context: &Context, options: BeginOptions) -> Self {
-        Self { database, context: context.untracked(), options }
+        Self { database, context: context.untracked(), options, kept: Mutex::default() }
     }
 
     /// Gets the branch for one statement.
     async fn lend(&self, purpose: Purpose) -> Result<Box<dyn Lent<DB>>, sqlx::Error> {
-        self.check()?;
         let lending = Arc::clone(&self.database).lend(purpose, self.context.clone(), self.options);
         lending.await.map_err(not_run)
     }
 
+    /// Runs a statement of the SDK, such as that of a lock, as a statement of this handle.
+    pub(super) async fn run_in<D, T, C>(&self, call: C) -> Result<T, sqlx::Error>
+    where
+        D: Database<Sqlx = DB>,
+        T: Send + 'static,
+        C: for<'a> FnOnce(&'a mut D::Local) -> BoxFuture<'a, Result<T, BranchError>> + Send + 'static,
+    {
+        let statement = self.clone().run(Purpose::Statement, |lent| {
+            let branch = (lent as &mut dyn Any)
+                .downcast_mut::<Branch<D>>()
+                .expect("each database of sqlx has one `D`");
+            branch.note_use();
+            let running = call(branch.local_for_statements());
+            Box::pin(async { running.await.map_err(not_run) })
+        });
+        statement.await
+    }
+
+    /// Gives back the connection that `Acquire::begin` has kept. The compiler ensures that its transaction has ended.
+    fn release(&self) {
+        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner).take();
+        drop(kept);
+    }
+
     /// Refuses the uses that cannot work. The transaction then aborts, since earlier statements are only a part of the work.
-    fn check(&self) -> Result<(), sqlx::Error> {
+    fn refuse_misuse(&self) -> Result<(), sqlx::Error> {
+        self.release();
         let problem = if self.database.is_lenient() {
             "a handle needs strict mode: start with `Pactum::connect_strict` or `Pactum::embedded_strict`"
         } else if self.options.separate {
@@ -85,7 +122,8 @@ impl<DB: sqlx::Database> Handle<DB> {
 
 impl<DB: sqlx::Database> Clone for Handle<DB> {
     fn clone(&self) -> Self {
-        Self { database: Arc::clone(&self.database), context: self.context.clone(), options: self.options }
+        self.release();
+        Self::new(Arc::clone(&self.database), &self.context, self.options)
     }
 }
 
@@ -128,5 +166,24 @@ impl Drop for CancelGuard<'_> {
 struct NotRun(#[source] BranchError);
 
 fn not_run(error: BranchError) -> sqlx::Error {
-    sqlx::Error::Io(io::Error::other(NotRun(error)))
+    match &error {
+        BranchError::Ended(reason)
+            if reason.cause().is_none()
+                && matches!(
+                    reason.kind,
+                    AbortKind::BranchSetDiffers
+                        | AbortKind::Deadline
+                        | AbortKind::LocalFailure
+                        | AbortKind::VotedNo
+                ) =>
+        {
+            sqlx::Error::Configuration(Box::new(NotRun(error)))
+        }
+        BranchError::NotStarted => sqlx::Error::Configuration(Box::new(NotRun(error))),
+        BranchError::Ended(_)
+        | BranchError::DeadlinePassed
+        | BranchError::NoConnection { .. }
+        | BranchError::NotBegun { .. }
+        | BranchError::NotEnlisted(_) => sqlx::Error::Io(io::Error::other(NotRun(error))),
+    }
 }

@@ -7,7 +7,7 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use super::database::{Database, Finished};
 use super::options::BeginOptions;
 use crate::access::Asker;
-use crate::access::registry::{Caller, Keeper, NoTurn, Request};
+use crate::access::registry::{Caller, Request, TooLate};
 use crate::context::{Context, Held};
 
 /// The reason why a branch is begun.
@@ -23,13 +23,20 @@ pub(super) enum Purpose {
     KeyRow,
     /// One statement of a handle. It is work of the program too, but continues the part of the statement before it.
     Statement,
+    /// The connection of a handle, on which the SDK does not see the statements. It continues a part as a statement does.
+    Connection,
     /// The rollback to a handle's savepoint. The local transaction may have failed, so nothing is sent before it.
     Undo,
 }
 
 impl Purpose {
     pub(super) fn is_of_handle(self) -> bool {
-        matches!(self, Self::Statement | Self::Undo)
+        matches!(self, Self::Statement | Self::Connection | Self::Undo)
+    }
+
+    /// Whether the program itself gets the connection.
+    pub(super) fn lends_connection(self) -> bool {
+        matches!(self, Self::Work | Self::Connection)
     }
 }
 
@@ -55,7 +62,7 @@ impl<D: Database> Turn<D> {
     ) -> Result<Self, AbortReason> {
         context.make_strict();
         let held = Held::new(context);
-        if matches!(purpose, Purpose::Work | Purpose::Statement) {
+        if matches!(purpose, Purpose::Work | Purpose::Statement | Purpose::Connection) {
             context.run_statements().await;
         }
         if options.separate {
@@ -68,11 +75,11 @@ impl<D: Database> Turn<D> {
             caller: Caller::current(context),
             is_reader: !is_statement && options.read_only && database.pool_size() > 1,
             is_outside_closure: !is_statement && Context::is_outside_closures(),
-            within: database.begun().enclosing(context.id()),
+            within: None,
         };
         let request = database.begun().ask(context.id(), asker);
-        request.wait(context, is_statement).await.map_err(|why| {
-            let reason = refusal(database.name(), &why);
+        request.wait(context, is_statement).await.map_err(|TooLate| {
+            let reason = refusal(database.name());
             context.set_rollback_only(&reason.message);
             reason
         })?;
@@ -86,20 +93,11 @@ impl<D: Database> Turn<D> {
     }
 }
 
-fn refusal(database: &ResourceName, why: &NoTurn) -> AbortReason {
-    let problem = match why {
-        NoTurn::TooLate => format!(
-            "other work of this transaction has held its branch of {database} until the deadline, and may be waiting for this \
-             work: drop a branch, and await savepoints and buffered statements, before a helper, a call or a task that uses the same database"
-        ),
-        NoTurn::Kept(Keeper::Begin(_)) => format!(
-            "this task still holds a `begin` of {database}: drop that branch before you use a handle, or run the statement on it"
-        ),
-        NoTurn::Kept(Keeper::Stream) => format!(
-            "a stream of rows from {database} is still open, and a transaction has only one connection there: read the rows \
-             with `fetch_all`, or drop the stream before the next statement"
-        ),
-    };
-    let kind = if matches!(why, NoTurn::TooLate) { AbortKind::Deadline } else { AbortKind::LocalFailure };
-    AbortReason::new(kind, &problem)
+fn refusal(database: &ResourceName) -> AbortReason {
+    let problem = format!(
+        "other work of this transaction has held its branch of {database} until the deadline, and may be waiting for this \
+         work: drop that branch or connection, and await savepoints, before a statement, a helper, a call or a task that uses the \
+         same database"
+    );
+    AbortReason::new(AbortKind::Deadline, &problem)
 }

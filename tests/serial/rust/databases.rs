@@ -1,5 +1,6 @@
 //! Wraps a resource and its branch in enums with one variant for each database driver, so that the same test program
-//! can run on any driver. Each statement borrows the connection from the branch again, as a user's program does.
+//! can run on any driver. Each statement borrows the connection from the branch again, as a user's program does, except with
+//! [`Borrowed`].
 
 use anyhow::{Context as _, bail};
 use diesel_async::pooled_connection::AsyncDieselConnectionManager;
@@ -7,7 +8,9 @@ use diesel_async::{AsyncPgConnection, SimpleAsyncConnection as _};
 use pactum::resource::BeginOptions;
 use pactum::{Context, MysqlBranch, MysqlResource, Pactum, PostgresBranch, PostgresResource, Statement};
 use sea_orm::{ConnectionTrait as _, DatabaseConnection, DbBackend};
-use sqlx::{AssertSqlSafe, MySqlPool, PgPool};
+use sqlx::{AssertSqlSafe, MySqlPool, PgPool, Row as _};
+
+use crate::borrowed::Borrowed;
 
 type DieselPool = diesel_async::pooled_connection::deadpool::Pool<AsyncPgConnection>;
 
@@ -17,6 +20,7 @@ const CONNECTIONS: usize = 10;
 pub(crate) enum Database {
     Handle(PostgresResource),
     Sqlx(PostgresResource),
+    Borrowed(PostgresResource),
     TokioPostgres(PostgresResource<deadpool_postgres::Pool>),
     SeaOrm(PostgresResource<DatabaseConnection>),
     Diesel(PostgresResource<DieselPool>),
@@ -26,6 +30,7 @@ pub(crate) enum Database {
 pub(crate) enum Branch {
     Handle(pactum::PostgresHandle),
     Sqlx(Box<PostgresBranch>),
+    Borrowed(Borrowed),
     TokioPostgres(Box<PostgresBranch<deadpool_postgres::Pool>>),
     SeaOrm(Box<PostgresBranch<DatabaseConnection>>),
     Diesel(Box<PostgresBranch<DieselPool>>),
@@ -38,6 +43,7 @@ impl Database {
             "handle" => Self::Handle(pactum.connect_postgres(name, url).await?),
             "owned" => Self::Sqlx(pactum.connect_postgres(name, url).await?),
             "sqlx" => Self::Sqlx(pactum.postgres(name, PgPool::connect(url).await?).await?),
+            "borrowed" => Self::Borrowed(pactum.postgres(name, PgPool::connect(url).await?).await?),
             "tokio-postgres" => {
                 let manager = deadpool_postgres::Manager::new(url.parse()?, tokio_postgres::NoTls);
                 let pool = deadpool_postgres::Pool::builder(manager).max_size(CONNECTIONS).build()?;
@@ -58,6 +64,9 @@ impl Database {
         Ok(match self {
             Self::Handle(resource) => Branch::Handle(resource.on_with(tx, options)),
             Self::Sqlx(resource) => Branch::Sqlx(resource.begin_with(tx, options).await?.into()),
+            Self::Borrowed(resource) => {
+                Branch::Borrowed(Borrowed::new(resource.begin_with(tx, options).await?))
+            }
             Self::TokioPostgres(resource) => {
                 Branch::TokioPostgres(resource.begin_with(tx, options).await?.into())
             }
@@ -70,7 +79,9 @@ impl Database {
     pub(crate) async fn at_commit(&self, tx: &Context, sql: String) -> anyhow::Result<()> {
         let statement = Statement::new(AssertSqlSafe(sql));
         match self {
-            Self::Handle(resource) | Self::Sqlx(resource) => resource.at_commit(tx, statement).await?,
+            Self::Handle(resource) | Self::Sqlx(resource) | Self::Borrowed(resource) => {
+                resource.at_commit(tx, statement).await?
+            }
             Self::TokioPostgres(resource) => resource.at_commit(tx, statement).await?,
             Self::SeaOrm(resource) => resource.at_commit(tx, statement).await?,
             Self::Diesel(resource) => resource.at_commit(tx, statement).await?,
@@ -86,6 +97,7 @@ impl Branch {
         Ok(match self {
             Self::Handle(handle) => sqlx::query_scalar(text).fetch_one(&*handle).await?,
             Self::Sqlx(branch) => sqlx::query_scalar(text).fetch_one(&mut ***branch).await?,
+            Self::Borrowed(branch) => branch.run(text).await?.first().context("no row")?.try_get(0)?,
             Self::TokioPostgres(branch) => branch.query_one(sql, &[]).await?.try_get(0)?,
             Self::SeaOrm(branch) => {
                 let statement = sea_orm::Statement::from_string(DbBackend::Postgres, sql);
@@ -104,6 +116,7 @@ impl Branch {
         match self {
             Self::Handle(handle) => sqlx::query(text).execute(&*handle).await.map(drop)?,
             Self::Sqlx(branch) => sqlx::query(text).execute(&mut ***branch).await.map(drop)?,
+            Self::Borrowed(branch) => branch.run(text).await.map(drop)?,
             Self::TokioPostgres(branch) => branch.batch_execute(sql).await?,
             Self::SeaOrm(branch) => branch.execute_unprepared(sql).await.map(drop)?,
             Self::Diesel(branch) => branch.batch_execute(sql).await?,

@@ -4,6 +4,7 @@
 //! `tests/serial/build.sh` also builds this service with released versions of the SDK, so it must not use
 //! `pactum_tests`.
 
+mod borrowed;
 mod databases;
 mod interpreter;
 mod mariadb;

@@ -30,9 +30,15 @@ pub const OF_BRANCHES: &[&str] = &[
 /// What a journal needs. It prepares nothing.
 pub const OF_JOURNAL: &[&str] = &["pg_control_system"];
 
-/// What a participant needs to end a wait before its time limit. No outcome depends on these.
-pub const OF_WAITS: &[&str] =
-    &["pg_blocking_pids", "pg_cancel_backend", "pg_locks", "pg_stat_activity", "pg_terminate_backend"];
+/// What a participant needs to wait in the server, and to end a wait before its time limit. It starts without these.
+pub const OF_WAITS: &[&str] = &[
+    "pg_blocking_pids",
+    "pg_cancel_backend",
+    "pg_locks",
+    "pg_sleep",
+    "pg_stat_activity",
+    "pg_terminate_backend",
+];
 
 /// What to do if the server hides its write-ahead log, as Amazon Aurora does.
 pub const WAL_LEVEL_CURE: &str = "set wal_level to logical and restart the server (Amazon Aurora: \

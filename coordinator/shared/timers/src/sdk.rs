@@ -81,6 +81,10 @@ timers! {
     /// yet.
     TASKS_PATIENCE = Duration::from_secs(1);
 
+    /// If a savepoint's future is not polled this long after it was woken, other work stops waiting for it. A wrong verdict
+    /// leaves no wrong rows: at worst, the savepoint cannot roll back, and the transaction runs again.
+    UNPOLLED_AFTER = Duration::from_millis(50);
+
     /// A `begin` stops waiting for its turn this long before the transaction's deadline. Its error, which names the cause, then
     /// comes before the general error of the deadline.
     TURN_MARGIN = Duration::from_millis(100);

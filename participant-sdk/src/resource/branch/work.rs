@@ -82,8 +82,9 @@ impl<D: Database> Work<D> {
             }
         }
 
-        let open_part =
-            earlier.handle.filter(|last| purpose == Purpose::Statement && options.shares_part(*last));
+        let open_part = earlier.handle.filter(|last| {
+            matches!(purpose, Purpose::Statement | Purpose::Connection) && options.shares_part(*last)
+        });
         if open_part.is_some() || purpose == Purpose::Undo {
             work.handle = open_part;
             return Ok(Some(work));
@@ -143,7 +144,9 @@ impl<D: Database> Work<D> {
             self.place.set_role(Role::Writer);
         }
 
-        self.local.begin_part(context.deadline(), options).await?;
+        // A handle cannot leave its part. The release of a savepoint here would also remove the program's later ones.
+        let has_savepoint = !purpose.is_of_handle() || options.read_only;
+        self.local.begin_part(context.deadline(), options, has_savepoint).await?;
         Ok(true)
     }
 

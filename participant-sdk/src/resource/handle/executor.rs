@@ -1,62 +1,48 @@
 //! Makes a handle an [`Executor`] of sqlx.
 
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use sqlx::{Database, Describe, Either, Error, Execute, Executor, SqlStr};
+use sqlx::error::BoxDynError;
+use sqlx::{Database, Describe, Error, Execute, Executor, SqlStr};
 
-use super::{CancelGuard, Handle};
+use super::Handle;
+use super::stream::Step;
 use crate::resource::turn::Purpose;
 
-type Step<DB> = Result<Either<<DB as Database>::QueryResult, <DB as Database>::Row>, Error>;
-
-/// The future of one statement. `$call` gets the connection. A function would need a bound on an async closure's future.
-macro_rules! statement {
-    ($handle:expr, |$connection:ident| $call:expr) => {{
-        let handle = $handle;
-        Box::pin(async move {
-            let mut guard = CancelGuard::new(&handle.context);
-            let lent = handle.lend(Purpose::Statement).await;
-            guard.arm(lent.is_ok());
-            let mut lent = lent?;
-            let $connection = lent.connection();
-            let result = $call.await;
-            guard.arm(false);
-            lent.hand_back();
-            result
-        })
-    }};
+/// A query that borrows nothing, so that a task can run it.
+struct Owned<DB: Database> {
+    arguments: Result<Option<DB::Arguments>, BoxDynError>,
+    statement: Option<DB::Statement>,
+    is_persistent: bool,
+    sql: SqlStr,
 }
 
-impl<DB: Database> Handle<DB>
-where
-    for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
-{
-    fn stream<'q>(self, query: impl Execute<'q, DB> + 'q) -> BoxStream<'q, Step<DB>> {
-        Box::pin(async_stream::try_stream! {
-            let mut guard = CancelGuard::new(&self.context);
-            let lent = self.lend(Purpose::Statement).await;
-            guard.arm(lent.is_ok());
-            let mut lent = lent?;
+impl<DB: Database> Owned<DB> {
+    fn new<'q>(mut query: impl Execute<'q, DB>) -> Self {
+        Self {
+            arguments: query.take_arguments(),
+            statement: query.statement().cloned(),
+            is_persistent: query.persistent(),
+            sql: query.sql(),
+        }
+    }
+}
 
-            let pause = lent.pauses();
-            let mut steps = lent.connection().fetch_many(query);
-            let end = loop {
-                let step = steps.next().await.transpose();
-                // A program may stop reading after any row. That cancels nothing.
-                guard.arm(false);
-                let Ok(Some(step)) = step else { break step };
-                pause(true);
-                yield step;
-                pause(false);
-                guard.arm(true);
-            };
+impl<DB: Database> Execute<'_, DB> for Owned<DB> {
+    fn sql(self) -> SqlStr {
+        self.sql
+    }
 
-            // Hand the branch back before an error is seen, because the program may keep the stream.
-            drop((steps, pause));
-            lent.hand_back();
-            end?;
-        })
+    fn statement(&self) -> Option<&DB::Statement> {
+        self.statement.as_ref()
+    }
+
+    fn take_arguments(&mut self) -> Result<Option<DB::Arguments>, BoxDynError> {
+        std::mem::replace(&mut self.arguments, Ok(None))
+    }
+
+    fn persistent(&self) -> bool {
+        self.is_persistent
     }
 }
 
@@ -69,18 +55,19 @@ macro_rules! executor {
         {
             type Database = DB;
 
-            fn fetch_many<'e, 'q: 'e, E>(self, query: E) -> BoxStream<'e, Step<DB>>
+            fn fetch_many<'e, 'q: 'e, E>(self, query: E) -> BoxStream<'e, Result<Step<DB>, Error>>
             where
                 E: 'q + Execute<'q, DB>,
             {
-                $owned(self).stream(query)
+                $owned(self).stream(Owned::new(query))
             }
 
             fn fetch_optional<'e, 'q: 'e, E>(self, query: E) -> BoxFuture<'e, Result<Option<DB::Row>, Error>>
             where
                 E: 'q + Execute<'q, DB>,
             {
-                statement!($owned(self), |connection| connection.fetch_optional(query))
+                let query = Owned::new(query);
+                Box::pin($owned(self).run(Purpose::Statement, |lent| lent.connection().fetch_optional(query)))
             }
 
             fn prepare_with<'e>(
@@ -91,11 +78,14 @@ macro_rules! executor {
             where
                 'c: 'e,
             {
-                statement!($owned(self), |connection| connection.prepare_with(sql, parameters))
+                let parameters = parameters.to_vec();
+                Box::pin($owned(self).run(Purpose::Statement, |lent| {
+                    Box::pin(async move { lent.connection().prepare_with(sql, &parameters).await })
+                }))
             }
 
             fn describe<'e>(self, sql: SqlStr) -> BoxFuture<'e, Result<Describe<DB>, Error>> {
-                statement!($owned(self), |connection| connection.describe(sql))
+                Box::pin($owned(self).run(Purpose::Statement, |lent| lent.connection().describe(sql)))
             }
         }
     };

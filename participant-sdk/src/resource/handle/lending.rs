@@ -1,11 +1,11 @@
 //! Hides the private types of a database behind those of sqlx, so that one public `Handle` serves all databases.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pactum_core::vote::AbortReason;
 
-use crate::access::enclosure::Enclosure;
 use crate::context::Context;
 use crate::resource::backlog::Listing;
 use crate::resource::branch::Branch;
@@ -18,6 +18,13 @@ use crate::resource::turn::{Purpose, Turn};
 pub(in crate::resource) trait Lender<DB: sqlx::Database>: Listing {
     /// Whether it has started without strict mode.
     fn is_lenient(&self) -> bool;
+
+    /// See [`Database::size_of`].
+    #[cfg(feature = "executor")]
+    fn size_of(&self, row: &DB::Row) -> usize;
+
+    /// See [`Database::is_doomed_by`].
+    fn is_doomed_by(&self, error: &sqlx::Error) -> bool;
 
     fn lend(
         self: Arc<Self>,
@@ -32,16 +39,23 @@ pub(in crate::resource) trait Lender<DB: sqlx::Database>: Listing {
 
 /// The turn of a savepoint.
 pub(in crate::resource) trait Reserved: Send + Sync {
-    fn enclosure(&self) -> Enclosure;
+    /// How many savepoints of this database are around it.
+    fn depth(&self) -> usize;
 }
 
 /// A branch that one statement is using.
-pub(in crate::resource) trait Lent<DB: sqlx::Database>: Send {
+pub(in crate::resource) trait Lent<DB: sqlx::Database>: Any + Send {
+    /// The connection, for a statement that follows at once.
     fn connection(&mut self) -> &mut DB::Connection;
 
-    /// See [`Branch::pauses`].
+    /// The connection, for the program, which may have used another database since the loan began.
+    fn borrow_mut(&mut self) -> &mut DB::Connection;
+
+    fn borrow(&self) -> &DB::Connection;
+
+    /// See [`Branch::use_noter`].
     #[cfg(feature = "executor")]
-    fn pauses(&self) -> Box<dyn Fn(bool) + Send>;
+    fn use_noter(&self) -> Box<dyn Fn() + Send>;
 
     fn end_part(&mut self) -> BoxFuture<'_, Result<(), AbortReason>>;
 
@@ -53,6 +67,15 @@ pub(in crate::resource) trait Lent<DB: sqlx::Database>: Send {
 impl<D: Database> Lender<D::Sqlx> for D {
     fn is_lenient(&self) -> bool {
         self.enlister().is_some_and(|enlister| !enlister.is_strict())
+    }
+
+    #[cfg(feature = "executor")]
+    fn size_of(&self, row: &<D::Sqlx as sqlx::Database>::Row) -> usize {
+        D::size_of(row)
+    }
+
+    fn is_doomed_by(&self, error: &sqlx::Error) -> bool {
+        D::is_doomed_by(error)
     }
 
     fn lend(
@@ -74,8 +97,8 @@ impl<D: Database> Lender<D::Sqlx> for D {
 }
 
 impl<D: Database> Reserved for Turn<D> {
-    fn enclosure(&self) -> Enclosure {
-        self.request.as_ref().expect("only a separate branch has no turn").enclosure()
+    fn depth(&self) -> usize {
+        self.request.as_ref().expect("only a separate branch has no turn").depth()
     }
 }
 
@@ -85,9 +108,17 @@ impl<D: Database> Lent<D::Sqlx> for Branch<D> {
         D::of_sqlx(self.local_for_statements().connection())
     }
 
+    fn borrow_mut(&mut self) -> &mut <D::Sqlx as sqlx::Database>::Connection {
+        D::of_sqlx(self)
+    }
+
+    fn borrow(&self) -> &<D::Sqlx as sqlx::Database>::Connection {
+        D::of_sqlx_shared(self)
+    }
+
     #[cfg(feature = "executor")]
-    fn pauses(&self) -> Box<dyn Fn(bool) + Send> {
-        Box::new(Self::pauses(self))
+    fn use_noter(&self) -> Box<dyn Fn() + Send> {
+        Box::new(Self::use_noter(self))
     }
 
     fn end_part(&mut self) -> BoxFuture<'_, Result<(), AbortReason>> {

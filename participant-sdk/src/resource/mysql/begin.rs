@@ -143,6 +143,8 @@ pub(super) struct LocalTransaction {
     age: Age,
     /// The sum of [`WRITES`] before the present part, if that is read-only.
     writes_before: Option<u64>,
+    /// Whether a part has had a lock timeout in its options. Each later part must then set its own.
+    has_lock_timeout: bool,
     /// The waits that were sent ahead of the service's statements, until they are confirmed.
     pub(super) waits: SentWaits,
 }
@@ -211,15 +213,29 @@ impl Local for LocalTransaction {
             .map_err(|error| abort_reason("the earlier work cannot be continued", &error))
     }
 
-    async fn begin_part(&mut self, deadline: Instant, options: BeginOptions) -> Result<(), AbortReason> {
+    async fn begin_part(
+        &mut self,
+        deadline: Instant,
+        options: BeginOptions,
+        has_savepoint: bool,
+    ) -> Result<(), AbortReason> {
         self.end_part().await?;
         self.options.read_only &= options.read_only;
         if options.read_only && self.options.may_write() {
             self.writes_before = Some(self.writes().await?);
         }
-        let left = deadline.saturating_duration_since(Instant::now());
-        let sql = lock_limits(Sql::default().text("SET SESSION "), options, left);
-        let begun = bounded(send(self.connection(), sql.text("; SAVEPOINT pactum_part"))).await;
+        let mut sql = Sql::default().text(if has_savepoint { "SAVEPOINT pactum_part" } else { "DO 0" });
+        self.has_lock_timeout |= options.has_lock_timeout();
+        if self.has_lock_timeout {
+            sql = lock_limits(
+                sql.text("; SET SESSION "),
+                options,
+                deadline.saturating_duration_since(Instant::now()),
+            );
+        } else if !has_savepoint {
+            return Ok(());
+        }
+        let begun = bounded(send(self.connection(), sql)).await;
         begun.map(drop).map_err(|error| abort_reason("the earlier work cannot be continued", &error))
     }
 
@@ -302,6 +318,7 @@ async fn begin_on(
         options,
         age: inner.ages.begin(name),
         writes_before: None,
+        has_lock_timeout: options.has_lock_timeout(),
         waits: SentWaits::default(),
         user: None,
     };

@@ -12,6 +12,7 @@ use sqlx::{Connection as _, MySqlConnection};
 
 use super::begin::LocalTransaction;
 use super::server_wait::ServerWait;
+use super::sql::LOCKED;
 use super::sql::abort_reason;
 use super::state::{Finished, Inner};
 use super::{checks, examine, prepare, waits};
@@ -22,12 +23,14 @@ use crate::participant::Enlister;
 use crate::resource::ages::Ages;
 use crate::resource::database::{Database, Local as _, Ready, WaitSender, give_up, nothing_open, ready};
 use crate::resource::errors::BranchError;
+use crate::resource::errors::has_conflict;
 use crate::resource::limits::bounded;
 use crate::resource::options::BeginOptions;
 use crate::resource::register::{self, Register};
 use crate::resource::{ending, operation};
 use crate::session::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
 use crate::session::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
+use sqlx::mysql::MySqlDatabaseError;
 
 impl Database for Inner {
     type Connection = MySqlConnection;
@@ -87,6 +90,26 @@ impl Database for Inner {
 
     fn of_sqlx(connection: &mut MySqlConnection) -> &mut MySqlConnection {
         connection
+    }
+
+    fn of_sqlx_shared(connection: &MySqlConnection) -> &MySqlConnection {
+        connection
+    }
+
+    #[cfg(feature = "executor")]
+    fn size_of(row: &sqlx::mysql::MySqlRow) -> usize {
+        use sqlx::Row as _;
+        (0..row.len())
+            .filter_map(|column| row.try_get_unchecked::<&[u8], _>(column).ok())
+            .map(<[u8]>::len)
+            .sum()
+    }
+
+    /// A lock timeout undoes only its statement.
+    fn is_doomed_by(error: &sqlx::Error) -> bool {
+        let of_server =
+            error.as_database_error().and_then(|error| error.try_downcast_ref::<MySqlDatabaseError>());
+        has_conflict(error) && of_server.is_none_or(|error| error.number() != LOCKED)
     }
 
     async fn check(&self, local: &mut LocalTransaction) -> Result<(), AbortReason> {

@@ -61,6 +61,7 @@ pub(super) mod guard;
 pub(super) mod last;
 pub(super) mod manual_end;
 pub(super) mod marker;
+pub(super) mod marks;
 pub(super) mod opening;
 pub(super) mod prepare;
 pub(super) mod probe;

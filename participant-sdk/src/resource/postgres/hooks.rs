@@ -31,6 +31,7 @@ use crate::resource::database::{
     Database, Local as _, Ready, Taken, WaitSender, checked, give_up, nothing_open, take,
 };
 use crate::resource::errors::BranchError;
+use crate::resource::errors::has_conflict;
 use crate::resource::options::BeginOptions;
 use crate::resource::{ending, operation, register};
 use crate::session::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
@@ -103,18 +104,40 @@ impl Database for Inner {
         sqlx::PgPool::connection(&mut **connection)
     }
 
+    fn of_sqlx_shared(connection: &Box<dyn Pooled>) -> &sqlx::PgConnection {
+        sqlx::PgPool::shared_connection(&**connection)
+    }
+
+    #[cfg(feature = "executor")]
+    fn size_of(row: &sqlx::postgres::PgRow) -> usize {
+        use sqlx::Row as _;
+        (0..row.len())
+            .filter_map(|column| row.try_get_raw(column).ok()?.as_bytes().ok())
+            .map(<[u8]>::len)
+            .sum()
+    }
+
+    fn is_doomed_by(error: &sqlx::Error) -> bool {
+        has_conflict(error)
+    }
+
     async fn check(&self, local: &mut LocalTransaction) -> Result<Probe, AbortReason> {
         if !local.declared.is_empty() {
-            // An earlier check has lifted the time limits.
-            Box::pin(local.begin_part(local.deadline, local.options)).await?;
+            // An earlier check may have lifted the time limits.
+            Box::pin(local.begin_part(local.deadline, local.options, true)).await?;
             // In a box, since the future is large.
             Box::pin(in_transaction::run_declared(local)).await?;
         }
+        local.has_lifted_limits = true;
         probe::probe(self, local).await.inspect(|_| local.report(State::Intact))
     }
 
     async fn stop_waiting(&self, name: &PreparedName) {
         lock_waits::stop_waiting(self, name).await;
+    }
+
+    async fn stop_statement(&self, name: &PreparedName) {
+        lock_waits::stop_statement(self, name).await;
     }
 }
 

@@ -61,6 +61,10 @@ pub(crate) struct LocalTransaction {
     pub(crate) unmet: Option<AbortReason>,
     /// The session's time limits before the transaction.
     limits: Limits,
+    /// Whether a part has had a lock timeout in its options. Each later part must then set its own.
+    has_lock_timeout: bool,
+    /// Whether the check of `enlist` has lifted the time limits. Each later part must then set them again.
+    pub(crate) has_lifted_limits: bool,
     /// Set if the extension `pg_stat_statements` records our `SET` commands, and would keep a separate entry for each
     /// value of a time limit.
     tracking: Option<Tracking>,
@@ -363,7 +367,12 @@ impl Local for LocalTransaction {
         bounded(asked).await.map_err(|error| abort_reason("the earlier work cannot be continued", &error))
     }
 
-    async fn begin_part(&mut self, deadline: Instant, options: BeginOptions) -> Result<(), AbortReason> {
+    async fn begin_part(
+        &mut self,
+        deadline: Instant,
+        options: BeginOptions,
+        has_savepoint: bool,
+    ) -> Result<(), AbortReason> {
         self.end_part().await?;
         self.release_part().await?;
         self.options.read_only &= options.read_only;
@@ -376,9 +385,15 @@ impl Local for LocalTransaction {
             left = Duration::from_millis(rounded(milliseconds(left)).into());
         }
 
-        let sql = time_limits(Sql::default().text("SAVEPOINT pactum_part"), options, left, self.limits);
-        let mut sql =
-            sql.text(if options.read_only && !self.is_unchecked_reader { READ_ONLY_PART } else { "" });
+        let mut sql = Sql::default().text(if has_savepoint { "SAVEPOINT pactum_part" } else { "" });
+        let limits = Limits::of_branch(options, left, self.limits);
+        self.has_lock_timeout |= options.has_lock_timeout();
+        if self.has_lifted_limits {
+            sql = time_limits(sql, limits);
+        } else if self.has_lock_timeout {
+            sql = sql.text("; SET LOCAL lock_timeout = ").splice(&limits.lock);
+        }
+        sql = sql.text(if options.read_only && !self.is_unchecked_reader { READ_ONLY_PART } else { "" });
 
         // This driver cannot send the guard cursor when the service borrows the connection, so it must be sent now.
         let is_last_chance = !self.is_read_only() && !self.session.connection_ref().sends_at_once();
@@ -386,7 +401,10 @@ impl Local for LocalTransaction {
             sql = sql.text("; ").text(CURSOR);
         }
 
-        (self.in_part, self.is_placeholder) = (true, false);
+        (self.in_part, self.is_placeholder) = (has_savepoint, false);
+        if sql.as_str().is_empty() {
+            return Ok(());
+        }
         self.send(sql, "the earlier work cannot be continued").await
     }
 
@@ -536,6 +554,8 @@ pub(crate) async fn begin_on(
                 settings,
                 unmet: None,
                 limits,
+                has_lock_timeout: options.has_lock_timeout(),
+                has_lifted_limits: false,
                 tracking,
                 declared: Vec::new(),
                 is_placeholder: false,

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use pactum_core::id::PreparedName;
 use pactum_guards::statistics::{PAUSE, RESUME, Tracking};
-use pactum_timers::sdk::ABANDONED_GRACE;
 
 use super::guard::{CURSOR, Guard};
-use super::settings::{Before, Limits, milliseconds, shorter};
+use super::marks::{LIMITS, NAMES};
+use super::settings::{Before, Limits};
 use crate::resource::options::BeginOptions;
 use crate::resource::postgres::owned::statements;
 use crate::resource::postgres::sessions::sql::Sql;
@@ -54,7 +54,7 @@ impl Opening<'_> {
         // keep the early snapshot that declaring `CURSOR` takes.
         let sql =
             Sql::default().text("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; ").text(CURSOR).text("; ");
-        let limits = branch_limits(self.options, self.left, before.limits);
+        let limits = Limits::of_branch(self.options, self.left, before.limits);
         statements::begin(sql, self.name, limits, self.options.looks_for_prepared)
     }
 
@@ -75,19 +75,16 @@ impl Opening<'_> {
         // keeps only one for a query that calls `set_config`. However, a query must be planned, and takes the
         // transaction's snapshot. So the query is used only if `pg_stat_statements` cannot be paused, and declaring
         // `CURSOR` has already taken the snapshot.
-        let [start, between, end] =
+        let [start, after_name, between, end] =
             if self.with_cursor && self.tracking.is_some() && !before.may_pause_tracking {
-                [
-                    "; SELECT pg_catalog.set_config('pactum.branch', '",
-                    "', true), pg_catalog.set_config('application_name', '",
-                    "', true)",
-                ]
+                ["; SELECT pg_catalog.set_config('", "', '", "', true), pg_catalog.set_config('", "', true)"]
             } else {
-                ["; SET LOCAL pactum.branch = '", "'; SET LOCAL application_name = '", "'"]
+                ["; SET LOCAL ", " = '", "'; SET LOCAL ", "'"]
             };
+        let sql = sql.text(start).text(NAMES[0]).text(after_name).splice(self.name);
         let sql =
-            sql.text(start).splice(self.name).text(between).splice(&SessionName::new(self.name)).text(end);
-        if_allowed(time_limits(sql, self.options, self.left, before.limits), RESUME)
+            sql.text(between).text(NAMES[1]).text(after_name).splice(&SessionName::new(self.name)).text(end);
+        if_allowed(time_limits(sql, Limits::of_branch(self.options, self.left, before.limits)), RESUME)
     }
 }
 
@@ -98,24 +95,8 @@ fn begin(sql: Sql, options: BeginOptions) -> Sql {
     }
 }
 
-/// Computes the lock, statement and idle timeouts for work whose deadline is `left` from now. Where the session's usual
-/// timeout is shorter, that one is kept.
-fn branch_limits(options: BeginOptions, left: Duration, usual: Limits) -> Limits {
-    let usual_lock = if options.has_lock_timeout() { 0 } else { usual.lock };
-    Limits {
-        lock: shorter(usual_lock, milliseconds(options.lock_time_max(left))),
-        statement: shorter(usual.statement, milliseconds(left)),
-        // The idle limit makes the server end the transaction, and free its locks, if this process hangs or loses its
-        // connection.
-        idle: shorter(usual.idle, milliseconds(left.saturating_add(ABANDONED_GRACE.get()))),
-    }
-}
-
 /// Appends the `SET LOCAL` commands for the time limits of the work that follows.
-pub(super) fn time_limits(sql: Sql, options: BeginOptions, left: Duration, usual: Limits) -> Sql {
-    let Limits { lock, statement, idle } = branch_limits(options, left, usual);
-    let sql = sql.text("; SET LOCAL lock_timeout = ").splice(&lock);
-    let sql = sql.text("; SET LOCAL idle_in_transaction_session_timeout = ").splice(&idle);
-    // The statement timeout is set last, because the server would start a timer for each command after it.
-    sql.text("; SET LOCAL statement_timeout = ").splice(&statement)
+pub(super) fn time_limits(sql: Sql, limits: Limits) -> Sql {
+    let set = |sql: Sql, (name, value)| sql.text("; SET LOCAL ").text(name).text(" = ").splice(&value);
+    LIMITS.into_iter().zip(limits.values()).fold(sql, set)
 }

@@ -6,10 +6,12 @@ use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::begin::LocalTransaction;
 use crate::resource::errors::BranchError;
+use crate::resource::handle::PostgresHandle;
 use crate::resource::limits::limited;
 use crate::resource::postgres::declared::statement::Statement;
 use crate::resource::postgres::driver::Row;
 use crate::resource::postgres::sessions::sql::abort_reason;
+use crate::resource::postgres::state::Inner;
 
 /// The reason of the no vote if the future is dropped.
 const DROPPED: &str = "the service stopped waiting for a lock";
@@ -30,6 +32,17 @@ pub(crate) fn demand<'a>(
         }
         Err(BranchError::Ended(local.unmet.insert(AbortReason::new(AbortKind::VotedNo, unmet)).clone()))
     })
+}
+
+impl PostgresHandle {
+    /// Runs [`demand`] as a statement of this handle.
+    pub(crate) async fn demand(
+        &self,
+        statement: Statement,
+        failure: &'static str,
+    ) -> Result<(), sqlx::Error> {
+        self.run_in::<Inner, _, _>(move |local| demand(local, statement, failure)).await
+    }
 }
 
 /// Runs a statement, and tells whether it has returned a row.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use super::plans::{Message, Plans};
 use crate::resource::options::BeginOptions;
 use crate::resource::postgres::branch::deciders::parsed_at;
+use crate::resource::postgres::branch::marks::LIMITS;
 use crate::resource::postgres::branch::settings::{
     Limits, milliseconds, rounded, session_limits, session_settings, shorter,
 };
@@ -21,8 +22,8 @@ pub(crate) struct Known {
     pub(crate) settings: i64,
     /// The service's time limits.
     usual: Limits,
-    /// The session's `lock_timeout` and `statement_timeout`, in milliseconds.
-    pub(crate) limits: Option<(u32, u32)>,
+    /// The time limits that the session has now.
+    pub(crate) limits: Option<Limits>,
     pub(crate) plans: Plans,
 }
 
@@ -47,16 +48,17 @@ macro_rules! own_statements {
 /// The same as a constant.
 pub(crate) const OWN_STATEMENTS: &str = own_statements!();
 
-/// Makes a new session ready. Its own statements may remain from another client of a pooler. In one phase a transaction
-/// takes two messages. The time limit ends it if this process is stopped between them.
+/// In one phase a transaction takes two messages. This limit, in milliseconds, ends it if this process is stopped between them.
+const IDLE_MAX: u32 = 10_000;
+
+/// Makes a new session ready. Its own statements may remain from another client of a pooler.
 pub(crate) const SET_UP: &str = concat!(
     own_statements!(),
     "; SELECT (pg_control_system()).system_identifier::text, substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), \
               current_setting('client_encoding'), ",
     session_settings!(),
     ", ",
-    session_limits!(),
-    "; SET idle_in_transaction_session_timeout = '10s'"
+    session_limits!()
 );
 
 /// Ends a failed transaction. It is not known which of its statements were prepared.
@@ -85,14 +87,14 @@ impl Known {
     /// Begins a message, with the branch's time limits if the session has others.
     pub(crate) fn message(&mut self, branch: &BranchContext) -> Message {
         let left = rounded(milliseconds(branch.deadline.saturating_duration_since(Instant::now())));
-        let lock = milliseconds(BeginOptions::new().lock_time_max(Duration::from_millis(left.into())));
-        let (lock, statement) = (shorter(self.usual.lock, lock), shorter(self.usual.statement, left));
+        let usual = Limits { idle: shorter(self.usual.idle, IDLE_MAX), ..self.usual };
+        let limits = Limits::of_branch(BeginOptions::new(), Duration::from_millis(left.into()), usual);
         let message = Message::new(&branch.name);
-        if self.limits.replace((lock, statement)) == Some((lock, statement)) {
+        if self.limits.replace(limits) == Some(limits) {
             return message;
         }
-        message
-            .command(|sql| sql.text("SET lock_timeout = ").splice(&lock))
-            .command(|sql| sql.text("SET statement_timeout = ").splice(&statement))
+        LIMITS.into_iter().zip(limits.values()).fold(message, |message, (name, value)| {
+            message.command(|sql| sql.text("SET ").text(name).text(" = ").splice(&value))
+        })
     }
 }

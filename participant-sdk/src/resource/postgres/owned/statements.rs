@@ -5,11 +5,14 @@
 //! at the begin of a branch, another session is taken. If it happens at the vote, the branch's check and its PREPARE
 //! are sent separately.
 
+use std::sync::LazyLock;
+
 use pactum_core::id::PreparedName;
 use sqlx::postgres::PgTransactionManager;
 use sqlx::{Connection as _, PgConnection};
 use sqlx_core::transaction::TransactionManager as _;
 
+use crate::resource::postgres::branch::marks::set_all;
 use crate::resource::postgres::branch::probe::{durable_end, is_own_transaction};
 use crate::resource::postgres::branch::settings::{ASK, Before, Limits, SESSION_SETTINGS};
 use crate::resource::postgres::branch::then::unlock_all;
@@ -35,19 +38,21 @@ pub(crate) struct Facts {
 /// tracking off for its whole life, if its role has the privilege.
 const ASK_MORE: &str = ", 'false', current_user::text, (SELECT oid::text FROM pg_catalog.pg_database WHERE datname = current_database())";
 
-/// The start of a prepared statement that sets the branch's name (`$1`), the session's name (`$2`) and the time limits
-/// (`$3` to `$5`) for the current transaction. The caller appends a condition, and the statement returns a row if that
+/// The start of a prepared statement that sets the names and time limits of `branch/marks.rs`
+/// for the current transaction. The caller appends a condition, and the statement returns a row if that
 /// condition is true.
 ///
 /// The transaction was opened with `BEGIN READ WRITE` to override the session's read-only default. It must not override
 /// the server's default, with which an administrator stops all writes. So the statement also sets
 /// `transaction_read_only` to the default that a `RESET` would give.
-const BEGIN_IF: &str = "(text, text, text, text, text) AS SELECT WHERE CASE WHEN concat(\
-    set_config('pactum.branch', $1, true), set_config('application_name', $2, true), \
-    set_config('lock_timeout', $3, true), set_config('idle_in_transaction_session_timeout', $4, true), \
-    set_config('statement_timeout', $5, true), \
-    set_config('transaction_read_only', set_config('default_transaction_read_only', NULL, true), true), \
-    set_config('default_transaction_read_only', 'on', true)) <> '' THEN ";
+static BEGIN_IF: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "(text, text, text, text, text) AS SELECT WHERE CASE WHEN concat({}, \
+         set_config('transaction_read_only', set_config('default_transaction_read_only', NULL, true), true), \
+         set_config('default_transaction_read_only', 'on', true)) <> '' THEN ",
+        set_all(1, |_, limit| limit)
+    )
+});
 
 /// An SQL condition that tells whether any branch is prepared in a database. The caller appends the database's OID and
 /// a closing parenthesis. The condition reads no table, because the prepared transaction would keep that table's lock.
@@ -96,10 +101,10 @@ pub(crate) async fn set_up(connection: &mut PgConnection) -> Result<Facts, sqlx:
         ""
     });
 
-    let sql = sql.text("PREPARE pactum_begin ").text(BEGIN_IF).text("false END");
+    let sql = sql.text("PREPARE pactum_begin ").text(BEGIN_IF.as_str()).text("false END");
     let sql = sql
         .text("; PREPARE pactum_begin_and_look ")
-        .text(BEGIN_IF)
+        .text(BEGIN_IF.as_str())
         .text(ANY_PREPARED)
         .splice(&database)
         .text(") END");
@@ -121,13 +126,7 @@ pub(crate) async fn set_up(connection: &mut PgConnection) -> Result<Facts, sqlx:
 pub(crate) fn begin(sql: Sql, name: &PreparedName, limits: Limits, looks: bool) -> Sql {
     let sql = sql.text(if looks { "EXECUTE pactum_begin_and_look('" } else { "EXECUTE pactum_begin('" });
     let sql = sql.splice(name).text("', '").splice(&SessionName::new(name));
-    sql.text("', '")
-        .splice(&limits.lock)
-        .text("', '")
-        .splice(&limits.idle)
-        .text("', '")
-        .splice(&limits.statement)
-        .text("')")
+    limits.values().iter().fold(sql, |sql, limit| sql.text("', '").splice(limit)).text("')")
 }
 
 /// Builds the message that prepares a branch if it meets the condition `IS_USUAL`, and releases the session's advisory

@@ -24,6 +24,7 @@ use super::lock::NAME_BYTES_MAX;
 use crate::error::InvalidInput;
 use crate::resource::errors::BranchError;
 use crate::resource::errors::unsettled;
+use crate::resource::handle::PostgresHandle;
 use crate::resource::limits::bounded;
 use crate::resource::postgres::branch::borrowed::PostgresBranch;
 use crate::resource::postgres::branch::required::{NOT_LOCKED, demand};
@@ -63,7 +64,7 @@ const TTL_MAX: Duration = Duration::from_hours(365 * 24);
 /// [`hold`](Self::hold) do that.
 ///
 /// If a holder is too slow, another process can take the lease over. The first one may not know this yet, for example
-/// because it was paused. So let each transaction of the job [check](PostgresBranch::check) the lease: once another holder
+/// because it was paused. So let each transaction of the job [check](PostgresHandle::check) the lease: once another holder
 /// has taken over, such a transaction cannot commit.
 ///
 /// ```no_run
@@ -79,9 +80,9 @@ const TTL_MAX: Duration = Duration::from_hours(365 * 24);
 ///     return Ok(()); // another process does it
 /// };
 /// let job = pactum.atomic(async |tx| -> Result<_, pactum::BoxError> {
-///     let mut bank = bank.begin(&tx).await?;
-///     bank.check(&lease).await?;
-///     sqlx::query("UPDATE accounts SET balance = balance * 1.01").execute(&mut *bank).await?;
+///     bank.on(&tx).check(&lease).await?;
+///     # #[cfg(feature = "executor")]
+///     sqlx::query("UPDATE accounts SET balance = balance * 1.01").execute(bank.on(&tx)).await?;
 ///     Ok(())
 /// });
 /// lease.hold(job).await??;
@@ -274,6 +275,16 @@ impl<D: Driver> PostgresBranch<D> {
     /// the future.
     pub async fn check(&mut self, lease: &Lease) -> Result<(), BranchError> {
         demand(self.local(), Statement::check(lease), NOT_LOCKED).await
+    }
+}
+
+impl PostgresHandle {
+    /// Makes the transaction depend on the lease, as [`PostgresBranch::check`] describes it.
+    ///
+    /// # Errors
+    /// The lease is lost, or could not be checked. The transaction then cannot commit.
+    pub async fn check(&self, lease: &Lease) -> Result<(), sqlx::Error> {
+        self.demand(Statement::check(lease), NOT_LOCKED).await
     }
 }
 

@@ -4,6 +4,7 @@
 //! TRANSACTION and survive this process and the server.
 
 use crate::resource::errors::BranchError;
+use crate::resource::handle::PostgresHandle;
 use crate::resource::postgres::branch::borrowed::PostgresBranch;
 use crate::resource::postgres::branch::required::{NOT_LOCKED, demand};
 use crate::resource::postgres::declared::statement::Statement;
@@ -94,6 +95,31 @@ impl<D: Driver> PostgresBranch<D> {
     /// As [`lock`](Self::lock).
     pub async fn lock_shared(&mut self, name: &str) -> Result<(), BranchError> {
         demand(self.local(), Statement::lock_shared(name), NOT_LOCKED).await
+    }
+}
+
+impl PostgresHandle {
+    /// Takes a named lock of this database, as [`PostgresBranch::lock`] describes it.
+    ///
+    /// ```no_run
+    /// # async fn example(bank: &pactum::PostgresHandle) -> sqlx::Result<()> {
+    /// bank.lock("accounts").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The lock was not taken, and the transaction cannot commit. The [`BranchError`] is among the error's sources.
+    pub async fn lock(&self, name: &str) -> Result<(), sqlx::Error> {
+        self.demand(Statement::lock(name), NOT_LOCKED).await
+    }
+
+    /// Takes a named lock like [`lock`](Self::lock), but together with others that take it shared.
+    ///
+    /// # Errors
+    /// As [`lock`](Self::lock).
+    pub async fn lock_shared(&self, name: &str) -> Result<(), sqlx::Error> {
+        self.demand(Statement::lock_shared(name), NOT_LOCKED).await
     }
 }
 

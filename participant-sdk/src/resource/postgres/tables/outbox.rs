@@ -10,9 +10,9 @@
 //! outbox::install(orders.own_pool()).await?; // once for each database
 //! pactum
 //!     .atomic(async |tx| -> Result<_, pactum::BoxError> {
-//!         let mut order = orders.begin(&tx).await?;
-//!         sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(&mut *order).await?;
-//!         order.publish(Message::to("events", "orders.placed").key("lamp").body("one lamp")).await?;
+//!         # #[cfg(feature = "executor")]
+//!         sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(orders.on(&tx)).await?;
+//!         orders.on(&tx).publish(Message::to("events", "orders.placed").key("lamp").body("one lamp")).await?;
 //!         Ok(())
 //!     })
 //!     .await?;
@@ -30,10 +30,12 @@ use sqlx::PgPool;
 use super::install::Tables;
 use super::lease;
 use crate::resource::errors::BranchError;
+use crate::resource::handle::PostgresHandle;
 use crate::resource::postgres::branch::borrowed::PostgresBranch;
 use crate::resource::postgres::branch::required::{ask, demand};
 use crate::resource::postgres::declared::statement::Statement;
 use crate::resource::postgres::driver::Driver;
+use crate::resource::postgres::state::Inner;
 use crate::session::resource::HookError;
 
 static TABLES: Tables = Tables::new(&[lease::INSTALL, INSTALL]);
@@ -44,6 +46,9 @@ const PUBLISH: &str = "SELECT pactum_participant.publish(\
      $1::text, $2::text, pg_catalog.decode($3::text, 'hex'), $4::text, $5::text::jsonb)::text";
 
 const FIRST_TIME: &str = "SELECT WHERE pactum_participant.first_time($1::text, $2::text)";
+
+const NOT_PUBLISHED: &str = "a message was not published";
+const NOT_RECORDED: &str = "the inbox was not written";
 
 /// A larger body is cut before it is sent to the database. It is still too large then.
 const SENT_BYTES_MAX: usize = 1 << 20;
@@ -119,7 +124,7 @@ impl<D: Driver> PostgresBranch<D> {
     /// [`BranchError::Ended`] if the message is over a limit, or the outbox is not [installed](install()). The branch then
     /// votes no, and also if you drop the future.
     pub async fn publish(&mut self, message: Message) -> Result<(), BranchError> {
-        demand(self.local(), Statement::publish(message), "a message was not published").await
+        demand(self.local(), Statement::publish(message), NOT_PUBLISHED).await
     }
 
     /// Records in the inbox that `consumer` handles the message `id`. Returns false if it has done so before: skip the
@@ -129,9 +134,33 @@ impl<D: Driver> PostgresBranch<D> {
     /// # Errors
     /// [`BranchError::Ended`]: the message must be delivered again. The branch votes no, and also if you drop the future.
     pub async fn first_time(&mut self, consumer: &str, id: impl Display) -> Result<bool, BranchError> {
-        let statement = Statement::new(FIRST_TIME).bind(consumer).bind(id.to_string());
-        ask(self.local(), statement, "the inbox was not written").await
+        let statement = first_time(consumer, &id);
+        ask(self.local(), statement, NOT_RECORDED).await
     }
+}
+
+impl PostgresHandle {
+    /// Adds a message to the transaction, as [`PostgresBranch::publish`] describes it.
+    ///
+    /// # Errors
+    /// The message is over a limit, or the outbox is not [installed](install()). The transaction then cannot commit.
+    pub async fn publish(&self, message: Message) -> Result<(), sqlx::Error> {
+        self.demand(Statement::publish(message), NOT_PUBLISHED).await
+    }
+
+    /// Records in the inbox that `consumer` handles the message `id`, as [`PostgresBranch::first_time`] describes it. Returns
+    /// false if it has done so before.
+    ///
+    /// # Errors
+    /// The transaction cannot commit, so the message must be delivered again.
+    pub async fn first_time(&self, consumer: &str, id: impl Display) -> Result<bool, sqlx::Error> {
+        let statement = first_time(consumer, &id);
+        self.run_in::<Inner, _, _>(|local| ask(local, statement, NOT_RECORDED)).await
+    }
+}
+
+fn first_time(consumer: &str, id: &dyn Display) -> Statement {
+    Statement::new(FIRST_TIME).bind(consumer).bind(id.to_string())
 }
 
 impl Statement {

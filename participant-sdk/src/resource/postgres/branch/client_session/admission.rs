@@ -10,8 +10,9 @@ use crate::resource::errors::{BranchError, describe};
 use crate::resource::limits::limited;
 use crate::resource::options::{BeginOptions, Isolation};
 use crate::resource::postgres::branch::guard::forbid_commit;
+use crate::resource::postgres::branch::marks::set_all;
 use crate::resource::postgres::branch::same_database;
-use crate::resource::postgres::branch::settings::{milliseconds, session_settings};
+use crate::resource::postgres::branch::settings::{Limits, session_settings};
 use crate::resource::postgres::driver::{Message, Row, Session};
 use crate::resource::postgres::sessions::backend::{Backend, kept_backend};
 use crate::resource::postgres::sessions::hex::{Hex, to_hex};
@@ -20,24 +21,8 @@ use crate::resource::postgres::state::Inner;
 use crate::resource::waits::SessionName;
 use crate::session::resource::{BranchContext, HookError};
 
-/// Sets a time limit to a parameter, unless the session has a shorter one.
-macro_rules! limit {
-    ($setting:literal, $parameter:literal) => {
-        concat!(
-            ", set_config('",
-            $setting,
-            "', least(nullif((date_part('epoch', current_setting('",
-            $setting,
-            "')::interval) * 1000)::int, 0), ",
-            $parameter,
-            "::text::int)::text, true)"
-        )
-    };
-}
-
-/// Reads the session's login, whether that may act as the role `$1`, and its settings. Then gives the transaction its names and
-/// time limits, as `begin.rs` does. The last column is [`Admitted::may_claim`].
-const MARK: &str = concat!(
+/// Reads the session's login, whether that may act as the role `$1`, and its settings.
+const READ: &str = concat!(
     "SELECT ",
     to_hex!("quote_ident(session_user)"),
     ", pg_has_role(session_user, convert_from(decode($1, 'hex'), 'UTF8')::name, 'MEMBER')::text, ",
@@ -47,23 +32,33 @@ const MARK: &str = concat!(
     kept_backend!(),
     ", current_setting('application_name'), ",
     to_hex!("coalesce(current_setting('pactum.name', true), '')"),
-    ", concat(set_config('pactum.branch', $2, true), set_config('application_name', $3, true)",
-    limit!("lock_timeout", "$4"),
-    limit!("idle_in_transaction_session_timeout", "$5"),
-    limit!("statement_timeout", "$6"),
-    "), CASE WHEN pg_current_xact_id_if_assigned() IS NOT NULL AND to_regnamespace('pactum_participant') IS NOT NULL \
+);
+
+/// The column [`Admitted::may_claim`].
+const MAY_CLAIM: &str = "CASE WHEN pg_current_xact_id_if_assigned() IS NOT NULL AND to_regnamespace('pactum_participant') IS NOT NULL \
      THEN (SELECT has_table_privilege(relation, 'SELECT') AND has_column_privilege(relation, 'branch', 'UPDATE') \
          FROM pg_catalog.pg_lock_status() WHERE CASE WHEN pid = pg_backend_pid() AND mode = 'RowExclusiveLock' \
-         THEN (pg_identify_object('pg_catalog.pg_class'::regclass, relation, 0)).identity = 'pactum_participant.outbox' END LIMIT 1)::text END"
-);
+         THEN (pg_identify_object('pg_catalog.pg_class'::regclass, relation, 0)).identity = 'pactum_participant.outbox' END LIMIT 1)::text END";
+
+/// Reads the session, and gives the transaction its names and time limits. The session's own limits are not known in advance, so
+/// the server compares them.
+static MARK: LazyLock<String> = LazyLock::new(|| {
+    let marks = set_all(2, |name, limit| {
+        format!(
+            "least(nullif((date_part('epoch', current_setting('{name}')::interval) * 1000)::int, 0), {limit}::text::int)::text"
+        )
+    });
+    format!("{READ}, concat({marks}), {MAY_CLAIM}")
+});
 
 /// [`MARK`] with one more column: whether the branch has got the advisory lock that `$7` names. The lock survives a PREPARE and
 /// ends with a rollback, so every gateway sees whether a transaction has work here. A READ ONLY branch takes no lock, because a
 /// branch with a lock must be prepared.
 static MARK_SOLE: LazyLock<String> = LazyLock::new(|| {
     format!(
-        "{MARK}, CASE current_setting('transaction_read_only') WHEN 'on' THEN 'true' \
-         ELSE pg_try_advisory_xact_lock(hashtextextended($7, 0))::text END"
+        "{}, CASE current_setting('transaction_read_only') WHEN 'on' THEN 'true' \
+         ELSE pg_try_advisory_xact_lock(hashtextextended($7, 0))::text END",
+        *MARK
     )
 });
 
@@ -123,8 +118,8 @@ async fn mark(
     sole_lock: Option<&str>,
 ) -> Result<Option<Row>, sqlx::Error> {
     let left = branch.deadline.saturating_duration_since(Instant::now());
-    let limits = [BeginOptions::new().lock_time_max(left), left.saturating_add(ABANDONED_GRACE.get()), left]
-        .map(|it| milliseconds(it).to_string());
+    let limits =
+        Limits::of_branch(BeginOptions::new(), left, Limits::default()).values().map(|it| it.to_string());
     let names = [branch.name.to_string(), SessionName::new(&branch.name).to_string()];
     let owner = owner.map(|name| Hex(name.to_owned()).to_string());
     let values: Vec<_> = [owner.as_deref()]
@@ -133,7 +128,7 @@ async fn mark(
         .chain(sole_lock.map(Some))
         .collect();
     let guard = Sql::default().text(forbid_commit!("send COMMIT as a statement of its own"));
-    let query = if sole_lock.is_some() { MARK_SOLE.as_str() } else { MARK };
+    let query = if sole_lock.is_some() { MARK_SOLE.as_str() } else { MARK.as_str() };
     let mut answer = session.query_and_run(query, &values, Message::new(&guard, false)).await?;
     let row = answer.rows.pop().ok_or(sqlx::Error::RowNotFound)?;
     Ok((sole_lock.is_none() || row.is(11, "true")).then_some(row))
