@@ -46,6 +46,19 @@ enum OrderError {
 }
 pactum::errors_into!(OrderError::Pactum);
 
+async fn restock(shop: &Shop, tx: &Context, lines: &[u8]) -> sqlx::Result<()> {
+    let mut connection = shop.stock.on(tx).acquire().await?;
+    let mut copy = connection.copy_in_raw("COPY items FROM STDIN").await?;
+    copy.send(lines).await?;
+    copy.finish().await?;
+    drop(connection);
+
+    let mut orders = shop.orders.on(tx);
+    let mut nested = sqlx::Acquire::begin(&mut orders).await?;
+    sqlx::query("DELETE FROM orders WHERE item = 'desk'").execute(&mut *nested).await?;
+    nested.commit().await // commits only with the whole transaction
+}
+
 async fn buy(shop: &Shop, id: i64, item: &str) -> Result<(), OrderError> {
     let bought = shop.pactum.atomic(async |tx| -> Result<(), OrderError> {
         let insert = sqlx::query("INSERT INTO orders VALUES ($1, $2)");
@@ -134,6 +147,9 @@ async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), Bo
     assert_eq!(lamps().fetch_one(&stock).await?, 9);
     let ids = sqlx::query_scalar::<_, i64>("SELECT id FROM orders ORDER BY id");
     assert_eq!(ids.fetch_all(&orders).await?, [1, 3]);
+
+    shop.pactum.atomic(async |tx| Ok::<_, BoxError>(restock(&shop, &tx, b"sofa\t1\n").await?)).await?;
+    buy(&shop, 4, "sofa").await?;
 
     faults.next_commit(Fault::Abort);
     assert_eq!(answer(&shop, 1, "lamp").await, "ordered", "this must not deny the order");

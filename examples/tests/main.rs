@@ -7,6 +7,7 @@ mod full_resource;
 mod guide;
 mod locks;
 mod pages;
+mod queries;
 mod shop;
 mod transfer;
 

@@ -127,6 +127,7 @@ LAYERS = {
     "traces": Layer("spans reach the OpenTelemetry Collector over TLS", "tests/checks/traces"),
     "book": Layer("the manual as a book, with all its links", "tests/checks/book"),
     "tutorial": Layer("the tutorial, with a project of its own", "tests/checks/tutorial"),
+    "queries": Layer("sqlx's macros with two databases, and the compiler's hints", "tests/checks/queries"),
     "cargo_test": Layer("plain `cargo test`, as a newcomer runs it", "cargo test --locked"),
     "features": Layer("each crate alone, with each feature", "tests/checks/features"),
     "lean": Layer("the feature embedded-lean, beside rusqlite", "tests/checks/lean"),
@@ -153,7 +154,7 @@ PACKAGES = " ".join(f"--client={name}" for name in CLIENT_PACKAGES)
 ONLY_SCENARIOS = [job for job in SCENARIOS if not matches(job, ["cli/runbooks.*", "system/console"])]
 
 #: These layers do little but compile. For a release, they run in the background while other layers wait for timers.
-COMPILING = ("features", "interface", "rustdoc", "lean", "oldest_rust", "dependencies")
+COMPILING = ("features", "interface", "rustdoc", "lean", "queries", "oldest_rust", "dependencies")
 
 #: These layers count slow requests, so they wait until the background has finished.
 ALONE = ("traffic",)

@@ -6,8 +6,8 @@
 mod databases;
 
 use pactum::resource::BeginOptions;
-use pactum::{BoxError, Pactum, PostgresResource};
-use sqlx::{PgConnection, PgPool};
+use pactum::{BoxError, Pactum, PostgresHandle, PostgresResource};
+use sqlx::PgPool;
 
 use self::databases::Databases;
 
@@ -23,12 +23,11 @@ struct Banks {
 impl Banks {
     async fn transfer(&self) -> Result<(), BoxError> {
         let transfer = self.pactum.atomic(async |tx| {
-            let mut a = self.a.begin(&tx).await?;
+            let (a, b) = (&self.a.on(&tx), &self.b.on(&tx));
             a.lock(LOCK).await?;
-            let mut b = self.b.begin(&tx).await?;
             b.lock(LOCK).await?;
-            sqlx::query("UPDATE accounts SET balance = balance - 1").execute(&mut *a).await?;
-            sqlx::query("UPDATE accounts SET balance = balance + 1").execute(&mut *b).await?;
+            sqlx::query("UPDATE accounts SET balance = balance - 1").execute(a).await?;
+            sqlx::query("UPDATE accounts SET balance = balance + 1").execute(b).await?;
             Ok(())
         });
         transfer.await
@@ -36,19 +35,19 @@ impl Banks {
 
     async fn total(&self, locked: bool) -> Result<i64, BoxError> {
         let audit = self.pactum.atomic(async |tx| {
-            let mut a = self.a.begin_with(&tx, BeginOptions::new().read_only()).await?;
-            let mut b = self.b.begin_with(&tx, BeginOptions::new().read_only()).await?;
+            let a = &self.a.on_with(&tx, BeginOptions::new().read_only());
+            let b = &self.b.on_with(&tx, BeginOptions::new().read_only());
             if locked {
                 a.lock_shared(LOCK).await?;
                 b.lock_shared(LOCK).await?;
             }
-            Ok(balance(&mut a).await? + balance(&mut b).await?)
+            Ok(balance(a).await? + balance(b).await?)
         });
         audit.await
     }
 }
 
-async fn balance(bank: &mut PgConnection) -> Result<i64, sqlx::Error> {
+async fn balance(bank: &PostgresHandle) -> Result<i64, sqlx::Error> {
     sqlx::query_scalar("SELECT balance FROM accounts").fetch_one(bank).await
 }
 

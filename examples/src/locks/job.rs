@@ -33,11 +33,9 @@ async fn pay_interest(urls: &[String; 2], compute: impl Future<Output = i64>) ->
     let b = pactum.postgres("bank-b", PgPool::connect(&urls[1]).await?).await?;
     let paid = pactum
         .atomic(async |tx| -> Result<_, BoxError> {
-            let mut a = a.begin(&tx).await?;
-            a.check(&lease).await?; // fails if another process has taken over; until the commit, none can
-            let mut b = b.begin(&tx).await?;
-            sqlx::query(PAY).bind(interest).execute(&mut *a).await?;
-            sqlx::query(PAY).bind(interest).execute(&mut *b).await?;
+            a.on(&tx).check(&lease).await?; // fails if another process has taken over; until the commit, none can
+            sqlx::query(PAY).bind(interest).execute(a.on(&tx)).await?;
+            sqlx::query(PAY).bind(interest).execute(b.on(&tx)).await?;
             Ok(())
         })
         .await;

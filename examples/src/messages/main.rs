@@ -37,7 +37,7 @@ async fn main() -> anyhow::Result<()> {
         .atomic(async |tx| -> anyhow::Result<_> {
             sqlx::query("INSERT INTO orders VALUES ('lamp')").execute(orders.on(&tx)).await?;
             let placed = Message::to("events", "orders.placed").key("customer-7").body("lamp");
-            orders.begin(&tx).await?.publish(placed).await?;
+            orders.on(&tx).publish(placed).await?;
             let take = sqlx::query("UPDATE items SET pieces = pieces - 1 WHERE name = 'lamp'");
             take.execute(stock.on(&tx)).await?;
             Ok(())
@@ -68,9 +68,8 @@ async fn bill(
     let (id, item) = (id.ok_or_else(|| anyhow::anyhow!("it has no id"))?, str::from_utf8(&message.payload)?);
     pactum
         .atomic(async |tx| -> anyhow::Result<_> {
-            let mut branch = billing.begin(&tx).await?;
-            if branch.first_time("billing", id).await? {
-                sqlx::query("INSERT INTO invoices VALUES ($1)").bind(item).execute(&mut *branch).await?;
+            if billing.on(&tx).first_time("billing", id).await? {
+                sqlx::query("INSERT INTO invoices VALUES ($1)").bind(item).execute(billing.on(&tx)).await?;
             }
             Ok(())
         })
