@@ -10,6 +10,7 @@ use pactum_test_kit::wait::eventually;
 use sqlx::PgPool;
 use tokio::time::{Instant, sleep};
 
+use super::Way;
 use super::databases::{Databases, Login};
 use super::program::{Answer, NO_DEADLINE, Part, Program, Sql};
 use super::tap::Link;
@@ -97,6 +98,9 @@ async fn shorter_limits(world: &mut World, server: &PostgresServer) -> anyhow::R
         let mut program = Program::transfer(id);
         for limit in LIMITS {
             server.psql("postgres", &format!("{role} SET {limit} = {usual}"))?;
+            // No code of the program runs between declared statements, so their sessions have a fixed idle limit.
+            let is_fixed = limit == LIMITS[1] && matches!(world.way(), Way::AtCommit | Way::LastAtCommit);
+            let expected = if is_fixed { "= '10s'" } else { expected };
             let holds = format!("current_setting('{limit}')::interval {expected}");
             let check = Sql::new(format!("UPDATE items SET amount = amount WHERE id = 0 AND {holds}"));
             program.parts[0].statements.push(check.rows(1));
