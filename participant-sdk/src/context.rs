@@ -31,7 +31,6 @@ mod with;
 
 use std::fmt;
 use std::future::Future;
-use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -85,8 +84,7 @@ struct Inner {
     enlisted: Mutex<Enlisted>,
     end: Mutex<End>,
     interruption: interruption::Interruption,
-    /// It guards no data, so a panic cannot leave any broken.
-    savepoint_ended: AssertUnwindSafe<tokio::sync::Notify>,
+    handles: handles::Handles,
 }
 
 /// What waits until the application is done with its transaction.
@@ -142,7 +140,6 @@ struct Enlisted {
     splits: Splits,
     uses: Uses,
     sightings: Sightings,
-    handles: handles::Handles,
     /// The clones of this context with which tasks have begun work.
     tasks: Vec<tasks::Exists>,
     lessons: Lessons,
@@ -204,7 +201,7 @@ impl Context {
                 enlisted: Mutex::new(enlisted),
                 end: Mutex::default(),
                 interruption: interruption::Interruption::default(),
-                savepoint_ended: AssertUnwindSafe::default(),
+                handles: handles::Handles::default(),
             }),
             closure: None,
             lineage: None,
@@ -380,9 +377,8 @@ impl Context {
 
     /// Whether a part of the work, here or in a called service, has failed because of a conflict.
     pub(crate) fn has_met_conflict(&self) -> bool {
-        let enlisted = self.lock();
-        enlisted.handles.is_doomed()
-            || enlisted.broken.as_ref().is_some_and(|reason| reason.kind == AbortKind::LockTimeout)
+        self.handles().is_doomed()
+            || self.lock().broken.as_ref().is_some_and(|reason| reason.kind == AbortKind::LockTimeout)
     }
 
     /// Until [`end_joined`](Self::end_joined), the transaction cannot commit.
@@ -406,6 +402,10 @@ impl Context {
     /// Whether a branch that is dropped now is enlisted.
     pub(crate) fn enlists_dropped(&self) -> bool {
         self.closure.as_ref().is_some_and(|running| running.load(Ordering::Acquire))
+    }
+
+    pub(crate) fn handles(&self) -> &handles::Handles {
+        &self.inner.handles
     }
 
     /// Calls `then` when the application is done with the transaction, if that was begun in this process.

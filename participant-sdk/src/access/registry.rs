@@ -301,7 +301,7 @@ impl<L> Request<L> {
                     !record.access.has_turn(self.number)
                         && record.access.is_held_by(&Caller::current(context))
                 });
-            if is_behind_own_task && !is_statement {
+            if is_behind_own_task && (!is_statement || context.holds_connection()) {
                 warn_of_wait_for_own_task(self.id);
             }
         }
@@ -389,8 +389,8 @@ fn warn_of_wait_for_own_task(id: TransactionId) {
     WARNING.call_once(|| {
         tracing::warn!(
             transaction = %id,
-            "a begin is waiting for a branch that its own task holds, and fails at the deadline unless that branch is dropped: \
-             drop a branch before you call a helper that begins the same resource, or run the statements on a handle, `on(&tx)`"
+            "work is waiting for a branch that its own task holds, and fails at the deadline unless that branch is dropped: \
+             drop a connection, or a handle that you have lent with `&mut`, before other code uses that database"
         );
     });
 }

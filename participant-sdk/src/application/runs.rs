@@ -239,8 +239,8 @@ impl Runs {
             let (error, again) = match &failure {
                 _ if gives_way => give_way(transaction).await,
                 None => match transaction.context().why_rollback_only() {
-                    Some(reason) if transaction.context().has_failed_statement() => {
-                        abort_after_error(transaction, reason).await
+                    Some(reason) if transaction.context().handles().has_failed_statement() => {
+                        Box::pin(abort_after_error(transaction, reason)).await
                     }
                     Some(_) | None => commit(transaction).await,
                 },

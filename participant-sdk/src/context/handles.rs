@@ -1,16 +1,24 @@
 //! What the handles of a transaction share: the errors of their statements, and the order of their savepoints.
 
-use std::sync::Arc;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::ResourceName;
 use pactum_timers::sdk::UNPOLLED_AFTER;
+use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::Context;
 use super::savepoint::Savepoint;
 
 #[derive(Default)]
-pub(super) struct Handles {
+pub(crate) struct Handles {
+    state: Mutex<State>,
+    /// It guards no data, so a panic cannot leave any broken.
+    savepoint_ended: AssertUnwindSafe<Notify>,
+}
+
+#[derive(Default)]
+struct State {
     has_failed: bool,
     /// The databases in which a conflict has made the local transaction fail.
     doomed: Vec<ResourceName>,
@@ -18,39 +26,38 @@ pub(super) struct Handles {
     savepoints: Vec<Arc<Savepoint>>,
 }
 
-impl Handles {
-    pub(super) fn is_doomed(&self) -> bool {
-        !self.doomed.is_empty()
-    }
-}
-
 /// A savepoint runs until this is dropped.
-pub(crate) struct Running<'a>(&'a Context, &'a Arc<Savepoint>);
+pub(crate) struct Running<'a>(&'a Handles, &'a Arc<Savepoint>);
 
-impl Context {
-    /// Notes the end of a handle's statement. `failure` says whether its error was a conflict that has doomed the local
+impl Handles {
+    /// Notes the end of a statement. `failure` says whether its error was a conflict that has doomed the local
     /// transaction. In a failed one, only a rollback to a savepoint can succeed, and that ends the failure.
     pub(crate) fn note_statement(&self, database: &ResourceName, failure: Option<bool>) {
-        let handles = &mut self.lock().handles;
-        handles.has_failed |= failure.is_some();
+        let mut state = self.lock();
+        state.has_failed |= failure.is_some();
         match failure {
-            None => handles.doomed.retain(|name| name != database),
-            Some(true) if !handles.doomed.contains(database) => handles.doomed.push(database.clone()),
+            None => state.doomed.retain(|name| name != database),
+            Some(true) if !state.doomed.contains(database) => state.doomed.push(database.clone()),
             Some(_) => {}
         }
     }
 
     pub(crate) fn has_failed_statement(&self) -> bool {
-        self.lock().handles.has_failed
+        self.lock().has_failed
+    }
+
+    pub(super) fn is_doomed(&self) -> bool {
+        !self.lock().doomed.is_empty()
     }
 
     /// Waits until only the savepoints around this code run, since two others could each wait for a statement in the other's
     /// database. There is no queue, because its first member might not be polled.
     pub(crate) async fn begin_savepoint<'a>(&'a self, savepoint: &'a Arc<Savepoint>) -> Running<'a> {
         loop {
-            let ended = self.inner.savepoint_ended.notified();
+            let ended = self.savepoint_ended.notified();
             {
-                let others = &mut self.lock().handles.savepoints;
+                let others = &mut self.lock().savepoints;
+                // Each of them is asked, so that their tests for a poll run at once.
                 if others.iter().filter(|other| !other.is_around() && !other.has_stopped()).count() == 0 {
                     others.push(Arc::clone(savepoint));
                     return Running(self, savepoint);
@@ -59,11 +66,15 @@ impl Context {
             timeout(UNPOLLED_AFTER.get(), ended).await.ok();
         }
     }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        self.0.lock().handles.savepoints.retain(|other| !Arc::ptr_eq(other, self.1));
-        self.0.inner.savepoint_ended.notify_waiters();
+        self.0.lock().savepoints.retain(|other| !Arc::ptr_eq(other, self.1));
+        self.0.savepoint_ended.notify_waiters();
     }
 }

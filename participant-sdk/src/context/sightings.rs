@@ -174,7 +174,6 @@ impl Context {
         self.lock().sightings.database(name).caught_up_at = clock;
     }
 
-    #[cfg(feature = "executor")]
     pub(crate) fn holds_connection(&self) -> bool {
         self.lock().sightings.loans.iter().any(|loan| loan.database.is_some())
     }

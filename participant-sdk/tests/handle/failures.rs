@@ -3,9 +3,11 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::TryStreamExt as _;
 use pactum::resource::BeginOptions;
 use pactum::{BranchError, Context, PostgresHandle};
 use pactum_test_kit::wait::eventually;
+use pactum_timers::sdk::ABANDONED_GRACE;
 use sqlx::Executor as _;
 
 use super::{Done, add_mariadb, add_postgres, assert_refused, insert, numbers, service};
@@ -91,6 +93,34 @@ async fn the_timeout_ends_a_statement_that_has_no_limit_of_its_own() {
     // These wait for the locks of the branches.
     pool.execute(insert(1)).await.unwrap();
     eventually("a free row", async || other_pool.execute(insert(1)).await.ok()).await;
+}
+
+/// The closure goes on only after other sessions have got its locks.
+#[tokio::test]
+async fn the_timeout_ends_a_statement_that_waits_for_the_program() {
+    // The servers' own limits for idle and silent clients must not come first.
+    ABANDONED_GRACE.set(Duration::from_hours(1));
+    let (pactum, _) = service().await;
+    let (read, read_pool) = add_postgres(&pactum, "read").await;
+    let (copied, copied_pool) = add_postgres(&pactum, "copied").await;
+    let (mariadb, mariadb_pool) = add_mariadb(&pactum, "mariadb").await;
+    let done = pactum.begin().timeout(Duration::from_secs(5)).atomic_once(async |tx| -> Done {
+        let (a, b, c) = (&read.on(&tx), &copied.on(&tx), &mariadb.on(&tx));
+        tokio::try_join!(a.execute(insert(1)), b.execute(insert(1)), c.execute(insert(1)))?;
+        let mut rows = a.fetch("SELECT repeat('x', 1 << 20) FROM generate_series(1, 60)");
+        let mut other_rows = c.fetch("SELECT repeat('x', 1 << 20) FROM seq_1_to_60");
+        rows.try_next().await?;
+        other_rows.try_next().await?;
+        let mut connection = b.acquire().await?;
+        let _copy = connection.copy_in_raw("COPY numbers FROM STDIN").await?;
+
+        read_pool.execute(insert(1)).await.unwrap();
+        copied_pool.execute(insert(1)).await.unwrap();
+        mariadb_pool.execute(insert(1)).await.unwrap();
+        Ok(())
+    });
+    done.await.unwrap_err();
+    assert_eq!(numbers(&read_pool).await, [1]);
 }
 
 #[tokio::test]

@@ -106,7 +106,7 @@ impl<DB: Database> Handle<DB> {
         result: Result<T, Error>,
     ) -> Result<T, Error> {
         let is_doomed = result.as_ref().err().map(|error| self.database.is_doomed_by(error));
-        self.context.note_statement(self.database.resource(), is_doomed);
+        self.context.handles().note_statement(self.database.resource(), is_doomed);
         lent.hand_back();
         self.catch_up_where_held().await;
         result.map_err(|error| self.explain(error))

@@ -81,9 +81,12 @@ async fn cancel(inner: &Inner, name: &SessionName) {
     let session = control.session();
     let cancel = async {
         // Not every user may see who waits. So whatever the branch does is cancelled, but not its end.
-        let busy = "SELECT 1 FROM information_schema.processlist WHERE info NOT LIKE 'XA %' AND id = ";
-        if !send(session, session_of(Sql::default().text(busy), name)).await?.is_empty() {
-            send(session, session_of(Sql::default().text("KILL QUERY "), name)).await?;
+        let busy = "SELECT COALESCE(state, '') IN ('Writing to net', 'Sending to client') \
+            FROM information_schema.processlist WHERE info NOT LIKE 'XA %' AND id = ";
+        if let Some(row) = send(session, session_of(Sql::default().text(busy), name)).await?.first() {
+            // A statement that waits for its client to read notices only the end of its connection.
+            let kill = if count(row, 0)? > 0 { "KILL CONNECTION " } else { "KILL QUERY " };
+            send(session, session_of(Sql::default().text(kill), name)).await?;
         }
         Ok(())
     };

@@ -78,7 +78,14 @@ const WAITS: &str = concat!(
 
 /// Cancels the statement of a branch that waits for a lock.
 const CANCEL: &str = "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity \
-      WHERE datname = current_database() AND (wait_event_type = 'Lock' OR $2 AND state = 'active' AND query <> 'ROLLBACK') \
+      WHERE datname = current_database() AND wait_event_type = 'Lock' \
+        AND (application_name = $1 OR starts_with(query, '/*' || $1 || '*/'))";
+
+/// Ends any statement of a branch. One that waits for its client, as for an unread stream or in a `COPY`, notices only the end of
+/// its process.
+const STOP: &str = "SELECT CASE wait_event_type WHEN 'Client' THEN pg_terminate_backend(pid) ELSE pg_cancel_backend(pid) END \
+       FROM pg_catalog.pg_stat_activity \
+      WHERE datname = current_database() AND state = 'active' AND query <> 'ROLLBACK' \
         AND (application_name = $1 OR starts_with(query, '/*' || $1 || '*/'))";
 
 /// Ends a server process whose last message is that of this branch. The number alone proves nothing: after a restart or a
@@ -100,7 +107,7 @@ pub(crate) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError
     drop(control);
     let waits = by_branch(&edges);
     for name in look.to_cancel(&waits) {
-        cancel(inner, SessionName(name), false).await;
+        cancel(inner, SessionName(name), CANCEL).await;
     }
     Ok(report(&pools, waits))
 }
@@ -155,18 +162,18 @@ async fn read(
 /// The hook `stop_waiting`.
 pub(crate) async fn stop_waiting(inner: &Inner, name: &PreparedName) {
     inner.ages.abort(name);
-    cancel(inner, SessionName::new(name), false).await;
+    cancel(inner, SessionName::new(name), CANCEL).await;
 }
 
 /// Cancels the service's statement in an aborted branch, which keeps the branch's locks for as long as it runs.
 pub(crate) async fn stop_statement(inner: &Inner, name: &PreparedName) {
-    cancel(inner, SessionName::new(name), true).await;
+    cancel(inner, SessionName::new(name), STOP).await;
 }
 
-async fn cancel(inner: &Inner, name: SessionName, any_statement: bool) {
+async fn cancel(inner: &Inner, name: SessionName, sql: &'static str) {
     let Ok(mut control) = inner.monitoring().acquire().await else { return };
     let _cancelling = inner.cancelling.begin().await;
-    let cancel = sqlx::query(CANCEL).bind(name.to_string()).bind(any_statement).execute(control.session());
+    let cancel = sqlx::query(sql).bind(name.to_string()).execute(control.session());
     let cancelled = prompt(cancel).await;
     // Its lock timeout ends the wait later.
     if let Err(error) = control.conclude(cancelled, "cancelling a lock wait").map_err(HookError::from) {
