@@ -37,7 +37,7 @@ async fn copy_and_helpers_that_acquire_are_a_part_of_the_transaction() {
             b.begin().await?.execute(insert(8)).await?;
             (&b).execute(insert(3)).await?;
 
-            let mut connection = (&a).acquire().await?;
+            let mut connection = a.acquire().await?;
             let mut copy = connection.copy_in_raw("COPY numbers FROM STDIN").await?;
             copy.send(&b"3\n4\n"[..]).await?;
             copy.finish().await?;
@@ -90,7 +90,7 @@ async fn a_lock_through_a_handle_guards_a_borrowed_connection() {
                 if uses_begin {
                     Ok(take_number(&mut *a.begin(&tx).await?, &b.on(&tx)).await?)
                 } else {
-                    Ok(take_number(&mut *(&a.on(&tx)).acquire().await?, &b.on(&tx)).await?)
+                    Ok(take_number(&mut *a.on(&tx).acquire().await?, &b.on(&tx)).await?)
                 }
             });
             sold.await?;
@@ -98,6 +98,6 @@ async fn a_lock_through_a_handle_guards_a_borrowed_connection() {
         Ok(())
     };
     try_join_all([true, false, true, false].map(client)).await.unwrap();
-    assert_eq!(numbers(&orders.outside).await, Vec::from_iter(0..60));
+    assert_eq!(numbers(&orders.outside).await, (0..60).collect::<Vec<_>>());
     pactum.shutdown().await;
 }

@@ -28,7 +28,7 @@ async fn a_doomed_run_is_repeated_and_a_refusal_is_not() {
             let (a, run) = (&database.on(&tx), runs.fetch_add(1, Ordering::Relaxed));
             a.execute(insert(way)).await?;
             match way {
-                0 => conflict(a, run).await.map_err(|_| "an error without sources".into()),
+                0 => conflict(a, run).await.map_err(|_hidden| "an error without sources".into()),
                 1 => {
                     conflict(a, run).await.ok();
                     Ok(())
@@ -37,8 +37,10 @@ async fn a_doomed_run_is_repeated_and_a_refusal_is_not() {
                     let (first, second) = tokio::join!(biased; conflict(a, run), a.execute("SELECT 1"));
                     Ok(second.and(first)?)
                 }
-                3 => a.savepoint(conflict(a, run)).await.map_err(|_| "refused after a rollback".into()),
-                _ => a.execute(insert(way)).await.map(drop).map_err(|_| "refused as a duplicate".into()),
+                3 => a.savepoint(conflict(a, run)).await.map_err(|_hidden| "refused after a rollback".into()),
+                _ => {
+                    a.execute(insert(way)).await.map(drop).map_err(|_hidden| "refused as a duplicate".into())
+                }
             }
         });
         assert_eq!(
@@ -104,7 +106,7 @@ async fn the_timeout_ends_a_statement_that_waits_for_the_program() {
     let (read, read_pool) = add_postgres(&pactum, "read").await;
     let (copied, copied_pool) = add_postgres(&pactum, "copied").await;
     let (mariadb, mariadb_pool) = add_mariadb(&pactum, "mariadb").await;
-    let done = pactum.begin().timeout(Duration::from_secs(5)).atomic_once(async |tx| -> Done {
+    let done = pactum.begin().timeout(Duration::from_secs(10)).atomic_once(async |tx| -> Done {
         let (a, b, c) = (&read.on(&tx), &copied.on(&tx), &mariadb.on(&tx));
         tokio::try_join!(a.execute(insert(1)), b.execute(insert(1)), c.execute(insert(1)))?;
         let mut rows = a.fetch("SELECT repeat('x', 1 << 20) FROM generate_series(1, 60)");

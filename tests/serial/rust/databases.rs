@@ -80,7 +80,7 @@ impl Database {
         let statement = Statement::new(AssertSqlSafe(sql));
         match self {
             Self::Handle(resource) | Self::Sqlx(resource) | Self::Borrowed(resource) => {
-                resource.at_commit(tx, statement).await?
+                resource.at_commit(tx, statement).await?;
             }
             Self::TokioPostgres(resource) => resource.at_commit(tx, statement).await?,
             Self::SeaOrm(resource) => resource.at_commit(tx, statement).await?,

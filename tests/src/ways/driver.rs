@@ -176,7 +176,7 @@ impl Service {
         let typed = |error: anyhow::Error| {
             error.downcast().unwrap_or_else(|own| TransactionError::Failed(own.into()))
         };
-        match self.pactum.begin().timeout(program.timeout).atomic(work).await.map_err(typed) {
+        match Box::pin(self.pactum.begin().timeout(program.timeout).atomic(work)).await.map_err(typed) {
             Ok(()) => Answer::Committed,
             Err(error @ TransactionError::Heuristic { .. }) => panic!("no operator is at work: {error:?}"),
             Err(error) if error.certainty() == Certainty::DidNotHappen => {
