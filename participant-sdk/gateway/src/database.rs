@@ -3,7 +3,6 @@
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use pactum::Resource as _;
 use pactum::participant::StartError;
@@ -13,7 +12,7 @@ use pactum_guards::session::{self, Pooler};
 use pactum_guards::survey::is_down;
 use pactum_guards::tls::Protection;
 use pactum_timers::gateway::{CANCEL_WITHIN, CONNECT_WITHIN, FIRST_ANSWER_WITHIN};
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
 use sqlx::Connection as _;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -21,20 +20,15 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::link::Socket;
 use crate::protocol::message::Encryption;
 use crate::protocol::wire;
+use crate::socket::{KEEPALIVE, Socket, UserTimeout};
 use crate::tls::Tls;
+use crate::vanished::Processes;
 
 /// The codes of two first messages.
 pub(crate) const CANCEL_REQUEST: i32 = 80_877_102;
 pub(crate) const SSL_REQUEST: i32 = 80_877_103;
-
-/// A client's own keepalives reach only the gateway. These keep firewalls open, and notice a dead peer within a minute.
-pub(crate) const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
-    .with_time(Duration::from_secs(30))
-    .with_interval(Duration::from_secs(5))
-    .with_retries(3);
 
 const HAS_PREPARED: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_prepared_xacts \
         WHERE database = coalesce($1, current_database()::text) AND starts_with(gid, $2)) \
@@ -49,6 +43,9 @@ pub struct Database {
     /// Cancelled when the gateway no longer serves it.
     retired: CancellationToken,
     pub(crate) is_optional: bool,
+    /// For both connections of each client's session.
+    pub(crate) user_timeout: UserTimeout,
+    pub(crate) processes: Arc<Processes>,
 }
 
 /// A database cannot be used. The text never has its URL, which may contain a password.
@@ -82,7 +79,10 @@ impl Database {
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn new(name: &str, url: &str) -> Result<Self, DatabaseError> {
+        let taken = UserTimeout::take_from(url);
+        let url = taken.as_ref().map_or(url, |(_, rest)| rest);
         let resource = LentResource::new(name, url)?;
+        let (user_timeout, _) = *taken.as_ref().map_err(|problem| invalid(&resource, problem))?;
         let tls = Protection::of(url)
             .map_err(|refused| refused.to_string())
             .and_then(|protection| Tls::new(&protection))
@@ -93,6 +93,8 @@ impl Database {
             tls,
             retired: CancellationToken::new(),
             is_optional: false,
+            user_timeout,
+            processes: Arc::default(),
         })
     }
 
@@ -120,7 +122,8 @@ impl Database {
     /// # Errors
     /// The URL is invalid, or has another server, database or `sslmode`. Nothing has changed.
     pub fn set_login(&self, url: &str) -> Result<(), DatabaseError> {
-        let (new, now) = (parse(&self.resource, url)?, self.options());
+        let (_, url) = UserTimeout::take_from(url).map_err(|problem| invalid(&self.resource, &problem))?;
+        let (new, now) = (parse(&self.resource, &url)?, self.options());
         let place = |address: &Address, options: &PgConnectOptions| {
             let mode = std::mem::discriminant(&options.get_ssl_mode());
             (address.hosts().to_vec(), address.asks_for_read_write(), name_at_server(options), mode)
@@ -206,7 +209,7 @@ impl Database {
         let options = self.options();
         let hostaddr =
             self.address.hosts().iter().find(|host| host.is_in(&options)).and_then(|host| host.hostaddr);
-        Server { options, tls: self.tls.clone(), hostaddr }
+        Server { options, tls: self.tls.clone(), hostaddr, user_timeout: self.user_timeout }
     }
 
     /// Whether a session may stay on a server that has reported this parameter at its login. Of several hosts, the last
@@ -217,11 +220,11 @@ impl Database {
 }
 
 fn parse(resource: &LentResource, url: &str) -> Result<Address, StartError> {
-    let invalid = |error| StartError::Check {
-        resource: resource.name().clone(),
-        problem: format!("its URL is invalid: {error}"),
-    };
-    Address::parse(url).inspect(Address::warn).map_err(invalid)
+    Address::parse(url).inspect(Address::warn).map_err(|error| invalid(resource, &error))
+}
+
+fn invalid(resource: &LentResource, problem: &dyn std::fmt::Display) -> StartError {
+    StartError::Check { resource: resource.name().clone(), problem: format!("its URL is invalid: {problem}") }
 }
 
 fn name_at_server(options: &PgConnectOptions) -> String {
@@ -234,6 +237,7 @@ pub(crate) struct Server {
     options: Arc<PgConnectOptions>,
     tls: Option<Tls>,
     hostaddr: Option<IpAddr>,
+    user_timeout: UserTimeout,
 }
 
 impl Server {
@@ -258,6 +262,7 @@ impl Server {
         };
         socket.set_nodelay(true)?;
         SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)?;
+        self.user_timeout.apply(&socket)?;
         let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
         socket.write_all([8, SSL_REQUEST].map(i32::to_be_bytes).as_flattened()).await?;
         match socket.read_u8().await?.into() {

@@ -19,14 +19,14 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-use crate::database::{Database, KEEPALIVE};
-use crate::link::Socket;
+use crate::database::Database;
 use crate::login::{self, ClientTls};
 use crate::members::attached;
 use crate::metrics::Metrics;
 use crate::monitor::{self, Monitored};
 use crate::neighbours::Neighbours;
 use crate::shared::{Member, Options, Shared};
+use crate::socket::{KEEPALIVE, Socket};
 
 /// The most connections that have not sent their first message. They do not count as clients, so a statement can be
 /// cancelled when the gateway is full.

@@ -41,8 +41,10 @@ mod refusals;
 mod session;
 mod shared;
 mod snapshot;
+mod socket;
 mod stalled_locks;
 mod tls;
+mod vanished;
 mod watch;
 
 pub use self::database::{Database, DatabaseError};

@@ -13,17 +13,15 @@ use futures::future::{BoxFuture, MaybeDone, maybe_done};
 use pactum::SqlError;
 use pactum::resource::postgres::driver::{Answer, Message, Row, Session, SqlFuture};
 use pactum_timers::gateway::LAST_BYTES_WITHIN;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::AsyncWrite as _;
 use tokio_util::io::poll_read_buf;
 
+use crate::database::Database;
 use crate::protocol::message::Field;
 use crate::protocol::wire::Reader;
 use crate::protocol::{BUFFER_MAX, Event, Fault, Proxy, Reply, Report};
-
-/// A connection by TCP, TLS or a Unix socket.
-pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
+use crate::socket::Socket;
+use crate::vanished::vanished;
 
 /// The least room for one read.
 const READ_MIN: usize = 8 * 1024;
@@ -90,6 +88,8 @@ pub(crate) struct Link {
     pub(crate) error: Option<Report>,
     /// Returns when the database is down. An idle session does not look at it, and may outlast the outage.
     outage: MaybeDone<BoxFuture<'static, Arc<str>>>,
+    /// Returns when the session's server process is known to be gone.
+    vanished: MaybeDone<BoxFuture<'static, ()>>,
     /// The server process that the login has named. A pooler makes this number up.
     announced_process: Option<i32>,
     /// The server process that had the session's first branch.
@@ -102,8 +102,10 @@ impl Link {
         client: Box<dyn Socket>,
         server: Box<dyn Socket>,
         key: &[u8],
-        outage: BoxFuture<'static, Arc<str>>,
+        database: &Database,
+        login: &str,
     ) -> Self {
+        let announced_process = Reader(key).number();
         let mut proxy = Proxy::default();
         proxy.may_be_shared = true;
 
@@ -114,9 +116,14 @@ impl Link {
             server: side(server),
             is_lost: false,
             error: None,
-            announced_process: Reader(key).number(),
+            announced_process,
             first_process: None,
-            outage: maybe_done(outage),
+            outage: maybe_done(database.resource().outage()),
+            vanished: maybe_done(vanished(
+                database.clone(),
+                announced_process.unwrap_or_default(),
+                login.into(),
+            )),
         }
     }
 
@@ -149,6 +156,7 @@ impl Link {
                 return Poll::Ready(match self.closed() {
                     Some(closed) => Err(closed),
                     None if until_idle && self.proxy.is_idle() => Ok(None),
+                    None if self.waits_in_vain(context) => Err(Closed::Server),
                     None => return Poll::Pending,
                 });
             }
@@ -162,6 +170,13 @@ impl Link {
             return None;
         }
         Pin::new(&mut self.outage).output_mut().cloned()
+    }
+
+    /// Whether an answer is due from a process that is gone. A slow client first gets what has arrived.
+    fn waits_in_vain(&mut self, context: &mut Context<'_>) -> bool {
+        self.proxy.awaits_server()
+            && self.proxy.to_client.is_empty()
+            && Pin::new(&mut self.vanished).poll(context).is_ready()
     }
 
     /// What has arrived before the end is still passed on, and a statement of the gateway needs no client.

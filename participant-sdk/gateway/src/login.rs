@@ -18,13 +18,14 @@ use tokio_rustls::TlsAcceptor;
 
 use self::password::{log_in, send};
 use crate::database::{CANCEL_REQUEST, Cancel, SSL_REQUEST};
-use crate::link::{Link, Socket};
+use crate::link::Link;
 use crate::protocol::message::{Encryption, Field};
 use crate::protocol::wire::{self, Reader};
 use crate::protocol::{Fault, Report};
 use crate::refusals;
 use crate::session::Session;
 use crate::shared::{Served, Shared};
+use crate::socket::Socket;
 
 const GSS_REQUEST: i32 = 80_877_104;
 
@@ -156,6 +157,7 @@ pub(crate) async fn serve(
         }
         let Choice { served: chosen, is_strict, login, start } = choose(&shared, &start)?;
         wanted = Some((Arc::clone(&chosen), login.clone()));
+        chosen.database.user_timeout.apply(&*client.socket)?;
         let place = shared.places.try_acquire().map_err(|_full| {
             Report::error("53300", "the gateway has too many clients")
                 .hint("Raise its setting connections_max.")
@@ -185,7 +187,7 @@ pub(crate) async fn serve(
             let (cancel, _counted) =
                 (Cancel::new(&chosen.database, host.clone(), &key), chosen.metrics.connected());
             shared.keys().insert(key.clone(), cancel.clone());
-            let mut link = Link::new(client.socket, server, &key, chosen.database.resource().outage());
+            let mut link = Link::new(client.socket, server, &key, &chosen.database, &login);
             link.proxy.is_strict = is_strict;
             // Whatever the session does: at a former primary, a PREPARE can wait for a standby without end.
             tokio::select! {

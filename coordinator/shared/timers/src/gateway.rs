@@ -54,6 +54,9 @@ timers! {
     /// How long the server may take to accept a session that exports snapshots, or to answer in it.
     EXPORT_ANSWER = Duration::from_secs(4);
 
+    /// How often a session that waits through an outage asks whether its server process still exists.
+    VANISHED_EVERY = Duration::from_millis(500);
+
     /// How often to look for statements that wait for a lock which an outage keeps.
     STALLED_LOCKS_EVERY = Duration::from_millis(250);
 

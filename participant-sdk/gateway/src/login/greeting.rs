@@ -9,10 +9,10 @@ use tokio::time::sleep;
 use super::Failed;
 use super::password::{receive, send};
 use crate::database::Server;
-use crate::link::Socket;
 use crate::protocol::Report;
 use crate::protocol::message::{Backend, Field};
 use crate::shared::Served;
+use crate::socket::Socket;
 
 const TRY_AGAIN: Duration = Duration::from_millis(100);
 

@@ -11,11 +11,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::greeting::{Greeting, unreachable};
 use super::{Client, Failed};
-use crate::link::Socket;
 use crate::protocol::message::{Backend, Field, Frontend};
 use crate::protocol::wire::{self, Reader};
 use crate::protocol::{Fault, Report};
 use crate::shared::Served;
+use crate::socket::Socket;
 
 /// The server's own limit for a message that carries a password.
 const PASSWORD_MAX: usize = 65_535;

@@ -137,8 +137,8 @@ pub struct Proxy {
     pub(crate) cancel_reason: Option<Report>,
     /// The first error of a branch's statement since the shell has taken one. Later ones only follow from it.
     pub(crate) server_failure: Option<Report>,
-    /// Whether the client's last message only checks an idle connection.
-    is_pinged: bool,
+    /// Whether the client's last message only checks an idle connection, or begins a transaction on it.
+    is_no_work: bool,
     /// Whether only its branches may write.
     pub is_strict: bool,
     /// Whether it should end at a good moment.
@@ -534,8 +534,8 @@ impl Proxy {
 
     /// Whether the client may have work at the server that is no part of a global transaction.
     pub(crate) fn has_plain_work(&self) -> bool {
-        let is_running = !(self.flow.only_begins() || self.is_pinged);
-        self.block.role.is_none() && (is_running || self.is_in_transaction())
+        let is_running = !(self.flow.only_begins() || self.is_no_work);
+        self.block.role.is_none() && (is_running || self.block.snapshot.has_statements)
     }
 
     /// Whether a transaction is open at the server.

@@ -179,10 +179,23 @@ pub(super) fn is_ping(text: &[u8]) -> bool {
     (!text.word("select") || text.word("1")) && text.ends()
 }
 
+/// The words of a transaction's modes, apart from those before and of REPEATABLE READ.
+const MODES: [&str; 8] =
+    ["read", "committed", "uncommitted", "serializable", "only", "write", "not", "deferrable"];
+
+/// Whether the text is a BEGIN alone, with any modes.
+pub(super) fn is_begin(text: &[u8]) -> bool {
+    const OTHERS: [&str; 5] = ["work", "transaction", "isolation", "level", "repeatable"];
+    let mut text = Text(text);
+    if !(text.word("begin") || text.word("start")) {
+        return false;
+    }
+    while text.sign(b",") || OTHERS.into_iter().chain(MODES).any(|word| text.word(word)) {}
+    text.ends()
+}
+
 /// Whether the text is `SET TRANSACTION ISOLATION LEVEL …` alone, and if so, whether that level is REPEATABLE READ.
 pub(super) fn isolation_level(text: &[u8]) -> Option<bool> {
-    const MODES: [&str; 8] =
-        ["read", "committed", "uncommitted", "serializable", "only", "write", "not", "deferrable"];
     let mut text = Text(text);
     ["set", "transaction", "isolation", "level"].into_iter().all(|word| text.word(word)).then_some(())?;
     let is_repeatable_read = text.word("repeatable");

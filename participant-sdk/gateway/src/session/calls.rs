@@ -211,6 +211,7 @@ impl Session {
             Branches::Any => resource.join(context, &mut self.link).await?,
         };
         if self.link.stays_on(branch.server_process()) {
+            self.served.database.processes.note_branch(!self.link.proxy.may_be_shared);
             return Ok(branch);
         }
 

@@ -6,7 +6,7 @@ use crate::protocol::message::{Frontend, Object, Status};
 use crate::protocol::names::{Meaning, Names, Undo, Value};
 use crate::protocol::savepoints::{Name, Savepoints};
 use crate::protocol::scan::{
-    Function, Statement, Verb, beginning, deallocated, is_ping, isolation_level, scan,
+    Function, Statement, Verb, beginning, deallocated, is_begin, is_ping, isolation_level, scan,
 };
 use crate::protocol::snapshot::Snapshot;
 use crate::protocol::wire::{Reader, Report, put};
@@ -47,7 +47,7 @@ fn cut_call(kind: Frontend, start: &[u8]) -> Option<Statement<'static>> {
 impl Proxy {
     /// `body` is what is looked at. A malformed one is passed on, and the server refuses it.
     pub(super) fn take_of_client(&mut self, kind: Frontend, body: &[u8], is_whole: bool) -> Taken {
-        self.is_pinged = false;
+        self.is_no_work = false;
         if self.take_shortcut(kind, body) {
             return Taken::Passed;
         }
@@ -58,8 +58,10 @@ impl Proxy {
             Frontend::Parse => reader.text().filter(|_| is_whole),
             _ => None,
         };
-        self.is_pinged = self.flow.is_quiet() && !self.is_in_transaction() && text.is_some_and(is_ping);
-        if self.is_leaving && self.is_pinged {
+        let first_text = text.filter(|_| self.flow.is_quiet() && !self.is_in_transaction());
+        let is_pinged = first_text.is_some_and(is_ping);
+        self.is_no_work = is_pinged || first_text.is_some_and(is_begin);
+        if self.is_leaving && is_pinged {
             self.up.is_hidden = true;
             return Taken::Held(Event::Ping);
         }
