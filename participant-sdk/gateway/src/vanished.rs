@@ -3,6 +3,7 @@
 //! If a machine dies while bytes are under way, the system repeats them at ever longer intervals. It can take two minutes to learn
 //! that another machine has the address. A time limit would also cut living sessions, so the gateway asks the server after an outage.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ pub(crate) struct Processes {
     /// Whether the latest branch ran in the process that its login had named. A pooler makes these numbers up.
     are_named: AtomicBool,
     /// Sessions ask one at a time, so that they do not flood a server that has just started.
-    asking: Mutex<()>,
+    asking: AssertUnwindSafe<Mutex<()>>,
 }
 
 impl Processes {
