@@ -179,7 +179,7 @@ pub(super) fn is_ping(text: &[u8]) -> bool {
     (!text.word("select") || text.word("1")) && text.ends()
 }
 
-/// The words of a transaction's modes, apart from those before and of REPEATABLE READ.
+/// The words that can follow `ISOLATION LEVEL`, except for `REPEATABLE`.
 const MODES: [&str; 8] =
     ["read", "committed", "uncommitted", "serializable", "only", "write", "not", "deferrable"];
 
