@@ -79,10 +79,9 @@ impl Database {
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn new(name: &str, url: &str) -> Result<Self, DatabaseError> {
-        let taken = UserTimeout::take_from(url);
-        let url = taken.as_ref().map_or(url, |(_, rest)| rest);
+        let (user_timeout, rest) = UserTimeout::take_from(url);
+        let url = rest.as_str();
         let resource = LentResource::new(name, url)?;
-        let (user_timeout, _) = *taken.as_ref().map_err(|problem| invalid(&resource, problem))?;
         let tls = Protection::of(url)
             .map_err(|refused| refused.to_string())
             .and_then(|protection| Tls::new(&protection))
@@ -122,7 +121,7 @@ impl Database {
     /// # Errors
     /// The URL is invalid, or has another server, database or `sslmode`. Nothing has changed.
     pub fn set_login(&self, url: &str) -> Result<(), DatabaseError> {
-        let (_, url) = UserTimeout::take_from(url).map_err(|problem| invalid(&self.resource, &problem))?;
+        let (_, url) = UserTimeout::take_from(url);
         let (new, now) = (parse(&self.resource, &url)?, self.options());
         let place = |address: &Address, options: &PgConnectOptions| {
             let mode = std::mem::discriminant(&options.get_ssl_mode());
@@ -220,11 +219,11 @@ impl Database {
 }
 
 fn parse(resource: &LentResource, url: &str) -> Result<Address, StartError> {
-    Address::parse(url).inspect(Address::warn).map_err(|error| invalid(resource, &error))
-}
-
-fn invalid(resource: &LentResource, problem: &dyn std::fmt::Display) -> StartError {
-    StartError::Check { resource: resource.name().clone(), problem: format!("its URL is invalid: {problem}") }
+    let invalid = |error| StartError::Check {
+        resource: resource.name().clone(),
+        problem: format!("its URL is invalid: {error}"),
+    };
+    Address::parse(url).inspect(Address::warn).map_err(invalid)
 }
 
 fn name_at_server(options: &PgConnectOptions) -> String {

@@ -56,22 +56,17 @@ impl Socket for server::TlsStream<Box<dyn Socket>> {
 pub(crate) struct UserTimeout(Option<Duration>);
 
 impl UserTimeout {
-    /// Also returns the URL without the parameter, which the gateway's own connections would ignore with a warning.
-    pub(crate) fn take_from(url: &str) -> Result<(Self, String), &'static str> {
+    /// Also returns the URL without the parameter, which the gateway's own connections would ignore with a warning. A malformed
+    /// value stays in the URL, and so gets that warning.
+    pub(crate) fn take_from(url: &str) -> (Self, String) {
+        let milliseconds = |pair: &str| pair.strip_prefix("tcp_user_timeout=")?.parse::<i32>().ok();
         let (place, query) = url.trim().split_once('?').unwrap_or((url, ""));
-        let (mut others, mut limit) = (Vec::new(), None);
-        for pair in query.split('&') {
-            match pair.strip_prefix("tcp_user_timeout=") {
-                Some(value) => {
-                    limit = Some(value.parse::<u32>().ok().filter(|it| i32::try_from(*it).is_ok()));
-                }
-                None => others.push(pair),
-            }
-        }
-        let Some(limit) = limit else { return Ok((Self(None), url.to_owned())) };
-        let limit = limit.ok_or("tcp_user_timeout must be a number of milliseconds")?;
-        let limit = (limit > 0).then(|| Duration::from_millis(limit.into()));
-        Ok((Self(limit), format!("{place}?{}", others.join("&"))))
+        let Some(limit) = query.rsplit('&').find_map(milliseconds) else {
+            return (Self(None), url.to_owned());
+        };
+        let others: Vec<_> = query.split('&').filter(|pair| milliseconds(pair).is_none()).collect();
+        let limit = (limit > 0).then(|| Duration::from_millis(limit.unsigned_abs().into()));
+        (Self(limit), format!("{place}?{}", others.join("&")))
     }
 
     /// As with libpq, it has no effect on other systems than Linux.

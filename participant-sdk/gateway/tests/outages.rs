@@ -101,10 +101,10 @@ async fn the_user_timeout_of_the_url_ends_the_session_of_a_client_that_takes_no_
         .await;
 }
 
+/// Released gateways start with any value.
 #[tokio::test]
-async fn a_malformed_user_timeout_is_refused() {
+async fn a_malformed_user_timeout_does_not_stop_the_start() {
     for value in ["6s", "-1", "", "3000000000"] {
-        let refused = Database::new("b", &format!("postgres://localhost/b?tcp_user_timeout={value}"));
-        assert!(refused.unwrap_err().to_string().contains("milliseconds"));
+        Database::new("b", &format!("postgres://localhost/b?tcp_user_timeout={value}")).unwrap();
     }
 }

@@ -167,6 +167,8 @@ pub(crate) async fn stop_waiting(inner: &Inner, name: &PreparedName) {
 
 /// Cancels the service's statement in an aborted branch, which keeps the branch's locks for as long as it runs.
 pub(crate) async fn stop_statement(inner: &Inner, name: &PreparedName) {
+    // A role that may not terminate sessions cannot run `STOP`, but can still end a lock wait.
+    cancel(inner, SessionName::new(name), CANCEL).await;
     cancel(inner, SessionName::new(name), STOP).await;
 }
 
