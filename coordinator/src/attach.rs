@@ -203,8 +203,12 @@ impl SessionContext {
                 }
             }
             Notice::Draining(draining) => {
-                if session.draining.swap(draining, Ordering::Relaxed) != draining {
+                if session.set_draining(draining) {
                     tracing::info!(instance = %session.instance, draining, "participant drains or resumes");
+                    if !draining {
+                        let is_its = |name: &str| session.resources.keys().any(|it| it.as_str() == name);
+                        self.metrics.failures().forget(|series| is_its(series.resource()));
+                    }
                 }
             }
             Notice::LockWaits(resource, waits) => {

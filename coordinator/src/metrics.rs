@@ -18,6 +18,7 @@
 
 mod aborts;
 mod exposition;
+mod failures;
 mod health;
 mod histogram;
 mod history;
@@ -35,6 +36,7 @@ use std::time::Duration;
 
 use pactum_core::outcome::{Decision, HeuristicOutcome};
 
+pub(crate) use failures::{Failures, Series};
 pub(crate) use health::{Recovery, not_ready};
 pub(crate) use history::History;
 pub(crate) use reloads::Reloads;
@@ -77,6 +79,7 @@ struct Counted {
     certificate_ends: AtomicU64,
     reloads: Reloads,
     aborts: Aborts,
+    failures: Failures,
 }
 
 impl Default for Counted {
@@ -101,6 +104,7 @@ impl Default for Counted {
             certificate_ends: AtomicU64::new(u64::MAX),
             reloads: Reloads::default(),
             aborts: Aborts::default(),
+            failures: Failures::default(),
         }
     }
 }
@@ -233,6 +237,16 @@ impl Metrics {
     /// An operator ended a branch by hand, with this end.
     pub(crate) fn overruled(&self, end: Decision) {
         add(&self.0.overruled[usize::from(end == Decision::Abort)], 1);
+    }
+
+    pub(crate) fn failures(&self) -> &Failures {
+        &self.0.failures
+    }
+
+    /// The resources at which something has lately committed.
+    pub(crate) fn committing(&self, within: Duration) -> Vec<String> {
+        let all = self.0.resources.all().into_values();
+        all.filter(|meter| meter.has_committed_within(within)).map(|meter| meter.name.to_string()).collect()
     }
 
     pub(crate) fn aborts(&self) -> &Aborts {

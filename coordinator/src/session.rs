@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Instant, SystemTime};
 
 use pactum_core::id::{InstanceId, ResourceName};
 use pactum_proto::features;
 use pactum_proto::settings::{DATABASE_HOST, PROCESS};
 use pactum_proto::v1::{self, Feature};
+use pactum_timers::coordinator::FAILURES_SPAN;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::caller::Caller;
@@ -35,7 +37,9 @@ pub(crate) struct Session {
     /// The number of its refused messages.
     refused: AtomicU64,
     /// Whether it reported that it takes no new branches.
-    pub(crate) draining: AtomicBool,
+    draining: AtomicBool,
+    /// When it last began to drain.
+    drained_at: Mutex<Instant>,
     /// Whether the log was checked for the commits that it knows of. Its inquiries wait for that.
     pub(crate) is_heard: AtomicBool,
     pub(crate) metrics: Metrics,
@@ -65,6 +69,7 @@ impl Session {
             features: hello.features.clone(),
             refused: AtomicU64::new(0),
             draining: AtomicBool::new(false),
+            drained_at: Mutex::new(Instant::now()),
             is_heard: AtomicBool::new(false),
             metrics,
             ended: CancellationToken::new(),
@@ -97,7 +102,19 @@ impl Session {
                 .map(|host| plain_name(host))
                 .unwrap_or_default(),
             node: self.node(),
+            // A process that stops drains too, but not for so long.
+            is_drained: self.is_draining()
+                && self.drained_at.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+                    >= 3 * FAILURES_SPAN.get(),
         })
+    }
+
+    /// Notes whether it takes no new branches. Returns whether that is news.
+    pub(crate) fn set_draining(&self, draining: bool) -> bool {
+        if draining && !self.is_draining() {
+            *self.drained_at.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        }
+        self.draining.swap(draining, Ordering::Relaxed) != draining
     }
 
     /// Puts a message into the outbox. Returns whether it was taken. If not, the participant will certainly not get it.

@@ -410,7 +410,9 @@ impl Shard {
                     record.report();
                     self.journal.heuristic(record);
                 }
-                Command::LeaveToInquiry { branch, .. } => registry.left_prepared.note(&branch.resource),
+                Command::LeaveToInquiry { id, branch } => {
+                    registry.left_prepared.note(&branch.resource, (id.gid, branch.id));
+                }
                 Command::ReportViolation { id, what } => {
                     self.gauge.count_violation();
                     tracing::error!(gid = %id.gid, what, "contract broken");

@@ -226,7 +226,7 @@ impl Participant {
     ) -> futures::future::BoxFuture<'static, ()> {
         let shared = Arc::clone(&self.shared);
         let problem = crate::session::reports::escaped(resource, id, age);
-        Box::pin(async move { shared.connections.report(shared.instance, problem).await })
+        Box::pin(async move { shared.connections.report(shared.instance, vec![problem]).await })
     }
 
     /// Whether the participant takes no new branches, because of [`drain`](Self::drain) or an operator.

@@ -24,6 +24,7 @@ pub(crate) mod enlister;
 mod enlists;
 pub(crate) mod erased;
 pub(crate) mod examine;
+mod failures;
 mod fitness;
 pub(crate) mod forgetting;
 pub(crate) mod hooks;

@@ -7397,7 +7397,7 @@ pub struct ReportRequest {
     /// As in its Hello.
     #[prost(bytes = "vec", tag = "1")]
     pub instance: ::prost::alloc::vec::Vec<u8>,
-    /// At most 64. Each has a ReportKind as its kind, one resource, and texts of at most 512 bytes. One with an id is about
+    /// At most 64. Each has a ReportKind or FailureKind as its kind, one resource, and texts of at most 512 bytes. One with an id is about
     /// something that this transaction has done. It is listed until its age reaches an hour, even if it is not reported again.
     #[prost(message, repeated, tag = "2")]
     pub problems: ::prost::alloc::vec::Vec<Waiting>,
@@ -7438,6 +7438,41 @@ impl ReportKind {
             "REPORT_KIND_UNSPECIFIED" => Some(Self::Unspecified),
             "REPORT_KIND_DATABASE" => Some(Self::Database),
             "REPORT_KIND_MESSAGES" => Some(Self::Messages),
+            _ => None,
+        }
+    }
+}
+/// More values for the kind of a reported Waiting: work has failed at the resource, and its text says why. The text of a
+/// database's error ends with its code, as in "(SQLSTATE 53100)". Coordinators count failures until something commits there, so
+/// one or two reports in a second are enough. Versions before 0.6 ignore them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FailureKind {
+    /// Invalid.
+    Unspecified = 0,
+    /// The application's own statement or login has failed.
+    Application = 102,
+    /// Pactum has refused or ended the work.
+    Pactum = 103,
+}
+impl FailureKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FAILURE_KIND_UNSPECIFIED",
+            Self::Application => "FAILURE_KIND_APPLICATION",
+            Self::Pactum => "FAILURE_KIND_PACTUM",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FAILURE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "FAILURE_KIND_APPLICATION" => Some(Self::Application),
+            "FAILURE_KIND_PACTUM" => Some(Self::Pactum),
             _ => None,
         }
     }

@@ -6,7 +6,8 @@
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use pactum_core::id::Incarnation;
+use pactum_core::id::{BranchId, Gid, Incarnation};
+use pactum_core::outcome::Decision;
 use sha2::{Digest as _, Sha256};
 
 use crate::v1;
@@ -87,6 +88,19 @@ pub struct AuditDraft {
     pub result: String,
     /// The coordinator's incarnation; `None` if a command wrote the entry without a coordinator.
     pub incarnation: Option<Incarnation>,
+}
+
+/// The branch that `pactum branch finish` has ended as the log says, and how, if this entry is about that.
+#[doc(hidden)]
+pub fn finished_by_hand(draft: &AuditDraft) -> Option<(Gid, BranchId, Decision)> {
+    let (gid, branch) =
+        draft.target.split_once(' ').filter(|_| draft.kind == AuditKind::Done && draft.act == "finish")?;
+    let end = match draft.after.as_str() {
+        r#"{"state":"committed"}"# => Decision::Commit,
+        r#"{"state":"rolled-back"}"# => Decision::Abort,
+        _ => return None,
+    };
+    Some((gid.parse().ok()?, branch.parse().ok()?, end))
 }
 
 /// An entry of the audit, linked to the one before it.

@@ -15,9 +15,13 @@
 //!
 //! There is no state here.
 
+#[doc(hidden)]
+pub mod advice;
 pub mod audit;
 pub mod convert;
 pub mod error;
+#[doc(hidden)]
+pub mod failure;
 pub mod features;
 pub mod frames;
 pub mod headers;

@@ -35,7 +35,7 @@ mod tests {
     #[test]
     fn a_verb_before_its_noun_is_told_the_right_order() {
         let text = told(&["pactum", "resolve", "4a7f2a"]);
-        assert!(text.contains("the noun comes first: pactum tx resolve\n"), "{text}");
+        assert!(text.contains("the noun comes first: pactum problem resolve, pactum tx resolve\n"), "{text}");
         assert!(told(&["pactum", "list", "tx"]).contains("pactum tx list, "), "several have it");
         assert!(!told(&["pactum", "fly"]).contains("comes first"), "nothing has it");
         assert!(!told(&["pactum", "tx", "fly"]).contains("comes first"), "the order was right");

@@ -34,6 +34,14 @@ impl Signals {
         both.context("cannot wait for signals")
     }
 
+    /// The same for a server, which also ignores SIGHUP. People send that for a reload, and it would leave branches prepared.
+    /// Changed files are read again without it.
+    pub(crate) fn listen_as_server() -> Result<Self, Failure> {
+        // The handler stays when its stream is dropped.
+        drop(signal(SignalKind::hangup()).context("cannot wait for signals")?);
+        Self::listen()
+    }
+
     /// Waits for a service's start. Returns `None` if a signal comes first.
     pub(crate) async fn unless_stopped<T>(&mut self, starting: impl Future<Output = T>) -> Option<T> {
         tokio::select! {

@@ -7,11 +7,11 @@ use std::process::{Command, Stdio};
 
 use pactum_test_kit::Psql as _;
 use pactum_test_kit::postgres;
-use rustix::process::Signal;
 
+use crate::problems::outage::Outage;
 use crate::support::{
-    Folder, NO_SERVER_IS_LATE, Run as _, Running, build_example, end, find, pactum, path_with, programs,
-    read, until, without_settings,
+    Folder, NO_SERVER_IS_LATE, Run as _, Running, build_example, find, path_with, programs, read, until,
+    without_settings,
 };
 
 /// One command of the manual.
@@ -186,24 +186,16 @@ fn mutual_tls_between_three_processes_is_as_the_manual_says() {
     assert_eq!(shell.directory.read("menu/published/menu.txt"), "soup 5.00");
 }
 
-/// A running `pactum demo outage`. It gets an interrupt at the end, so that it removes its servers.
-struct Outage(Running);
-
-impl Drop for Outage {
-    fn drop(&mut self) {
-        end(&mut self.0.child, Signal::INT);
-    }
-}
-
 #[test]
 fn the_worst_day_is_as_the_manual_says() {
-    let mut demo = Outage(Running::start(pactum(&["demo", "outage", "-o", "jsonl"]).stdin(Stdio::piped())));
+    let mut demo = Outage::start();
     let report = &demo.0.addresses;
     let gid = |name| &find(&report["transactions"], "name", name)["gid"];
     let variables = [
         ("PACTUM_SERVER", &report["server"]),
         ("LOG", &report["log"]),
-        ("BANK_B", &report["databases"]["bank-b"]),
+        ("DB_BANK_A", &report["databases"]["bank-a"]),
+        ("DB_BANK_B", &report["databases"]["bank-b"]),
         ("INVOICE", gid("invoice")),
         ("PAYROLL", gid("payroll")),
         ("REFUND", gid("refund")),

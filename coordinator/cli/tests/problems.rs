@@ -5,6 +5,7 @@ mod branches;
 mod databases;
 mod gateways;
 mod jobs;
+pub(crate) mod outage;
 mod output;
 mod processes;
 mod statements;
@@ -13,16 +14,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use pactum_timers::Timer;
-use pactum_timers::coordinator::{FAILURES_CURED, NOTES_PERIOD, VANISHED_AFTER};
+use pactum_timers::coordinator::{NOTES_PERIOD, VANISHED_AFTER};
 use serde_json::Value;
 
 use crate::support::{Running, document_at, until};
 
-const TIMERS: [(Timer, Duration); 3] = [
-    (NOTES_PERIOD, Duration::from_millis(100)),
-    (VANISHED_AFTER, Duration::from_secs(1)),
-    (FAILURES_CURED, Duration::from_secs(1)),
-];
+const TIMERS: [(Timer, Duration); 2] =
+    [(NOTES_PERIOD, Duration::from_millis(100)), (VANISHED_AFTER, Duration::from_secs(1))];
 
 /// Starts a server command, such as a coordinator or a gateway, with the shortened timers of `TIMERS`.
 fn start(mut command: Command) -> Running {

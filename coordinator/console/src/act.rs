@@ -81,6 +81,7 @@ impl Change {
 /// The label of an action on a problem.
 pub(super) fn button_for_all(action: &str) -> &str {
     match action {
+        "resolve" => "Resolve all",
         "retry" => "Retry all",
         "unblock" => "Unblock all",
         "forget" => "Forget all",

@@ -1,6 +1,7 @@
 //! Turns messages into words and tones for the pages, without adding conclusions.
 
 use pactum_access::link::encode;
+use pactum_proto::advice::may_overrule;
 use pactum_proto::v1;
 use pactum_proto::v1::{BranchOutcome, BranchPresence, BranchVerdict, TransactionState};
 
@@ -197,8 +198,9 @@ pub(super) struct Branch {
     pub(super) next_try: String,
     pub(super) attached: bool,
     pub(super) there: There,
-    /// Whether it has not ended, as far as is known here.
-    pub(super) is_unfinished: bool,
+    /// How an operator could end it by hand.
+    pub(super) may_commit: bool,
+    pub(super) may_roll_back: bool,
     pub(super) act_query: String,
 }
 
@@ -235,7 +237,7 @@ pub(super) struct Blocked {
     pub(super) waits: String,
 }
 
-pub(super) fn branch(gid: &str, status: &v1::BranchStatus) -> Branch {
+pub(super) fn branch(gid: &str, transaction: &v1::Transaction, status: &v1::BranchStatus) -> Branch {
     let name = status.branch.clone().unwrap_or_default();
     let evidence = status.evidence.clone().unwrap_or_default();
     Branch {
@@ -251,7 +253,8 @@ pub(super) fn branch(gid: &str, status: &v1::BranchStatus) -> Branch {
         next_try: text::age(status.next_attempt_in),
         attached: status.attached,
         there: status.report.as_ref().map_or(There::NotAsked, there),
-        is_unfinished: status.outcome() == BranchOutcome::Unspecified,
+        may_commit: may_overrule(transaction, status, true),
+        may_roll_back: may_overrule(transaction, status, false),
     }
 }
 

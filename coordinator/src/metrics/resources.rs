@@ -2,8 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::Duration;
 
+use tokio::time::Instant;
+
+use super::aborts::lock;
 use super::add;
 
 /// Limit of resources with metrics of their own. Each may cost a few dozen series. Further ones are counted together
@@ -68,18 +72,45 @@ pub(crate) struct ResourceMeter {
     calls: [AtomicU64; Call::ALL.len()],
     /// Branches that were sent a decision and have not ended.
     unfinished: AtomicI64,
+    /// Transactions that have committed their writes elsewhere, and have only read here.
+    commits_elsewhere: AtomicU64,
+    /// The commits at the last look that found more of them, and the time of that look.
+    noticed: Mutex<(u64, Instant)>,
 }
 
 impl ResourceMeter {
     fn new(name: &Arc<str>) -> Arc<Self> {
         let calls = [const { AtomicU64::new(0) }; Call::ALL.len()];
-        Arc::new(Self { name: Arc::clone(name), calls, unfinished: AtomicI64::new(0) })
+        Arc::new(Self {
+            name: Arc::clone(name),
+            calls,
+            unfinished: AtomicI64::new(0),
+            commits_elsewhere: AtomicU64::new(0),
+            noticed: Mutex::new((0, Instant::now())),
+        })
     }
 
-    /// How many branches were prepared, or have committed in one phase.
-    pub(super) fn successes(&self) -> u64 {
+    /// How many branches belonged to a transaction that has committed a write, and how many have voted read-only.
+    pub(super) fn successes(&self) -> (u64, u64) {
         let count = |call: Call| self.calls[call as usize].load(Ordering::Relaxed);
-        count(Call::PrepareCommit) + count(Call::RegisterCommitted)
+        let elsewhere = self.commits_elsewhere.load(Ordering::Relaxed);
+        (
+            count(Call::CommitFinished) + count(Call::RegisterCommitted) + elsewhere,
+            count(Call::PrepareReadOnly),
+        )
+    }
+
+    pub(crate) fn committed_elsewhere(&self) {
+        add(&self.commits_elsewhere, 1);
+    }
+
+    /// A commit counts from the first of these calls after it, so that commits need not read the clock.
+    pub(super) fn has_committed_within(&self, time: Duration) -> bool {
+        let (commits, mut noticed) = (self.successes().0, lock(&self.noticed));
+        if commits > noticed.0 {
+            *noticed = (commits, Instant::now());
+        }
+        commits > 0 && noticed.1.elapsed() < time
     }
 
     pub(crate) fn count(&self, call: Call) {

@@ -57,14 +57,10 @@ pub(crate) const DATABASE_DOWN: Kind = critical(
 pub(crate) const DATABASE_UNFIT: Kind = critical("database_unfit", "");
 pub(crate) const TRANSACTIONS_FAILING: Kind = critical(
     "transactions_failing",
-    "remove the cause that the error names. The problem ends soon after a transaction has succeeded there",
+    "remove the cause that the error names. The problem ends with the next commit there, or when the failures stop",
 );
-pub(crate) const PARTICIPANT_ABSENT: Kind = critical(
-    "participant_absent",
-    "start a process of that service, or its gateway: it finishes the branches by itself. If you cannot, two commands free locks \
-     safely: `pactum tx resolve` aborts an undecided transaction, and `pactum branch finish` ends a branch directly in \
-     PostgreSQL, MySQL or MariaDB",
-);
+pub(crate) const DRAINED: Kind = warning("drained", "");
+pub(crate) const PARTICIPANT_ABSENT: Kind = critical("participant_absent", "");
 pub(crate) const BRANCHES_FAILING: Kind = critical(
     "branches_failing",
     "remove the cause that the error names. Pactum keeps trying, and `pactum problem retry {id} --reason TEXT` tries at once. If a \
@@ -75,7 +71,7 @@ pub(crate) const QUARANTINED: Kind =
     critical("quarantined", "`pactum quarantine list` shows the branches, and how to end each");
 pub(crate) const HEURISTIC: Kind = critical(
     "heuristic",
-    "compare the databases and set the data right (`pactum heuristic list`); then `pactum problem forget {id} --reason TEXT`",
+    "each transaction's page, or `pactum tx show ID`, helps to find its rows. Set the data right; then `pactum problem forget {id} --reason TEXT`",
 );
 pub(crate) const ROWS_SUSPECT: Kind = critical(
     "rows_suspect",

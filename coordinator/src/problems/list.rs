@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use pactum_core::id::Gid;
+use pactum_proto::advice::{self, Act, Step};
 use pactum_proto::v1::{self, Concern, WaitingKind};
 
 use super::kind::{self, Kind, LOG, time};
@@ -27,7 +28,7 @@ const OF_RESOURCE: [Kind; 6] = [
     kind::PARTICIPANT_ABSENT,
     kind::BRANCHES_FAILING,
     kind::TRANSACTIONS_FAILING,
-    kind::UNANSWERED,
+    kind::DRAINED,
 ];
 
 /// The kinds of problem that can affect the log, in order of priority. Only the first that applies is listed.
@@ -39,12 +40,9 @@ const BLOCKING: [Kind; 4] =
     [kind::DATABASE_DOWN, kind::DATABASE_UNFIT, kind::PARTICIPANT_ABSENT, kind::BRANCHES_FAILING];
 const BLOCKING_AT_LOG: [Kind; 2] = [kind::LOG_STANDBY, kind::LOG_UNAVAILABLE];
 
-/// Those of them for which `pactum check` pages at once, and not by their age.
-const OUTAGES: [Kind; 4] =
-    [kind::DATABASE_DOWN, kind::DATABASE_UNFIT, kind::LOG_STANDBY, kind::LOG_UNAVAILABLE];
-
 /// The kinds of problem that concern a resource, besides those in `OF_RESOURCE`.
-const ALSO_OF_RESOURCE: [Kind; 6] = [
+const ALSO_OF_RESOURCE: [Kind; 7] = [
+    kind::UNANSWERED,
     kind::TRANSACTIONS_STUCK,
     kind::QUARANTINED,
     kind::HEURISTIC,
@@ -64,6 +62,8 @@ pub(crate) struct Findings {
     /// The committed transactions whose branches wait for their turn to commit. An operator can unblock them, which
     /// commits those branches out of order.
     pub(crate) blocked: BTreeSet<Gid>,
+    /// The transactions that an operator can abort here.
+    pub(crate) undecided: BTreeSet<Gid>,
     /// Problems that the caller has already put into their final form. They are added to those that this file derives
     /// from the other fields.
     pub(crate) problems: Vec<v1::Problem>,
@@ -105,6 +105,7 @@ impl Problems {
         let mut found = kinds.iter().filter_map(|kind| self.0.remove(&kind.id(part)));
         let Some(mut first) = found.next() else { return };
         for other in found {
+            first.concern = first.concern.max(other.concern);
             first.transactions_affected += other.transactions_affected;
             first.transactions.extend(other.transactions);
         }
@@ -126,10 +127,6 @@ pub(crate) fn list(findings: &Findings, cluster: &Cluster) -> List {
             problems.add(cause);
         }
     }
-    let is_outage = |problem: &v1::Problem| OUTAGES.iter().any(|kind| kind.includes(problem));
-    if problems.0.values().any(|problem| is_outage(problem) && !is_of_waits(problem)) {
-        problems.0.retain(|_, problem| !is_of_waits(problem));
-    }
     for (one, name) in waiting() {
         add_transaction(&mut problems, one, name);
     }
@@ -137,6 +134,7 @@ pub(crate) fn list(findings: &Findings, cluster: &Cluster) -> List {
     let parts: BTreeSet<String> = problems.0.values().map(|problem| problem.part.clone()).collect();
     for part in &parts {
         problems.keep_first(&OF_RESOURCE, part);
+        problems.keep_first(&[&BLOCKING[..], &[kind::UNANSWERED]].concat(), part);
     }
     problems.keep_first(&OF_LOG, LOG);
     add_vanished(&mut problems, cluster);
@@ -147,12 +145,6 @@ pub(crate) fn list(findings: &Findings, cluster: &Cluster) -> List {
     }
     onsets::set_starts(&mut list.problems, cluster);
     list
-}
-
-/// Whether statements keep timing out or being cancelled. Beside an outage, they probably wait for its locks.
-fn is_of_waits(problem: &v1::Problem) -> bool {
-    (kind::DATABASE_UNFIT.includes(problem) || kind::TRANSACTIONS_FAILING.includes(problem))
-        && ["SQLSTATE 55P03", "SQLSTATE 57014"].iter().any(|code| problem.cause.contains(code))
 }
 
 /// Assigns a waiting transaction to the problem that explains its wait. If there is none, the transaction gets a
@@ -254,9 +246,12 @@ fn add_actions(problem: &mut v1::Problem, findings: &Findings) {
     problem.transactions.truncate(TRANSACTIONS_MAX);
 
     let is = |kinds: &[Kind]| kinds.iter().any(|kind| kind.includes(problem));
-    let can_retry = is(&OF_RESOURCE) || is(&[kind::TRANSACTIONS_STUCK]);
-    let has_blocked = problem.transactions.iter().filter_map(gid).any(|gid| findings.blocked.contains(&gid));
+    let can_retry = is(&OF_RESOURCE) || is(&[kind::TRANSACTIONS_STUCK, kind::UNANSWERED]);
+    let has_one_of =
+        |gids: &BTreeSet<Gid>| problem.transactions.iter().filter_map(gid).any(|gid| gids.contains(&gid));
+    let has_blocked = has_one_of(&findings.blocked);
     let offered = [
+        ("resolve", can_retry && has_one_of(&findings.undecided)),
         ("retry", can_retry && !problem.transactions.is_empty()),
         ("unblock", can_retry && has_blocked),
         ("forget", is(&[kind::HEURISTIC])),
@@ -265,6 +260,11 @@ fn add_actions(problem: &mut v1::Problem, findings: &Findings) {
     problem.actions =
         offered.iter().filter(|(_, is_so)| *is_so).map(|(action, _)| (*action).to_owned()).collect();
 
+    if kind::PARTICIPANT_ABSENT.includes(problem)
+        && let Some(step) = next_step(problem, findings)
+    {
+        problem.next = step.to_string();
+    }
     if can_retry && has_blocked {
         problem.next = format!(
             "{}. If the locks in other databases cannot wait, `pactum problem unblock {} --reason TEXT` frees them, at the risk of \
@@ -272,6 +272,23 @@ fn add_actions(problem: &mut v1::Problem, findings: &Findings) {
             problem.next, problem.id
         );
     }
+}
+
+/// The next step of the oldest transaction. If that ends branches in their databases, it ends those of the others too.
+fn next_step(problem: &v1::Problem, findings: &Findings) -> Option<Step> {
+    let known =
+        problem.transactions.iter().filter_map(|one| findings.transactions.get(&one.id.as_ref()?.gid));
+    let mut steps = known.filter_map(|transaction| advice::steps(transaction).into_iter().next());
+    let first = steps.next()?;
+    let Act::Finish(mut resources) = first.act.clone() else { return Some(first) };
+    let mut is_alone = true;
+    for step in steps {
+        if let Act::Finish(more) = step.act {
+            resources.extend(more);
+            is_alone = false;
+        }
+    }
+    Some(if is_alone { first } else { advice::finish(&problem.part, resources, "--all") })
 }
 
 /// How long ago a problem began.

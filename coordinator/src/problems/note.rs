@@ -46,6 +46,9 @@ pub(crate) struct NodeNote {
     /// decision.
     #[prost(message, repeated, tag = "8")]
     pub(crate) driven: Vec<Driven>,
+    /// The resources at which the coordinator has committed in the last seconds. That ends the others' series of failures.
+    #[prost(string, repeated, tag = "9")]
+    pub(crate) committing: Vec<String>,
 }
 
 /// A transaction in doubt, as its coordinator sees it.
@@ -69,6 +72,9 @@ pub(crate) struct Attached {
     /// The participant's process. Its list of resources is left empty.
     #[prost(message, required, tag = "4")]
     pub(crate) node: v1::Node,
+    /// Whether it has taken no new branches for a while.
+    #[prost(bool, tag = "5")]
+    pub(crate) is_drained: bool,
 }
 
 /// A process that has disappeared without a clean shutdown.

@@ -5,6 +5,7 @@ mod act;
 mod audit;
 mod blocked;
 mod branches;
+mod by_hand;
 mod config;
 mod early;
 mod examine;

@@ -7,8 +7,8 @@ use pactum_core::id::{InstanceId, ResourceName};
 use pactum_core::spelling::read_reason;
 use pactum_core::vote::AbortKind;
 use pactum_proto::limits::MESSAGE_BYTES_MAX;
-use pactum_proto::v1;
 use pactum_proto::v1::reports_service_server::ReportsService;
+use pactum_proto::v1::{self, FailureKind};
 use tonic::{Request, Response, Status};
 
 use crate::access::caller::Caller;
@@ -44,9 +44,13 @@ impl ReportsService for Reports {
             for one in problems {
                 if one.id.is_some() {
                     self.registry.incidents.reported(&resource, one);
-                } else if one.kind == v1::ReportKind::Database as i32 && one.concern() == v1::Concern::None {
-                    let failure = read_reason(AbortKind::LocalFailure, &one.text);
-                    self.metrics.aborts().failed(&failure, &self.metrics.of_resource(resource.as_str()));
+                } else if let Some(kind) = failure_kind(&one) {
+                    let reason = read_reason(AbortKind::LocalFailure, &one.text);
+                    self.metrics.failures().reported(
+                        kind,
+                        &reason,
+                        &self.metrics.of_resource(resource.as_str()),
+                    );
                 } else {
                     present.push(one);
                 }
@@ -63,13 +67,23 @@ impl ReportsService for Reports {
     }
 }
 
+fn failure_kind(one: &v1::Waiting) -> Option<FailureKind> {
+    // Participants of 0.5 report a failure in this way.
+    if one.kind == v1::ReportKind::Database as i32 && one.concern() == v1::Concern::None {
+        return Some(FailureKind::Application);
+    }
+    FailureKind::try_from(one.kind).ok().filter(|kind| *kind != FailureKind::Unspecified)
+}
+
 /// Leaves out the kinds of later versions. People read the texts, so these lose their control characters.
 fn by_resource(problems: Vec<v1::Waiting>) -> Option<BTreeMap<ResourceName, Vec<v1::Waiting>>> {
     let plain = |text: &str| (text.len() <= MESSAGE_BYTES_MAX).then(|| text.replace(char::is_control, " "));
     let mut all = (problems.len() <= PROBLEMS_MAX).then(BTreeMap::<_, Vec<_>>::new)?;
     for one in problems {
         let [resource] = &one.resources[..] else { return None };
-        if v1::ReportKind::try_from(one.kind).is_ok_and(|kind| kind != v1::ReportKind::Unspecified) {
+        let is_problem =
+            v1::ReportKind::try_from(one.kind).is_ok_and(|kind| kind != v1::ReportKind::Unspecified);
+        if is_problem || failure_kind(&one).is_some() {
             all.entry(ResourceName::new(resource).ok()?).or_default().push(v1::Waiting {
                 concern: one.concern().into(),
                 count: one.count.min(u32::MAX.into()),

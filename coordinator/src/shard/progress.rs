@@ -21,7 +21,7 @@ use pactum_core::coordinator::{Event, RegisterAnswer, RequestId};
 use pactum_core::id::{Branch, BranchId, Gid, ResourceName, TransactionId};
 use pactum_core::outcome::{BranchOutcome, Decision, HeuristicOutcome, ProposalResult};
 use pactum_core::time::Timestamp;
-use pactum_core::vote::{AbortReason, Vote};
+use pactum_core::vote::Vote;
 use smallvec::SmallVec;
 
 use super::history::{Detail, History, Kind, PastStep};
@@ -84,6 +84,8 @@ struct Progress {
     branches: SmallVec<[Asked; 2]>,
     /// The resource of the branch that has voted no, or that could not be asked for its vote.
     failed_at: Option<Arc<ResourceMeter>>,
+    /// The resources of the branches that were told to roll back.
+    aborted_at: Vec<Arc<ResourceMeter>>,
 }
 
 /// A branch that has received a message and has not ended.
@@ -109,6 +111,7 @@ impl Progress {
             in_doubt: None,
             branches: SmallVec::new(),
             failed_at: None,
+            aborted_at: Vec::new(),
         }
     }
 
@@ -129,6 +132,9 @@ impl Progress {
         if decision_sent && !asked.decision_sent {
             asked.decision_sent = true;
             asked.meter.owes_an_end();
+            if self.stage == Stage::Aborting {
+                self.aborted_at.push(Arc::clone(meter));
+            }
         }
         asked.attempt = attempt;
     }
@@ -244,8 +250,8 @@ impl TransactionProgress {
                     }
                 };
                 self.count(&branch.resource, call);
-                if let Vote::Abort(reason) = vote {
-                    self.voted_no(id.gid, &branch.resource, reason);
+                if call == Call::PrepareAbort {
+                    self.voted_no(id.gid, &branch.resource);
                 }
                 // After its vote a branch keeps its locks until it learns the decision.
                 if call == Call::PrepareCommit
@@ -268,8 +274,8 @@ impl TransactionProgress {
                 self.prepare_not_sent(id.gid, *branch, now);
             }
             Event::RegisterAnswered { id, branch, answer } => {
-                if let RegisterAnswer::Aborted(reason) = answer {
-                    self.voted_no(id.gid, &branch.resource, reason);
+                if matches!(answer, RegisterAnswer::Aborted(_)) {
+                    self.voted_no(id.gid, &branch.resource);
                 }
                 self.register_answered(id.gid, branch.id, answer, now);
             }
@@ -301,17 +307,10 @@ impl TransactionProgress {
         }
     }
 
-    fn voted_no(&mut self, gid: Gid, resource: &ResourceName, reason: &AbortReason) {
-        let meter = Self::meter_of(&mut self.meters, &self.metrics, resource);
-        let progress = self.open.get_mut(&gid);
-        // A vote can be repeated, and after an abort each branch may vote no.
-        if progress.as_ref().is_some_and(|progress| progress.stage == Stage::Aborting) {
-            return;
-        }
-
-        self.metrics.aborts().voted_no(reason, &meter);
-        if let Some(progress) = progress {
-            progress.failed_at = Some(meter);
+    fn voted_no(&mut self, gid: Gid, resource: &ResourceName) {
+        // After an abort each branch may vote no.
+        if let Some(progress) = self.open.get_mut(&gid).filter(|progress| progress.stage != Stage::Aborting) {
+            progress.failed_at = Some(Self::meter_of(&mut self.meters, &self.metrics, resource));
         }
     }
 

@@ -370,6 +370,12 @@ impl Monitored for Shared {
             .or_else(|| self.members().values().find_map(|member| member.participant.failure()))
     }
 
+    fn start_probes(&self) {
+        for member in self.members().values() {
+            member.served.database.resource().start_probes();
+        }
+    }
+
     fn not_ready(&self) -> Vec<String> {
         if let Some(failure) = self.failure() {
             return vec![failure];

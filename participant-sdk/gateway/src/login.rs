@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use futures::future::join_all;
+use pactum_proto::v1::FailureKind;
 use pactum_timers::gateway::{LOGIN_WITHIN, START_WITHIN};
 use rustls::ServerConfig;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -24,7 +25,7 @@ use crate::protocol::wire::{self, Reader};
 use crate::protocol::{Fault, Report};
 use crate::refusals;
 use crate::session::Session;
-use crate::shared::{Served, Shared};
+use crate::shared::{Peer, Served, Shared};
 use crate::socket::Socket;
 
 const GSS_REQUEST: i32 = 80_877_104;
@@ -99,7 +100,6 @@ struct Client {
 struct Choice {
     served: Arc<Served>,
     is_strict: bool,
-    login: Box<str>,
     /// The first message for the server, with the server's name of the database.
     start: Vec<u8>,
 }
@@ -140,7 +140,8 @@ pub(crate) async fn serve(
     arriving: OwnedSemaphorePermit,
 ) {
     let mut client = Client { socket, has_tls: false };
-    let mut wanted = None;
+    let address = client.socket.tcp().and_then(|tcp| tcp.peer_addr().ok()).map(|it| it.ip());
+    let (mut wanted, mut peer) = (None, Peer { address, ..Peer::default() });
     let admitted = async {
         let too_late = |_elapsed| Report::error("08P01", "the login took too long");
         let start =
@@ -155,8 +156,8 @@ pub(crate) async fn serve(
                 .hint("Connect with sslmode=verify-full.")
                 .into());
         }
-        let Choice { served: chosen, is_strict, login, start } = choose(&shared, &start)?;
-        wanted = Some((Arc::clone(&chosen), login.clone()));
+        let Choice { served: chosen, is_strict, start } = choose(&shared, &start, &mut peer)?;
+        wanted = Some(Arc::clone(&chosen));
         chosen.database.user_timeout.apply(&*client.socket)?;
         let place = shared.places.try_acquire().map_err(|_full| {
             Report::error("53300", "the gateway has too many clients")
@@ -173,21 +174,21 @@ pub(crate) async fn serve(
             outage = chosen.database.resource().outage() => return Err(Report::error("08001", &outage).into()),
             logged_in = timeout(LOGIN_WITHIN.get(), logging_in) => logged_in.map_err(too_late)??,
         };
-        Ok((chosen, is_strict, login, place, host, server, key))
+        Ok((chosen, is_strict, place, host, server, key))
     };
     let admitted = admitted.await;
     if wanted.is_none() && matches!(admitted, Err(Failed::Told(_))) {
-        wanted = shared.databases().first().map(|first| (Arc::clone(first), Box::default()));
+        wanted = shared.databases().first().cloned();
     }
-    if let (Some((chosen, login)), Err(Failed::Refused(error) | Failed::Told(error))) = (wanted, &admitted) {
-        chosen.note_error(&login, error);
+    if let (Some(chosen), Err(Failed::Refused(error) | Failed::Told(error))) = (wanted, &admitted) {
+        chosen.note_failure(FailureKind::Application, &peer, error);
     }
     match admitted {
-        Ok((chosen, is_strict, login, _place, host, server, key)) => {
+        Ok((chosen, is_strict, _place, host, server, key)) => {
             let (cancel, _counted) =
                 (Cancel::new(&chosen.database, host.clone(), &key), chosen.metrics.connected());
             shared.keys().insert(key.clone(), cancel.clone());
-            let mut link = Link::new(client.socket, server, &key, &chosen.database, &login);
+            let mut link = Link::new(client.socket, server, &key, &chosen.database, &peer.login);
             link.proxy.is_strict = is_strict;
             // Whatever the session does: at a former primary, a PREPARE can wait for a standby without end.
             tokio::select! {
@@ -195,7 +196,7 @@ pub(crate) async fn serve(
                 () = chosen.database.left(&host) => {
                     tracing::info!(database = chosen.name(), "a connection to the former primary is closed");
                 }
-                () = Session::new(link, Arc::clone(&shared), Arc::clone(&chosen), login, cancel).run() => {}
+                () = Session::new(link, Arc::clone(&shared), Arc::clone(&chosen), peer, cancel).run() => {}
             }
             shared.keys().remove(&key);
         }
@@ -278,7 +279,7 @@ async fn start(client: &mut Client, tls: Option<&ClientTls>) -> Result<Vec<u8>, 
 }
 
 /// Finds the database that the client names.
-fn choose(shared: &Shared, start: &[u8]) -> Result<Choice, Failed> {
+fn choose(shared: &Shared, start: &[u8], peer: &mut Peer) -> Result<Choice, Failed> {
     let malformed = || Fault(String::from("the first message is malformed"));
     let mut reader = Reader(start);
     let version = reader.number().filter(|version| version >> 16 == 3);
@@ -299,14 +300,14 @@ fn choose(shared: &Shared, start: &[u8]) -> Result<Choice, Failed> {
         others.extend([key, &[0], value, &[0]].concat());
     }
     let name = name.or(user).unwrap_or_default();
-    let login: Box<str> = String::from_utf8_lossy(user.unwrap_or_default()).into();
+    peer.login = String::from_utf8_lossy(user.unwrap_or_default()).into();
     let chosen = shared.database(name).inspect_err(|error| {
         // Health checks use these default names. Operators hear of any other through the first database.
         if Some(name) != user
             && name != b"postgres"
             && let Some(first) = shared.databases().first()
         {
-            first.note_error(&login, error);
+            first.note_failure(FailureKind::Application, peer, error);
         }
     })?;
     let is_strict = chosen.name().as_bytes() != name;
@@ -326,5 +327,5 @@ fn choose(shared: &Shared, start: &[u8]) -> Result<Choice, Failed> {
     let database = chosen.database.name_at_server();
     let body = [&version.to_be_bytes()[..], &others, b"database\0", database.as_bytes(), &[0, 0]].concat();
     let start = [&wire::length(4 + body.len()).to_be_bytes()[..], &body].concat();
-    Ok(Choice { served: chosen, is_strict, login, start })
+    Ok(Choice { served: chosen, is_strict, start })
 }

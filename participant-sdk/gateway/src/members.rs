@@ -223,7 +223,10 @@ impl Member {
         } else if self.participant.is_draining() {
             Some(format!("an operator drains {name}"))
         } else if sessions.iter().any(|session| takes_new(&session.state)) {
-            self.served.watch.problem()
+            let unfit = || {
+                self.served.database.resource().unfit().map(|why| format!("{name} cannot take part: {why}"))
+            };
+            self.served.watch.problem().or_else(unfit)
         } else {
             let why = match sessions.first().map(|session| &session.state) {
                 Some(SessionState::Detached { problem }) => format!("{problem}; "),

@@ -14,6 +14,8 @@ const METRICS_FORMAT: &str = "application/openmetrics-text; version=1.0.0; chars
 pub(crate) trait Monitored: Send + Sync + 'static {
     fn failure(&self) -> Option<String>;
 
+    fn start_probes(&self);
+
     fn not_ready(&self) -> Vec<String>;
 
     /// Those of single databases.
@@ -31,6 +33,7 @@ pub(crate) fn routes(gateway: Arc<dyn Monitored>, is_watched: Arc<AtomicBool>) -
     };
     let ready = move || {
         is_watched.store(true, Ordering::Relaxed);
+        gateway.start_probes();
         match &gateway.not_ready()[..] {
             [] => (
                 StatusCode::OK,

@@ -15,6 +15,7 @@ use pactum::application::Commit;
 use pactum::resource::postgres::LentBranch;
 use pactum::resource::postgres::driver::Session as _;
 use pactum::{AbortKind, AbortReason, Certainty, CommitOrder, Context, Outcome, Transaction};
+use pactum_proto::v1::FailureKind;
 use pactum_timers::gateway::{CLEAR_WITHIN, REASON_WITHIN};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -24,7 +25,7 @@ use crate::metrics::{Ending, OpenBranch};
 use crate::outcome::{receipt, why_aborted};
 use crate::protocol::{Event, Report};
 use crate::refusals;
-use crate::shared::{Served, Shared};
+use crate::shared::{Peer, Served, Shared};
 
 /// How often a statement of an aborted branch is cancelled. A cancellation misses a session that is between two statements.
 const CANCEL_AGAIN: Duration = Duration::from_millis(250);
@@ -37,8 +38,7 @@ pub(crate) struct Session {
     link: Link,
     shared: Arc<Shared>,
     served: Arc<Served>,
-    /// The role as which the client has logged in.
-    login: Box<str>,
+    client: Peer,
     cancel: Cancel,
     open: Option<Open>,
     /// When to cancel the statement of an aborted branch next, and when to give up.
@@ -58,10 +58,10 @@ impl Session {
         link: Link,
         shared: Arc<Shared>,
         served: Arc<Served>,
-        login: Box<str>,
+        client: Peer,
         cancel: Cancel,
     ) -> Self {
-        Self { link, shared, served, login, cancel, open: None, clearing: None }
+        Self { link, shared, served, client, cancel, open: None, clearing: None }
     }
 
     /// Serves the client until one side ends the connection, or the gateway stops.
@@ -87,8 +87,6 @@ impl Session {
         let mut leaving = pin!(self.shared.leaving.clone().cancelled_owned());
         let mut stalled = self.cancel.stalled.subscribe();
         loop {
-            self.note_server_failure();
-
             let aborted = self.open.as_ref().map(|open| open.branch.aborted());
             let cancel_at = self
                 .clearing
@@ -130,10 +128,16 @@ impl Session {
         }
     }
 
+    /// Reports the first error of a branch that has ended without a commit.
     fn note_server_failure(&mut self) {
         if let Some(error) = self.link.proxy.server_failure.take() {
-            self.served.note_error(&self.login, &error);
+            self.served.note_failure(FailureKind::Application, &self.client, &error);
         }
+    }
+
+    /// Reports that the gateway has refused to begin or commit a branch.
+    fn note_refusal(&self, error: &Report) {
+        self.served.note_failure(FailureKind::Pactum, &self.client, error);
     }
 
     /// Ends the session if its database goes down meanwhile. If a branch is left prepared, a scan finds it after the outage.
@@ -183,6 +187,7 @@ impl Session {
             Event::Commit(flaw) => return self.commit(flaw).await,
             Event::LocalCommit => return self.commit_without_writes().await,
             Event::RolledBack => {
+                self.note_server_failure();
                 if let Some(open) = self.end(Ending::RolledBack) {
                     open.branch.withdraw().await;
                 }
@@ -191,7 +196,9 @@ impl Session {
             Event::NotBegun(error) => return Break(error),
             Event::ByHand(statement) => {
                 self.served.metrics.ended(Ending::Aborted);
-                return Break(refusals::by_hand(statement));
+                let error = refusals::by_hand(statement);
+                self.note_refusal(&error);
+                return Break(error);
             }
             Event::Escaped => {
                 let transaction = self.open.as_ref().map(|open| tracing::field::display(open.context.id()));
@@ -243,6 +250,7 @@ impl Session {
 
     /// `flaw`: why the branch cannot commit.
     async fn commit(&mut self, flaw: Option<&str>) -> Step {
+        self.link.proxy.server_failure = None;
         let Some(Open { branch, context, mut root, _counted }) = self.open.take() else {
             let error = self.link.proxy.doomed().cloned();
             return self
@@ -257,6 +265,7 @@ impl Session {
         };
         if let Err(reason) = checked {
             let error = refusals::aborted(&reason);
+            self.note_refusal(&error);
             branch.fail(reason).await;
             self.served.metrics.ended(Ending::Aborted);
             drop(root);

@@ -1,13 +1,16 @@
 //! What all connections of a gateway share.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use pactum::observe::Observer;
 use pactum::resource::postgres::Servers;
 use pactum::{Pactum, Participant, TransactionId};
-use pactum_guards::sqlstate::Step;
+use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_proto::v1::FailureKind;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -52,6 +55,25 @@ impl Default for Options {
     }
 }
 
+/// Who a client is.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Peer {
+    /// The role as which it logs in. Empty until it has said that.
+    pub(crate) login: Box<str>,
+    /// `None` at a Unix socket.
+    pub(crate) address: Option<IpAddr>,
+}
+
+impl fmt::Display for Peer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &*self.login {
+            "" => f.write_str("a client")?,
+            login => write!(f, "login {}", &login[..login.floor_char_boundary(64)])?,
+        }
+        self.address.map_or(Ok(()), |address| write!(f, " from {address}"))
+    }
+}
+
 /// One database of a running gateway.
 #[derive(Debug)]
 pub(crate) struct Served {
@@ -69,16 +91,18 @@ impl Served {
         self.takers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts an error that a client has got, unless the transactions here come from other logins. An empty
-    /// `login` stands for any, because the client has failed before it could give one.
-    pub(crate) fn note_error(&self, login: &str, error: &Report) {
-        let takers = self.takers();
+    /// Tells the coordinators of an error that `client` has got. They hear its code only for a login that has had a branch
+    /// here, so a report that meets its own connection limit pages nobody.
+    pub(crate) fn note_failure(&self, kind: FailureKind, client: &Peer, error: &Report) {
         let [sqlstate, message] =
             [Field::Sqlstate, Field::Message].map(|field| error.field(field).unwrap_or_default());
-        if takers.is_empty() || login.is_empty() || takers.contains(login) {
-            let message = format!("at the gateway {}: {message}", pactum_guards::process::name());
-            self.database.resource().note_error(Step::Work, &sqlstate, &message);
-        }
+        let text = format!("{client} at the gateway {}: {message}", pactum_guards::process::name());
+        let reason = if self.takers().contains(&client.login) {
+            AbortReason::of_statement(AbortKind::LocalFailure, &sqlstate, None, &text)
+        } else {
+            AbortReason::new(AbortKind::LocalFailure, &text)
+        };
+        self.database.resource().note_failure(kind, &reason);
     }
 
     pub(crate) fn name(&self) -> &str {

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use pactum::Pactum;
 use pactum_gateway::{Gateway, Options};
-use pactum_proto::v1;
-use pactum_proto::v1::admin_service_client::AdminServiceClient;
+use pactum_proto::v1::Concern::{Critical, Warning};
+use pactum_proto::v1::problems_service_client::ProblemsServiceClient;
+use pactum_proto::v1::{self, Concern};
 use pactum_test_kit::Psql as _;
 use pactum_test_kit::wait::until;
-use pactum_timers::coordinator::{FAILURES_CURED, FAILURES_SPAN};
+use pactum_timers::coordinator::FAILURES_SPAN;
 use pactum_timers::sdk::FITNESS_TRUSTED;
 
 use crate::client::Client;
@@ -27,21 +28,21 @@ const OLD_MESSAGE: &str = "GRANT USAGE ON SCHEMA pactum_participant TO app; \
     INSERT INTO pactum_participant.outbox (destination, id, topic, body, created_at) \
     VALUES ('mail', gen_random_uuid(), 'sold', '', now() - interval '1 min')";
 
-/// Waits until the coordinator reports exactly the `expected` critical problems. Each is given as the name of a
-/// resource and some words that the problem's text must contain.
-async fn until_reported(admin: &str, expected: &[(&str, &str)]) {
+/// Repeats `work` until the coordinator lists exactly the `expected` problems. Each is given as the name of a resource, its
+/// severity, and some words that its cause must contain.
+async fn until_listed(admin: &str, expected: &[(&str, Concern, &str)], mut work: impl AsyncFnMut()) {
     let check = async || {
-        let mut client = AdminServiceClient::connect(admin.to_owned()).await.unwrap();
-        let mut all =
-            client.get_waiting(v1::GetWaitingRequest::default()).await.unwrap().into_inner().waiting;
-        all.retain(|it| it.concern() == v1::Concern::Critical);
+        work().await;
+        let mut client = ProblemsServiceClient::connect(admin.to_owned()).await.unwrap();
+        let request = v1::GetOverviewRequest { look_anew: true, ..v1::GetOverviewRequest::default() };
+        let all = client.get_overview(request).await.unwrap().into_inner().problems;
 
-        let is_listed = |(name, words): &(&str, &str)| {
-            all.iter().any(|it| it.resources == [*name] && it.text.contains(words))
+        let is_listed = |(name, concern, words): &(&str, Concern, &str)| {
+            all.iter().any(|it| it.part == *name && it.concern() == *concern && it.cause.contains(words))
         };
         if all.len() == expected.len() && expected.iter().all(is_listed) { Ok(()) } else { Err(all) }
     };
-    until("the reports", check).await;
+    Box::pin(until("the problems", check)).await;
 }
 
 async fn order(client: &mut Client, id: i32) -> Vec<String> {
@@ -61,7 +62,7 @@ async fn fail(client: &mut Client, sqlstate: &str) {
 #[tokio::test]
 async fn an_unfit_tenant_failing_branches_and_a_missing_relay_are_reported_until_they_are_cured() {
     FITNESS_TRUSTED.set(Duration::ZERO);
-    FAILURES_CURED.set(Duration::ZERO);
+    FAILURES_SPAN.set(Duration::from_secs(1));
     let server = start_server();
     let sql = |database, sql: &str| drop(server.sql(database, sql));
     let urls = TENANTS.map(|name| server.create_database(name).unwrap());
@@ -79,49 +80,40 @@ async fn an_unfit_tenant_failing_branches_and_a_missing_relay_are_reported_until
 
     sql("postgres", "ALTER DATABASE t4 SET default_transaction_read_only = on");
     let mut client = Client::log_in(port, "app", "t2").await.unwrap();
-    for _ in 0..3 {
-        assert_eq!(order(&mut client, 1).await, ["E 53100", "Z I"]);
-    }
     let read_only = format!("at {host}: default_transaction_read_only is on");
-    until_reported(&admin, &[("t2", "SQLSTATE 53100"), ("t3", "no relay runs"), ("t4", &read_only)]).await;
+    let three =
+        [("t2", Critical, "SQLSTATE 53100"), ("t3", Critical, "no relay runs"), ("t4", Critical, &read_only)];
+    until_listed(&admin, &three, async || assert_eq!(order(&mut client, 1).await, ["E 53100", "Z I"])).await;
 
     sql("postgres", "ALTER DATABASE t4 RESET ALL");
     sql("t3", "DELETE FROM pactum_participant.outbox");
-    assert_eq!(order(&mut client, 0).await, ["C COMMIT", "Z I"]);
-    until_reported(&admin, &[]).await;
+    let cure = async |client: &mut Client| {
+        until_listed(&admin, &[], async || assert_eq!(order(client, 0).await, ["C COMMIT", "Z I"])).await;
+    };
+    cure(&mut client).await;
 
-    // In `t0`, raise errors that a client can cause by its own mistakes, which must not be reported. In `t2`, raise
-    // "disk full" (53100) in a statement, which must be reported.
+    // Whatever a client's own errors are called, they only warn. A full disk pages.
     let mut mistaken = Client::log_in(port, "app", "t0").await.unwrap();
-    for _ in 0..3 {
-        for sqlstate in ["25006", "55000", "08P01", "XX000"] {
+    let work = async || {
+        for sqlstate in ["25006", "55000", "08P01", "XX000", "SO001"] {
             fail(&mut mistaken, sqlstate).await;
         }
         fail(&mut client, "53100").await;
-    }
-    until_reported(&admin, &[("t2", "SQLSTATE 53100")]).await;
-
-    // The login `other` counts only once it has taken part in a transaction.
-    assert_eq!(order(&mut client, 0).await, ["C COMMIT", "Z I"]);
-    let mut other = Client::log_in(port, "other", "t2").await.unwrap();
-    let refuse = async |change| {
-        sql("postgres", &format!("ALTER ROLE other {change}"));
-        for _ in 0..3 {
-            assert!(Client::log_in(port, "other", "t2").await.is_err());
-        }
     };
-    refuse("CONNECTION LIMIT 0").await;
-    until_reported(&admin, &[]).await;
+    until_listed(&admin, &[("t0", Warning, "login app"), ("t2", Critical, "SQLSTATE 53100")], work).await;
+    cure(&mut client).await;
+
+    // A connection limit pages only for a login that has taken part in a transaction.
+    let mut other = Client::log_in(port, "other", "t2").await.unwrap();
+    let refused = async || assert!(Client::log_in(port, "other", "t2").await.is_err());
+    sql("postgres", "ALTER ROLE other CONNECTION LIMIT 0");
+    until_listed(&admin, &[("t2", Warning, "too many connections")], refused).await;
 
     sql("postgres", "GRANT app TO other");
     fail(&mut other, "23505").await;
-    refuse("CONNECTION LIMIT 0").await;
-    until_reported(&admin, &[("t2", "SQLSTATE 53300")]).await;
+    until_listed(&admin, &[("t2", Critical, "SQLSTATE 53300")], refused).await;
+    cure(&mut client).await;
 
-    assert_eq!(order(&mut client, 0).await, ["C COMMIT", "Z I"]);
-    until_reported(&admin, &[]).await;
-    refuse("NOLOGIN").await;
-    tokio::time::sleep(FAILURES_SPAN.get()).await;
-    refuse("NOLOGIN").await;
-    until_reported(&admin, &[("t2", "SQLSTATE 28000")]).await;
+    sql("postgres", "ALTER ROLE other NOLOGIN");
+    until_listed(&admin, &[("t2", Warning, "login other from 127.0.0.1")], refused).await;
 }

@@ -27,10 +27,16 @@ from stores import Folder
 from support import PATIENCE, Coordinator, Database, Process, commit, copy_of_the_server, eventually
 
 import pactum
-from pactum import _fitness, _reports, _series
+from pactum import _fitness, _pings, _reports
 from pactum.v1 import participants_pb2 as p
 from pactum.v1.admin_pb2 import CONCERN_CRITICAL, CONCERN_NONE, CONCERN_WARNING, Waiting
-from pactum.v1.reports_pb2 import REPORT_KIND_DATABASE, REPORT_KIND_MESSAGES, ReportRequest
+from pactum.v1.reports_pb2 import (
+    FAILURE_KIND_APPLICATION,
+    FAILURE_KIND_PACTUM,
+    REPORT_KIND_DATABASE,
+    REPORT_KIND_MESSAGES,
+    ReportRequest,
+)
 from pactum.v1.transactions_pb2 import Welcome
 
 WORKER = """
@@ -88,7 +94,6 @@ class Scripted:
             with contextlib.suppress(grpc.RpcError):
                 for request in requests:
                     for message in request.messages:
-                        # Recovery asks about a probe's trial branch if it happens to see one.
                         if not message.HasField("inquiry"):
                             self.received.put(message)
             sending.put(None)
@@ -225,52 +230,42 @@ def test_a_no_vote_has_the_sqlstate(one_phase: bool, coordinator: Coordinator, s
         commit(shop.orders, "a")
 
 
-def reported(database: pactum.Postgres) -> str:
-    assert database._participant is not None
-    return "".join(problem.text for problem in database._participant._problems(database, ""))
+def failure(scripted: Scripted) -> tuple[str, int, str]:
+    """Waits for the next report of a failure."""
+    while int((one := scripted.reported.get(timeout=PATIENCE)).kind) == REPORT_KIND_DATABASE:
+        pass
+    return one.resources[0], int(one.kind), one.text
 
 
-def test_errors_that_describe_a_server_are_reported_for_its_database_alone(
-    shop: Shop, monkeypatch: pytest.MonkeyPatch
+def test_a_failed_statement_and_a_refusal_are_reported_for_their_database(
+    scripted: Scripted, coordinator: Coordinator, orders: Database, stock: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_series, "CURED", 0)
-    for sqlstate in ["25006", "55000", "08P01", "XX000", "53100"]:
-        for _ in range(3):
-            assert not reported(shop.stock)
-            with pytest.raises(psycopg.Error), pactum.transaction(), shop.stock.begin() as shelf, shop.orders.begin():
-                shelf.execute(f"do $$begin raise sqlstate '{sqlstate}'; end$$".encode())
+    def report(_target, _instance, problems):
+        for problem in problems:
+            scripted.reported.put(problem)
 
-    assert "SQLSTATE 53100" in reported(shop.stock)
-    assert not reported(shop.orders)
-
-    commit(shop.stock, "a")
-    assert not reported(shop.stock)
-
-
-def test_the_coordinator_counts_the_first_failure_of_a_process_that_has_not_committed(
-    coordinator: Coordinator, orders: Database, stock: Database, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    told = []
-    monkeypatch.setattr(_reports, "report", lambda _target, _instance, problems: told.extend(problems))
+    for module in _pings, _reports:
+        monkeypatch.setattr(module, "report", report)
     shop = Shop(coordinator, orders, stock, False)
 
     with shop.pactum:
-        commit(shop.orders, "a")
-        for database in shop.orders, shop.stock:
-            for sqlstate in "23505", "42501", "42P01":
-                with pytest.raises(psycopg.Error), pactum.transaction(), database.begin() as connection:
-                    connection.execute(f"do $$begin raise sqlstate '{sqlstate}'; end$$".encode())
+        for sqlstate in "SO001", "53100":
+            with pytest.raises(psycopg.Error), pactum.transaction(), shop.stock.begin() as shelf, shop.orders.begin():
+                shelf.execute(f"do $$begin raise sqlstate '{sqlstate}'; end$$".encode())
+            assert failure(scripted) == ("stock", FAILURE_KIND_APPLICATION, f"{sqlstate} (SQLSTATE {sqlstate})")
 
-    (failure,) = told
-    assert (failure.resources, int(failure.kind), failure.concern) == (["stock"], REPORT_KIND_DATABASE, CONCERN_NONE)
-    assert failure.text.endswith("(SQLSTATE 42501)")
+        shop.orders._participant.draining = True
+        with pytest.raises(pactum.Refused):
+            commit(shop.orders, "a")
+        assert failure(scripted)[:2] == ("orders", FAILURE_KIND_PACTUM)
 
 
 @pytest.mark.parametrize("role", ["full_alone", "full_in_pool"])
-def test_logins_that_a_full_server_refuses_are_reported(
+def test_a_refused_login_is_reported(
     role: str, coordinator: Coordinator, stock: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_series, "SPAN", 1)
+    told = []
+    monkeypatch.setattr(_pings, "report", lambda _target, _instance, problems: told.extend(problems))
     stock.run(f"create role {role} login password 'secret'")
     url = make_conninfo(stock.url, user=role, password="secret")
 
@@ -278,11 +273,7 @@ def test_logins_that_a_full_server_refuses_are_reported(
         database = pactum.Postgres("stock", url, pool=pool if role == "full_in_pool" else None)
         with pactum.connect(coordinator.url, databases=[database]):
             stock.run(f"alter role {role} connection limit 0")
-
-            def is_reported() -> bool:
-                with pytest.raises(psycopg.OperationalError), pactum.transaction(), database.begin():
-                    pass
-                return "transactions keep failing" in reported(database)
-
-            eventually(is_reported)
+            with pytest.raises(psycopg.OperationalError), pactum.transaction(), database.begin():
+                pass
+            eventually(lambda: any(int(one.kind) == FAILURE_KIND_APPLICATION for one in told))
             stock.run(f"alter role {role} connection limit -1")

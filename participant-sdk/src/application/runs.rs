@@ -94,7 +94,7 @@ pub(super) struct Failure {
     is_certain: bool,
     /// The code of the statement that has failed, if the error shows it.
     sqlstate: Option<String>,
-    /// The error of that statement, if the state of a database's server has caused it.
+    /// The error of that statement, for operators.
     of_database: Option<Blame>,
     /// Whether it is a status of gRPC or HTTP that does not blame the request.
     is_server_error: bool,
@@ -397,7 +397,8 @@ impl Failure {
             again: again.filter(|_| is_certain),
             is_certain,
             sqlstate: SqlError::find(error).as_ref().and_then(SqlError::sqlstate).map(str::to_owned),
-            of_database: blame(error),
+            // Finding the database takes a round trip, which would hold the locks of a conflict for longer.
+            of_database: blame(error).filter(|_| again.is_none()),
             is_server_error: is_server_error(error),
         }
     }

@@ -35,7 +35,7 @@ use crate::access::registry::InUse;
 use crate::context::Context;
 use crate::context::sightings::Loan;
 use crate::lone_commit::State;
-use crate::participant::{EnlistError, Enlister};
+use crate::participant::Enlister;
 use crate::session::availability;
 use crate::session::resource::BranchContext;
 
@@ -104,7 +104,7 @@ impl<D: Database> Branch<D> {
         // A handle that has begun its branch goes on, as the holder of a connection does.
         let open = || database.begun().open(context.id());
         if enlister.is_draining() && !(purpose.is_of_handle() && (open().has_writer || open().has_reader)) {
-            return Err(BranchError::NotEnlisted(EnlistError::Draining));
+            return Err(BranchError::NotEnlisted(enlister.refuse_in_drain(database.name())));
         }
         let cluster = enlister.cluster_by(context.deadline()).await.ok_or(BranchError::DeadlinePassed)?;
         let (begun, id) = (database.begun(), context.id());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use pactum_core::spelling;
 use pactum_core::vote::{AbortKind, AbortReason};
-use pactum_guards::failures;
+use pactum_proto::failure;
 
 use super::postgres::driver::SqlError;
 use super::postgres::sessions::sql as postgres;
@@ -105,8 +105,7 @@ pub(super) fn has_conflict(error: &(dyn Error + 'static)) -> bool {
     std::iter::successors(Some(error), |error| (*error).source()).any(is_conflict)
 }
 
-/// The failure of a database among the sources of a closure's error: a lost connection, or a refusal that is not about
-/// the request's data.
+/// The failure of a database among the sources of a closure's error: a lost connection, or a refusal.
 pub(crate) fn blame(error: &(dyn Error + 'static)) -> Option<Blame> {
     let sources = || std::iter::successors(Some(error), |error| (*error).source());
     let Some(refusal) = SqlError::find(error) else {
@@ -117,11 +116,11 @@ pub(crate) fn blame(error: &(dyn Error + 'static)) -> Option<Blame> {
         });
     };
     #[cfg(feature = "mysql")]
-    let of_mysql = sources().find_map(super::mysql::counted_sqlstate);
+    let of_mysql = sources().find_map(super::mysql::sqlstate_of);
     #[cfg(not(feature = "mysql"))]
     let of_mysql = None;
 
-    let code = of_mysql.or(refusal.sqlstate()).filter(|code| !failures::is_about_data(code))?;
+    let code = of_mysql.or(refusal.sqlstate())?;
     let reason = AbortReason::of_statement(AbortKind::LocalFailure, code, None, &refusal.to_string());
     Some(Blame { reason, is_of_mysql: of_mysql.is_some() })
 }
@@ -163,7 +162,7 @@ pub(super) fn unsettled(doing: &str, error: &sqlx::Error) -> HookError {
 /// Whether a login cannot succeed until an operator acts. A server that is down, starting or full may take a later one.
 pub(super) fn is_refused_login(error: &sqlx::Error) -> bool {
     let may_pass = |code: &str| ["08", "53", "57"].iter().any(|class| code.starts_with(class));
-    error.as_database_error().is_some() && !failures::sqlstate(&abort_reason("", error)).is_some_and(may_pass)
+    error.as_database_error().is_some() && !failure::sqlstate(&abort_reason("", error)).is_some_and(may_pass)
         || matches!(error, sqlx::Error::Configuration(_) | sqlx::Error::Tls(_))
         // The TLS library reports a rejected certificate in this way.
         || matches!(error, sqlx::Error::Io(error) if error.kind() == std::io::ErrorKind::InvalidData)

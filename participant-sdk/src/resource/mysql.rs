@@ -63,7 +63,7 @@ pub use self::branch::MysqlBranch;
 use self::holders::Telling;
 use self::marker::Anchor;
 use self::prepare::HeldBranches;
-pub(super) use self::sql::{abort_reason, counted_sqlstate, is_conflict, message, number, sqlstate};
+pub(super) use self::sql::{abort_reason, is_conflict, message, number, sqlstate, sqlstate_of};
 use self::state::Inner;
 pub use self::view::MysqlView;
 use super::connections::connections_for;

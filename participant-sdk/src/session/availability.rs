@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::ResourceName;
-use pactum_guards::failures::Failures;
 use tokio::sync::{Notify, watch};
 
+use super::failures::Failures;
+use super::fitness::Fitness;
 use crate::context::Context;
 use crate::transport::patience::Patience;
 
@@ -35,9 +36,8 @@ pub struct Availability {
     /// The transactions whose work holds a connection to the resource.
     users: Mutex<BTreeMap<u64, Context>>,
     last_user: AtomicU64,
-    /// The recent failures of work that never came to a vote, such as a failed `begin`. No coordinator hears of these,
-    /// so `fitness.rs` reports them to operators.
-    pub(crate) failures: Arc<Failures>,
+    pub(crate) failures: Failures,
+    pub(crate) fitness: Fitness,
 }
 
 #[derive(Debug, Default)]

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use pactum_core::id::{Branch, BranchId, Cluster, InstanceId, PreparedName, ResourceName, TransactionId};
 use pactum_core::outcome::HeuristicOutcome;
-use pactum_core::vote::AbortReason;
+use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_guards::last_branch::LastBranches;
-use pactum_proto::v1::Concern;
-use pactum_timers::sdk::{FITNESS_TRUSTED, PING_USUAL};
+use pactum_proto::failure::is_urgent;
+use pactum_proto::v1::FailureKind;
+use pactum_timers::sdk::PING_USUAL;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::leaving::Origin;
-use super::reports::{of_database, report};
 use super::status::SessionStatus;
 use super::turns::OwnResources;
 use super::{Input, Shared};
@@ -116,7 +116,7 @@ impl Enlister {
     ) -> Result<Branch, EnlistError> {
         self.check_alive()?;
         if self.is_draining() {
-            return Err(EnlistError::Draining);
+            return Err(self.refuse_in_drain(resource));
         }
         self.apply_mode(context);
         let deadline = context.deadline();
@@ -206,42 +206,29 @@ impl Enlister {
         self.shared.availabilities.of(resource)
     }
 
-    /// Counts a failed statement. A short job ends before its own failures amount to a problem. So if the first work of
-    /// a process fails, the transaction's owner counts that too. Other coordinators may never see a commit that ends the series.
-    pub(crate) async fn note_failure(
-        &self,
-        id: TransactionId,
-        resource: &ResourceName,
-        reason: &AbortReason,
-    ) {
+    /// Reports a failed statement. One that would page is sent at once, since a short job may end before the next report.
+    pub(crate) async fn note_failure(&self, resource: &ResourceName, reason: &AbortReason) {
         let failures = &self.availability(resource).failures;
-        let is_first = failures.is_untried();
-        failures.add(reason);
-        if is_first && let Some(owner) = self.shared.connections.of(id.incarnation) {
-            let mut failure = of_database(resource, reason.message.to_string(), "");
-            failure.set_concern(Concern::None);
-            timeout(PING_USUAL.get(), report(owner, self.shared.instance, vec![failure])).await.ok();
+        failures.add(FailureKind::Application, reason);
+        if is_urgent(FailureKind::Application, reason) {
+            let reporting = self.shared.connections.report(self.shared.instance, failures.take(resource));
+            timeout(PING_USUAL.get(), reporting).await.ok();
         }
+    }
+
+    /// The error for work that this participant refuses because it drains. Coordinators hear of it, since a drain may be forgotten.
+    pub(crate) fn refuse_in_drain(&self, resource: &ResourceName) -> EnlistError {
+        let why =
+            format!("{resource} is drained or stops; `pactum participant resume {resource}` ends a drain");
+        self.availability(resource)
+            .failures
+            .add(FailureKind::Pactum, &AbortReason::new(AbortKind::NotAttached, &why));
+        EnlistError::Draining
     }
 
     /// Whether the resource is registered with a marker table.
     pub(crate) fn has_marker(&self, resource: &ResourceName) -> bool {
         self.shared.has_marker(resource) == Some(true)
-    }
-
-    /// The name for a branch that nobody will commit. If a crash leaves it prepared, recovery rolls it back like any other.
-    /// `None` after a recent commit, since that is the better proof, and commits may need all slots for prepared branches.
-    pub(crate) fn trial_name(&self, resource: &ResourceName) -> Option<PreparedName> {
-        let is_idle = self.availability(resource).failures.since_commit() >= FITNESS_TRUSTED.get();
-        let incarnation = self
-            .shared
-            .sessions
-            .borrow()
-            .values()
-            .find_map(SessionStatus::incarnation)
-            .filter(|_| is_idle)?;
-        let id = TransactionId { incarnation, gid: pactum_core::id::Gid::from_uuid(uuid::Uuid::now_v7()) };
-        Some(PreparedName { cluster: self.shared.cluster()?, id, branch: BranchId::new(1) })
     }
 
     /// How long an interruption is bridged.

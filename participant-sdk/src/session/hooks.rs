@@ -84,11 +84,6 @@ async fn run(
     })
 }
 
-fn is_commit(result: &Event) -> bool {
-    matches!(result, Event::BranchEnded { outcome: BranchOutcome::Committed, .. })
-        || matches!(result, Event::RegisterRead { answer: RegisterAnswer::Committed, .. })
-}
-
 /// The result of a hook for a branch that only stands for a call. `None` if the resource must be asked.
 fn without_work(hook: &Hook, branch: &BranchContext) -> Option<Event> {
     let key = BranchKey { id: branch.name.id, branch: branch.name.branch };

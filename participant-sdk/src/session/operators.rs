@@ -22,7 +22,6 @@ use tracing::{debug, warn};
 use super::checks::cannot_take_part;
 use super::erased::DynResource;
 use super::examine::{BranchFinding, BranchPresence, BranchQuestion, PreparedFindings};
-use super::fitness::Fitness;
 use super::hooks::caught;
 use super::reports::report;
 use super::resource::{BranchContext, HookError};
@@ -48,7 +47,6 @@ pub(super) struct Operators {
 #[derive(Clone)]
 struct Turns {
     resource: Arc<dyn DynResource>,
-    fitness: Fitness,
     asking: Arc<Semaphore>,
     waiting: Arc<Semaphore>,
     /// Separate from questions, so that these do not keep an operator from ending a branch.
@@ -60,7 +58,6 @@ impl Operators {
         let turns = resources.iter().map(|resource| {
             let turns = Turns {
                 resource: Arc::clone(resource),
-                fitness: Fitness::new(Arc::clone(resource), Arc::clone(&shared), tasks.clone()),
                 asking: Arc::new(Semaphore::new(AT_ONCE_MAX)),
                 waiting: Arc::new(Semaphore::new(WAITING_MAX)),
                 ending: Arc::new(Semaphore::new(AT_ONCE_MAX)),
@@ -111,16 +108,14 @@ impl Operators {
             }
         };
         let (inputs, instance) = (self.shared.inputs.clone(), self.shared.instance);
-        let connection = self
-            .shared
-            .connections
-            .lock()
-            .get(&to)
-            .filter(|_| matches!(asked, Asked::Prepared(..)))
-            .map(|it| it.0.clone());
+        let connection =
+            self.shared.connections.lock().get(&to).filter(|_| matches!(asked, Asked::Prepared(..))).cloned();
         let wants_problems = matches!(asked, Asked::Prepared(_, 1..));
+        let availability = self.shared.availabilities.of(turns.resource.name());
+        if wants_problems {
+            availability.fitness.start();
+        }
         self.tasks.spawn(async move {
-            let unfit = async { if wants_problems { turns.fitness.problem().await } else { None } };
             let work = async {
                 // The semaphore is never closed.
                 let turn = turns.asking.acquire().await;
@@ -129,7 +124,8 @@ impl Operators {
                 drop(turn);
                 found
             };
-            let (found, unfit) = tokio::join!(timeout(EXAMINE_TIME_MAX.get(), work), unfit);
+            let found = timeout(EXAMINE_TIME_MAX.get(), work).await;
+            let unfit = availability.fitness.problem().filter(|_| wants_problems);
 
             let (unfit, others) = match &found {
                 Ok(Ok(found)) => (unfit.as_ref(), found.problems.clone()),

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use pactum_core::outage::describe;
 use pactum_proto::v1;
 use pactum_proto::v1::outages_service_client::OutagesServiceClient;
@@ -40,9 +40,11 @@ struct Pinger<'a> {
 
 /// Runs until the participant stops.
 pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
-    shared.stop.run_until_cancelled(watch_over(&*resource, &shared)).await;
+    let availability = shared.availabilities.of(resource.name());
+    let watching = join(watch_over(&*resource, &shared), availability.fitness.keep_probing(&*resource));
+    shared.stop.run_until_cancelled(watching).await;
     // The participant has stopped. Clear any declared outage, because no further ping would ever end it.
-    shared.availabilities.of(resource.name()).state.send_modify(|state| state.outage = None);
+    availability.state.send_modify(|state| state.outage = None);
 }
 
 async fn watch_over(resource: &dyn DynResource, shared: &Shared) {
@@ -50,10 +52,9 @@ async fn watch_over(resource: &dyn DynResource, shared: &Shared) {
     loop {
         sleep(PING_INTERVAL.get()).await;
         // Coordinators ask only one copy of a service for its problems, so the others speak up.
-        if let Some(problem) = pinger.availability.failures.problem() {
-            let reporting = shared.connections.report(shared.instance, cannot_take_part(resource, &problem));
-            timeout(PING_USUAL.get(), reporting).await.ok();
-        }
+        let mut reports = pinger.availability.failures.take(resource.name());
+        reports.extend(pinger.availability.fitness.problem().map(|it| cannot_take_part(resource, &it)));
+        timeout(PING_USUAL.get(), shared.connections.report(shared.instance, reports)).await.ok();
 
         let problem = watch::Sender::new(String::from(NO_ANSWER));
         tokio::select! {
@@ -117,7 +118,7 @@ impl Pinger<'_> {
             // Keep new requests waiting until the coordinators know that the resource is back. A coordinator that still
             // thinks it is down would abort their branches.
             state.send_modify(|state| state.is_silent = false);
-            self.availability.failures.clear();
+            self.availability.fitness.trust();
             self.report("").await;
             state.send_modify(|state| state.outage = None);
             tracing::info!(resource = %self.resource.name(), "a resource is back");

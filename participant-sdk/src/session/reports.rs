@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pactum_core::id::{Incarnation, InstanceId, ResourceName, TransactionId};
+use pactum_core::id::{InstanceId, ResourceName, TransactionId};
 use pactum_core::participant::SessionId;
 use pactum_proto::limits::MESSAGE_BYTES_MAX;
 use pactum_proto::v1;
@@ -16,30 +16,23 @@ use crate::transport::here::Connection;
 
 /// The connection of each open stream, unless its coordinator knows no reports.
 #[derive(Debug, Default)]
-pub(crate) struct Connections(Mutex<BTreeMap<SessionId, Attached>>);
-
-/// A connection, and the incarnation that its coordinator had when the stream was opened.
-type Attached = (Connection, Option<Incarnation>);
+pub(crate) struct Connections(Mutex<BTreeMap<SessionId, Connection>>);
 
 impl Connections {
-    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<SessionId, Attached>> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<SessionId, Connection>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn all(&self) -> Vec<Connection> {
-        self.lock().values().map(|(connection, _)| connection.clone()).collect()
-    }
-
-    pub(super) fn of(&self, owner: Incarnation) -> Option<Connection> {
-        self.lock().values().find(|(_, it)| *it == Some(owner)).map(|(connection, _)| connection.clone())
+        self.lock().values().cloned().collect()
     }
 
     /// Why no attached coordinator takes transactions. If one runs in this process, only that one counts.
     pub(crate) async fn not_ready(&self, instance: InstanceId) -> Vec<String> {
         let (here, others): (Vec<_>, Vec<_>) =
-            self.lock().clone().into_iter().partition(|(_, it)| matches!(it.0, Connection::Here(_)));
+            self.lock().clone().into_iter().partition(|(_, it)| matches!(it, Connection::Here(_)));
         let asked = if here.is_empty() { others } else { here }.into_iter().map(|(session, it)| async move {
-            let answer = report(it.0, instance, Vec::new()).await;
+            let answer = report(it, instance, Vec::new()).await;
             if answer.is_none() {
                 self.lock().remove(&session);
             }
@@ -49,9 +42,11 @@ impl Connections {
     }
 
     /// Tells all attached coordinators.
-    pub(crate) async fn report(&self, instance: InstanceId, problem: v1::Waiting) {
-        let all = self.all().into_iter();
-        futures::future::join_all(all.map(|it| report(it, instance, vec![problem.clone()]))).await;
+    pub(crate) async fn report(&self, instance: InstanceId, problems: Vec<v1::Waiting>) {
+        if !problems.is_empty() {
+            let all = self.all().into_iter();
+            futures::future::join_all(all.map(|it| report(it, instance, problems.clone()))).await;
+        }
     }
 }
 

@@ -127,7 +127,7 @@ pub trait Resource: Send + Sync + 'static {
     /// Why the attached resource can no longer take part, and how to fix that. `None` if it can. Operators see the
     /// answer, and no transaction depends on it.
     ///
-    /// Called when a coordinator asks for operators: at most every 15 s, and more often after a problem. Runs at the same
+    /// Once a coordinator has asked for operators, it is called every 15 s, and more often after a problem. Runs at the same
     /// time as other hooks, and is dropped after 10 s. By default this is the error of [`check`](Self::check).
     ///
     /// # Errors

@@ -152,7 +152,7 @@ impl Attachment {
             self.close(requests, responses, waiting, Vec::new()).await;
             return End::Stopped;
         }
-        self.shared.connections.lock().insert(session, (connection.clone(), welcome.incarnation));
+        self.shared.connections.lock().insert(session, connection.clone());
         *led_to = welcome.incarnation.or(*led_to);
         self.note(SessionState::Attached { incarnation: welcome.incarnation });
         self.record_members(&welcome);

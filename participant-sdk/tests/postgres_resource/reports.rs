@@ -7,7 +7,7 @@ use pactum::participant::Participant;
 use pactum::resource::{PostgresResource, Resource as _};
 use pactum_proto::v1;
 use pactum_test_kit::{Psql as _, postgres};
-use pactum_timers::sdk::{FITNESS_TRUSTED, RECHECK_INTERVAL};
+use pactum_timers::sdk::{CHECK_TIMEOUT, FITNESS_TRUSTED, RECHECK_INTERVAL};
 
 use crate::participant::OWNER;
 use crate::participant::coordinator::{Coordinator, Stream};
@@ -67,7 +67,7 @@ async fn each_state_in_which_branches_fail_is_reported_until_it_is_cured() {
     let (revoke, grant) =
         (format!("REVOKE {xact_status} FROM PUBLIC"), format!("GRANT {xact_status} TO app"));
     for (fault, words, cure) in [
-        ("BEGIN; PREPARE TRANSACTION 'other'", "SQLSTATE 53200", "ROLLBACK PREPARED 'other'"),
+        ("BEGIN; PREPARE TRANSACTION 'other'", "take all slots", "ROLLBACK PREPARED 'other'"),
         (
             "ALTER ROLE app SET default_transaction_read_only = on",
             "read_only is on",
@@ -106,6 +106,22 @@ async fn each_state_in_which_branches_fail_is_reported_until_it_is_cured() {
     drop(attached.stream);
     let text = attached.coordinator.reported().await.text;
     assert!(text.starts_with(&format!("bank cannot take part at {host}: max_prepared")), "{text}");
+}
+
+#[tokio::test]
+async fn a_probe_prepares_nothing_and_probes_that_wait_for_a_standby_do_not_pile_up() {
+    let server = postgres::own(&[]);
+    let shop = resource(&server.create_database("shop").unwrap());
+    let mut attached = Attached::start(shop).await;
+    server.set("synchronous_standby_names", "missing").unwrap();
+    CHECK_TIMEOUT.set(Duration::from_secs(2));
+
+    attached.until_reported("an earlier trial commit has not ended").await;
+    let left = "SELECT (SELECT count(*) FROM pg_prepared_xacts), count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    assert_eq!(server.sql("shop", left).trim(), "0|1");
+
+    server.set("synchronous_standby_names", "").unwrap();
+    attached.until_cured().await;
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Resolves the three problems that `pactum demo outage` sets up, with nothing but the console.
+//! Resolves the three problems that `pactum demo outage` sets up, with nothing but the console and the command that it shows.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
@@ -46,6 +46,18 @@ impl Outage {
         found["gid"].as_str().unwrap().to_owned()
     }
 
+    /// Runs a command of the console, with the variables that the demo prints.
+    fn run(&self, line: &str) {
+        let mut shell = Command::new("sh");
+        shell.env("LOG", self.report["log"].as_str().unwrap()).env("PACTUM_YES", "true");
+        for (bank, url) in self.report["databases"].as_object().unwrap() {
+            shell.env(pactum_proto::advice::variable(bank), url.as_str().unwrap());
+        }
+        let line = line.replacen("pactum", "\"$0\"", 1);
+        let output = shell.args(["-c", &line]).arg(pactum()).output().unwrap();
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+
     fn server(&self) -> &str {
         self.report["server"].as_str().unwrap()
     }
@@ -83,10 +95,12 @@ pub(super) async fn the_demo_outage_can_be_resolved_with_the_console_alone(brows
     browser.page_says(&format!("/transactions/{invoice}"), "Waiting for").await;
     let text = browser.text().await;
     assert!(text.contains("bank-b (not attached"), "{text}");
-    assert!(text.contains("Start a process of bank-b."), "{text}");
+    assert!(text.contains("Start a process of bank-b"), "{text}");
     assert!(!text.contains("Resolve"), "an act that does not apply is not offered: {text}");
     browser.page_says(&format!("/act?do=resolve&gid={invoice}"), "It would be refused").await;
     assert!(browser.text().await.contains("PACTUM-0007"));
+    browser.page_says(&format!("/transactions/{invoice}"), "pactum branch finish").await;
+    outage.run(&browser.text_of("[aria-labelledby='acts'] code").await);
 
     // Undecided, because a participant is gone. It can be aborted.
     browser.page_says("/transactions", "payroll").await;
@@ -106,6 +120,7 @@ pub(super) async fn the_demo_outage_can_be_resolved_with_the_console_alone(brows
     browser.click_shows("Forget all", "What would be done").await;
     confirm(browser, "booked again as 4711").await;
     browser.says("Done").await;
+    browser.page_says("/", "There is no problem").await;
 
     // The audit is complete, in the console and when it is exported.
     browser.page_says("/audit/verify", "The audit is intact").await;

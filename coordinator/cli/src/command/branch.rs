@@ -1,5 +1,5 @@
-//! `pactum branch`: ends prepared branches when no coordinator runs. It connects directly to a participant's
-//! database and to the decision log, and ends each branch as the log says.
+//! `pactum branch`: ends prepared branches when no coordinator runs. It connects directly to participants'
+//! databases and to the decision log, and ends each branch as the log says.
 //!
 //! ```text
 //!  database ─▶ scan: prepared branches, locks, waiters ──┐
@@ -11,6 +11,7 @@
 //! finds the branch already ended as decided.
 
 mod act;
+mod confirm;
 mod database;
 mod finish;
 mod hooks;
@@ -31,11 +32,13 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::Access;
-use pactum_core::id::Cluster;
+use pactum_core::id::{Cluster, PreparedName};
 use pactum_core::verdict::{Execution, Fate};
+use pactum_core::vote::Evidence;
 use pactum_proto::error::ErrorCode;
 
 use self::database::Database;
+use self::finish::Planned;
 use self::log::{Log, LogAnswer};
 use self::plan::Known;
 use self::scan::Prepared;
@@ -69,7 +72,7 @@ impl Branch {
 /// The options that name the database and the log.
 #[derive(Debug, Args)]
 pub(super) struct Places {
-    /// The participant's database: PostgreSQL, MySQL or MariaDB
+    /// A participant's database: PostgreSQL, MySQL or MariaDB; may be repeated
     #[arg(
         long,
         env = "PACTUM_DATABASE",
@@ -77,10 +80,10 @@ pub(super) struct Places {
         hide_env_values = true,
         required_unless_present = "database_file"
     )]
-    database: Option<String>,
-    /// A file that holds the database's URL
+    database: Vec<String>,
+    /// A file that holds a database's URL; may be repeated
     #[arg(long, env = "PACTUM_DATABASE_FILE", value_name = "FILE", conflicts_with = "database")]
-    database_file: Option<PathBuf>,
+    database_file: Vec<PathBuf>,
     /// The decision log
     #[arg(long, env = "PACTUM_LOG", value_name = "URL", hide_env_values = true)]
     log: Vec<String>,
@@ -99,10 +102,11 @@ pub(super) struct Places {
 pub(super) const PLACES: &str = "Keep passwords in files: --database-file, --log-file.\n\
      Give the log of the branch's own cluster. Other logs know nothing about the branch, and are refused.";
 
-/// An open database, and the log if it could be opened.
+/// The open databases, and the log if it could be opened.
 #[derive(Debug)]
 pub(super) struct Site {
-    database: Database,
+    /// At least one.
+    databases: Vec<Database>,
     log: Log,
     log_url: Option<LogUrl>,
     cluster: Option<Cluster>,
@@ -110,9 +114,12 @@ pub(super) struct Site {
 
 impl Places {
     async fn open(self, global: &Global, access: Access) -> Result<Site, Failure> {
-        let Some(url) = address::of_database(self.database, self.database_file.as_deref())? else {
+        let typed = self.database.into_iter().map(|url| address::of_database(Some(url), None));
+        let in_files = self.database_file.iter().map(|file| address::of_database(None, Some(file)));
+        let urls: Vec<_> = typed.chain(in_files).filter_map(Result::transpose).collect::<Result<_, _>>()?;
+        if urls.is_empty() {
             return Err(Failure::usage("no database was given: use --database URL"));
-        };
+        }
         let log_url = match (address::of_log(&self.log, self.log_file.as_deref())?, self.config) {
             (None, Some(file)) => {
                 let place = format!("log in {}", file.display());
@@ -122,21 +129,27 @@ impl Places {
             }
             (url, _) => url,
         };
-        let database = Database::connect(&url, global.timeout).await?;
+        let mut databases = Vec::new();
+        for url in &urls {
+            databases.push(Database::connect(url, global.timeout).await?);
+        }
         let log = Log::open(log_url.clone(), access).await?;
         let cluster = self.cluster.or_else(|| log.cluster().cloned());
-        Ok(Site { database, log, log_url, cluster })
+        Ok(Site { databases, log, log_url, cluster })
     }
 }
 
 impl Site {
     /// The prepared branches, each with what is known about it.
     async fn look(&mut self) -> Result<Vec<(Prepared, Known)>, Failure> {
-        let found = self
-            .database
-            .prepared(self.cluster.as_ref())
-            .await
-            .map_err(|trouble| self.database.unreachable(&trouble))?;
+        let mut found: Vec<Prepared> = Vec::new();
+        for (place, database) in self.databases.iter_mut().enumerate() {
+            let there = database.prepared(self.cluster.as_ref()).await;
+            let mut there = there.map_err(|trouble| database.unreachable(&trouble))?;
+            // Two URLs may lead to one database.
+            there.retain(|branch| found.iter().all(|it| (&it.name, it.xid) != (&branch.name, branch.xid)));
+            found.extend(there.into_iter().map(|branch| Prepared { database: place, ..branch }));
+        }
         let names: Vec<_> = found.iter().map(|branch| branch.name.clone()).collect();
         let answers = self.log.answers(&names).await;
         let mut looked = Vec::with_capacity(found.len());
@@ -156,8 +169,9 @@ impl Site {
                 Ok(execution) if execution == branch.xid => Some(Execution::Decided),
                 Ok(_) => {
                     // A marker row is committed together with the work. It is valid longer than the xid.
-                    let fate = self.database.fate(&branch.name, decided).await;
-                    let mut fate = fate.map_err(|trouble| self.database.unreachable(&trouble))?;
+                    let database = &mut self.databases[branch.database];
+                    let fate = database.fate(&branch.name, decided).await;
+                    let mut fate = fate.map_err(|trouble| database.unreachable(&trouble))?;
                     if fate == Fate::Unprovable && branch.marker == Some(true) {
                         fate = Fate::Committed;
                     }
@@ -178,6 +192,53 @@ impl Site {
             | LogAnswer::Unreadable => None,
         };
         Ok(Known { answer, execution, marked_committed: branch.marker == Some(true) })
+    }
+
+    /// How an execution has ended, according to the database that knows it. In any other, its anchor does not hold.
+    async fn fate(&mut self, name: &PreparedName, evidence: &Evidence) -> Result<Fate, Failure> {
+        for database in &mut self.databases {
+            let fate =
+                database.fate(name, evidence).await.map_err(|trouble| database.unreachable(&trouble))?;
+            if fate != Fate::Unprovable {
+                return Ok(fate);
+            }
+        }
+        Ok(Fate::Unprovable)
+    }
+
+    /// Adds the locks of the branches, and the sessions that wait for them. What cannot be read is left out.
+    async fn examine(&mut self, rows: &mut [Planned], output: &Output) {
+        for (place, database) in self.databases.iter_mut().enumerate() {
+            let there: Vec<_> =
+                rows.iter_mut().map(|row| &mut row.0).filter(|it| it.database == place).collect();
+            let mut examined: Vec<Prepared> = there.iter().map(|branch| Prepared::clone(branch)).collect();
+            if let Err(trouble) = database.examine(&mut examined).await {
+                output.note(format_args!("the locks of the branches cannot be read: {}", trouble.text()));
+            }
+            for (branch, examined) in there.into_iter().zip(examined) {
+                *branch = examined;
+            }
+        }
+    }
+
+    fn database(&self, branch: &Prepared) -> &Database {
+        &self.databases[branch.database]
+    }
+
+    /// The URLs of the databases, without their passwords.
+    fn shown(&self) -> String {
+        self.databases.iter().map(Database::shown).collect::<Vec<_>>().join(", ")
+    }
+
+    /// The branches as text, under the URL of each database if there are several.
+    fn page(&self, rows: &[Planned], several_clusters: bool) -> String {
+        let page = |(place, database): (usize, &Database)| {
+            let there: Vec<_> = rows.iter().filter(|row| row.0.database == place).collect();
+            let heading =
+                if self.databases.len() > 1 { format!("{}\n", database.shown()) } else { String::new() };
+            (!there.is_empty()).then(|| heading + &view::page(&there, several_clusters))
+        };
+        self.databases.iter().enumerate().filter_map(page).collect::<Vec<_>>().join("\n\n")
     }
 
     /// The failure of a step that needs the log when the log is not open.

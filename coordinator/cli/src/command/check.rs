@@ -41,12 +41,13 @@ pub(crate) struct Check {
 /// Limits for warnings and critical results.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Thresholds {
-    /// Warning: a transaction in doubt for this long
-    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration)]
-    pub(super) warn_age: Duration,
-    /// Critical: a transaction in doubt for this long
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = duration)]
-    pub(super) max_age: Duration,
+    /// Warning: a transaction in doubt for this long. With this or --max-age, what waits is rated by its age, and not by
+    /// the severity of its problem [default: 1m]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub(super) warn_age: Option<Duration>,
+    /// Critical: a transaction in doubt for this long [default: 5m]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub(super) max_age: Option<Duration>,
     /// Warning: more transactions in doubt than this; 0: any number [default: any number]
     #[arg(long, value_name = "COUNT", default_value_t = 0, hide_default_value = true)]
     pub(super) warn_in_doubt: u64,
@@ -62,9 +63,15 @@ pub(super) struct Thresholds {
     /// Warning: commits in a PostgreSQL log wait for fewer synchronous standbys than this
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     pub(super) min_standbys: u32,
-    /// Treat heuristic outcomes as critical instead of as a warning
-    #[arg(long)]
-    pub(super) heuristics_critical: bool,
+    /// Has no effect, since heuristic outcomes are always critical
+    #[arg(long = "heuristics-critical", id = "heuristics_critical")]
+    _heuristics_critical: bool,
+}
+
+impl Thresholds {
+    fn has_ages(&self) -> bool {
+        self.warn_age.is_some() || self.max_age.is_some()
+    }
 }
 
 /// The format of the result.

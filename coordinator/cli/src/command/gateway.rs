@@ -138,7 +138,7 @@ impl GatewayCommand {
         show_to_operators(&mut config, &settings, &named, &addresses);
 
         // Other gateways may use the coordinator inside before this gateway is ready, so handle signals from here on.
-        let mut signals = Signals::listen()?;
+        let mut signals = Signals::listen_as_server()?;
         let starting = Box::pin(coordinator(global, &mut config, &settings, credentials, &mut addresses));
         let Some((pactum, served)) = signals.unless_stopped(starting).await.transpose()? else {
             return Ok(Exit::Ok);

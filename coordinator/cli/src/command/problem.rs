@@ -21,6 +21,8 @@ pub(crate) enum Problem {
     List,
     /// Show one problem with its transactions
     Show(Which),
+    /// Abort the undecided transactions of a problem
+    Resolve(Risky),
     /// Retry the unfinished branches of a problem's transactions now
     Retry(Retry),
     /// Free the locks of all committed transactions that wait because of a problem, by committing out of order
@@ -54,7 +56,7 @@ pub(crate) struct Retry {
     _yes: bool,
 }
 
-/// The arguments of an action that gives up a guarantee, or silences a warning, for many transactions at once.
+/// The arguments of an action that aborts, gives up a guarantee, or silences a warning, for many transactions at once.
 #[derive(Debug, Args)]
 pub(crate) struct Risky {
     #[command(flatten)]
@@ -68,6 +70,7 @@ impl Problem {
         let (action, which, terms) = match self {
             Self::List => return list(&Admin::connect(global).await?, output).await,
             Self::Show(which) => return which.show(&Admin::connect(global).await?, output).await,
+            Self::Resolve(risky) => ("resolve", risky.which, risky.doing.terms(output)?),
             Self::Retry(retry) => ("retry", retry.which, retry.doing.terms()?),
             Self::Unblock(risky) => ("unblock", risky.which, risky.doing.terms(output)?),
             Self::Forget(risky) => ("forget", risky.which, risky.doing.terms(output)?),

@@ -74,7 +74,7 @@ pub(crate) struct RelayCommand {
 impl RelayCommand {
     /// Sends until it is asked to stop.
     pub(crate) async fn run(self, global: &Global, output: &Output) -> Result<Exit, Failure> {
-        let mut signals = Signals::listen()?;
+        let mut signals = Signals::listen_as_server()?;
         let (sink, destination) = (self.target.open().await?, &self.destination);
         let login = self.database.database_file.clone().map(|file| (files::follow(vec![file.clone()]), file));
         let pool = self.database.connect(global).await?;

@@ -83,7 +83,7 @@ impl Serve {
         let credentials = sources.log_credentials();
         let config = Config { tracer: spans.tracer(), ..sources.read()? };
 
-        let mut signals = Signals::listen()?;
+        let mut signals = Signals::listen_as_server()?;
         let starting = Box::pin(Running::start_with(config, credentials));
         let Some(running) = signals.unless_stopped(starting).await.transpose()? else { return Ok(Exit::Ok) };
 

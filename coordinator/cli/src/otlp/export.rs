@@ -10,7 +10,7 @@ use super::failures::Logged;
 use super::{Otlp, collector};
 use crate::failure::Failure;
 
-/// The service name in traces, unless `OTEL_SERVICE_NAME` is set.
+/// The service name in traces, unless `OTEL_SERVICE_NAME` or `OTEL_RESOURCE_ATTRIBUTES` has one.
 const SERVICE: &str = "pactum";
 
 /// Sends spans. `None` if no collector is configured.
@@ -34,7 +34,10 @@ impl Otlp {
 
         let mut resource =
             Resource::builder().with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")));
-        if collector::variable("OTEL_SERVICE_NAME").is_none() {
+        let attributes = collector::variable("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
+        let is_named =
+            attributes.split(',').any(|pair| pair.split('=').next().map(str::trim) == Some("service.name"));
+        if !is_named && collector::variable("OTEL_SERVICE_NAME").is_none() {
             resource = resource.with_service_name(SERVICE);
         }
 

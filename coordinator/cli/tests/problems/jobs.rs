@@ -20,8 +20,14 @@ fn coordinator() -> Running {
     Running::start(serve("memory:", &[]).envs([pactum_timers::variable(&timers)]))
 }
 
-/// Runs failing jobs until `pactum check` pages with this error, and then one that succeeds.
-fn pages_until_cured(coordinator: &Running, error: &str, job: &impl AsyncFn(&Pactum, &'static str) -> bool) {
+const MISSPELT: &str = "INSERT INTO misspelt VALUES (1)";
+
+/// Runs jobs with this statement until `pactum check` exits so and shows this error, and then one that succeeds.
+fn listed_until_cured(
+    coordinator: &Running,
+    (sql, exit, error): (&'static str, i32, &str),
+    job: &impl AsyncFn(&Pactum, &'static str) -> bool,
+) {
     let runtime = Runtime::new().unwrap();
     let succeeds = |sql| {
         runtime.block_on(async {
@@ -32,10 +38,10 @@ fn pages_until_cured(coordinator: &Running, error: &str, job: &impl AsyncFn(&Pac
         })
     };
 
-    until("a page", || {
-        assert!(!succeeds("INSERT INTO misspelt VALUES (1)"));
+    until(error, || {
+        assert!(!succeeds(sql));
         let check = coordinator.ask(&["check"]);
-        if check.status.code() == Some(2) && check.stdout.contains(error) {
+        if check.status.code() == Some(exit) && check.stdout.contains(error) {
             Ok(())
         } else {
             Err(check.stdout)
@@ -46,17 +52,20 @@ fn pages_until_cured(coordinator: &Running, error: &str, job: &impl AsyncFn(&Pac
 }
 
 #[test]
-fn jobs_that_keep_failing_in_postgres_page() {
+fn jobs_that_keep_failing_in_postgres_warn_and_page_if_the_server_is_full() {
     let (server, url) = server_with("stock");
     crate::support::psql(&server, &url, &["CREATE TABLE sales (id int)"]).exits(0);
 
-    pages_until_cured(&coordinator(), "42P01", &async |pactum, sql| {
+    let job = async |pactum: &Pactum, sql: &'static str| {
         let stock = pactum.connect_postgres("stock", &url).await.unwrap();
         let work = async |tx: Context| -> Result<_, BoxError> {
             Ok(sqlx::raw_sql(sql).execute(&mut *stock.begin(&tx).await?).await?)
         };
         Box::pin(pactum.atomic_once(work)).await.is_ok()
-    });
+    };
+    for case in [(MISSPELT, 1, "misspelt"), ("DO 'BEGIN RAISE disk_full; END'", 2, "53100")] {
+        listed_until_cured(&coordinator(), case, &job);
+    }
 }
 
 async fn attach(pactum: &Pactum, url: &str) -> (MySqlPool, MysqlResource) {
@@ -67,10 +76,10 @@ async fn attach(pactum: &Pactum, url: &str) -> (MySqlPool, MysqlResource) {
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs MariaDB: tests/run all")]
-fn jobs_that_keep_failing_in_mysql_page() {
+fn jobs_that_keep_failing_in_mysql_warn() {
     for kind in MysqlKind::under_test() {
         let server = MysqlServer::start(kind).unwrap();
-        pages_until_cured(&coordinator(), "42S02", &async |pactum, sql| {
+        listed_until_cured(&coordinator(), (MISSPELT, 1, "42S02"), &async |pactum, sql| {
             let (_, stock) = attach(pactum, &server.url("shop")).await;
             let work = async |tx: Context| -> Result<_, BoxError> {
                 Ok(sqlx::raw_sql(sql).execute(&mut *stock.begin(&tx).await?).await?)
@@ -82,23 +91,22 @@ fn jobs_that_keep_failing_in_mysql_page() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs MariaDB: tests/run all")]
-async fn the_probe_of_mysql_prepares_a_branch_and_leaves_nothing() {
+async fn the_probe_of_mysql_commits_and_leaves_nothing() {
     for kind in MysqlKind::under_test() {
         let (server, coordinator) = (MysqlServer::start(kind).unwrap(), coordinator());
         let pactum = Pactum::connect_strict(coordinator.public()).await.unwrap();
         let (pool, stock) = attach(&pactum, &server.url("shop")).await;
         let rows = async |sql: &'static str| sqlx::raw_sql(sql).fetch_all(&pool).await.unwrap().len();
         let prepares = "SHOW GLOBAL STATUS WHERE Variable_name = 'Com_xa_prepare' AND Value > 0";
-        assert_eq!(rows(prepares).await, 0, "{kind}");
 
-        assert_eq!(stock.why_unfit().await, Ok(None), "{kind}");
-        let found =
-            [rows(prepares).await, rows("XA RECOVER").await, rows("SELECT * FROM pactum_marker").await];
-        assert_eq!(found, [1, 0, 0], "{kind}");
+        for _ in 0..2 {
+            assert_eq!(stock.why_unfit().await, Ok(None), "{kind}");
+        }
+        assert_eq!([rows(prepares).await, rows("SELECT * FROM pactum_marker").await], [0, 0], "{kind}");
 
-        rows("ALTER TABLE pactum_marker ADD CHECK (execution = 0)").await;
+        rows("ALTER TABLE pactum_marker ADD CHECK (execution > 0)").await;
         let error = stock.why_unfit().await.unwrap_err().to_string();
-        assert!(error.starts_with("a trial transaction"), "{kind}: {error}");
+        assert!(error.starts_with("a trial commit"), "{kind}: {error}");
         pactum.shutdown().await;
     }
 }

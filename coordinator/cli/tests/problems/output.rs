@@ -60,7 +60,7 @@ fn check_has_every_problem_in_each_format_even_one_below_its_limits() {
     let check = |format: &str| server.ask(&[&["check", "--format", format], &PATIENT[..]].concat());
 
     let checked = check("json").json();
-    assert_eq!(column(&checked["problems"], "level"), ["critical", "warning", "ok"]);
+    assert_eq!(column(&checked["problems"], "level"), ["critical", "critical", "ok"]);
     let mut first = database_down();
     first["level"] = "critical".into();
     assert_eq!(checked["problems"][0], first);

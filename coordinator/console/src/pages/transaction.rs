@@ -7,6 +7,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use http::header;
 use pactum_access::gate::Visitor;
 use pactum_documents::TransactionView;
+use pactum_proto::advice::{self, Act};
 use pactum_proto::v1;
 use pactum_proto::v1::act::Act as Kind;
 use serde::Deserialize;
@@ -48,57 +49,52 @@ struct Page {
     branches: Vec<Branch>,
     locks: Vec<Lock>,
     examined: bool,
-    /// What can be done, the best first.
-    acts: Vec<Act>,
-    unblock: Option<Unblock>,
-    /// What to do outside of Pactum, or empty.
-    advice: String,
+    /// What can be done, the next step first.
+    offers: Vec<Offer>,
+    /// Why an act that fits the state is not offered, or empty.
+    refusal: String,
     /// Whether a branch could still be ended by hand.
     can_overrule: bool,
     timeline: Option<Timeline>,
     steps: Vec<Step>,
 }
 
-/// An act that applies now.
-struct Act {
-    name: &'static str,
-    label: &'static str,
-    what: &'static str,
-    /// The act on the transaction with this gid.
-    on: fn(String) -> Kind,
-}
-
-const RETRY: Act = Act {
-    name: "retry",
-    label: "Retry now",
-    what: "try its unfinished branches now, without waiting for the next try",
-    on: |gid| Kind::Retry(v1::RetryAct { gid }),
-};
-const RESOLVE: Act = Act {
-    name: "resolve",
-    label: "Resolve",
-    what: "abort it: it is not decided yet",
-    on: |gid| Kind::Resolve(v1::ResolveAct { gid }),
-};
-const FORGET: Act = Act {
-    name: "forget",
-    label: "Forget",
-    what: "delete its heuristic outcomes, after the data has been corrected",
-    on: |gid| Kind::Forget(v1::ForgetAct { gid }),
-};
-
-/// The offer to free the locks of a branch that waits in the commit order.
-struct Unblock {
-    act_query: String,
+/// A step that applies now.
+struct Offer {
     why: String,
+    command: String,
+    /// `None` if only the command can do it.
+    button: Option<Button>,
 }
 
-impl Unblock {
-    fn new(transaction: &v1::Transaction, branches: &[Branch]) -> Option<Self> {
-        let view = TransactionView::from(transaction.clone());
-        let (blocked, why) = view.blocked()?;
-        let branch = branches.iter().find(|branch| branch.id == blocked.branch)?;
-        Some(Self { act_query: branch.act_query.clone(), why: format!("{} {why}", branch.resource) })
+struct Button {
+    label: &'static str,
+    query: String,
+    /// The act, if its plan can show a refusal that the transaction's state does not.
+    checked: Option<Kind>,
+}
+
+impl Offer {
+    fn new(step: advice::Step, gid: &str, branches: &[Branch]) -> Self {
+        let button =
+            |label, name, checked| Some(Button { label, query: format!("do={name}&gid={gid}"), checked });
+        let gid = gid.to_owned();
+        let button = match step.act {
+            Act::Retry => button("Retry now", "retry", None),
+            Act::Resolve => button("Resolve", "resolve", Some(Kind::Resolve(v1::ResolveAct { gid }))),
+            Act::Forget => button("Forget", "forget", Some(Kind::Forget(v1::ForgetAct { gid }))),
+            Act::Unblock(id) => branches.iter().find(|it| it.id == text::branch(id)).map(|branch| Button {
+                label: "Unblock",
+                query: format!("do=overrule-commit&{}", branch.act_query),
+                checked: None,
+            }),
+            Act::Finish(_) | Act::Look => None,
+        };
+        let mut why = step.why;
+        if let Some(first) = why.get_mut(..1) {
+            first.make_ascii_uppercase();
+        }
+        Self { why, command: step.command, button }
     }
 }
 
@@ -111,61 +107,6 @@ fn may_hide_blocked_branch(transaction: &v1::Transaction) -> bool {
     transaction.state() == v1::TransactionState::Committing
         && transaction.branches.iter().filter(|branch| is_unfinished(branch)).count() > 1
         && TransactionView::from(transaction.clone()).blocked().is_none()
-}
-
-/// The resources that have to do something, and have no participant.
-fn absent(transaction: &v1::Transaction) -> Vec<&str> {
-    let absent = transaction.branches.iter().filter(|branch| is_unfinished(branch) && !branch.attached);
-    let mut names: Vec<&str> =
-        absent.filter_map(|branch| branch.branch.as_ref()).map(|branch| branch.resource.as_str()).collect();
-    names.sort_unstable();
-    names.dedup();
-    names
-}
-
-/// The acts that apply, the recommended one first.
-fn acts(transaction: &v1::Transaction) -> Vec<Act> {
-    use v1::TransactionState as State;
-    let can_retry = transaction.branches.iter().any(|branch| is_unfinished(branch) && branch.attached);
-    let mut acts = match transaction.state() {
-        State::Active | State::Undecided => vec![RESOLVE],
-        State::Preparing if absent(transaction).is_empty() => vec![RETRY, RESOLVE],
-        State::Preparing => vec![RESOLVE, RETRY],
-        State::Deciding => vec![RETRY],
-        State::Committing | State::Aborting if can_retry => vec![RETRY],
-        State::Committing | State::Aborting | State::Committed | State::Aborted | State::Unspecified => {
-            Vec::new()
-        }
-    };
-    if transaction.heuristic() != v1::BranchOutcome::Unspecified {
-        acts.insert(0, FORGET);
-    }
-    acts
-}
-
-/// What to do outside of Pactum.
-fn advice(transaction: &v1::Transaction) -> String {
-    use v1::TransactionState as State;
-    if transaction.heuristic() != v1::BranchOutcome::Unspecified {
-        return "Branches ended against the decision. Compare the databases and correct the data first."
-            .to_owned();
-    }
-    let absent = absent(transaction).join(" and ");
-    match transaction.state() {
-        _ if absent.is_empty() => String::new(),
-        State::Committing | State::Aborting => {
-            format!(
-                "Start a process of {absent}. It finishes the branch by itself, and until then waiting is safe."
-            )
-        }
-        State::Preparing => format!("Start a process of {absent}, or abort the transaction."),
-        State::Active
-        | State::Undecided
-        | State::Deciding
-        | State::Committed
-        | State::Aborted
-        | State::Unspecified => String::new(),
-    }
 }
 
 /// A lock that this transaction waits for, or that another one waits for.
@@ -230,9 +171,7 @@ pub(super) async fn page(
     };
     let mut page = Page::new(frame, &transaction, examined);
     // A plan asks the databases, so it is made only if no coordinator is getting on with the transaction.
-    if transaction.state() == v1::TransactionState::Undecided
-        || transaction.waits_for.starts_with("an operator")
-    {
+    if transaction.state() == v1::TransactionState::Undecided || page.has_ended {
         page.drop_refused_acts(&console, &visitor).await;
     }
     render(&page)
@@ -241,16 +180,19 @@ pub(super) async fn page(
 impl Page {
     /// The state does not show all that forbids an act, such as a commit that may have been lost. The act's plan does.
     async fn drop_refused_acts(&mut self, console: &Console, visitor: &Visitor) {
-        for act in std::mem::take(&mut self.acts) {
-            let asked = Change::One(v1::Act { act: Some((act.on)(self.gid.clone())) });
-            let refusal = match make_plan(console, visitor, &asked).await {
-                Ok(plan) => plan.refusal.map(|refusal| refusal.message),
-                Err(status) => Some(status.message().to_owned()),
-            };
-            match refusal {
-                Some(refusal) => self.advice = format!("{} is refused: {refusal}.", act.label),
-                None => self.acts.push(act),
+        for offer in std::mem::take(&mut self.offers) {
+            if let Some(Button { label, checked: Some(act), .. }) = &offer.button {
+                let asked = Change::One(v1::Act { act: Some(act.clone()) });
+                let refusal = match make_plan(console, visitor, &asked).await {
+                    Ok(plan) => plan.refusal.map(|refusal| refusal.message),
+                    Err(status) => Some(status.message().to_owned()),
+                };
+                if let Some(refusal) = refusal {
+                    self.refusal = format!("{label} is refused: {refusal}.");
+                    continue;
+                }
             }
+            self.offers.push(offer);
         }
     }
 
@@ -258,7 +200,7 @@ impl Page {
         let gid = show::gid(transaction.id.as_ref());
         let details = transaction.details.clone().unwrap_or_default();
         let branches: Vec<Branch> =
-            transaction.branches.iter().map(|status| show::branch(&gid, status)).collect();
+            transaction.branches.iter().map(|status| show::branch(&gid, transaction, status)).collect();
         let resource_of = |id: u64| {
             let named =
                 |status: &&v1::BranchStatus| status.branch.as_ref().is_some_and(|branch| branch.id == id);
@@ -292,12 +234,14 @@ impl Page {
                 .iter()
                 .map(|lock| Lock::new(lock, transaction.id.as_ref().map_or(&[], |id| &id.gid)))
                 .collect(),
-            unblock: Unblock::new(transaction, &branches),
+            offers: advice::steps(transaction)
+                .into_iter()
+                .map(|step| Offer::new(step, &gid, &branches))
+                .collect(),
+            refusal: String::new(),
+            can_overrule: branches.iter().any(|branch| branch.may_commit || branch.may_roll_back),
             branches,
             examined,
-            acts: acts(transaction),
-            advice: advice(transaction),
-            can_overrule: !ended && transaction.branches.iter().any(is_unfinished),
             has_ended: ended,
             timeline: timeline::draw(transaction),
             steps: transaction

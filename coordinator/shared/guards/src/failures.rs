@@ -1,7 +1,4 @@
-//! Decides when repeated failures in one database become a problem that operators are told about.
-//!
-//! A coordinator applies this rule to the branches that vote no. A participant applies it to failures that never become
-//! a vote, because the application aborts after them. The result is only displayed, and affects no transaction.
+//! Kept only because 0.5.0 has released it. Pactum does not use it: coordinators count failures in `metrics/failures.rs`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -17,7 +14,7 @@ use crate::sqlstate::Step;
 const FAILURES_MIN: u64 = 3;
 
 /// Whether an error is an answer about the request's data, such as a violated constraint or a conflict. Any other error
-/// counts as a failure. The Python SDK has the same rules in `_series.py`.
+/// counts as a failure.
 pub fn is_about_data(sqlstate: &str) -> bool {
     ["22", "23", "25P02", "40", "P0"].iter().any(|start| sqlstate.starts_with(start))
 }

@@ -1,4 +1,4 @@
-//! Classifies SQLSTATEs into errors that an operator must fix and errors that an application has caused.
+//! Classifies SQLSTATEs. Kept only because it was released: Pactum does not use it.
 
 /// Whether an error with this SQLSTATE comes from the state of the server, so that other statements fail as well.
 pub fn is_of_server_state(sqlstate: &str) -> bool {

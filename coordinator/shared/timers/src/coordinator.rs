@@ -108,12 +108,12 @@ timers! {
     /// How long a vanished process is listed, unless it is replaced or dismissed.
     VANISHED_KEPT = Duration::from_hours(24);
 
-    /// After a commit there, the failures of an exhausted or damaged server are over when none was added for this long.
+    /// Only for the released module `pactum_guards::failures`.
     FAILURES_CURED = Duration::from_secs(20);
 
-    /// Without such a commit, they are over when none was added for this long.
+    /// Failures that are further apart than this do not belong to one series.
     FAILURES_KEPT = Duration::from_mins(15);
 
-    /// Other failures must go on for this long before they count. They are over after a pause that is six times as long.
+    /// Failures must go on for this long before they are a problem. They are over after a pause that is six times as long.
     FAILURES_SPAN = Duration::from_secs(10);
 }

@@ -125,11 +125,9 @@ timers! {
     /// How often to check a resource again that was left out.
     RECHECK_INTERVAL = Duration::from_secs(1);
 
-    /// For so long after a resource has passed a probe, an operator's question starts no new one. A proof lasts twice as long.
+    /// The pause after a probe that has passed. Its proof lasts twice as long.
     FITNESS_TRUSTED = Duration::from_secs(15);
 
-    /// How long an operator's question waits for that check. A slower one counts for the next question.
-    FITNESS_WAIT = Duration::from_millis(500);
 
     /// Has no effect. It stays for released programs that name it.
     SLOTS_HELD_MAX = Duration::from_secs(10);

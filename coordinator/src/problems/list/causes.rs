@@ -1,8 +1,9 @@
 //! Collects the causes of problems. `list.rs` then assigns the waiting transactions to them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
+use pactum_proto::advice;
 use pactum_proto::v1::{self, Concern, ReportKind, WaitingKind};
 
 use super::Findings;
@@ -20,6 +21,8 @@ pub(super) fn all(findings: &Findings, cluster: &Cluster) -> Vec<v1::Problem> {
     let mut all = findings.problems.clone();
     all.extend(findings.waiting.iter().filter_map(|(one, _)| of_waiting(one)));
     all.extend(cluster.marks.iter().map(|mark| mark.content.clone()));
+
+    all.extend(drained(cluster));
 
     let participants = cluster.participants();
     let is_back = |problem: &v1::Problem| {
@@ -49,6 +52,24 @@ pub(super) fn all(findings: &Findings, cluster: &Cluster) -> Vec<v1::Problem> {
         }
     }
     all
+}
+
+/// The resources whose participants are all drained. A balancer sends no clients to such gateways, so no failure would show it.
+fn drained(cluster: &Cluster) -> Vec<v1::Problem> {
+    let mut all: BTreeMap<&str, bool> = BTreeMap::new();
+    for attached in cluster.nodes().into_iter().flat_map(|note| &note.attached) {
+        *all.entry(&attached.resource).or_insert(true) &= attached.is_drained;
+    }
+    let problem = |(resource, _): (&str, bool)| v1::Problem {
+        next: format!(
+            "when its maintenance is over, run `pactum participant resume {resource}` where you have drained it"
+        ),
+        ..kind::DRAINED.at(
+            resource,
+            &format!("{resource} takes no new transactions, because all its participants are drained"),
+        )
+    };
+    all.into_iter().filter(|(_, is_drained)| *is_drained).map(problem).collect()
 }
 
 fn resources(note: &NodeNote) -> BTreeSet<&str> {
@@ -113,8 +134,13 @@ pub(super) fn of_transaction(
 }
 
 pub(crate) fn absent(resource: &str) -> v1::Problem {
-    kind::PARTICIPANT_ABSENT
-        .at(resource, &format!("{resource} has unfinished branches, and no participant is attached for it"))
+    let cause = format!("{resource} has unfinished branches, and no participant is attached for it");
+    // This is for aborts, which have no record. A listed transaction has a step of its own.
+    let step = advice::finish(resource, [resource.to_owned()].into(), "--all --close-owned");
+    v1::Problem {
+        next: format!("{step}. That works for PostgreSQL, MySQL and MariaDB"),
+        ..kind::PARTICIPANT_ABSENT.at(resource, &cause)
+    }
 }
 
 /// Returns when a transaction or other entry began to wait, or the current time if that is unknown.

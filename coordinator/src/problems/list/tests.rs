@@ -76,13 +76,23 @@ fn a_transaction_without_a_cause_is_a_problem_only_when_it_is_old() {
 }
 
 #[test]
-fn an_absent_participant_has_safe_cures_before_the_risky_one() {
+fn an_absent_participant_has_the_safe_cure_for_its_transaction_before_the_risky_one() {
     let mut findings = commits(1, Concern::None, "");
     findings.blocked.insert(Gid::from_slice(&[0; 16]).unwrap());
     let cluster = Cluster { own: node(1, &["orders"], Vec::new()), ..Cluster::default() };
-    let next = list(&findings, &cluster).problems.remove(0).next;
-    let (before, _) = next.split_once("problem unblock").unwrap();
-    assert!(before.contains("tx resolve") && before.contains("branch finish"), "{next}");
+    let mut next_in = |state: v1::TransactionState| {
+        let transaction = findings.transactions.values_mut().next().unwrap();
+        transaction.id.clone_from(&findings.waiting[0].0.id);
+        transaction.set_state(state);
+        for branch in &mut transaction.branches {
+            branch.evidence = Some(v1::Evidence { execution: "735".into(), anchor: "74/1/2F/A0".into() });
+        }
+        let next = list(&findings, &cluster).problems.remove(0).next;
+        let (before, _) = next.split_once("problem unblock").unwrap();
+        ["tx resolve", "branch finish"].map(|command| before.contains(command))
+    };
+    assert_eq!(next_in(v1::TransactionState::Preparing), [true, false]);
+    assert_eq!(next_in(v1::TransactionState::Committing), [false, true]);
 }
 
 #[test]
@@ -163,12 +173,14 @@ fn a_database_keeps_its_host_when_no_participant_can_attach_any_more() {
 }
 
 #[test]
-fn lock_timeouts_are_a_problem_only_if_no_other_explains_them() {
-    let waits = kind::DATABASE_UNFIT.at("orders", "lock timeout (SQLSTATE 55P03)");
-    let mut cluster = Cluster { own: node(1, &["orders", "stock"], vec![waits]), ..Cluster::default() };
-    assert_eq!(summary(&Findings::default(), &cluster), one("database_unfit:orders", 0));
-    cluster.own.observed.push(kind::BRANCHES_FAILING.at("stock", "refused"));
-    assert_eq!(list(&Findings::default(), &cluster).problems.len(), 2, "that kind pages only by its age");
-    cluster.own.observed.push(kind::DATABASE_DOWN.at("stock", "refused"));
-    assert_eq!(summary(&Findings::default(), &cluster), one("database_down:stock", 0));
+fn a_resource_is_drained_only_if_all_its_participants_are() {
+    let mut cluster = Cluster {
+        own: node(1, BOTH, Vec::new()),
+        others: vec![node(2, BOTH, Vec::new())],
+        ..Cluster::default()
+    };
+    cluster.own.attached[1].is_drained = true;
+    assert_eq!(summary(&Findings::default(), &cluster), []);
+    cluster.others[0].attached[1].is_drained = true;
+    assert_eq!(summary(&Findings::default(), &cluster), one("drained:stock", 0));
 }

@@ -18,11 +18,12 @@ use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::Admin;
+use super::by_hand::ByHand;
 use crate::decision_log::causes::chain;
 use crate::decision_log::notes::NoteChanges;
 use crate::decision_log::{DecisionLog, DecisionLogError};
 use crate::problems::board::Board;
-use crate::problems::kind::{VIOLATION, host_of, plain_name};
+use crate::problems::kind::{TRANSACTIONS_FAILING, VIOLATION, host_of, plain_name};
 use crate::problems::note::{self, Cluster, MARK, NODE, NodeNote};
 use crate::problems::vanished;
 
@@ -36,6 +37,7 @@ const MARKS_MAX: usize = 2000;
 #[derive(Debug)]
 pub(crate) struct NoteKeeper {
     pub(super) board: Board,
+    pub(super) by_hand: ByHand,
     /// The description of this process.
     node: v1::Node,
     /// The mutex is held for the whole of an exchange, so that exchanges do not overlap.
@@ -66,7 +68,7 @@ impl NoteKeeper {
             since: Some(SystemTime::now().into()),
             ..v1::Node::default()
         };
-        Self { board: Board::new(log), node, exchanged: Mutex::default() }
+        Self { board: Board::new(log), by_hand: ByHand::default(), node, exchanged: Mutex::default() }
     }
 }
 
@@ -78,6 +80,7 @@ impl Admin {
         sleep(NOTES_PERIOD.get() / 4).await;
         loop {
             self.exchange_notes(READ_EVERY).await;
+            self.notice_finished_by_hand().await;
             sleep(NOTES_PERIOD.get()).await;
         }
     }
@@ -118,6 +121,7 @@ impl Admin {
         let violations = self.shards.violations();
         let has_news = exchanged.must_look_again
             || violations > exchanged.violations
+            || own.coordinators > 1 && self.metrics.failures().is_counting()
             || !(departed.is_empty() && incidents.is_empty())
             || self.change_of(&own).is_some();
         if !has_news && board.is_newer_than(age_max) {
@@ -125,7 +129,8 @@ impl Admin {
         }
 
         board.read().await?;
-        let cluster = self.cluster(own);
+        let mut cluster = self.cluster(own);
+        self.end_failures_that_others_disprove(&mut cluster);
         let mut marks = incidents.clone();
         marks.extend(
             (violations > exchanged.violations).then(|| self.violation(&cluster, violations)).flatten(),
@@ -144,6 +149,17 @@ impl Admin {
         registry.incidents.marked(&incidents);
         *exchanged = Exchanged { violations, must_look_again };
         Ok(self.cluster(cluster.own))
+    }
+
+    /// Transactions are not failing at a resource while another coordinator commits there.
+    fn end_failures_that_others_disprove(&self, cluster: &mut Cluster) {
+        let commits =
+            |resource: &str| cluster.others.iter().flat_map(|note| &note.committing).any(|it| it == resource);
+        self.metrics.failures().forget(|series| commits(series.resource()));
+        cluster
+            .own
+            .observed
+            .retain(|problem| !(TRANSACTIONS_FAILING.includes(problem) && commits(&problem.part)));
     }
 
     fn cluster(&self, own: NodeNote) -> Cluster {

@@ -27,7 +27,6 @@ use pactum_proto::v1;
 use pactum_timers::coordinator::{LOG_PATIENCE, NAMES_PATIENCE, TRIAL_TIMEOUT};
 use tonic::{Code, Request, Status};
 
-use super::blocked::Blocked;
 use super::{Admin, branches};
 use crate::decision_log::StoredHeuristic;
 use crate::decision_log::causes::chain;
@@ -36,7 +35,7 @@ use crate::metrics::not_ready;
 use crate::problems::kind::ROWS_SUSPECT;
 use crate::problems::note::Cluster;
 use crate::wire::FINDINGS_MAX;
-use in_doubt::InDoubt;
+pub(super) use in_doubt::InDoubt;
 pub(crate) use latest::Latest;
 use latest::Wanted;
 
@@ -104,10 +103,10 @@ impl Admin {
         self.overview(v1::GetOverviewRequest::default()).await;
     }
 
-    /// Looks now. Also returns the branch to unblock for each transaction that has one, and the notes.
-    pub(super) async fn problems_now(&self) -> (Vec<v1::Problem>, BTreeMap<Gid, Blocked>, Cluster) {
+    /// Looks now. Also returns the transactions in doubt, and the notes.
+    pub(super) async fn problems_now(&self) -> (Vec<v1::Problem>, InDoubt, Cluster) {
         let facts = self.facts_now().await;
-        (self.overview_of(&facts).problems, facts.in_doubt.blocked, facts.cluster)
+        (self.overview_of(&facts).problems, facts.in_doubt, facts.cluster)
     }
 
     /// Asks all sources. The participants come first, so that a branch that ends meanwhile is still found, open in its
@@ -115,7 +114,8 @@ impl Admin {
     async fn facts_now(&self) -> Facts {
         let asked_at = Instant::now();
         let resources: Vec<ResourceName> = self.registry.sessions().resources().cloned().collect();
-        let answers = self.ask_prepared(resources, FINDINGS_MAX).await;
+        let (answers, ()) =
+            tokio::join!(self.ask_prepared(resources, FINDINGS_MAX), self.notice_finished_by_hand());
         let mut facts = Facts {
             not_ready: not_ready(&self.lifecycle),
             doubted: self.lifecycle.log_facts().doubted,

@@ -6,10 +6,10 @@ use pactum_core::coordinator::TransactionOutcome;
 use pactum_core::id::{Gid, TransactionId};
 use pactum_core::outcome::Details;
 use pactum_core::time::Timestamp;
-use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_core::vote::AbortReason;
 
 use super::{Progress, Stage, TransactionProgress};
-use crate::metrics::{Ended, Phase, ResourceMeter};
+use crate::metrics::{Ended, Phase};
 use crate::shard::history::{Detail, Kind};
 
 impl TransactionProgress {
@@ -29,15 +29,10 @@ impl TransactionProgress {
         self.note(id.gid, Kind::Begun, None, Detail::Plain(detail), now);
     }
 
-    fn aborted(&self, reason: &AbortReason, failed_at: Option<&Arc<ResourceMeter>>) {
+    fn aborted(&self, reason: &AbortReason, progress: &Progress) {
         self.meter.aborted(reason);
-        self.metrics.aborts().aborted(reason, failed_at.map(Arc::as_ref));
-
-        // An outage has this kind too, but its cause may be another resource.
-        let had_no_participant = reason.kind == AbortKind::NotAttached && reason.cause().is_none();
-        if let Some(meter) = failed_at.filter(|_| had_no_participant) {
-            self.metrics.aborts().failed(reason, meter);
-        }
+        self.metrics.aborts().aborted(reason, progress.failed_at.as_deref());
+        self.metrics.failures().aborted(reason, progress.failed_at.as_ref(), &progress.aborted_at);
     }
 
     /// A transaction has ended; `outcome` is `None` if that was only a question that no caller waits for any more.
@@ -58,11 +53,15 @@ impl TransactionProgress {
                 if progress.own && progress.stage == Stage::Preparing {
                     self.meter.took(Phase::Commit, now.since(progress.prepared));
                 }
+                // The other branches have left this list at their end.
+                for reader in &progress.branches {
+                    reader.meter.committed_elsewhere();
+                }
                 (Some(Ended::Committed), Detail::Plain("committed"))
             }
             Some(TransactionOutcome::Aborted { reason, .. }) => {
                 if progress.own {
-                    self.aborted(reason, progress.failed_at.as_ref());
+                    self.aborted(reason, &progress);
                 }
                 (None, Detail::Text(Arc::clone(&reason.message)))
             }

@@ -221,15 +221,9 @@ impl Cast {
             exercises: vec![
                 format!("pactum tx show {tail}"),
                 format!(
-                    "pactum tx resolve {tail} --reason practice --dry-run   # refused: the log says commit"
+                    "pactum branch finish {tail} --database \"$DB_BANK_A\" --database \"$DB_BANK_B\" --log \"$LOG\" --reason practice"
                 ),
-                format!(
-                    "pactum branch finish {tail} --database BANK_B_URL --log LOG_URL --reason practice --dry-run   # the safe way"
-                ),
-                format!(
-                    "pactum tx unblock {tail} --dry-run   # how to free bank-a's locks, and at what risk"
-                ),
-                "start bank-b   # type this here: bank-b restarts, and both branches commit".to_owned(),
+                "start bank-b   # or type this here: bank-b restarts, and both branches commit".to_owned(),
             ],
         })
     }
@@ -253,9 +247,6 @@ impl Cast {
             happened: "undecided: bank-c was killed before its vote; bank-a's branch is prepared and keeps its locks",
             exercises: vec![
                 format!("pactum tx show {tail}"),
-                format!(
-                    "pactum tx overrule {tail} --resource bank-a --commit --reason practice --dry-run   # refused: undecided"
-                ),
                 format!("pactum tx resolve {tail} --reason practice"),
             ],
         })
@@ -279,8 +270,7 @@ impl Cast {
             happened: "commit was decided, but bank-d's branch was rolled back by hand in psql; only bank-a committed, so \
                        bank-d's account 3 lacks 100",
             exercises: vec![
-                "pactum heuristic list".to_owned(),
-                format!("pactum tx show {tail}"),
+                format!("pactum tx show {tail}   # it has the query for the rows that have committed"),
                 format!(
                     "pactum tx forget {tail} --reason \"corrected by hand\"   # after the data is corrected"
                 ),
@@ -360,13 +350,16 @@ fn tell(scene: &Scene, output: &Output) -> Result<(), Failure> {
     if !output.for_people() {
         return output.document(scene);
     }
-    output.text(format_args!("console  {}", scene.server))?;
+    output.text(format_args!(
+        "The console is at {}. For the commands, paste this into another terminal:\n",
+        scene.server
+    ))?;
     if scene.server != format!("http://127.0.0.1:{}", USUAL.1) {
-        output.text(format_args!("first    export PACTUM_SERVER={}", scene.server))?;
+        output.text(format_args!("export PACTUM_SERVER={}", scene.server))?;
     }
-    output.text(format_args!("log      {}", scene.log))?;
+    output.text(format_args!("export LOG='{}'", scene.log))?;
     for (bank, url) in &scene.databases {
-        output.text(format_args!("{bank}   {url}"))?;
+        output.text(format_args!("export {}='{url}'", pactum_proto::advice::variable(bank)))?;
     }
     for troubled in &scene.transactions {
         output.text(format_args!("\n{}  {}\n  {}", troubled.gid, troubled.name, troubled.happened))?;

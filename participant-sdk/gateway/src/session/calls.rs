@@ -79,10 +79,14 @@ impl Session {
             }
             Function::CatchUp => self.catch_up(argument).await.map_err(Failed::from),
             Function::Snapshot => {
-                let taking = snapshot(&self.shared, &self.served, &self.login, argument);
+                let taking = snapshot(&self.shared, &self.served, &self.client.login, argument);
                 cancellable(&self.cancel.requested, taking).await.flatten().map_err(Failed::from)
             }
         };
+        let opens_branch = matches!(function, Function::Begin | Function::Join | Function::Enter);
+        if opens_branch && let Err(Failed::Refused(error) | Failed::Fatal(error)) = &result {
+            self.note_refusal(error);
+        }
         match result {
             Ok(value) => self.link.proxy.answer(&value),
             Err(Failed::Refused(error)) if !self.link.is_lost() => self.link.proxy.refuse(error),
@@ -122,7 +126,7 @@ impl Session {
         }
         let context = root.context().clone();
         let branch = joined.map_err(|error| Failed::not_joined(self.served.name(), error))?;
-        origin::describe(&mut root, &branch, &self.login, options.name.as_deref());
+        origin::describe(&mut root, &branch, &self.client.login, options.name.as_deref());
         self.opened(branch, context.clone(), Some(root));
         self.shared.neighbours.serve(&self.shared.pactum, context.id().incarnation);
         Ok(())
@@ -204,7 +208,7 @@ impl Session {
     }
 
     async fn lend(&mut self, context: &Context, branches: Branches) -> Result<LentBranch, JoinError> {
-        self.served.takers().insert(self.login.clone());
+        self.served.takers().insert(self.client.login.clone());
         let resource = self.served.database.resource();
         let branch = match branches {
             Branches::One => resource.join_as_sole_branch(context, &mut self.link).await?,
@@ -215,7 +219,7 @@ impl Session {
             return Ok(branch);
         }
 
-        let (database, login) = (self.served.name(), &self.login);
+        let (database, login) = (self.served.name(), &self.client.login);
         let problem =
             format!("a pooler in front of {database} shares the sessions of login {login}: {POOLER_CURE}");
         tracing::warn!(problem, "a transaction cannot join");

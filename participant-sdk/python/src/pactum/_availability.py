@@ -17,7 +17,7 @@ from typing import Any
 
 import psycopg
 
-from ._series import Series
+from ._failures import Failures
 
 #: How many seconds a ping may take before the database counts as not answering (see `is_silent`).
 PING_USUAL = 0.5
@@ -40,7 +40,7 @@ class Availability:
         #: Whether pings get no answer at all, as opposed to being refused.
         self.is_silent = False
         self.failed_pings = 0
-        self.failures = Series()
+        self.failures = Failures()
         #: True from the start of an outage until the service's connection pool hands out a connection again. That can
         #: be long after the outage, because the pool pauses longer and longer between its attempts to reconnect.
         self.is_pool_away = False

@@ -29,7 +29,7 @@ from ._origin import caller
 from ._participant import Participant
 from ._postgres import Postgres
 from ._process import ensure_not_forked, leave_grpc, use_grpc, wait_until_grpc_has_stopped
-from ._reports import report_first_failure
+from ._reports import report_urgent_failure
 from ._snapshot import Snapshot
 from ._spelling import ORDER_LABEL, is_about_labels, is_lone_commit, is_outage
 from ._stalls import stalled_by
@@ -455,7 +455,7 @@ class Transaction:
             if participant is not None:
                 participant.abandon(context._id, branches)
         for work in list(context._work):
-            report_first_failure(self._owner, work.database)
+            report_urgent_failure(self._owner, work.database)
         _refuse_heuristic(outcome)
 
 

@@ -139,7 +139,7 @@ class Participant:
         self.backlogs = {database.name: Backlog(self, database) for database in databases}
         #: These threads ask the coordinators about branches that linger, which can be slow in an outage.
         self.questions = Threads(64, "pactum-catch-up")
-        self._fitness = {one.name: Fitness(one, self.threads) for one in databases if isinstance(one, Postgres)}
+        self.fitness = {one.name: Fitness(one, self.threads) for one in databases if isinstance(one, Postgres)}
         for threads in self._all_threads():
             threads.keep_one()
         self.stopping = threading.Event()
@@ -430,6 +430,9 @@ class Participant:
                     why = next((f": {stream.problem}" for stream in self.streams if stream.problem), "")
                     raise Aborted(f"the transaction's coordinator is not connected{why}", can_retry=True)
         if self.draining:
+            name = work.database.name
+            why = f"{name} is drained; `pactum participant resume {name}` ends that"
+            work.database._availability.failures.note_refusal(why)
             raise Refused("an operator has told this service to take no new work")
         kind = BranchKind.CALL if work.name else BranchKind.PLAIN
         marker = isinstance(work, LocalWork) and bool(work.database._markers.are_usable)
@@ -460,14 +463,6 @@ class Participant:
         work.is_enlisted = True
         context._enlisted_work.add(work)
         return True
-
-    def _trial_name(self) -> str:
-        """Names a branch that nobody will commit. If a crash leaves it prepared, recovery rolls it back."""
-        gid = (
-            (time.time_ns() // 10**6).to_bytes(6, "big") + b"\x70\x00\x80" + secrets.token_bytes(7)
-        )  # a UUID of version 7
-        ids = (types.TransactionId(incarnation=stream.incarnation, gid=gid) for stream in self._attached(b""))
-        return next((self._name(id, 1) for id in ids), "")
 
     def _prefix(self) -> str:
         return f"pactum:{self.cluster}:"
@@ -640,8 +635,6 @@ class Participant:
                 self._ended.append((branch.id.gid, number, branch.database.name))
             branch.outcome, branch.work, branch.changed = outcome, None, time.monotonic()
             self._last_end = branch.changed
-            if outcome == types.BRANCH_OUTCOME_COMMITTED:
-                branch.database._availability.failures.last_commit = branch.changed
             while len(self._ended) > REMEMBERED_MAX:
                 self._branches.pop(self._ended.popleft(), None)
             inherited = self._inherited[branch.database.name]
@@ -898,7 +891,8 @@ class Participant:
         if not isinstance(database, Postgres):
             return []
 
-        unfit = self._fitness[database.name].problem(self._trial_name())
+        self.fitness[database.name].start()
+        unfit = self.fitness[database.name].problem()
         return ([cannot_take_part(database, unfit)] if unfit else []) + waiting_messages(database)
 
 

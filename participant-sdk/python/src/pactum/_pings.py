@@ -18,7 +18,7 @@ from ._availability import PING_USUAL
 from ._channel import short
 from ._control import HookError
 from ._log import log
-from ._reports import cannot_take_part, report
+from ._reports import cannot_take_part, failures_of, report
 from ._threads import Threads
 from .v1.outages_pb2 import ReportOutageRequest, ReportOutageResponse
 
@@ -47,6 +47,7 @@ class Pinger(ABC):
     def __init__(self, participant: Participant, database: Resource) -> None:
         self._participant, self._database, self._state = participant, database, database._availability
         self._threads = Threads(16, "pactum-ping")
+        self._fitness = participant.fitness.get(database.name)
         self._problem = _NO_ANSWER
         self._probe_began = 0.0
 
@@ -55,7 +56,7 @@ class Pinger(ABC):
         try:
             while not self._participant.stopping.wait(_INTERVAL):
                 try:
-                    self._report_failures()
+                    self._report()
                     pinging = self._threads.submit(self._ping_until_answered)
                 except RuntimeError:  # The system has no thread to give, or the program exits.
                     continue
@@ -64,12 +65,15 @@ class Pinger(ABC):
             self._state.outage = ""
         self._threads.close(0)
 
-    def _report_failures(self) -> None:
+    def _report(self) -> None:
         """Coordinators ask only one copy of a service for its problems, so the others speak up."""
-        if problem := self._state.failures.problem():
-            for target in self._participant.attached_targets():
-                problems = [cannot_take_part(self._database, problem)]
-                self._threads.submit(report, target, self._participant.instance, problems)
+        problems = failures_of(self._database)
+        if self._fitness is not None:
+            self._fitness.tick()
+            if unfit := self._fitness.problem():
+                problems.append(cannot_take_part(self._database, unfit))
+        for target in self._participant.attached_targets() if problems else ():
+            self._threads.submit(report, target, self._participant.instance, problems)
 
     def _watch(self, pinging: Future[None]) -> None:
         state, name = self._state, self._database.name
@@ -131,9 +135,9 @@ class Pinger(ABC):
                 state.ping_wanted.wait(_INTERVAL / 4)
                 state.ping_wanted.clear()
 
-        if state.failed_pings > failed_before:
-            # The outage caused the recorded login failures, so these must not be reported once it is over.
-            state.failures.clear()
+        if state.failed_pings > failed_before and self._fitness is not None:
+            # The outage has failed the probes too, which must not be reported once it is over.
+            self._fitness.trust()
 
     def _kept_answers(self, seconds: float) -> bool:
         """Whether an idle connection answers a ping within `seconds`. If it does, no new connection is tried."""

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, cast
 from ._channel import CallFailed, Target, short
 from ._log import log
 from ._postgres import Postgres
-from .v1.admin_pb2 import CONCERN_CRITICAL, CONCERN_NONE, Concern, Waiting, WaitingKind
-from .v1.reports_pb2 import REPORT_KIND_DATABASE, ReportKind, ReportRequest, ReportResponse
+from .v1.admin_pb2 import CONCERN_CRITICAL, Concern, Waiting, WaitingKind
+from .v1.reports_pb2 import REPORT_KIND_DATABASE, FailureKind, ReportKind, ReportRequest, ReportResponse
 
 if TYPE_CHECKING:
     from ._participant import Resource
@@ -18,7 +18,12 @@ _ANSWER_WAIT = 1.0
 
 
 def problem_of(
-    resource: str, text: str, next: str, *, kind: ReportKind = REPORT_KIND_DATABASE, concern: Concern = CONCERN_CRITICAL
+    resource: str,
+    text: str,
+    next: str,
+    *,
+    kind: ReportKind | FailureKind = REPORT_KIND_DATABASE,
+    concern: Concern = CONCERN_CRITICAL,
 ) -> Waiting:
     """Builds a problem report. The defaults describe a database problem that needs an operator now."""
     problem = Waiting(kind=cast("WaitingKind", kind), concern=concern, resources=[resource], count=1)
@@ -39,10 +44,16 @@ def cannot_take_part(database: Resource, why: object) -> Waiting:
     return problem_of(name, f"{name} cannot take part{at}: {why}", next)
 
 
-def report_first_failure(target: Target, database: Resource) -> None:
-    """A short job ends before its own failures amount to a problem, so the coordinator counts its first one."""
-    if database._participant is not None and (failure := database._availability.failures.take_first()):
-        report(target, database._participant.instance, [problem_of(database.name, failure, "", concern=CONCERN_NONE)])
+def failures_of(database: Resource) -> list[Waiting]:
+    """Builds the reports of the failures since the last call."""
+    failures = database._availability.failures.take()
+    return [problem_of(database.name, text, "", kind=kind) for kind, text in failures]
+
+
+def report_urgent_failure(target: Target, database: Resource) -> None:
+    """A short job may end before the next regular report."""
+    if database._participant is not None and database._availability.failures.is_urgent:
+        report(target, database._participant.instance, failures_of(database))
 
 
 def report(target: Target, instance: bytes, problems: list[Waiting]) -> None:

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use futures::TryFutureExt as _;
 use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortKind;
+use pactum_proto::v1::FailureKind;
 
 use super::split::{allow_split, splits_from_reader};
 use crate::access::Role;
@@ -121,7 +122,10 @@ async fn begin_caught_up<D: Database>(
     options: BeginOptions,
 ) -> Result<D::Local, BranchError> {
     let note = |error: &BranchError| {
-        database.availability().failures.add(&error.reason(AbortKind::LocalFailure));
+        database
+            .availability()
+            .failures
+            .add(FailureKind::Application, &error.reason(AbortKind::LocalFailure));
     };
 
     // Make the transaction's context the current one during the begin. If the begin must wait for a connection,

@@ -40,6 +40,6 @@ impl<D: Database> PostMortem for FailedWork<D> {
     }
 
     fn count<'a>(&'a self, reason: &'a AbortReason) -> BoxFuture<'a, ()> {
-        Box::pin(self.enlister.note_failure(self.id, &self.resource, reason))
+        Box::pin(self.enlister.note_failure(&self.resource, reason))
     }
 }

@@ -6,12 +6,10 @@ use pactum_guards::durability::{self, MYSQL_CURE, Protection};
 use sqlx::MySqlConnection;
 
 use super::marker;
-use super::names::Xid;
 use super::server::{Kind, Server};
 use super::sessions::{anchor, is_denied};
 use super::sql::{NO_SUCH_TABLE, SYNTAX, Sql, column, number, send};
 use super::state::Inner;
-use crate::resource::database::Database as _;
 use crate::resource::ending::Failed;
 use crate::resource::errors::{describe, unsettled};
 use crate::resource::limits::bounded;
@@ -29,9 +27,8 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version'
 const UNSAFE_TABLES: &str = "SELECT table_name FROM information_schema.tables \
      WHERE table_schema = DATABASE() AND table_type = 'BASE TABLE' AND engine <> 'InnoDB' ORDER BY table_name LIMIT 6";
 
-/// The lock keeps trial branches from piling up if their prepares hang, and ends with the session. Without it, the sum
-/// is out of range.
-const BEGIN_TRIAL: &str = "SELECT 18446744073709551615 + (GET_LOCK('pactum-probe', 5) = 0); XA START ";
+/// The lock keeps trial commits from piling up if they hang, and ends with the session.
+const LOCK_TRIAL: &str = "SELECT 1 FROM DUAL WHERE GET_LOCK('pactum-probe', 0)";
 
 type Variables = BTreeMap<String, String>;
 
@@ -59,26 +56,26 @@ pub(super) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError
     let checking = async {
         let mut control = inner.phase_two().one_more().await?;
         let probed = bounded(probe(inner, control.session(), &server)).await;
-        control.conclude(probed, "a trial transaction").map_err(|failed| Failed::Lost(failed.into()))
+        control.conclude(probed, "a trial commit").map_err(|failed| Failed::Lost(failed.into()))
     };
-    checking.await.or_else(Failed::into_unfit)
+    checking.await.unwrap_or_else(Failed::into_unfit)
 }
 
 async fn probe(
     inner: &Inner,
     session: &mut MySqlConnection,
     server: &Server,
-) -> Result<Option<String>, sqlx::Error> {
-    let refusal = apply_rules(inner, session, server.kind).await?.err();
-    let trial = inner.enlister().and_then(|enlister| enlister.trial_name(&inner.name));
-    if let (None, Some(name)) = (&refusal, trial) {
-        let xid = Xid::new(&name, server);
-        // The server would not force a branch without a write to its disk.
-        let sql = marker::insert(Sql::default().text(BEGIN_TRIAL).splice(&xid).text("; "), server, &name, 1);
-        let ends = ["; XA END ", "; XA PREPARE ", "; XA ROLLBACK "];
-        send(session, ends.iter().fold(sql, |sql, end| sql.text(end).splice(&xid))).await?;
+) -> Result<Result<Option<String>, HookError>, sqlx::Error> {
+    if let Err(refusal) = apply_rules(inner, session, server.kind).await? {
+        return Ok(Ok(Some(refusal)));
     }
-    Ok(refusal)
+    if send(session, Sql::default().text(LOCK_TRIAL)).await?.is_empty() {
+        return Ok(Err(HookError::new(
+            "an earlier trial commit has not ended: check the disk and the replicas",
+        )));
+    }
+    send(session, marker::trial_commit(server)).await?;
+    Ok(Ok(None))
 }
 
 /// Returns the server's variables and the checks that were denied, or why the database cannot take part. Changes nothing.

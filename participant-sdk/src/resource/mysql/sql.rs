@@ -187,19 +187,11 @@ pub(in crate::resource) fn sqlstate(number: u16) -> Option<&'static str> {
     }
 }
 
-/// The SQLSTATE by which an error of MySQL or MariaDB is counted for operators. `None` for other errors.
-pub(in crate::resource) fn counted_sqlstate<'a>(
-    error: &'a (dyn std::error::Error + 'static),
-) -> Option<&'a str> {
+/// The SQLSTATE with which an error of MySQL or MariaDB is reported to operators. `None` for other errors.
+pub(in crate::resource) fn sqlstate_of<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a str> {
     let error = error.downcast_ref::<Box<dyn DatabaseError>>()?;
     let own: &MySqlDatabaseError = error.try_downcast_ref()?;
-    match own.number() {
-        LOCKED => Some("55P03"),
-        _ if is_conflict(&**error) => Some("40001"),
-        // A value is cut, missing or wrong, a trigger has refused it, or it violates a CHECK.
-        1265 | 1364 | 1366 | 1644 | 3819 => Some("23000"),
-        number => sqlstate(number).or(own.code()),
-    }
+    sqlstate(own.number()).or(own.code())
 }
 
 /// Whether this is a lock timeout, a deadlock, or a write conflict (MariaDB). The next try may succeed.

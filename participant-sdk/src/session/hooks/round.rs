@@ -18,11 +18,10 @@ use std::time::{Duration, Instant};
 
 use pactum_core::id::ResourceName;
 use pactum_core::participant::Event;
-use pactum_guards::failures::Failures;
 use tokio::sync::{Semaphore, mpsc};
 use tracing::{Instrument as _, Span};
 
-use super::{DynResource, Hook, is_commit, run};
+use super::{DynResource, Hook, run};
 use crate::observe::Observer;
 use crate::session::resource::BranchContext;
 use crate::session::tasks::Tasks;
@@ -52,7 +51,6 @@ pub(crate) struct Due {
 pub(crate) struct Runner {
     resource: Arc<dyn DynResource>,
     prepares: Arc<Semaphore>,
-    failures: Arc<Failures>,
     observer: Observer,
     calls: CallContexts,
     tasks: Tasks,
@@ -63,9 +61,8 @@ impl Runner {
     pub(crate) fn new(resource: Arc<dyn DynResource>, shared: &Shared, tasks: Tasks) -> Self {
         let (observer, calls, inputs) =
             (shared.observer.clone(), shared.calls.clone(), shared.inputs.clone());
-        let failures = Arc::clone(&shared.availabilities.of(resource.name()).failures);
         let prepares = Arc::new(Semaphore::new(PREPARES_MAX));
-        Self { resource, prepares, failures, observer, calls, tasks, inputs }
+        Self { resource, prepares, observer, calls, tasks, inputs }
     }
 
     pub(crate) fn name(&self) -> &ResourceName {
@@ -121,9 +118,6 @@ impl Runner {
 
     /// If the driver has ended, the result is dropped. The next scan finds what is prepared.
     async fn tell(&self, ended: Vec<Event>) {
-        if ended.iter().any(is_commit) {
-            self.failures.note_success();
-        }
         if !ended.is_empty() {
             self.inputs.send(Input::HooksEnded(ended)).await.ok();
         }

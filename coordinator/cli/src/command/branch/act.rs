@@ -25,6 +25,8 @@ use crate::failure::Failure;
 pub(super) struct Done {
     pub(super) name: String,
     pub(super) gid: String,
+    /// The name of its database.
+    pub(super) database: String,
     /// `committed` or `rolled-back`.
     pub(super) did: &'static str,
     /// Whether its transaction was closed in the log first.
@@ -98,7 +100,7 @@ impl Site {
             Plan::ByHand { end: Decision::Abort, .. } => "overrule-rollback",
             Plan::AsDecided(_) | Plan::Close | Plan::Leave(_) => "finish",
         };
-        let before = BranchView::new(self.database.name(), branch, &known, &plan).state();
+        let before = BranchView::new(self.database(branch).name(), branch, &known, &plan).state();
         let begun = record::begin(log, url, actor, (&branch.name, act), plan.sentence(), before).await?;
         let (plan, closed) = match plan {
             Plan::Close => match self.close(actor, wish, branch, &begun).await {
@@ -118,7 +120,7 @@ impl Site {
             Plan::ByHand { end, outcome } => (*end, *outcome),
             Plan::Close | Plan::Leave(_) => return Err(self.no_log()),
         };
-        let ended = self.database.end(branch, end).await;
+        let ended = self.databases[branch.database].end(branch, end).await;
         let mut done = match self.settled(branch, end, ended) {
             Ok(done) => done,
             Err(failure) => {
@@ -132,7 +134,9 @@ impl Site {
         done.closed = closed;
         if let Some(outcome) = outcome {
             done.heuristic = Some(plan::heuristic(outcome));
-            if let Err(error) = record::heuristic(log, &branch.name, self.database.name(), outcome).await {
+            if let Err(error) =
+                record::heuristic(log, &branch.name, self.database(branch).name(), outcome).await
+            {
                 done.notes.push(format!(
                     "the heuristic outcome could not be stored in the log ({error}); coordinators detect it by evidence"
                 ));
@@ -185,8 +189,8 @@ impl Site {
         branch: &Prepared,
         end: Decision,
     ) -> Result<Done, Failure> {
-        let table = self.database.overruled_table();
-        let row = self.database.begin_record(actor, branch, end).await.map_err(|trouble| {
+        let table = self.database(branch).overruled_table();
+        let row = self.databases[branch.database].begin_record(actor, branch, end).await.map_err(|trouble| {
             let next = if matches!(&trouble, Trouble::Refused { code, .. } if code == pactum_guards::publications::REFUSED) {
                 "prepare the subscribers, and run the command again"
             } else {
@@ -197,19 +201,19 @@ impl Site {
                 .cause(trouble.text())
                 .next(next)
         })?;
-        let ended = self.database.end(branch, end).await;
+        let ended = self.databases[branch.database].end(branch, end).await;
         let settled = self.settled(branch, end, ended);
         let told = match &settled {
             Ok(done) => done.did.to_owned(),
             Err(failure) => failure.sentence().to_owned(),
         };
-        let kept = self.database.end_record(row, &told).await;
+        let kept = self.databases[branch.database].end_record(row, &told).await;
         let mut done = settled?;
         done.overruled_row = Some(row);
         done.notes.push(format!(
             "the log has no record of this yet: coordinators detect it by evidence when they run again, and store a \
              heuristic outcome if the decision differs; see {table}, row {row}, in {}",
-            self.database.name()
+            self.database(branch).name()
         ));
         if let Err(trouble) = kept {
             done.notes.push(format!("the result could not be written there: {}", trouble.text()));
@@ -253,7 +257,7 @@ impl Site {
                 .next("list the branches again: pactum branch list"));
             }
             Err(trouble @ Trouble::Refused { .. }) => {
-                let (exit, next) = self.database.refused(branch);
+                let (exit, next) = self.database(branch).refused(branch);
                 return Err(Failure::new(exit, format!("the database did not end {}", branch.name))
                     .cause(trouble.text())
                     .next(next));
@@ -263,6 +267,7 @@ impl Site {
         Ok(Done {
             name: branch.name.to_string(),
             gid: branch.name.id.gid.to_string(),
+            database: self.database(branch).name().to_owned(),
             did: match end {
                 Decision::Commit => "committed",
                 Decision::Abort => "rolled-back",
@@ -286,6 +291,6 @@ impl Site {
     }
 }
 
-fn state(state: &str) -> String {
+pub(super) fn state(state: &str) -> String {
     serde_json::json!({ "state": state }).to_string()
 }

@@ -20,7 +20,7 @@ use super::plan::{Known, Plan};
 use super::record::Actor;
 use super::scan::Prepared;
 use super::select::Meant;
-use super::view::{BranchView, page};
+use super::view::BranchView;
 use super::{PLACES, Places, Site};
 use crate::act::{Consent, confirm, set_under_way};
 use crate::exit::Exit;
@@ -138,7 +138,7 @@ impl Finish {
             (0..found.len()).collect()
         } else {
             let mut places = std::collections::BTreeSet::new();
-            for meant in meant {
+            for meant in meant.iter().cloned() {
                 match meant.among(&found)? {
                     these if these.is_empty() => match site.of_other_cluster(&meant, &others) {
                         Some(failure) => return Err(failure),
@@ -174,16 +174,9 @@ impl Finish {
         if !self.out_of_order {
             site.keep_order(&mut chosen).await;
         }
-        let unlocked = |trouble: super::database::Trouble| {
-            output.note(format_args!("the locks of the branches cannot be read: {}", trouble.text()));
-        };
-        let mut branches: Vec<Prepared> = chosen.iter().map(|(branch, ..)| branch.clone()).collect();
-        site.database.examine(&mut branches).await.unwrap_or_else(unlocked);
-        for (place, branch) in chosen.iter_mut().zip(branches) {
-            place.0 = branch;
-        }
+        site.examine(&mut chosen, output).await;
         if output.for_people() && !chosen.is_empty() {
-            output.note(page(&chosen, false));
+            output.note(site.page(&chosen, false));
         }
         if self.dry_run {
             return dry_run(&site, output, &chosen);
@@ -192,7 +185,11 @@ impl Finish {
             confirm(output, &wanted(&chosen)).await?;
         }
         let actor = Actor::new(self.who, self.reason);
-        site.finish(output, &actor, wish, chosen, gone).await
+        let finished = site.finish(output, &actor, wish, chosen, gone).await;
+        if self.overrule.is_none() {
+            site.confirm_committed(&actor, &meant, output).await;
+        }
+        finished
     }
 }
 
@@ -245,14 +242,14 @@ impl Site {
             }
         }
         if output.format == Format::Json {
-            output.document(&serde_json::json!({ "database": self.database.shown(), "branches": done }))?;
+            output.document(&serde_json::json!({ "database": self.shown(), "branches": done }))?;
         }
         if count == 0 {
             output.note("there is nothing to finish");
         }
         if !done.is_empty() && failures.is_empty() {
             output.hint(
-                "Next: pactum branch list shows what is still prepared. Run it for the other databases too",
+                "Next: pactum branch list shows what is still prepared. Give it all databases of the transactions",
             );
         }
         if count == 1
@@ -274,7 +271,7 @@ impl Site {
     /// Handles an id without a prepared branch. The log and the evidence tell how the branch ended, so that a repeated
     /// command reports the result of the first. A branch that ended as decided is no failure.
     async fn gone(&mut self, meant: &Meant) -> Result<String, Failure> {
-        let shown = self.database.shown().to_owned();
+        let shown = self.shown();
         let absent = |why: &str| {
             Failure::new(Exit::NotFound, format!("no prepared branch in {shown} matches {meant}"))
                 .cause(why)
@@ -314,10 +311,8 @@ impl Site {
         };
         let mut told = Vec::new();
         for decided in record.branches.iter().filter(meant_branch) {
-            // If the branch is on another server, its anchor does not hold here.
             let name = PreparedName { cluster: cluster.clone(), id: record.id, branch: decided.branch.id };
-            let fate = self.database.fate(&name, &decided.evidence).await;
-            match fate.map_err(|trouble| self.database.unreachable(&trouble))? {
+            match self.fate(&name, &decided.evidence).await? {
                 Fate::Committed => told.push(decided.branch.id),
                 Fate::Aborted => {
                     return Err(Failure::new(
@@ -363,12 +358,12 @@ fn tell(output: &Output, done: &Done) -> Result<(), Failure> {
 fn dry_run(site: &Site, output: &Output, chosen: &[Planned]) -> Result<Exit, Failure> {
     let views: Vec<_> = chosen
         .iter()
-        .map(|(branch, known, plan)| BranchView::new(site.database.name(), branch, known, plan))
+        .map(|(branch, known, plan)| BranchView::new(site.database(branch).name(), branch, known, plan))
         .collect();
     match output.format {
         Format::Table => output.hint("nothing was done"),
         Format::Json => {
-            let database = site.database.shown();
+            let database = site.shown();
             output
                 .document(&serde_json::json!({ "database": database, "dry_run": true, "branches": views }))?;
         }

@@ -5,7 +5,7 @@ use pactum_coordinator::decision_log::Access;
 use pactum_core::verdict::Wish;
 
 use super::plan::Plan;
-use super::view::{BranchView, page};
+use super::view::BranchView;
 use super::{PLACES, Places, others};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -25,39 +25,38 @@ impl List {
     pub(super) async fn run(self, global: &Global, output: &Output) -> Result<Exit, Failure> {
         let mut site = self.places.open(global, Access::Read).await?;
         let others = site.others().await?;
-        let (mut found, known): (Vec<_>, Vec<_>) = site.look().await?.into_iter().unzip();
-        // If only the locks cannot be read, the rest is still shown.
-        if let Err(trouble) = site.database.examine(&mut found).await {
-            output.note(format_args!("the locks of the branches cannot be read: {}", trouble.text()));
-        }
-        let mut rows: Vec<_> = found
+        let mut rows: Vec<_> = site
+            .look()
+            .await?
             .into_iter()
-            .zip(known)
             .map(|(branch, known)| {
                 let plan = known.plan(Wish::Finish { close_owned: false });
                 (branch, known, plan)
             })
             .collect();
+        site.examine(&mut rows, output).await;
         site.keep_order(&mut rows).await;
         let views = || {
             rows.iter()
-                .map(|(branch, known, plan)| BranchView::new(site.database.name(), branch, known, plan))
+                .map(|(branch, known, plan)| {
+                    BranchView::new(site.database(branch).name(), branch, known, plan)
+                })
                 .collect::<Vec<_>>()
         };
         match output.format {
             Format::Table if rows.is_empty() => {
                 let of =
                     site.cluster.as_ref().map(|cluster| format!(" of cluster {cluster}")).unwrap_or_default();
-                output.text(format_args!("no branch{of} is prepared in {}", site.database.shown()))?;
+                output.text(format_args!("no branch{of} is prepared in {}", site.shown()))?;
                 others::lines(&others).iter().try_for_each(|line| output.text(line))?;
             }
             Format::Table => {
-                output.text(page(&rows, site.cluster.is_none()))?;
+                output.text(site.page(&rows, site.cluster.is_none()))?;
                 others::lines(&others).iter().try_for_each(|line| output.text(line))?;
                 output.hint(hint(&rows, site.log.failure().is_none()));
             }
             Format::Json => output.document(&serde_json::json!({
-                "database": site.database.shown(),
+                "database": site.shown(),
                 "cluster": site.cluster.as_ref().map(ToString::to_string),
                 "branches": views(),
                 "other_clusters": others::by_cluster(&others),

@@ -206,6 +206,7 @@ fn prepared(finding: BranchFinding) -> Option<Prepared> {
     Some(Prepared {
         name: finding.name,
         xid: evidence.execution.parse().ok()?,
+        database: 0,
         xid_age: 0,
         owner: Some(String::new()),
         prepared_at: SignedDuration::try_from(age)

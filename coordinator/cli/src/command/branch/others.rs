@@ -27,8 +27,11 @@ impl Site {
     /// The branches of other clusters; none if the branches of all clusters are listed anyway.
     pub(super) async fn others(&mut self) -> Result<Vec<Other>, Failure> {
         let Some(cluster) = self.cluster.clone() else { return Ok(Vec::new()) };
-        let others = self.database.others(&cluster).await;
-        others.map_err(|trouble| self.database.unreachable(&trouble))
+        let mut all = Vec::new();
+        for database in &mut self.databases {
+            all.extend(database.others(&cluster).await.map_err(|trouble| database.unreachable(&trouble))?);
+        }
+        Ok(all)
     }
 
     /// The refusal to end a branch of another cluster, if `meant` fits one.

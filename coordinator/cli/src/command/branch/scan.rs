@@ -18,6 +18,8 @@ use super::postgres::Postgres;
 #[expect(clippy::struct_field_names, reason = "`prepared` is PostgreSQL's name for the time")]
 pub(super) struct Prepared {
     pub(super) name: PreparedName,
+    /// The place of its database among those of the command.
+    pub(super) database: usize,
     /// The xid of its execution. At MySQL a random number.
     pub(super) xid: u64,
     /// The number of transactions since then. Vacuum cannot clean up after them.
@@ -138,6 +140,7 @@ pub(super) async fn scan(
         Some(Prepared {
             name,
             xid,
+            database: 0,
             xid_age,
             owner,
             prepared_at,

@@ -1,7 +1,7 @@
 //! Keeps the commit order: a branch is not committed while one inside it may still be prepared.
 //!
-//! The command sees only one server. That an inner branch on another one has ended is known from the audit, or from a running
-//! owner, whose bounded wait is over by the time that a person acts.
+//! The command sees only the given databases. That an inner branch elsewhere has ended is known from the audit, or from a
+//! running owner, whose bounded wait is over by the time that a person acts.
 
 use std::collections::BTreeSet;
 
@@ -56,10 +56,7 @@ impl Site {
             for inner in turn(known).into_iter().flat_map(|turn| &turn.inside).filter(|_| !has_waited) {
                 let name = PreparedName { branch: inner.branch.id, ..branch.name.clone() };
                 if !ended.contains(&record::target(&name))
-                    && !matches!(
-                        self.database.fate(&name, &inner.evidence).await,
-                        Ok(Fate::Committed | Fate::Aborted)
-                    )
+                    && !matches!(self.fate(&name, &inner.evidence).await, Ok(Fate::Committed | Fate::Aborted))
                 {
                     *plan = Plan::Leave(refusal(inner));
                 }
@@ -77,7 +74,7 @@ fn refusal(inner: &DecidedBranch) -> Refusal {
         code: ErrorCode::ConfirmationNeeded,
         why: format!("it commits after the branch in {resource}, which may still be prepared"),
         next: format!(
-            "finish the database of {resource} first; if nothing is prepared there, add --out-of-order; otherwise that \
+            "add the database of {resource} with another --database; if nothing is prepared there, add --out-of-order; otherwise that \
              option can lose updates"
         ),
     }

@@ -135,7 +135,7 @@ impl BranchView {
 }
 
 /// The table of branches, and below it the table of waiting sessions.
-pub(super) fn page(rows: &[(Prepared, Known, Plan)], several_clusters: bool) -> String {
+pub(super) fn page(rows: &[&(Prepared, Known, Plan)], several_clusters: bool) -> String {
     let mut branches =
         table(["TRANSACTION", "BRANCH", "AGE", "OWNER", "XID AGE", "LOCKS", "BLOCKS", "DECISION", "FINISH"]);
     for (branch, known, plan) in rows {

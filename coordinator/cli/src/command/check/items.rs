@@ -96,7 +96,7 @@ pub(super) fn judge(facts: &Facts, limits: &Thresholds) -> Vec<Item> {
     match &facts.waiting {
         Ok(waiting) => {
             items.extend(log_servers(facts, waiting));
-            items.extend([in_doubt(waiting, limits), heuristics(waiting, limits)]);
+            items.extend([in_doubt(waiting, limits), heuristics(waiting)]);
             items.extend(OTHERS.map(|other| of_kind(other, waiting, limits)));
             // Older coordinators have no totals of these.
             let is_known = |kind: ReportKind| waiting.totals.iter().any(|total| total.kind == kind as i32);
@@ -151,7 +151,7 @@ fn of_kind(
         Concern::Warning => Level::Warning,
         Concern::None | Concern::Unspecified => Level::Ok,
     };
-    let level = if kind == ReportKind::Messages as i32 {
+    let level = if kind == ReportKind::Messages as i32 && limits.has_ages() {
         level.max(by_age(length(total.oldest), limits))
     } else {
         level
@@ -183,8 +183,8 @@ fn length(length: Option<prost_types::Duration>) -> Duration {
 pub(super) fn by_age(oldest: Duration, limits: &Thresholds) -> Level {
     match oldest {
         Duration::ZERO => Level::Ok,
-        _ if oldest >= limits.max_age => Level::Critical,
-        _ if oldest >= limits.warn_age => Level::Warning,
+        _ if oldest >= limits.max_age.unwrap_or(Duration::from_mins(5)) => Level::Critical,
+        _ if oldest >= limits.warn_age.unwrap_or(Duration::from_mins(1)) => Level::Warning,
         _ => Level::Ok,
     }
 }
@@ -252,13 +252,9 @@ fn doubted(facts: &Facts) -> Item {
     item("doubt", level, text).count("log_doubted_incarnations", count)
 }
 
-pub(super) fn heuristic_level(limits: &Thresholds) -> Level {
-    if limits.heuristics_critical { Level::Critical } else { Level::Warning }
-}
-
-fn heuristics(waiting: &v1::GetWaitingResponse, limits: &Thresholds) -> Item {
+fn heuristics(waiting: &v1::GetWaitingResponse) -> Item {
     let count = total(waiting, WaitingKind::Heuristic).count;
-    let level = if count == 0 { Level::Ok } else { heuristic_level(limits) };
+    let level = if count == 0 { Level::Ok } else { Level::Critical };
     let text = match count {
         0 => "none".to_owned(),
         1 => "1 branch ended without the decision (pactum heuristic list)".to_owned(),
@@ -287,7 +283,7 @@ fn participants(facts: &Facts, limits: &Thresholds) -> Item {
 fn files(facts: &Facts) -> Option<Item> {
     match &facts.failed_reloads {
         Ok(failed) if failed.is_empty() => None,
-        Ok(failed) => Some(item("files", Level::Critical, one_line(&failed.join("; ")))),
+        Ok(failed) => Some(item("files", Level::Warning, one_line(&failed.join("; ")))),
         Err(why) => Some(item("files", Level::Unknown, why.clone())),
     }
 }
@@ -409,7 +405,7 @@ pub(super) mod tests {
         assert_eq!(judged(&well(), &["--expect", "bank-b"]), (Level::Critical, vec!["participants"]));
         assert_eq!(judged(&well(), &["--min-coordinators", "2"]), (Level::Critical, vec!["coordinator"]));
         let heuristic = one_of(WaitingKind::Heuristic, Concern::Warning, 1);
-        assert_eq!(judged(&heuristic, &[]), (Level::Warning, vec!["heuristics"]));
+        assert_eq!(judged(&heuristic, &[]), (Level::Critical, vec!["heuristics"]));
         assert_eq!(judged(&heuristic, &["--heuristics-critical"]), (Level::Critical, vec!["heuristics"]));
     }
 

@@ -4,7 +4,7 @@
 use serde::Serialize;
 
 use super::Thresholds;
-use super::items::{Item, Level, by_age, heuristic_level, item};
+use super::items::{Item, Level, by_age, item};
 use crate::output::view::{ProblemView, Severity};
 
 /// The name of the line in the output of `pactum check` that sums up the problems.
@@ -27,20 +27,20 @@ pub(super) fn judge(problems: Vec<ProblemView>, has_vanished: bool, limits: &Thr
     all
 }
 
-/// Rates one problem. If an option such as `--max-age` applies to the problem's kind, that option decides, so that existing
-/// monitoring keeps its thresholds. Other kinds are rated by the severity that the coordinator reports.
+/// Rates one problem by its severity. Only if the operator has given ages do these rate what waits, as existing monitoring
+/// expects.
 fn level(problem: &ProblemView, has_vanished: bool, limits: &Thresholds) -> Level {
     let by_severity = match problem.severity {
         Severity::Ticket => Level::Warning,
         Severity::Page => Level::Critical,
     };
     match problem.kind.as_str() {
+        _ if !limits.has_ages() => by_severity,
         // If a participant has vanished and none is left for its resource, the coordinator reports only this problem.
         // So it must be at least a warning, like any vanished process.
         "participant_absent" if has_vanished => by_age(problem.age(), limits).max(Level::Warning),
         "transactions_stuck" | "participant_absent" | "branches_failing" => by_age(problem.age(), limits),
         "messages_waiting" => by_severity.max(by_age(problem.age(), limits)),
-        "heuristic" => heuristic_level(limits),
         _ => by_severity,
     }
 }
@@ -63,16 +63,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_decide_for_the_kinds_that_they_describe_and_the_severity_for_all_others() {
+    fn the_severity_decides_unless_an_option_for_that_kind_is_given() {
         let patient = ["--warn-age", "1h", "--max-age", "2h"];
         let cases: [(&str, Concern, u64, &[&str], Level); 12] = [
-            ("participant_absent", Concern::Critical, 0, &[], Level::Ok),
-            ("branches_failing", Concern::Critical, 2, &[], Level::Warning),
-            ("branches_failing", Concern::Critical, 6, &[], Level::Critical),
+            ("participant_absent", Concern::Critical, 0, &[], Level::Critical),
+            ("branches_failing", Concern::Critical, 2, &["--max-age", "5m"], Level::Warning),
+            ("messages_waiting", Concern::Warning, 6, &[], Level::Warning),
             ("transactions_stuck", Concern::Critical, 6, &patient, Level::Ok),
             ("messages_waiting", Concern::Warning, 2, &["--max-age", "1m"], Level::Critical),
             ("messages_waiting", Concern::Critical, 0, &patient, Level::Critical),
-            ("heuristic", Concern::Critical, 6, &[], Level::Warning),
+            ("heuristic", Concern::Critical, 0, &patient, Level::Critical),
             ("heuristic", Concern::Critical, 0, &["--heuristics-critical"], Level::Critical),
             ("database_down", Concern::Critical, 0, &patient, Level::Critical),
             ("process_vanished", Concern::Warning, 6, &[], Level::Warning),
@@ -92,6 +92,9 @@ mod tests {
     fn a_killed_service_is_a_warning_at_once_although_its_branches_are_young() {
         let since = Some(SystemTime::now().into());
         let problem = v1::Problem { kind: "participant_absent".into(), since, ..Default::default() };
-        assert_eq!(summary(&judge(vec![problem.into()], true, &limits(&[]))).level, Level::Warning);
+        assert_eq!(
+            summary(&judge(vec![problem.into()], true, &limits(&["--warn-age", "1m"]))).level,
+            Level::Warning
+        );
     }
 }

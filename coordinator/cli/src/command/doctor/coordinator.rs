@@ -40,7 +40,7 @@ pub(super) async fn look(admin: &Admin) -> Vec<Finding> {
     }
     match admin.failed_reloads().await {
         Ok(failed) => findings.extend(failed.into_iter().map(|found| {
-            Finding::bad(ABOUT, "files", found).next(
+            Finding::warn(ABOUT, "files", found).next(
                 "correct the file: the coordinator reads it again by itself, and would not start with it",
             )
         })),

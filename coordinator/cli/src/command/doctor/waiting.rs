@@ -64,24 +64,20 @@ fn of_kind(
     if old.is_empty() {
         return vec![Finding::ok(about, what, none)];
     }
-    let mut findings: Vec<Finding> =
-        old.iter().take(shown).map(|one| finding(one.kind(), about, what, one)).collect();
+    let mut findings: Vec<Finding> = old.iter().take(shown).map(|one| finding(about, what, one)).collect();
     if let (more @ 1.., Some(last)) = (old.len().saturating_sub(shown), findings.last_mut()) {
         last.found = format!("{}; and {more} more (pactum status)", last.found);
     }
     findings
 }
 
-fn finding(kind: WaitingKind, about: &str, what: &str, one: &v1::Waiting) -> Finding {
+fn finding(about: &str, what: &str, one: &v1::Waiting) -> Finding {
     let waits = one.age.and_then(|age| Duration::try_from(age).ok());
     let waits = waits.map(|waits| format!("for {}: ", age(waits))).unwrap_or_default();
     let found = format!("{waits}{}", one.text);
-    // These may be resolved without an operator here. And a coordinator that only sheds load still takes transactions,
-    // as does one whose log has lost a server of several.
-    let may_pass = matches!(kind, WaitingKind::OtherCluster | WaitingKind::Unanswered)
-        || matches!(kind, WaitingKind::NotReady | WaitingKind::LogServer)
-            && one.concern() == Concern::Warning;
-    let finding = if may_pass { Finding::warn(about, what, found) } else { Finding::bad(about, what, found) };
+    let is_critical = one.concern() == Concern::Critical;
+    let finding =
+        if is_critical { Finding::bad(about, what, found) } else { Finding::warn(about, what, found) };
     if one.next.is_empty() { finding } else { finding.next(one.next.clone()) }
 }
 

@@ -31,24 +31,23 @@ impl Show {
 }
 
 /// Asks for one transaction. With `examine`, the coordinator asks its databases too.
-pub(super) async fn inspect(admin: &Admin, id: &str, examine: bool) -> Result<TransactionView, Failure> {
+pub(super) async fn inspect(admin: &Admin, id: &str, examine: bool) -> Result<v1::Transaction, Failure> {
     let mut client = admin.client.clone();
     let request = v1::InspectTransactionRequest { gid: id.to_owned(), examine };
     let response = admin.call(Effect::None, client.inspect_transaction(request)).await?;
     response
         .transaction
-        .map(TransactionView::from)
         .ok_or_else(|| Failure::new(Exit::Failed, "the server answered without a transaction"))
 }
 
 async fn one(admin: &Admin, output: &Output, id: &str, examine: bool) -> Result<(), Failure> {
-    let view = inspect(admin, id, examine).await?;
+    let found = inspect(admin, id, examine).await?;
+    let (next, view) = (transaction::next(&found), TransactionView::from(found));
     if output.for_people() {
         output.text(transaction::page(&view, output.times()))?;
-        output.hint(transaction::footer(&view));
+        output.hint(transaction::footer(&next));
         Ok(())
     } else {
-        let next = transaction::next(&view);
         output.document(&PageView { transaction: view, next })
     }
 }

@@ -74,7 +74,7 @@ async fn committing(admin: &Admin) -> Result<Vec<String>, Failure> {
 }
 
 async fn one(admin: &Admin, output: &Output, terms: &Terms, id: &str, is_named: bool) -> Result<(), Failure> {
-    let view = inspect(admin, id, true).await.map_err(without_log)?;
+    let view = TransactionView::from(inspect(admin, id, true).await.map_err(without_log)?);
     let Some((branch, _)) = view.blocked() else {
         let why = format!("the coordinator shows no branch of {} that waits for another one", view.gid);
         // A coordinator of 0.2.0 shows none, and one that does not drive the commit may not know it.

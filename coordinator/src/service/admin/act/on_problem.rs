@@ -15,6 +15,7 @@ use tonic::Request;
 
 use super::super::Admin;
 use super::super::blocked::Blocked;
+use super::super::waiting::InDoubt;
 use super::gather::log_failed;
 use super::given::Act;
 use super::plan::{Work, count};
@@ -32,8 +33,13 @@ const AT_ONCE: usize = 32;
 const WHY_BYTES_MAX: usize = 120;
 
 /// Each action's name in requests, and its name in the audit trail.
-const ACTIONS: [(&str, &str); 4] =
-    [("retry", "retry-all"), ("unblock", "unblock-all"), ("forget", "forget-all"), ("dismiss", "dismiss")];
+const ACTIONS: [(&str, &str); 5] = [
+    ("resolve", "resolve-all"),
+    ("retry", "retry-all"),
+    ("unblock", "unblock-all"),
+    ("forget", "forget-all"),
+    ("dismiss", "dismiss"),
+];
 
 /// The plan that the operator is shown for an action on a problem, together with the data that is needed to perform the
 /// action.
@@ -74,16 +80,19 @@ impl Admin {
     async fn plan_for_problem(&self, id: &str, action: &str) -> Result<ProblemPlan, ServiceError> {
         self.lifecycle.serves()?;
         let Some((_, name)) = ACTIONS.into_iter().find(|(known, _)| *known == action) else {
-            return Err(ServiceError::malformed("action", "it must be retry, unblock, forget or dismiss"));
+            return Err(ServiceError::malformed(
+                "action",
+                "it must be resolve, retry, unblock, forget or dismiss",
+            ));
         };
-        let (problems, blocked, cluster) = Box::pin(self.problems_now()).await;
+        let (problems, in_doubt, cluster) = Box::pin(self.problems_now()).await;
         let Some(problem) = problems.into_iter().find(|problem| problem.id == id) else {
             let message = "there is no such problem now; `pactum problem list` shows them";
             return Err(Refusal::new(ErrorCode::NothingToDo, message).into());
         };
 
         let is_offered = problem.actions.iter().any(|offered| offered == action);
-        let acts = if is_offered { acts(&problem, action, &blocked) } else { Vec::new() };
+        let acts = if is_offered { acts(&problem, action, &in_doubt) } else { Vec::new() };
         let notes = if is_offered && action == "dismiss" { notes(&problem, &cluster) } else { Vec::new() };
         let mut shown = describe(&problem, action, &acts, &notes);
         if !is_offered {
@@ -209,9 +218,12 @@ impl Admin {
             Err(error) => Err(Refusal::new(ErrorCode::LogUnavailable, error.to_string())),
         };
         match work {
-            Ok(work @ (Work::Retry { .. } | Work::Unblock { .. } | Work::Forget { .. })) => {
-                self.carry_out(work, reason).await
-            }
+            Ok(
+                work @ (Work::Resolve { .. }
+                | Work::Retry { .. }
+                | Work::Unblock { .. }
+                | Work::Forget { .. }),
+            ) => self.carry_out(work, reason).await,
             // Refuse any other kind of work. An unblock is requested as `Act::Overrule`. If its branch no longer waited
             // for another branch, that request would be planned as a real overrule, which ends the branch by hand.
             Ok(_) => {
@@ -257,13 +269,15 @@ fn gids(problem: &v1::Problem) -> impl Iterator<Item = Gid> {
 }
 
 /// Translates the action on a problem into one single action (`Act`) for each of the problem's transactions.
-fn acts(problem: &v1::Problem, action: &str, blocked: &BTreeMap<Gid, Blocked>) -> Vec<Act> {
+fn acts(problem: &v1::Problem, action: &str, in_doubt: &InDoubt) -> Vec<Act> {
+    let undecided = in_doubt.undecided();
     let act = |id: Gid| {
         let gid = id.to_string();
         match action {
+            "resolve" => undecided.contains(&id).then_some(Act::Resolve { gid }),
             "retry" => Some(Act::Retry { gid }),
             "forget" => Some(Act::Forget { gid }),
-            "unblock" => blocked.get(&id).map(|Blocked { branch, .. }| Act::Overrule {
+            "unblock" => in_doubt.blocked.get(&id).map(|Blocked { branch, .. }| Act::Overrule {
                 gid,
                 resource: branch.resource.clone(),
                 branch: Some(branch.id),
@@ -286,6 +300,11 @@ fn notes(problem: &v1::Problem, cluster: &Cluster) -> Vec<String> {
 fn describe(problem: &v1::Problem, action: &str, acts: &[Act], notes: &[String]) -> v1::Plan {
     let (part, all) = (&problem.part, count(acts.len(), "transaction", "transactions"));
     let (title, step, risk) = match action {
+        "resolve" => (
+            format!("Resolve {all} at {part}: abort what is undecided"),
+            "write abort to the log for each; if a decision is there by then, carry out that one".to_owned(),
+            String::new(),
+        ),
         "retry" => {
             (format!("Retry {all} at {part}"), "try their unfinished branches now".to_owned(), String::new())
         }

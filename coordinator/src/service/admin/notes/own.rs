@@ -2,6 +2,7 @@
 //! note has only what the coordinator knows without asking the log or a participant.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
@@ -11,7 +12,7 @@ use pactum_timers::coordinator::{NOTES_PERIOD, ORDINARY_DOUBT, REPORT_KEPT};
 
 use super::super::show::{self, Surroundings};
 use super::super::{Admin, find::Found};
-use crate::metrics::not_ready;
+use crate::metrics::{Series, not_ready};
 use crate::problems::kind::{self, Kind, LOG};
 use crate::problems::list::causes;
 use crate::problems::note::{Driven, NodeNote};
@@ -53,6 +54,11 @@ impl Admin {
             listed,
             aborts: self.metrics.aborts().recent(),
             driven: self.driven().await,
+            committing: if self.lifecycle.members().len() > 1 {
+                self.metrics.committing(3 * NOTES_PERIOD.get())
+            } else {
+                Vec::new()
+            },
         }
     }
 
@@ -144,16 +150,6 @@ impl Admin {
             });
         }
 
-        for failures in self.metrics.aborts().failing() {
-            let cause =
-                format!("transactions keep failing at {}: {}", failures.meter.name, failures.series.message);
-            all.push(v1::Problem {
-                since: Some(failures.series.since.into()),
-                transactions_affected: failures.series.count,
-                ..kind::TRANSACTIONS_FAILING.at(&failures.meter.name, &cause)
-            });
-        }
-
         // Report the resources that still have prepared branches of aborted transactions, because no participant was
         // connected to roll them back.
         for (resource, left) in self.registry.left_prepared.all() {
@@ -167,7 +163,31 @@ impl Admin {
                 });
             }
         }
+        all.extend(self.failing(&all.iter().map(|problem| problem.part.clone()).collect()));
         all
+    }
+
+    /// The problems of resources at which nothing commits. Failures that an outage explains are forgotten, so that they end
+    /// with it. An application that rolls back beside an outage has probably met it, in whichever resource.
+    fn failing(&self, broken: &BTreeSet<String>) -> Vec<v1::Problem> {
+        let failures = self.metrics.failures();
+        let is_log_down = !self.lifecycle.is_log_available();
+        failures.forget(|series| {
+            is_log_down || series.involves(broken) || !(series.is_urgent || broken.is_empty())
+        });
+
+        let problem = |series: &Series| {
+            let (kind, resource) = (kind::TRANSACTIONS_FAILING, series.resource());
+            let cause =
+                format!("transactions keep failing at {resource}, and none commits: {}", series.message);
+            v1::Problem {
+                concern: if series.is_urgent { v1::Concern::Critical } else { v1::Concern::Warning }.into(),
+                since: Some(series.since.into()),
+                transactions_affected: series.aborts,
+                ..kind.at(resource, &cause)
+            }
+        };
+        failures.problems().iter().map(problem).collect()
     }
 
     /// Names the processes that cannot reach a resource, provided that other processes can. Otherwise returns `None`.
@@ -195,7 +215,7 @@ impl Admin {
             own: self.lifecycle.own(),
             members: self.lifecycle.members(),
             doubted: None,
-            surviving: std::collections::BTreeSet::new(),
+            surviving: BTreeSet::new(),
             log_problem: self.lifecycle.log_problem(),
             registry: Arc::clone(&self.registry),
         };

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use pactum_core::id::{Branch, Gid, Incarnation};
+use pactum_proto::advice::{self, Act};
 use pactum_proto::v1;
 use pactum_timers::coordinator::FINISHED_WITHIN;
 
@@ -23,16 +24,26 @@ use crate::error::ServiceError;
 
 /// The transactions in doubt at one moment.
 #[derive(Debug, Default)]
-pub(super) struct InDoubt {
+pub(in crate::service::admin) struct InDoubt {
     /// Transactions for display, and for how long a branch of each may have been in doubt. Databases can know of longer
     /// times.
     pub(super) listed: Vec<(v1::Transaction, Duration)>,
     /// Those of them that an operator can unblock.
-    pub(super) blocked: BTreeMap<Gid, Blocked>,
+    pub(in crate::service::admin) blocked: BTreeMap<Gid, Blocked>,
     /// The number of others, which have been in doubt for a second at most.
     pub(super) ordinary: u64,
     /// Whether there are more than these.
     pub(super) more: bool,
+}
+
+impl InDoubt {
+    /// The listed transactions that an operator can abort.
+    pub(in crate::service::admin) fn undecided(&self) -> BTreeSet<Gid> {
+        let may_abort =
+            |it: &&v1::Transaction| advice::steps(it).first().is_some_and(|step| step.act == Act::Resolve);
+        let undecided = self.listed.iter().map(|(transaction, _)| transaction).filter(may_abort);
+        undecided.filter_map(|it| Gid::from_slice(&it.id.as_ref()?.gid).ok()).collect()
+    }
 }
 
 impl Admin {

@@ -46,6 +46,7 @@ impl Admin {
                 .filter_map(|(it, _)| Some((it.id.as_ref()?.gid.clone(), it.clone())))
                 .collect(),
             blocked: facts.in_doubt.blocked.keys().copied().collect(),
+            undecided: facts.in_doubt.undecided(),
             problems: self.problems_found(facts),
             log_host: self.log.location(),
         };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pactum_core::id::Gid;
-use pactum_proto::v1;
+use pactum_proto::{advice, v1};
 use v1::{BranchVerdict, Concern, ReportKind, WaitingKind};
 
 use super::super::blocked::Blocked;
@@ -216,36 +216,12 @@ fn gid(id: Option<&v1::TransactionId>) -> Option<Gid> {
 
 /// The next step for a transaction that is open or recorded.
 pub(super) fn transaction_next(transaction: &v1::Transaction, blocked: &BTreeMap<Gid, Blocked>) -> String {
-    use v1::TransactionState::{Aborting, Active, Committing, Deciding, Preparing, Undecided};
     let Some(gid) = gid(transaction.id.as_ref()) else { return String::new() };
-    let mut absent: Vec<&str> = transaction
-        .branches
-        .iter()
-        .filter(|branch| !branch.attached && branch.outcome() == v1::BranchOutcome::Unspecified)
-        .filter_map(|branch| branch.branch.as_ref())
-        .map(|branch| branch.resource.as_str())
-        .collect();
-    absent.sort_unstable();
-    absent.dedup();
-    let absent = absent.join(" and ");
-    let resolve = format!("`pactum tx resolve {gid} --reason TEXT`");
-    let next = match transaction.state() {
+    let next = match advice::steps(transaction).first() {
         _ if waits_for_release(&transaction.waits_for) => LOG_HISTORY_NEXT.to_owned(),
-        Committing | Aborting if absent.is_empty() => format!("try again now: `pactum tx retry {gid}`"),
-        Committing | Aborting => format!("start a process of {absent}: it finishes the branch by itself"),
-        Active | Preparing if !absent.is_empty() => {
-            format!("start a process of {absent}, or abort the transaction: {resolve}")
-        }
-        Active | Preparing | Undecided => {
-            format!("abort the transaction, if its application has given up: {resolve}")
-        }
-        Deciding => "check whether the log can be written: `pactum status`".to_owned(),
-        v1::TransactionState::Unspecified
-        | v1::TransactionState::Committed
-        | v1::TransactionState::Aborted => String::new(),
+        Some(step) => step.to_string(),
+        None => format!("`pactum tx show {gid}` has the details"),
     };
-    let more = format!("`pactum tx show {gid}` has the details");
-    let next = if next.is_empty() { more } else { format!("{next}; {more}") };
     let Some(blocked) = blocked.get(&gid) else { return next };
     format!(
         "{next}. If {} cannot wait, `pactum tx unblock {gid} --reason TEXT` frees its locks. But {}",
@@ -271,7 +247,7 @@ pub(super) fn prepared_next(held: &[Held<'_>]) -> String {
 
 pub(super) fn heuristic_next(gid: Gid) -> String {
     format!(
-        "compare the databases and set the data right; then `pactum tx forget {gid} --reason TEXT` (`pactum tx show {gid}`)"
+        "`pactum tx show {gid}` helps to find the rows. Set the data right; then `pactum tx forget {gid} --reason TEXT`"
     )
 }
 

@@ -15,7 +15,7 @@ _sym_db = _symbol_database.Default()
 from pactum.v1 import admin_pb2 as pactum_dot_v1_dot_admin__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17pactum/v1/reports.proto\x12\tpactum.v1\x1a\x15pactum/v1/admin.proto\"G\n\rReportRequest\x12\x10\n\x08instance\x18\x01 \x01(\x0c\x12$\n\x08problems\x18\x02 \x03(\x0b\x32\x12.pactum.v1.Waiting\"#\n\x0eReportResponse\x12\x11\n\tnot_ready\x18\x01 \x03(\t*]\n\nReportKind\x12\x1b\n\x17REPORT_KIND_UNSPECIFIED\x10\x00\x12\x18\n\x14REPORT_KIND_DATABASE\x10\x64\x12\x18\n\x14REPORT_KIND_MESSAGES\x10\x65\x32O\n\x0eReportsService\x12=\n\x06Report\x12\x18.pactum.v1.ReportRequest\x1a\x19.pactum.v1.ReportResponseBX\n\rdev.pactum.v1P\x01Z9github.com/pactum-project/pactum/proto/pactum/v1;pactumv1\xaa\x02\tPactum.V1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17pactum/v1/reports.proto\x12\tpactum.v1\x1a\x15pactum/v1/admin.proto\"G\n\rReportRequest\x12\x10\n\x08instance\x18\x01 \x01(\x0c\x12$\n\x08problems\x18\x02 \x03(\x0b\x32\x12.pactum.v1.Waiting\"#\n\x0eReportResponse\x12\x11\n\tnot_ready\x18\x01 \x03(\t*]\n\nReportKind\x12\x1b\n\x17REPORT_KIND_UNSPECIFIED\x10\x00\x12\x18\n\x14REPORT_KIND_DATABASE\x10\x64\x12\x18\n\x14REPORT_KIND_MESSAGES\x10\x65*b\n\x0b\x46\x61ilureKind\x12\x1c\n\x18\x46\x41ILURE_KIND_UNSPECIFIED\x10\x00\x12\x1c\n\x18\x46\x41ILURE_KIND_APPLICATION\x10\x66\x12\x17\n\x13\x46\x41ILURE_KIND_PACTUM\x10g2O\n\x0eReportsService\x12=\n\x06Report\x12\x18.pactum.v1.ReportRequest\x1a\x19.pactum.v1.ReportResponseBX\n\rdev.pactum.v1P\x01Z9github.com/pactum-project/pactum/proto/pactum/v1;pactumv1\xaa\x02\tPactum.V1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -25,10 +25,12 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.pactum.v1P\001Z9github.com/pactum-project/pactum/proto/pactum/v1;pactumv1\252\002\tPactum.V1'
   _globals['_REPORTKIND']._serialized_start=171
   _globals['_REPORTKIND']._serialized_end=264
+  _globals['_FAILUREKIND']._serialized_start=266
+  _globals['_FAILUREKIND']._serialized_end=364
   _globals['_REPORTREQUEST']._serialized_start=61
   _globals['_REPORTREQUEST']._serialized_end=132
   _globals['_REPORTRESPONSE']._serialized_start=134
   _globals['_REPORTRESPONSE']._serialized_end=169
-  _globals['_REPORTSSERVICE']._serialized_start=266
-  _globals['_REPORTSSERVICE']._serialized_end=345
+  _globals['_REPORTSSERVICE']._serialized_start=366
+  _globals['_REPORTSSERVICE']._serialized_end=445
 # @@protoc_insertion_point(module_scope)

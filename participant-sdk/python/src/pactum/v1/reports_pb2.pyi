@@ -12,9 +12,18 @@ class ReportKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REPORT_KIND_UNSPECIFIED: _ClassVar[ReportKind]
     REPORT_KIND_DATABASE: _ClassVar[ReportKind]
     REPORT_KIND_MESSAGES: _ClassVar[ReportKind]
+
+class FailureKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    FAILURE_KIND_UNSPECIFIED: _ClassVar[FailureKind]
+    FAILURE_KIND_APPLICATION: _ClassVar[FailureKind]
+    FAILURE_KIND_PACTUM: _ClassVar[FailureKind]
 REPORT_KIND_UNSPECIFIED: ReportKind
 REPORT_KIND_DATABASE: ReportKind
 REPORT_KIND_MESSAGES: ReportKind
+FAILURE_KIND_UNSPECIFIED: FailureKind
+FAILURE_KIND_APPLICATION: FailureKind
+FAILURE_KIND_PACTUM: FailureKind
 
 class ReportRequest(_message.Message):
     __slots__ = ("instance", "problems")

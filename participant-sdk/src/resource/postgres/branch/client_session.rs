@@ -342,7 +342,7 @@ impl LentBranch {
 
             // The program aborts after an error, so no coordinator would count this vote.
             if let Err(reason) = &voted {
-                self.inner.availability().failures.add(reason);
+                self.inner.availability().failures.add(pactum_proto::failure::kind(reason), reason);
             }
 
             *vote = Some(voted.as_ref().map(|(prepared, _)| prepared.clone()).map_err(Clone::clone));

@@ -11,7 +11,7 @@ use super::in_transaction::run_declared;
 use super::statement::Statement;
 use super::{Key, Statements};
 use crate::context::Context;
-use crate::participant::{EnlistError, Enlister};
+use crate::participant::Enlister;
 use crate::resource::branch::Branch;
 use crate::resource::database::Database as _;
 use crate::resource::errors::BranchError;
@@ -80,7 +80,7 @@ fn declare<'a>(
     Box::pin(async move {
         let enlister = inner.settings().enlister.clone().ok_or(BranchError::NotStarted)?;
         if enlister.is_draining() {
-            return Err(BranchError::NotEnlisted(EnlistError::Draining));
+            return Err(BranchError::NotEnlisted(enlister.refuse_in_drain(&inner.name)));
         }
         context.note_task();
         if !enlister.is_strict() {

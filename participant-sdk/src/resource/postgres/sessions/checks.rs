@@ -13,7 +13,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
 use super::notices::can_hear;
-use super::sql::{Sql, names, simple};
+use super::sql::{SYNCHRONOUS, Sql, names, simple};
 use crate::resource::database::Database as _;
 use crate::resource::errors::{describe, unsettled};
 use crate::resource::limits::bounded;
@@ -63,9 +63,13 @@ const OTHERS: &str = "SELECT string_agg(DISTINCT coalesce(quote_ident(owner), 'a
        AND NOT (SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname = session_user) \
        AND NOT coalesce(pg_has_role(session_user, owner, 'MEMBER'), false)";
 
-/// The lock keeps trial branches from piling up if their prepares hang, as they do without a synchronous standby.
-const BEGIN_TRIAL: &str =
-    "BEGIN; SET LOCAL lock_timeout = '5s'; SELECT pg_advisory_xact_lock(hashtextextended('pactum-probe', 0))";
+/// Whether old prepared transactions take all slots. Young ones may do that for a moment under load.
+const HAS_NO_SLOT: &str = "SELECT count(*) >= current_setting('max_prepared_transactions')::int \
+      FROM pg_catalog.pg_prepared_xacts WHERE prepared < now() - interval '5 s'";
+
+/// With this message, a commit waits for the disk and the standbys. The lock keeps such commits from piling up if they hang.
+const TRIAL: &str = ", pg_catalog.pg_logical_emit_message(true, 'pactum', 'probe')::text \
+     WHERE pg_try_advisory_xact_lock(hashtextextended('pactum-probe', 0))";
 
 /// The hook `check`.
 pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
@@ -100,28 +104,37 @@ pub(crate) async fn why_unfit(inner: &Inner) -> Result<Option<String>, HookError
         Err(failed) => return failed.into_unfit(),
     };
     let probed = bounded(probe(inner, control.session())).await;
-    Ok(control.conclude(probed, "a trial transaction")?)
+    control.conclude(probed, "a trial commit")?
 }
 
-async fn probe(inner: &Inner, session: &mut PgConnection) -> Result<Option<String>, sqlx::Error> {
+async fn probe(
+    inner: &Inner,
+    session: &mut PgConnection,
+) -> Result<Result<Option<String>, HookError>, sqlx::Error> {
+    let unfit = |why: &str| Ok(Ok(Some(why.to_owned())));
     let facts = match apply_rules(inner, session).await? {
         Ok(facts) => facts,
-        Err(refusal) => return Ok(Some(refusal.to_string())),
+        Err(refusal) => return unfit(&refusal.to_string()),
     };
-    let Some(enlister) = inner.enlister().filter(|_| !inner.settings().is_journal) else { return Ok(None) };
+    let Some(enlister) = inner.enlister().filter(|_| !inner.settings().is_journal) else {
+        return Ok(Ok(None));
+    };
     if enlister.has_marker(&inner.name) && !facts.try_get("marker")? {
-        return Ok(Some(String::from(
+        return unfit(
             "the marker tables are gone, so transactions with one branch fail: restore them, or restart the service",
-        )));
+        );
+    }
+    if sqlx::query_scalar(HAS_NO_SLOT).fetch_one(&mut *session).await? {
+        return unfit(
+            "old prepared transactions take all slots of max_prepared_transactions: see pg_prepared_xacts",
+        );
     }
 
-    if let Some(name) = enlister.trial_name(&inner.name) {
-        simple(session, Sql::default().text(BEGIN_TRIAL)).await?;
-        for command in ["PREPARE TRANSACTION '", "ROLLBACK PREPARED '"] {
-            simple(session, Sql::default().text(command).splice(&name).text("'")).await?;
-        }
-    }
-    Ok(None)
+    let committed = simple(session, Sql::default().text("SELECT ").text(SYNCHRONOUS).text(TRIAL)).await?;
+    let waits = || {
+        HookError::new("an earlier trial commit has not ended: check the disk and the synchronous standbys")
+    };
+    Ok(if committed.is_empty() { Err(waits()) } else { Ok(None) })
 }
 
 /// Returns the row of [`FACTS`], or why the database cannot take part.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Gid};
-use pactum_core::vote::{AbortKind, AbortReason};
-use pactum_guards::sqlstate::Step;
+use pactum_core::vote::AbortReason;
+use pactum_proto::v1::FailureKind;
 use pactum_timers::sdk::{TIDY_PERIOD_MAX, VISIT_TRUSTED};
 
 use super::servers::Servers;
@@ -73,10 +73,19 @@ impl LentResource {
         }
     }
 
-    /// A client has got this error. Operators are told if its transactions keep failing.
-    pub fn note_error(&self, step: Step, sqlstate: &str, message: &str) {
-        let reason = AbortReason::of_statement(AbortKind::LocalFailure, sqlstate, None, message);
-        self.inner.availability().failures.note(step, &reason);
+    /// A client's work or login has failed. Operators are told if that goes on, and nothing commits.
+    pub fn note_failure(&self, kind: FailureKind, reason: &AbortReason) {
+        self.inner.availability().failures.add(kind, reason);
+    }
+
+    /// Starts its probes, unless they run already.
+    pub fn start_probes(&self) {
+        self.inner.availability().fitness.start();
+    }
+
+    /// Why the probes have found it unable to take part.
+    pub fn unfit(&self) -> Option<String> {
+        self.inner.availability().fitness.problem()
     }
 
     /// Call this before a client's login. At a full server, the sessions that end branches come first.

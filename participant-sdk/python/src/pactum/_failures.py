@@ -1,0 +1,31 @@
+"""Keeps failures of work at one database until the next report. The coordinators count them."""
+
+from __future__ import annotations
+
+import psycopg
+
+from ._channel import short
+from .v1.reports_pb2 import FAILURE_KIND_APPLICATION, FAILURE_KIND_PACTUM, FailureKind
+
+
+class Failures:
+    def __init__(self) -> None:
+        #: One failure that would page and one that would warn, so that frequent warnings cannot hide the other.
+        self._kept: dict[bool, tuple[FailureKind, str]] = {}
+
+    def note(self, error: BaseException | None) -> None:
+        """A statement or login of the application has ended, perhaps with an error of the database."""
+        if isinstance(error, psycopg.Error):
+            code = error.sqlstate or ""
+            text = f"{short(error.diag.message_primary, 400)} (SQLSTATE {code})" if code else short(error)
+            self._kept.setdefault(code.startswith("53"), (FAILURE_KIND_APPLICATION, text))
+
+    def note_refusal(self, why: str) -> None:
+        self._kept.setdefault(True, (FAILURE_KIND_PACTUM, why))
+
+    @property
+    def is_urgent(self) -> bool:
+        return True in self._kept
+
+    def take(self) -> list[tuple[FailureKind, str]]:
+        return [failure for is_urgent in (True, False) if (failure := self._kept.pop(is_urgent, None))]
