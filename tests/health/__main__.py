@@ -1,4 +1,4 @@
-"""Checks that `pactum check` pages if, and only if, a drawn fault harms sales."""
+"""Checks that `pactum check` tells if a drawn fault harms sales, and pages only then."""
 
 import functools
 import sys
@@ -6,11 +6,13 @@ import sys
 from kit import runs
 
 from .faults import FAULTS
+from .rule import HABITS
 from .runs import draw, perform
 
 
 def main() -> int:
-    parser = runs.make_parser("health", __doc__, ["SITE.FAULT@PART, with these faults:", *FAULTS], jobs=9)
+    names = [f"SITE.HABITS.FAULT@PART, with the habits {', '.join(HABITS)}, and these faults:", *FAULTS]
+    parser = runs.make_parser("health", __doc__, names, jobs=9)
     parser.add_argument("--seed", type=int, default=1, help="chooses the sites, parts and pairs (default: 1)")
     parser.add_argument("--pairs", type=int, default=9, help="how many runs have two faults (default: 9)")
     options = parser.parse_intermixed_args()

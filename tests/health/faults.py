@@ -4,6 +4,7 @@ import contextlib
 import time
 from collections.abc import Callable, Iterator
 
+from kit.programs import Program
 from runbooks.servers import connect
 from traffic.events import OtherPrograms, frozen, held_back
 from traffic.sites import Site
@@ -90,7 +91,7 @@ def _forgotten_lock(site: Site, part: str) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _distant(site: Site, part: str) -> Iterator[None]:
-    site.networks[part].before_answer = lambda *_: time.sleep(0.03)
+    site.networks[part].before_answer = lambda *_: time.sleep(0.15)
     yield
     site.networks[part].before_answer = None
 
@@ -102,10 +103,66 @@ def _killed_worker(site: Site, part: str) -> Iterator[None]:
     site.copies["front"][0].start()
 
 
+@contextlib.contextmanager
+def _drained(site: Site, part: str) -> Iterator[None]:
+    def tell_all(act: str) -> None:
+        # A participant may have both coordinators, and the second then has nothing to do.
+        nodes = [copy for copies in site.copies.values() for copy in copies if isinstance(copy, Program)]
+        command = "participant", act, "stock" if part == "log" else part, "--reason=test", "--yes"
+        answers = [node.attempt(*command) for node in nodes]
+        assert answers[0].code == 0, answers
+
+    tell_all("drain")
+    yield
+    tell_all("resume")
+
+
+@contextlib.contextmanager
+def _rotated(site: Site, part: str) -> Iterator[None]:
+    """Behind a gateway, the clients get a login that does not exist. Elsewhere, the password changes at the server."""
+    if "gateway" not in site.copies:
+        [secret] = site.servers[part].sql("SELECT rolpassword FROM pg_authid WHERE rolname = 'shop'")
+        with _changed("ALTER ROLE shop PASSWORD 'new'", f"ALTER ROLE shop PASSWORD '{secret}'")(site, part):
+            yield
+        return
+
+    def deploy(old: str, new: str) -> None:
+        for copy in site.copies["front"]:
+            copy.stop()
+            copy.options["env"] = {name: value.replace(old, new) for name, value in copy.options["env"].items()}
+            copy.start()
+
+    deploy("://shop:", "://rotated:")
+    yield
+    deploy("://rotated:", "://shop:")
+
+
+def _of_sales(change: str, undo: str) -> Fault:
+    """Changes the shop's table. The log has none, so `stock` takes its place."""
+    fault = _changed(change, undo, ends_sessions=False)
+    return lambda site, part: fault(site, "stock" if part == "log" else part)
+
+
+#: Each sale takes longer than its timeout, for as long as the table `slow` has a row.
+_SLOW = """CREATE TABLE slow AS SELECT 1; GRANT SELECT ON slow TO shop;
+    CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN WHILE EXISTS (TABLE public.slow) LOOP PERFORM pg_sleep(0.5); END LOOP; RETURN new; END';
+    CREATE TRIGGER slow BEFORE INSERT ON sales FOR EACH ROW EXECUTE FUNCTION slow()"""
+
+#: The application meets these faults in its own statements or logins, so a warning is enough.
+OF_APPLICATION = {"rotated-login", "missing-table", "missing-partition", "wrong-path", "cut-at-writes"}
+
 #: The faults of a pair begin in this order, and end in the opposite one. So those that need a working server for either
 #: step stand first.
 FAULTS: dict[str, Fault] = {
     "killed-worker": _killed_worker,
+    "rotated-login": _rotated,
+    "drained": _drained,
+    "slow": _of_sales(_SLOW, "DELETE FROM slow"),
+    "missing-partition": _of_sales(
+        "ALTER TABLE sales ADD CONSTRAINT no CHECK (false)", "ALTER TABLE sales DROP CONSTRAINT no"
+    ),
+    "missing-table": _of_sales("ALTER TABLE sales RENAME TO gone", "ALTER TABLE gone RENAME TO sales"),
     "no-slots": _without_slots,
     "no-login": _changed("ALTER ROLE shop NOLOGIN", "ALTER ROLE shop LOGIN"),
     "expired": _changed("ALTER ROLE shop VALID UNTIL 'epoch'", "ALTER ROLE shop VALID UNTIL 'infinity'"),

@@ -75,7 +75,7 @@ LAYERS = {
     "proxies": Layer("HAProxy and nginx in front of a coordinator", "tests/checks/proxies"),
     "effects_gauntlet": Layer("the same with payments and messages", f"{SEEDED} {TEST} system effects_gauntlet::"),
     "keys_gauntlet": Layer("the same with repeated requests and failovers", f"{SEEDED} {TEST} system keys_gauntlet::"),
-    "health": Layer("`pactum check` pages if sales fail, under drawn faults", "tests/checks/health"),
+    "health": Layer("`pactum check` tells if sales fail, under drawn faults", "tests/checks/health"),
     "traffic": Layer("failed and slow requests in deploys and outages", "tests/checks/traffic"),
     "incidents": Layer("Prometheus sees staged incidents, and no alert in a healthy site", "tests/checks/incidents"),
     "brokers": Layer("the relay with replicated NATS 2.10, and with Kafka", "tests/checks/brokers"),

@@ -5,6 +5,7 @@ import sys
 
 from kit import runs
 
+from .checker import check_recovery
 from .events import DEPLOYS, events, has_twin
 from .record import GRACE, Run
 from .report import summary, table
@@ -36,6 +37,12 @@ def main() -> int:
         for run in pool.imap_unordered(functools.partial(perform, options), queue):
             done[run.name] = run
             print(*summary(run), sep="\n", flush=True)
+
+    for run in done.values():
+        if run.event.startswith("failover") and (direct := done.get(f"{run.name}.plain")):
+            for problem in check_recovery(run, direct):
+                run.problems.append(problem)
+                print(f"{run.name}: FAILED: {problem}")
 
     counts = table([done[run.name] for run in chosen])
     (options.logs / "table.md").write_text(counts + "\n")

@@ -14,6 +14,9 @@ from .load import SLOW, Request
 from .record import Run
 from .sites import DATABASES, Site
 
+#: Pings, the recovery of branches and a balancer's checks each take a second or two.
+RECOVERY_SLACK = 5
+
 
 def check_requests(run: Run) -> Iterator[str]:
     if run.resumed is None:
@@ -33,6 +36,12 @@ def check_requests(run: Run) -> Iterator[str]:
     yield from _none([each for each in failed if not re.search(rf"\b{part}\b", each.text)], f"did not name {part}")
     if not failed:
         yield f"no request that needs {part} has failed after the patience"
+
+
+def check_recovery(run: Run, direct: Run) -> Iterator[str]:
+    """After a failover, a site must be back as soon as the same site without Pactum."""
+    if run.resumed is not None and direct.resumed is not None and run.resumed > direct.resumed + RECOVERY_SLACK:
+        yield f"it has recovered after {run.resumed:.1f} s, but without Pactum after {direct.resumed:.1f} s"
 
 
 def check_successes(requests: Sequence[Request], complaint: str) -> Iterator[str]:

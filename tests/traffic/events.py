@@ -23,16 +23,21 @@ from .sites import DATABASES, SITES, Site
 #: For each kind of deploy, the signal that stops a process. On SIGUSR1, the Python shop lets its program end without
 #: closing its connection to Pactum.
 DEPLOYS = {"restart": signal.SIGTERM, "exit": signal.SIGUSR1}
-OUTAGES = ("refusing", "silent")
+#: In a failover, the machine vanishes while bytes are under way, and another one gets its address.
+OUTAGES = ("refusing", "silent", "failover")
 #: Short stalls, of a server or of the network to it.
 STALLS = ("pausing", "lagging")
 
 
 def events(site: str) -> list[str]:
+    if site == "unpinged":
+        # Such a pool fails a request for each connection that is closed, so it is not meant for deploys.
+        return [f"{how}-stock" for how in OUTAGES]
     return [
         *(f"restart-{kind}" for kind in SITES[site]),
         *(f"exit-{kind}" for kind in ("service", "front") if site == "python"),
-        *(f"{how}-{part}" for part in (*DATABASES, "log") for how in OUTAGES + STALLS),
+        *(f"{how}-{part}" for part in (*DATABASES, "log") for how in OUTAGES + STALLS if how != "failover"),
+        "failover-stock",
         "full-connections",
     ]
 
@@ -72,7 +77,8 @@ def outage(site: Site, how: str, part: str) -> Iterator[None]:
     if how == "silent":
         with frozen(server):
             yield
-    else:
+        return
+    with site.networks[part].vanished() if how == "failover" else contextlib.nullcontext():
         server.crash()
         yield
         server.start()

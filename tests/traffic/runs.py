@@ -28,7 +28,8 @@ def perform(options: Namespace, run: Run) -> Run:
     home = emptied(options.logs / run.name)
     with cleanup:
         try:
-            _perform(options, run, Site(run.site, run.is_plain, home, has_networks=run.event.startswith("lagging")))
+            has_networks = run.event.startswith(("lagging", "failover"))
+            _perform(options, run, Site(run.site, run.is_plain, home, has_networks))
         except Exception as error:
             run.problems.append(f"the run broke off: {error!r}")
 

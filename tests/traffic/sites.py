@@ -18,9 +18,11 @@ from kit.proxy import Proxy
 from runbooks.servers import Server
 
 #: For each site, the kinds of process that it runs. `front` is the shop that receives the test's requests, and
-#: `service` is a second shop that `front` calls for its work in the database `stock`.
+#: `service` is a second shop that `front` calls for its work in the database `stock`. `unpinged` is `django` without
+#: the check of a connection before each request.
 SITES = {
     "django": ("gateway", "front"),
+    "unpinged": ("gateway", "front"),
     "python": ("coordinator", "service", "front"),
     "rust": ("coordinator", "service", "front"),
     "embedded": ("front",),
@@ -106,11 +108,12 @@ class Site:
         so none is lost.
         """
         listener = cleanup.enter_context(socket.create_server(("127.0.0.1", 0), backlog=4096))
-        if module := {"python": "with_sdk", "django": "with_django"}.get(self.name):
+        if module := {"python": "with_sdk", "django": "with_django", "unpinged": "with_django"}.get(self.name):
             command = [sys.executable, "-B", "-m", f"traffic.shops.{module}"]
         else:
             command = [os.path.abspath(os.environ["PACTUM_ROLE"]), "traffic"]
 
+        environment = {**environment, "PINGS": "" if self.name == "unpinged" else "yes"}
         copies = [make_shop(command, self.home / f"{kind}-{copy}.log", listener, environment) for copy in (1, 2)]
         self.copies[kind] = [copy.start() for copy in copies]
         return int(listener.getsockname()[1])

@@ -289,6 +289,15 @@ impl TransactionProgress {
             Event::BeginRequested { id, details, .. }
             | Event::CommitRequested { id, details, .. }
             | Event::SubmitRequested { id, details, .. } => self.trace_beneath(id.gid, &details.traceparent),
+            // Python names the branches of a short transaction only at its end, so the core never opens one that aborts.
+            Event::AbortRequested { id, branches: Some(branches), reason, .. }
+                if !self.open.contains_key(&id.gid) =>
+            {
+                let meter =
+                    |branch: &Branch| Self::meter_of(&mut self.meters, &self.metrics, &branch.resource);
+                let meters: Vec<_> = branches.iter().map(meter).collect();
+                self.metrics.failures().aborted(reason, None, &meters);
+            }
             Event::AbortRequested { .. }
             | Event::VoteRefused { .. }
             | Event::OutcomeRequested { .. }

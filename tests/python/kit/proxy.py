@@ -26,6 +26,8 @@ class _Link:
     database: str = ""
     is_silent: bool = False
     awaits_answer: bool = False
+    #: If its server's machine has vanished, this is set once another machine has the address.
+    is_replaced: threading.Event | None = None
 
 
 class Proxy:
@@ -43,6 +45,8 @@ class Proxy:
         self.round_trips = 0
 
         self._links: set[_Link] = set()
+        self._has_machine = threading.Event()
+        self._has_machine.set()
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port: int = self._listener.getsockname()[1]
         self._acceptor = _in_background(self._accept)
@@ -51,6 +55,20 @@ class Proxy:
         """Drops all further data on the connections that are open now, as a firewall would."""
         for link in list(self._links):
             link.is_silent = True
+
+    @contextmanager
+    def vanished(self) -> Iterator[None]:
+        """The server's machine is gone without a word, and after the `with` block another one has its address.
+
+        As in TCP, a client learns that only when it sends something. It repeats that at ever longer intervals.
+        """
+        self._has_machine = threading.Event()
+        for link in list(self._links):
+            link.is_replaced = self._has_machine
+        try:
+            yield
+        finally:
+            self._has_machine.set()
 
     def cut(self) -> None:
         """Ends the connections that are open now."""
@@ -81,6 +99,7 @@ class Proxy:
                 _in_background(self._serve, link, self.targets[:: 1 if turn % 2 else -1])
 
     def _serve(self, link: _Link, targets: list[int]) -> None:
+        self._has_machine.wait()
         with suppress(OSError), link.ends[0] as client, _connect(targets) as server:
             link.ends.append(server)
             answers = _in_background(self._forward, link, server, client)
@@ -100,8 +119,13 @@ class Proxy:
 
                 if hook := self.before_request if is_request else self.before_answer:
                     hook(link.database, piece)
-                if not link.is_silent:
+                if link.is_replaced and is_request:
+                    _repeat_until(link.is_replaced)
+                    source.shutdown(socket.SHUT_RDWR)
+                elif not (link.is_silent or link.is_replaced):
                     target.sendall(piece)
+        if link.is_replaced and not is_request:
+            return
 
         # Pass the end of the connection on to the other peer, even after a TCP reset. Otherwise that peer would keep an
         # idle session open.
@@ -159,6 +183,13 @@ class LateCommits:
             has_arrived, may_go_on = hold
             has_arrived.set()
             may_go_on.wait()
+
+
+def _repeat_until(is_answered: threading.Event) -> None:
+    pause = 0.2
+    while not is_answered.is_set():
+        time.sleep(pause)
+        pause = min(2 * pause, 120)
 
 
 def _connect(ports: list[int]) -> socket.socket:

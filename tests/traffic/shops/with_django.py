@@ -5,7 +5,7 @@ import os
 
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
-from django.db import connections, transaction
+from django.db import OperationalError, connections, transaction
 from django.http import HttpRequest, HttpResponse
 from django.urls import path
 from psycopg.conninfo import conninfo_to_dict
@@ -20,7 +20,11 @@ ALIASES = {"orders": "default", "stock": "stock"}
 
 def database(name: str) -> dict[str, object]:
     address = {key.upper().removeprefix("DB"): part for key, part in conninfo_to_dict(os.environ[name.upper()]).items()}
-    common: dict[str, object] = {**address, "CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True}
+    common: dict[str, object] = {
+        **address,
+        "CONN_MAX_AGE": None,
+        "CONN_HEALTH_CHECKS": bool(os.environ.get("PINGS", "yes")),
+    }
     if port := os.environ.get("GATEWAY"):
         return {**common, "ENGINE": "pactum_django", "GATEWAY": {"host": "127.0.0.1", "port": port, "dbname": name}}
     return {**common, "ENGINE": "django.db.backends.postgresql"}
@@ -51,7 +55,8 @@ def view(_request: HttpRequest, mode: str, number: int, steps: str) -> HttpRespo
 def connect() -> None:
     """Opens this thread's database connections in advance, as a server that has run for a while would have them."""
     for connection in connections.all():
-        connection.ensure_connection()
+        with contextlib.suppress(OperationalError):
+            connection.ensure_connection()
 
 
 settings.configure(

@@ -56,7 +56,7 @@ class Pinger(ABC):
         try:
             while not self._participant.stopping.wait(_INTERVAL):
                 try:
-                    self._report()
+                    self._report_problems()
                     pinging = self._threads.submit(self._ping_until_answered)
                 except RuntimeError:  # The system has no thread to give, or the program exits.
                     continue
@@ -65,7 +65,7 @@ class Pinger(ABC):
             self._state.outage = ""
         self._threads.close(0)
 
-    def _report(self) -> None:
+    def _report_problems(self) -> None:
         """Coordinators ask only one copy of a service for its problems, so the others speak up."""
         problems = failures_of(self._database)
         if self._fitness is not None:
