@@ -72,6 +72,12 @@ pub struct Context {
     lineage: Option<Lineage>,
 }
 
+/// How long a lock wait may take. That is less than the time left, so that a lock timeout is reported as such, and the vote
+/// arrives before the deadline.
+pub(crate) fn usual_lock_time(left: Duration) -> Duration {
+    left.saturating_sub(left / 10)
+}
+
 struct Inner {
     id: TransactionId,
     /// Whether the transaction was begun in this process, so that this context is the one that commits.
@@ -248,6 +254,13 @@ impl Context {
     /// Time until [`Self::deadline`]. Zero once it has passed.
     pub fn time_left(&self) -> Duration {
         self.inner.deadline.saturating_duration_since(now())
+    }
+
+    /// Whether a lock wait has had all the time that Pactum allows. A statement that fails now counts as ended by Pactum.
+    #[doc(hidden)]
+    pub fn is_past_lock_limit(&self) -> bool {
+        let whole = self.inner.deadline.saturating_duration_since(self.inner.since);
+        self.inner.since + usual_lock_time(whole) <= now()
     }
 
     /// The transaction's W3C `traceparent`.

@@ -20,6 +20,11 @@ pub fn kind(reason: &AbortReason) -> FailureKind {
     }
 }
 
+/// Who has ended a statement that failed. Pactum limits lock waits, and no error says whose limit it was.
+pub fn of_statement(is_past_lock_limit: bool) -> FailureKind {
+    if is_past_lock_limit { FailureKind::Pactum } else { FailureKind::Application }
+}
+
 /// Whether such failures page if they last. A server says with the class 53 that it is out of disk, memory or connections.
 pub fn is_urgent(kind: FailureKind, reason: &AbortReason) -> bool {
     kind == FailureKind::Pactum || sqlstate(reason).is_some_and(|code| code.starts_with("53"))

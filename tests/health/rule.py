@@ -14,6 +14,7 @@ from traffic.sites import Site
 
 MINUTE = 60
 SALE = Kind("sale", "atomic", "write-orders,write-stock")
+PAGE = Kind("page", "atomic", "read-orders,read-stock")
 OK, CRITICAL = 0, 2
 
 #: The database refuses a sale with a number from here on, with an error code of the shop's own.
@@ -30,14 +31,20 @@ _IS_SAFE = b"""SELECT current_setting('fsync')::bool
 
 @dataclass(frozen=True)
 class Habits:
-    """The seconds between two sales, two checks, and two requests for what is sold out."""
+    """The seconds between two sales, two checks, two requests for what is sold out, and two pages that only read."""
 
     sale: int = 1
     check: int = 15
     sold_out: int | None = None
+    page: int | None = None
 
 
-HABITS = {"usual": Habits(), "rare-checks": Habits(check=40), "sold-out": Habits(sale=20, sold_out=2)}
+HABITS = {
+    "usual": Habits(),
+    "pages": Habits(page=2),
+    "rare-checks": Habits(check=40),
+    "sold-out": Habits(sale=20, sold_out=2),
+}
 
 
 def watch(site: Site, load: Load, habits: Habits, must_page: bool) -> str:
@@ -53,6 +60,8 @@ def watch(site: Site, load: Load, habits: Habits, must_page: bool) -> str:
             threading.Thread(target=load.send, args=[sales[second]], daemon=True).start()
         if habits.sold_out and second % habits.sold_out == 1:
             threading.Thread(target=load.send, args=[Request(SOLD_OUT, SALE, time.monotonic())], daemon=True).start()
+        if habits.page and second % habits.page == 0:
+            threading.Thread(target=load.send, args=[Request(0, PAGE, time.monotonic())], daemon=True).start()
         if (MINUTE - second) % habits.check == 0:
             for node in nodes:
                 threading.Thread(target=node.attempt, args=["check"], daemon=True).start()

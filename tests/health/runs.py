@@ -26,6 +26,8 @@ def draw(seed: int, pairs: int) -> Iterator[str]:
         yield f"{dice.choice(SITES)}.{habits}." + "+".join(map("{}@{}".format, faults, parts))
     for site in SITES:
         yield f"{site}.rare-checks.distant@stock"
+        yield f"{site}.pages.missing-partition@stock"
+        yield f"{site}.usual.forgotten-lock@stock"
         yield f"{site}.sold-out.little-memory@stock"
 
 

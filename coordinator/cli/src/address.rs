@@ -82,6 +82,10 @@ pub(crate) fn of_database(
     file: Option<&Path>,
 ) -> Result<Option<DatabaseUrl>, Failure> {
     let Some((url, place)) = read("--database", typed, file)? else { return Ok(None) };
+    if url.reveal().is_empty() {
+        return Err(Failure::usage(format!("{place} is empty"))
+            .next("if it is a variable, set that to the database's URL"));
+    }
     let malformed = || {
         Failure::usage(format!("{place} is not the URL of a participant's database")).next(
             "write it like postgres://user:password@host/database or mysql://user:password@host/database, and in a user \

@@ -308,6 +308,9 @@ pub(super) struct Prepared {
     pub(super) verdict: Word,
     pub(super) explanation: String,
     pub(super) quarantined: bool,
+    /// An undecided branch cannot be committed, and a decided one is ended by hand only against its decision.
+    pub(super) may_commit: bool,
+    pub(super) may_roll_back: bool,
     pub(super) finding: Finding,
     pub(super) act_query: String,
 }
@@ -325,6 +328,11 @@ pub(super) fn prepared(prepared: &v1::PreparedBranch) -> Prepared {
         verdict: verdict(prepared.verdict()),
         explanation: prepared.explanation.clone(),
         quarantined: prepared.verdict() == BranchVerdict::Quarantined,
+        may_commit: matches!(prepared.verdict(), BranchVerdict::Abort | BranchVerdict::Quarantined),
+        may_roll_back: matches!(
+            prepared.verdict(),
+            BranchVerdict::Commit | BranchVerdict::Orphan | BranchVerdict::Quarantined
+        ),
         finding: finding(&found, ""),
     }
 }

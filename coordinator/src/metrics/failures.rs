@@ -41,7 +41,7 @@ pub(crate) struct Series {
     first_at: Instant,
     last_at: Instant,
     longest_pause: Duration,
-    /// The meter's commits and read-only votes at the latest failure.
+    /// The meter's commits with and without a write, at the latest failure.
     seen: (u64, u64),
 }
 

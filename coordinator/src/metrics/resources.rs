@@ -72,8 +72,10 @@ pub(crate) struct ResourceMeter {
     calls: [AtomicU64; Call::ALL.len()],
     /// Branches that were sent a decision and have not ended.
     unfinished: AtomicI64,
-    /// Transactions that have committed their writes elsewhere, and have only read here.
-    commits_elsewhere: AtomicU64,
+    /// Branches of committed transactions that have written, here or elsewhere.
+    writes: AtomicU64,
+    /// Branches of those that have only read.
+    reads: AtomicU64,
     /// The commits at the last look that found more of them, and the time of that look.
     noticed: Mutex<(u64, Instant)>,
 }
@@ -85,23 +87,19 @@ impl ResourceMeter {
             name: Arc::clone(name),
             calls,
             unfinished: AtomicI64::new(0),
-            commits_elsewhere: AtomicU64::new(0),
+            writes: AtomicU64::new(0),
+            reads: AtomicU64::new(0),
             noticed: Mutex::new((0, Instant::now())),
         })
     }
 
-    /// How many branches belonged to a transaction that has committed a write, and how many have voted read-only.
+    /// How many branches have committed in a transaction with a write, and how many in one without.
     pub(super) fn successes(&self) -> (u64, u64) {
-        let count = |call: Call| self.calls[call as usize].load(Ordering::Relaxed);
-        let elsewhere = self.commits_elsewhere.load(Ordering::Relaxed);
-        (
-            count(Call::CommitFinished) + count(Call::RegisterCommitted) + elsewhere,
-            count(Call::PrepareReadOnly),
-        )
+        (self.writes.load(Ordering::Relaxed), self.reads.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn committed_elsewhere(&self) {
-        add(&self.commits_elsewhere, 1);
+    pub(crate) fn committed(&self, has_written: bool) {
+        add(if has_written { &self.writes } else { &self.reads }, 1);
     }
 
     /// A commit counts from the first of these calls after it, so that commits need not read the clock.

@@ -6,21 +6,14 @@ use std::time::{Duration, SystemTime};
 
 use pactum_proto::v1;
 
-use super::kind::{UNANSWERED, time};
-use super::list::age;
+use super::kind::time;
 use super::note::Cluster;
 
 /// For how long the latest list of problems is taken to be current. This is longer than the usual interval between two
 /// scrapes of the metrics.
 pub(crate) const LIST_VALID: Duration = Duration::from_secs(90);
 
-/// If the log or a participant has not answered the coordinator's status queries for this long, the problem becomes
-/// critical. A single missing answer may be bad luck, but a lasting silence is an outage, for example of a server that
-/// has no free connection.
-const UNANSWERED_MAX: Duration = Duration::from_secs(30);
-
-/// Sets each problem's start to the earliest known one, in whole seconds. Also makes old problems of the kind
-/// `unanswered` critical, and sorts the list by severity and age.
+/// Sets each problem's start to the earliest known one, in whole seconds, and sorts the list by severity and age.
 pub(crate) fn set_starts(problems: &mut [v1::Problem], cluster: &Cluster) {
     let mut earliest: BTreeMap<&str, SystemTime> = BTreeMap::new();
     for listed in cluster.nodes().into_iter().flat_map(|note| &note.listed) {
@@ -32,10 +25,6 @@ pub(crate) fn set_starts(problems: &mut [v1::Problem], cluster: &Cluster) {
         let own = time(problem.since);
         let since = earliest.get(problem.id.as_str()).map_or(own, |earliest| own.min(*earliest));
         problem.since = Some(prost_types::Timestamp { nanos: 0, ..since.into() });
-
-        if UNANSWERED.includes(problem) && age(problem) >= UNANSWERED_MAX {
-            problem.concern = v1::Concern::Critical.into();
-        }
     }
     problems.sort_by_cached_key(|problem| (-problem.concern, time(problem.since), problem.id.clone()));
 }

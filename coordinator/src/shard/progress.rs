@@ -82,6 +82,8 @@ struct Progress {
     /// The second since the origin at which it became in doubt.
     in_doubt: Option<u64>,
     branches: SmallVec<[Asked; 2]>,
+    /// Whether no vote has shown a write. `None` before the first one, as for a commit that was read from the log.
+    only_reads: Option<bool>,
     /// The resource of the branch that has voted no, or that could not be asked for its vote.
     failed_at: Option<Arc<ResourceMeter>>,
     /// The resources of the branches that were told to roll back.
@@ -110,6 +112,7 @@ impl Progress {
             counted: false,
             in_doubt: None,
             branches: SmallVec::new(),
+            only_reads: None,
             failed_at: None,
             aborted_at: Vec::new(),
         }
@@ -137,6 +140,10 @@ impl Progress {
             }
         }
         asked.attempt = attempt;
+    }
+
+    fn has_written(&self) -> bool {
+        self.only_reads != Some(true)
     }
 
     fn asked(&self, branch: BranchId) -> Option<&Asked> {
@@ -254,9 +261,10 @@ impl TransactionProgress {
                     self.voted_no(id.gid, &branch.resource);
                 }
                 // After its vote a branch keeps its locks until it learns the decision.
-                if call == Call::PrepareCommit
+                if let Vote::Commit(evidence) = vote
                     && let Some(progress) = self.open.get_mut(&id.gid)
                 {
+                    *progress.only_reads.get_or_insert(true) &= evidence.is_without_writes();
                     progress.enter_doubt(&mut self.doubts, now);
                 }
                 self.trace(id.gid, |traced, spans| {
@@ -354,6 +362,9 @@ impl TransactionProgress {
             (false, BranchOutcome::Heuristic(how)) => (Call::AbortHeuristic, heuristic(*how)),
         };
         asked.meter.count(call);
+        if call == Call::CommitFinished {
+            asked.meter.committed(progress.has_written());
+        }
         let name = if committing { "commit" } else { "abort" };
         let error = matches!(call, Call::CommitHeuristic | Call::AbortHeuristic).then_some(detail);
         self.trace(gid, |traced, spans| traced.end(name, Some(branch), detail, error, spans, now));

@@ -109,7 +109,7 @@ impl Session {
                     // In a box, so that a session that only forwards needs little memory.
                     Ok(Some(event)) => self.handle_unless_down(event).boxed().await,
                     Ok(None) => Break(refusals::stopping()),
-                    Err(lost @ Closed::Server) if self.open.is_some() => {
+                    Err(lost @ Closed::Server) if self.open.is_some() && !self.link.proxy.has_client_left() => {
                         self.link.proxy.server_failure.get_or_insert_with(|| refusals::down(&lost.to_string()));
                         return None;
                     }
@@ -131,7 +131,8 @@ impl Session {
     /// Reports the first error of a branch that has ended without a commit.
     fn note_server_failure(&mut self) {
         if let Some(error) = self.link.proxy.server_failure.take() {
-            self.served.note_failure(FailureKind::Application, &self.client, &error);
+            let is_late = self.open.as_ref().is_some_and(|open| open.context.is_past_lock_limit());
+            self.served.note_failure(pactum_proto::failure::of_statement(is_late), &self.client, &error);
         }
     }
 

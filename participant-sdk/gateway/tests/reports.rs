@@ -103,6 +103,21 @@ async fn an_unfit_tenant_failing_branches_and_a_missing_relay_are_reported_until
     until_listed(&admin, &[("t0", Warning, "login app"), ("t2", Critical, "SQLSTATE 53100")], work).await;
     cure(&mut client).await;
 
+    // Pactum's limit for lock waits pages, although pages that only read commit beside it.
+    let mut holder = Client::log_in(port, "app", "t2").await.unwrap();
+    holder.run("BEGIN; LOCK items").await;
+    let blocked = async || {
+        client.run("BEGIN").await;
+        client.run("SELECT pactum.begin(2)").await;
+        client.ask("TABLE items").await;
+        client.ask("ROLLBACK").await;
+        client.begin().await;
+        assert_eq!(client.ask("COMMIT").await, ["C COMMIT", "Z I"]);
+    };
+    until_listed(&admin, &[("t2", Critical, "")], blocked).await;
+    holder.run("ROLLBACK").await;
+    cure(&mut client).await;
+
     // A connection limit pages only for a login that has taken part in a transaction.
     let mut other = Client::log_in(port, "other", "t2").await.unwrap();
     let refused = async || assert!(Client::log_in(port, "other", "t2").await.is_err());

@@ -254,6 +254,16 @@ def test_a_failed_statement_and_a_refusal_are_reported_for_their_database(
                 shelf.execute(f"do $$begin raise sqlstate '{sqlstate}'; end$$".encode())
             assert failure(scripted) == ("stock", FAILURE_KIND_APPLICATION, f"{sqlstate} (SQLSTATE {sqlstate})")
 
+        with psycopg.connect(stock.url) as holder:
+            holder.execute("select pg_advisory_xact_lock(1)")
+            with (
+                pytest.raises((psycopg.Error, pactum.Aborted)),
+                pactum.transaction(timeout=3),
+                shop.stock.begin() as shelf,
+            ):
+                shelf.execute("select pg_advisory_xact_lock(1)")
+        assert failure(scripted)[:2] == ("stock", FAILURE_KIND_PACTUM)
+
         shop.orders._participant.draining = True
         with pytest.raises(pactum.Refused):
             commit(shop.orders, "a")

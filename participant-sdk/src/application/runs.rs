@@ -318,7 +318,7 @@ async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
     if !is_conflict && failure.is_server_error && failure.may_hide_conflict() {
         is_conflict = transaction.context().look_for_hidden_failure(failure.of_database.as_ref()).await;
     }
-    if let Some(blame) = &failure.of_database {
+    if let Some(blame) = failure.blame(transaction.context()) {
         transaction.context().blame_database(Some(blame)).await;
     }
 
@@ -397,10 +397,14 @@ impl Failure {
             again: again.filter(|_| is_certain),
             is_certain,
             sqlstate: SqlError::find(error).as_ref().and_then(SqlError::sqlstate).map(str::to_owned),
-            // Finding the database takes a round trip, which would hold the locks of a conflict for longer.
-            of_database: blame(error).filter(|_| again.is_none()),
+            of_database: blame(error),
             is_server_error: is_server_error(error),
         }
+    }
+
+    /// Finding the database takes a round trip, which would hold the locks of an ordinary conflict for longer.
+    fn blame(&self, context: &Context) -> Option<&Blame> {
+        self.of_database.as_ref().filter(|_| self.again.is_none() || context.is_past_lock_limit())
     }
 
     /// See `Context::respond` for the rule.
@@ -480,7 +484,7 @@ impl<'a> Joined<'a> {
             if is_outermost && failure.may_hide_conflict() {
                 self.context.look_for_hidden_failure(failure.of_database.as_ref()).await;
             }
-            if is_outermost && let Some(blame) = &failure.of_database {
+            if is_outermost && let Some(blame) = failure.blame(&self.context) {
                 self.context.blame_database(Some(blame)).await;
             }
             drop(self);

@@ -7,6 +7,7 @@ use http::header::{HeaderMap, HeaderValue};
 use pactum_core::id::{Branch, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::headers::{self, ABORTED_HEADER, EnlistedHeader};
+use pactum_proto::v1::FailureKind;
 
 use super::{Context, ENLISTED_HEADER, Enlisted, STILL_JOINED, incomplete};
 
@@ -21,7 +22,7 @@ pub(crate) trait PostMortem: Send + Sync {
     fn is_mysql(&self) -> bool;
 
     /// Counts a failure of the database, for operators.
-    fn count<'a>(&'a self, reason: &'a AbortReason) -> BoxFuture<'a, ()>;
+    fn count<'a>(&'a self, kind: FailureKind, reason: &'a AbortReason) -> BoxFuture<'a, ()>;
 }
 
 /// A database's error that counts as a failure of that database. It does not say which database has sent it.
@@ -163,7 +164,9 @@ impl Context {
             if let Some(blame) = blame
                 && (if blame.is_of_mysql { database.is_mysql() } else { has_failed && failed == 1 })
             {
-                database.count(&blame.reason).await;
+                database
+                    .count(pactum_proto::failure::of_statement(self.is_past_lock_limit()), &blame.reason)
+                    .await;
             }
         }
         failed > 0

@@ -145,10 +145,9 @@ impl BeginOptions {
         self.lock_timeout.is_some()
     }
 
-    /// How long a lock wait may take if this much time is left. Shorter than that, so that a lock timeout is reported
-    /// as such, and the vote arrives before the deadline.
+    /// How long a lock wait may take if this much time is left.
     pub(super) fn lock_time_max(self, left: Duration) -> Duration {
-        let lock = left.saturating_sub(left / 10);
+        let lock = crate::context::usual_lock_time(left);
         self.lock_timeout.map_or(lock, |longest| longest.min(lock))
     }
 }

@@ -207,10 +207,15 @@ impl Enlister {
     }
 
     /// Reports a failed statement. One that would page is sent at once, since a short job may end before the next report.
-    pub(crate) async fn note_failure(&self, resource: &ResourceName, reason: &AbortReason) {
+    pub(crate) async fn note_failure(
+        &self,
+        resource: &ResourceName,
+        kind: FailureKind,
+        reason: &AbortReason,
+    ) {
         let failures = &self.availability(resource).failures;
-        failures.add(FailureKind::Application, reason);
-        if is_urgent(FailureKind::Application, reason) {
+        failures.add(kind, reason);
+        if is_urgent(kind, reason) {
             let reporting = self.shared.connections.report(self.shared.instance, failures.take(resource));
             timeout(PING_USUAL.get(), reporting).await.ok();
         }

@@ -9,9 +9,6 @@ use pactum_timers::sdk::{CHECK_TIMEOUT, FITNESS_TRUSTED, RECHECK_INTERVAL};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::erased::DynResource;
-use super::hooks::caught;
-
 /// What the probes of one resource have found.
 #[derive(Debug, Default)]
 pub(crate) struct Fitness {
@@ -47,15 +44,16 @@ impl Fitness {
         *self.found() = Found { passed: Some(Instant::now()), ..Found::default() };
     }
 
-    /// Never returns.
-    pub(super) async fn keep_probing(&self, resource: &dyn DynResource) {
+    /// Never returns. A probe returns the rule that the resource breaks, or an error if it cannot tell.
+    pub(super) async fn keep_probing<F: Future<Output = Result<Option<String>, String>>>(
+        &self,
+        probe: impl Fn() -> F,
+    ) {
         self.asked.notified().await;
         self.trust();
         loop {
-            let result = match timeout(CHECK_TIMEOUT.get(), caught(resource.why_unfit())).await {
-                Ok(answer) => answer.and_then(|found| found.map_err(|error| error.to_string())),
-                Err(_elapsed) => Err(String::from("a trial commit on a new connection gets no answer")),
-            };
+            let no_answer = |_elapsed| Err(String::from("a trial commit on a new connection gets no answer"));
+            let result = timeout(CHECK_TIMEOUT.get(), probe()).await.unwrap_or_else(no_answer);
             if result == Ok(None) {
                 self.trust();
                 sleep(FITNESS_TRUSTED.get().max(RECHECK_INTERVAL.get())).await;

@@ -41,7 +41,8 @@ struct Pinger<'a> {
 /// Runs until the participant stops.
 pub(crate) async fn run(resource: Arc<dyn DynResource>, shared: Arc<Shared>) {
     let availability = shared.availabilities.of(resource.name());
-    let watching = join(watch_over(&*resource, &shared), availability.fitness.keep_probing(&*resource));
+    let probe = || async { caught(resource.why_unfit()).await?.map_err(|error| error.to_string()) };
+    let watching = join(watch_over(&*resource, &shared), availability.fitness.keep_probing(probe));
     shared.stop.run_until_cancelled(watching).await;
     // The participant has stopped. Clear any declared outage, because no further ping would ever end it.
     availability.state.send_modify(|state| state.outage = None);

@@ -177,6 +177,17 @@ pub(crate) fn is_last_branch_anchor(anchor: &str) -> bool {
     anchor.ends_with(LAST_BRANCH)
 }
 
+/// Stands before the timeline in the anchor of a branch that has written nothing. Earlier versions read it as a sign.
+const WITHOUT_WRITES: char = '+';
+
+pub(crate) fn anchor_without_writes(anchor: &str) -> String {
+    anchor.replacen('/', &format!("/{WITHOUT_WRITES}"), 1)
+}
+
+pub(crate) fn is_anchor_without_writes(anchor: &str) -> bool {
+    anchor.split_once('/').is_some_and(|(_, timeline)| timeline.starts_with(WITHOUT_WRITES))
+}
+
 // ---- ids --------------------------------------------------------------------------------------
 
 /// The first three bytes of a branch's number.

@@ -50,6 +50,20 @@ impl Evidence {
         spelling::is_last_branch_anchor(&self.anchor)
     }
 
+    /// The same for a branch in PostgreSQL that has changed no row. It commits anyway, since it may have sent a NOTIFY. Only
+    /// the judgement of health asks for this.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_writes(self) -> Self {
+        Self::new(self.execution, spelling::anchor_without_writes(&self.anchor))
+    }
+
+    /// Whether this was made by [`Self::without_writes`].
+    #[doc(hidden)]
+    pub fn is_without_writes(&self) -> bool {
+        spelling::is_anchor_without_writes(&self.anchor)
+    }
+
     /// The vote of a store with four hooks. `label` is the random id that tells this store from all others.
     pub fn of_store(label: &str) -> Self {
         Self::new(spelling::STORE_EXECUTION, label)

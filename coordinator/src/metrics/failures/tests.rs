@@ -1,7 +1,7 @@
 use tokio::time::advance;
 
 use super::*;
-use crate::metrics::{Call, Metrics};
+use crate::metrics::Metrics;
 
 struct Shop {
     failures: Failures,
@@ -34,9 +34,9 @@ impl Shop {
         self.failures.aborted(&AbortReason::new(AbortKind::Requested, "not found"), None, &self.meters);
     }
 
-    fn count(&self, call: Call) {
+    fn commit(&self, has_written: bool) {
         for meter in &self.meters {
-            meter.count(call);
+            meter.committed(has_written);
         }
     }
 }
@@ -63,7 +63,7 @@ async fn who_has_ended_the_transactions_decides_the_severity() {
         let vote = || shop.failures.aborted(&reason, Some(&shop.meters[1]), &shop.meters[..1]);
         assert_eq!(shop.after(vote).await, listed, "{reason:?}");
 
-        shop.count(Call::CommitFinished);
+        shop.commit(true);
         assert!(shop.listed().is_empty(), "{reason:?}");
     }
 }
@@ -105,7 +105,7 @@ async fn reads_that_commit_excuse_plain_rollbacks_but_no_failed_statement() {
     let shop = Shop::new();
     let browse = || {
         shop.roll_back();
-        shop.count(Call::PrepareReadOnly);
+        shop.commit(false);
     };
     assert!(shop.after(browse).await.is_empty());
 
@@ -135,7 +135,7 @@ async fn a_job_that_fails_every_five_minutes_is_listed_until_it_succeeds_or_stop
     }
 
     assert!(is_listed_after(5).await);
-    shop.count(Call::CommitFinished);
+    shop.commit(true);
     assert!(shop.listed().is_empty());
     assert!(!is_listed_after(5).await);
 }

@@ -149,7 +149,7 @@ fn the_list_of_another_node_counts_only_for_resources_that_cannot_be_asked_here(
 }
 
 #[test]
-fn a_resource_that_stays_without_an_answer_becomes_critical() {
+fn a_distant_resource_that_always_answers_late_only_warns() {
     let unanswered = kind::UNANSWERED.at("stock", "it has no free connection");
     let findings = Findings { problems: vec![unanswered.clone()], ..Findings::default() };
     let concern_after = |seconds| {
@@ -158,7 +158,7 @@ fn a_resource_that_stays_without_an_answer_becomes_critical() {
             NodeNote { listed: vec![v1::Problem { since, ..unanswered.clone() }], ..NodeNote::default() };
         list(&findings, &Cluster { own, ..Cluster::default() }).problems[0].concern()
     };
-    assert_eq!([0, 60].map(concern_after), [Concern::Warning, Concern::Critical]);
+    assert_eq!([0, 60].map(concern_after), [Concern::Warning; 2]);
 }
 
 #[test]

@@ -45,6 +45,12 @@ impl TransactionProgress {
         if progress.stage == Stage::Committing {
             self.meter.took(Phase::Finish, now.since(progress.since));
         }
+        if let Some(TransactionOutcome::Committed { read_only, .. }) = outcome {
+            // These had no second phase. The others have left the list at their end.
+            for branch in &progress.branches {
+                branch.meter.committed(!read_only && progress.has_written());
+            }
+        }
         let (ended, detail) = match outcome {
             Some(TransactionOutcome::Committed { read_only: true, .. }) => {
                 (Some(Ended::ReadOnly), Detail::Plain("committed, read-only"))
@@ -52,10 +58,6 @@ impl TransactionProgress {
             Some(TransactionOutcome::Committed { .. }) => {
                 if progress.own && progress.stage == Stage::Preparing {
                     self.meter.took(Phase::Commit, now.since(progress.prepared));
-                }
-                // The other branches have left this list at their end.
-                for reader in &progress.branches {
-                    reader.meter.committed_elsewhere();
                 }
                 (Some(Ended::Committed), Detail::Plain("committed"))
             }

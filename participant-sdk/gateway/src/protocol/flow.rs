@@ -45,6 +45,7 @@ struct Due {
 
 /// What the server owes.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 pub(super) struct Flow {
     due: VecDeque<Due>,
     /// The server will skip what is sent now, up to a Sync.
@@ -55,6 +56,8 @@ pub(super) struct Flow {
     needs_flush: bool,
     /// The last message that was counted.
     last: Option<Frontend>,
+    /// The server was told to close the connection.
+    pub(super) is_terminated: bool,
 }
 
 impl Flow {
@@ -114,7 +117,11 @@ impl Flow {
         statements: &mut Names,
     ) {
         let is_counted = match kind {
-            Frontend::CopyData | Frontend::Terminate => false,
+            Frontend::CopyData => false,
+            Frontend::Terminate => {
+                self.is_terminated = true;
+                false
+            }
             Frontend::Flush => {
                 self.needs_flush = false;
                 false

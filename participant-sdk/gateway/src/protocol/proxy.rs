@@ -548,6 +548,11 @@ impl Proxy {
         self.flow.is_quiet() && !self.is_in_transaction() && self.from_client.is_empty() && self.up.bytes == 0
     }
 
+    /// Whether the client has said goodbye, so that the server's end is no failure.
+    pub(crate) fn has_client_left(&self) -> bool {
+        self.flow.is_terminated
+    }
+
     /// Whether a message of the client has arrived that must wait for the server.
     pub fn has_waiting_input(&self) -> bool {
         let is_complete =

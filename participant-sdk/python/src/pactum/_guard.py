@@ -136,7 +136,7 @@ class Guard:
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         self._work.name_outage(error)
-        self._work.database._availability.failures.note(error)
+        self._work.database._availability.failures.note(error, is_past_lock_limit=self._work.is_past_lock_limit)
         if not isinstance(error, psycopg.errors.InFailedSqlTransaction | GeneratorExit):
             self.error = error if isinstance(error, psycopg.Error) else None
         if self._connection.pgconn.transaction_status == TransactionStatus.IDLE:

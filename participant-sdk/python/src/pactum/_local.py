@@ -24,7 +24,7 @@ from ._session import LIMITS, Found, Session
 from ._threads import Threads, result_of
 from ._turn import Turn
 from ._uses import Uses
-from ._work import Work
+from ._work import LOCK_SHARE, Work
 from .errors import PactumError
 from .v1.types_pb2 import Evidence
 
@@ -161,8 +161,7 @@ class LocalWork(Work[Session]):
             else:
                 self.database.own.note_host(session.connection)
             left = self.time_left
-            # A lock timeout comes before the deadline, so that it is reported as such.
-            limits = [left * 0.9, left + _GRACE, left]
+            limits = [left * LOCK_SHARE, left + _GRACE, left]
             settings: dict[str, object] = {
                 "pactum.branch": self.name,
                 "application_name": self._session_name(),

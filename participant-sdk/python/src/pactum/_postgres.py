@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import psycopg
 from psycopg import sql
 
+from . import _spelling as spelling
 from ._availability import Availability
 from ._branch import BranchWork
 from ._channel import short
@@ -73,7 +74,10 @@ _LAST_CHECKS = (
     f"set_config('client_min_messages', 'warning', true), {SYNCHRONOUS}true); "
 )
 
-_PREPARE = "SELECT pg_current_xact_id(); PREPARE TRANSACTION {name}; SELECT " + FLUSHED + ", {leaving}"
+_PREPARE = (
+    "SELECT pg_current_xact_id_if_assigned(), pg_current_xact_id(); "
+    "PREPARE TRANSACTION {name}; SELECT " + FLUSHED + ", {leaving}"
+)
 
 _CHECK: LiteralString = """
 SELECT current_setting('max_prepared_transactions')::int, current_setting('fsync'),
@@ -327,7 +331,9 @@ class Postgres:
         if warnings:
             with self.control() as connection:
                 self._make_durable(connection)
-        return Evidence(execution=row_of(ready)[0], anchor=str(Anchor.of(*anchor)))
+        xid_of_work, xid = row_of(ready)
+        text = str(Anchor.of(*anchor))
+        return Evidence(execution=xid, anchor=text if xid_of_work else spelling.anchor_without_writes(text))
 
     def commit_in_one_phase(self, name: str, session: Session, wait: float) -> None:
         """Commits the only branch of a transaction. Raises if it is not certainly committed and durable."""

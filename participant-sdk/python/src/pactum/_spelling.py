@@ -137,3 +137,8 @@ def is_lone_commit(reason: types.AbortReason) -> bool:
 def is_about_labels(refusal: str) -> bool:
     """A coordinator that does not know `ORDER_LABEL` counts it among the application's 16 labels."""
     return "details.labels" in refusal
+
+
+def anchor_without_writes(anchor: str) -> str:
+    """Marks a branch that has only read, so that its commit does not hide from operators that all writes fail."""
+    return anchor.replace("/", "/+", 1)

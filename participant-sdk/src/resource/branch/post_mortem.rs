@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pactum_core::id::{ResourceName, TransactionId};
 use pactum_core::vote::AbortReason;
+use pactum_proto::v1::FailureKind;
 use pactum_timers::sdk::CANCEL_PATIENCE;
 use tokio::time::timeout;
 
@@ -39,7 +40,7 @@ impl<D: Database> PostMortem for FailedWork<D> {
         <D::Sqlx as sqlx::Database>::NAME == "MySQL"
     }
 
-    fn count<'a>(&'a self, reason: &'a AbortReason) -> BoxFuture<'a, ()> {
-        Box::pin(self.enlister.note_failure(&self.resource, reason))
+    fn count<'a>(&'a self, kind: FailureKind, reason: &'a AbortReason) -> BoxFuture<'a, ()> {
+        Box::pin(self.enlister.note_failure(&self.resource, kind, reason))
     }
 }

@@ -1,4 +1,4 @@
-//! Records in the audit that a branch had already committed when `branch finish` came.
+//! Records in the audit that a branch had already committed when `branch finish` came, and names those that it has not found.
 //!
 //! A participant may die between its commit and its acknowledgement. Nothing is prepared then, but a coordinator waits for that
 //! branch until the audit names it.
@@ -26,7 +26,7 @@ const READ_MAX: u32 = 1000;
 impl Site {
     /// Handles the unfinished commits that fit one of `meant`. If that is empty, all that should have finished by now.
     pub(super) async fn confirm_committed(&mut self, actor: &Actor, meant: &[Meant], output: &Output) {
-        if let Err(failure) = self.confirm(actor, meant).await {
+        if let Err(failure) = self.confirm(actor, meant, output).await {
             output.note(format_args!(
                 "coordinators may still wait for a branch that has committed: {}",
                 failure.line()
@@ -34,7 +34,7 @@ impl Site {
         }
     }
 
-    async fn confirm(&mut self, actor: &Actor, meant: &[Meant]) -> Result<(), Failure> {
+    async fn confirm(&mut self, actor: &Actor, meant: &[Meant], output: &Output) -> Result<(), Failure> {
         let Log::Open { url, log } = &self.log else { return Ok(()) };
         let (url, log) = (url.clone(), Arc::clone(log));
         let page = ListPage { limit: READ_MAX, unfinished_only: true, ..ListPage::default() };
@@ -51,9 +51,16 @@ impl Site {
             {
                 let name =
                     PreparedName { cluster: log.cluster().clone(), id: record.id, branch: decided.branch.id };
-                if (is_late || meant.iter().any(|meant| meant.fits(&name)))
-                    && self.fate(&name, &decided.evidence).await? == Fate::Committed
-                {
+                if !is_late && !meant.iter().any(|meant| meant.fits(&name)) {
+                    continue;
+                }
+                let fate = self.fate(&name, &decided.evidence).await?;
+                if fate == Fate::Unprovable {
+                    output.note(format_args!(
+                        "{} has a branch in {} too, which may still be prepared: add the --database for it",
+                        record.id.gid, decided.branch.resource
+                    ));
+                } else if fate == Fate::Committed {
                     let plan = String::from("record that it has committed already");
                     let begun =
                         record::begin(&log, &url, actor, (&name, "finish"), plan, state("committed")).await?;

@@ -302,7 +302,7 @@ impl Site {
         };
         if record.decision == Decision::Abort {
             return Ok(format!(
-                "{meant} is not prepared here, and the log says abort: nothing is left to do"
+                "{meant} is not prepared here, and the log says abort: nothing is left to do here"
             ));
         }
         let meant_branch = |branch: &&pactum_core::outcome::DecidedBranch| match meant {
@@ -332,7 +332,7 @@ impl Site {
             return Err(absent("the log says commit, but this database has no trace of its branches"));
         }
         Ok(format!(
-            "{meant} is no longer prepared here: it has committed, as the log says; nothing is left to do"
+            "{meant} is no longer prepared here: it has committed, as the log says; nothing is left to do here"
         ))
     }
 }

@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use pactum_proto::v1;
 use serde::Serialize;
-use v1::{Concern, ReportKind, WaitingKind};
+use v1::Concern;
+use v1::ReportKind::{Database, Messages};
+use v1::WaitingKind::{
+    Heuristic, LogServer, NotReady, OtherCluster, Quarantined, Resource, Transaction, Unanswered,
+};
 
 use super::Thresholds;
 use super::facts::Facts;
@@ -25,6 +29,14 @@ pub(super) enum Level {
 }
 
 impl Level {
+    fn of(concern: Concern) -> Self {
+        match concern {
+            Concern::Critical => Self::Critical,
+            Concern::Warning => Self::Warning,
+            Concern::None | Concern::Unspecified => Self::Ok,
+        }
+    }
+
     pub(super) fn worst(items: &[Item]) -> Self {
         items.iter().map(|item| item.level).max().unwrap_or(Self::Unknown)
     }
@@ -97,12 +109,7 @@ pub(super) fn judge(facts: &Facts, limits: &Thresholds) -> Vec<Item> {
         Ok(waiting) => {
             items.extend(log_servers(facts, waiting));
             items.extend([in_doubt(waiting, limits), heuristics(waiting)]);
-            items.extend(OTHERS.map(|other| of_kind(other, waiting, limits)));
-            // Older coordinators have no totals of these.
-            let is_known = |kind: ReportKind| waiting.totals.iter().any(|total| total.kind == kind as i32);
-            items.extend(
-                REPORTED.into_iter().filter(|it| is_known(it.0)).map(|it| of_kind(it, waiting, limits)),
-            );
+            items.extend(KINDS.into_iter().filter_map(|kind| of_kind(kind, waiting, limits)));
         }
         Err(why) => items.push(item("transactions", Level::Unknown, why.clone())),
     }
@@ -112,63 +119,47 @@ pub(super) fn judge(facts: &Facts, limits: &Thresholds) -> Vec<Item> {
 }
 
 /// Other kinds of things that can wait: the item's name, its gauge, and the text if there is none.
-const OTHERS: [(WaitingKind, &str, &str, &str); 5] = [
-    (WaitingKind::NotReady, "ready", "reasons_not_ready", "a test transaction was committed"),
-    (WaitingKind::Quarantined, "quarantine", "quarantined", "none"),
-    (WaitingKind::Resource, "absent", "resources_absent", "every resource with branches has a participant"),
+const KINDS: [(i32, &str, &str, &str); 7] = [
+    (NotReady as i32, "ready", "reasons_not_ready", "a test transaction was committed"),
+    (Quarantined as i32, "quarantine", "quarantined", "none"),
+    (Resource as i32, "absent", "resources_absent", "every resource with branches has a participant"),
+    (OtherCluster as i32, "other-clusters", "other_cluster_branches", "no old branches of other clusters"),
     (
-        WaitingKind::OtherCluster,
-        "other-clusters",
-        "other_cluster_branches",
-        "no old branches of other clusters",
-    ),
-    (
-        WaitingKind::Unanswered,
+        Unanswered as i32,
         "answers",
         "questions_unanswered",
         "every participant reported its prepared branches",
     ),
-];
-
-/// The same for what participants report.
-const REPORTED: [(ReportKind, &str, &str, &str); 2] = [
-    (ReportKind::Database, "databases", "databases_with_problems", "no problem is reported"),
-    (ReportKind::Messages, "messages", "messages_waiting", "none is reported to wait"),
+    (Database as i32, "databases", "databases_with_problems", "no problem is reported"),
+    (Messages as i32, "messages", "messages_waiting", "none is reported to wait"),
 ];
 
 /// Uses the coordinator's own assessment. The exception is a resource without a participant: it is judged by the same
-/// age limits as its transactions.
+/// age limits as its transactions. `None` if the coordinator is too old to know the kind.
 fn of_kind(
-    (kind, name, gauge, none): (impl Into<i32>, &'static str, &'static str, &str),
+    (kind, name, gauge, none): (i32, &'static str, &'static str, &str),
     waiting: &v1::GetWaitingResponse,
     limits: &Thresholds,
-) -> Item {
-    let kind = kind.into();
-    let total = total(waiting, kind);
-    let level = match total.concern() {
-        _ if kind == WaitingKind::Resource as i32 => by_age(length(total.oldest), limits),
-        Concern::Critical => Level::Critical,
-        Concern::Warning => Level::Warning,
-        Concern::None | Concern::Unspecified => Level::Ok,
-    };
-    let level = if kind == ReportKind::Messages as i32 && limits.has_ages() {
-        level.max(by_age(length(total.oldest), limits))
-    } else {
-        level
+) -> Option<Item> {
+    let total = total(waiting, kind)?;
+    let level = match (Level::of(total.concern()), by_age(length(total.oldest), limits)) {
+        (_, aged) if kind == Resource as i32 => aged,
+        (level, aged) if kind == Messages as i32 && limits.has_ages() => level.max(aged),
+        (level, _) => level,
     };
     let text = if total.count == 0 { none.to_owned() } else { told(waiting, kind) };
-    item(name, level, text).count(gauge, total.count)
+    Some(item(name, level, text).count(gauge, total.count))
 }
 
-fn total(waiting: &v1::GetWaitingResponse, kind: impl Into<i32> + Copy) -> v1::WaitingTotal {
-    waiting.totals.iter().find(|total| total.kind == kind.into()).copied().unwrap_or_default()
+fn total(waiting: &v1::GetWaitingResponse, kind: i32) -> Option<&v1::WaitingTotal> {
+    waiting.totals.iter().find(|total| total.kind == kind)
 }
 
 /// Describes the worst item of a kind, and says how many more there are.
-fn told(waiting: &v1::GetWaitingResponse, kind: impl Into<i32> + Copy) -> String {
-    let mut all = waiting.waiting.iter().filter(|one| one.kind == kind.into());
+fn told(waiting: &v1::GetWaitingResponse, kind: i32) -> String {
+    let mut all = waiting.waiting.iter().filter(|one| one.kind == kind);
     // The problems of databases differ: an outage must not hide that rows may be wrong.
-    let shown = if kind.into() == ReportKind::Database as i32 { 5 } else { 1 };
+    let shown = if kind == Database as i32 { 5 } else { 1 };
     let first = all.by_ref().take(shown).map(|one| one_line(&one.text)).collect::<Vec<_>>().join("; ");
     match all.count() {
         0 => first,
@@ -228,7 +219,7 @@ fn in_doubt(waiting: &v1::GetWaitingResponse, limits: &Thresholds) -> Item {
         0 => "none".to_owned(),
         count => {
             let more = if waiting.at_least { " or more" } else { "" };
-            let why = match told(waiting, WaitingKind::Transaction) {
+            let why = match told(waiting, Transaction as i32) {
                 why if why.is_empty() || level == Level::Ok => String::new(),
                 why => format!(": {why}"),
             };
@@ -253,7 +244,7 @@ fn doubted(facts: &Facts) -> Item {
 }
 
 fn heuristics(waiting: &v1::GetWaitingResponse) -> Item {
-    let count = total(waiting, WaitingKind::Heuristic).count;
+    let count = total(waiting, Heuristic as i32).map_or(0, |total| total.count);
     let level = if count == 0 { Level::Ok } else { Level::Critical };
     let text = match count {
         0 => "none".to_owned(),
@@ -314,13 +305,9 @@ fn log_servers(facts: &Facts, waiting: &v1::GetWaitingResponse) -> Option<Item> 
     if count == 0 {
         return None;
     }
-    let of_kind = waiting.waiting.iter().filter(|one| one.kind() == WaitingKind::LogServer);
+    let of_kind = waiting.waiting.iter().filter(|one| one.kind() == LogServer);
     let problems: Vec<&v1::Waiting> = of_kind.filter(|one| one.concern() > Concern::None).collect();
-    let level = match problems.iter().map(|one| one.concern()).max() {
-        Some(Concern::Critical) => Level::Critical,
-        Some(_) => Level::Warning,
-        None => Level::Ok,
-    };
+    let level = problems.iter().map(|one| Level::of(one.concern())).max().unwrap_or(Level::Ok);
     let told = problems.iter().map(|one| {
         let since = one.age.map(|_| format!("; for {}", age(length(one.age)))).unwrap_or_default();
         format!("{}{since}. Next: {}", one_line(&one.text), one.next)
@@ -338,6 +325,7 @@ pub(super) fn one_line(text: &str) -> String {
 #[cfg(test)]
 pub(super) mod tests {
     use clap::Parser;
+    use pactum_proto::v1::WaitingKind;
 
     use super::*;
     use crate::output::view::{ReplicationView, StatusView};
@@ -404,7 +392,7 @@ pub(super) mod tests {
         assert_eq!(judged(&many, &["--max-in-doubt", "6"]), (Level::Critical, vec!["in-doubt"]));
         assert_eq!(judged(&well(), &["--expect", "bank-b"]), (Level::Critical, vec!["participants"]));
         assert_eq!(judged(&well(), &["--min-coordinators", "2"]), (Level::Critical, vec!["coordinator"]));
-        let heuristic = one_of(WaitingKind::Heuristic, Concern::Warning, 1);
+        let heuristic = one_of(Heuristic, Concern::Warning, 1);
         assert_eq!(judged(&heuristic, &[]), (Level::Critical, vec!["heuristics"]));
         assert_eq!(judged(&heuristic, &["--heuristics-critical"]), (Level::Critical, vec!["heuristics"]));
     }
@@ -413,16 +401,16 @@ pub(super) mod tests {
     fn each_kind_of_thing_that_waits_is_judged() {
         use Concern::{Critical, Warning};
         let cases = [
-            (one_of(WaitingKind::NotReady, Critical, 0), Level::Critical, "ready"),
-            (one_of(WaitingKind::Quarantined, Critical, 1), Level::Critical, "quarantine"),
-            (one_of(WaitingKind::OtherCluster, Warning, 400), Level::Warning, "other-clusters"),
-            (one_of(WaitingKind::Unanswered, Warning, 0), Level::Warning, "answers"),
-            (one_of(WaitingKind::Resource, Warning, 70), Level::Warning, "absent"),
+            (one_of(NotReady, Critical, 0), Level::Critical, "ready"),
+            (one_of(Quarantined, Critical, 1), Level::Critical, "quarantine"),
+            (one_of(OtherCluster, Warning, 400), Level::Warning, "other-clusters"),
+            (one_of(Unanswered, Warning, 0), Level::Warning, "answers"),
+            (one_of(Resource, Warning, 70), Level::Warning, "absent"),
         ];
         for (facts, level, name) in cases {
             assert_eq!(judged(&facts, &[]), (level, vec![name]));
         }
-        let absent = one_of(WaitingKind::Resource, Warning, 70);
+        let absent = one_of(Resource, Warning, 70);
         assert_eq!(judged(&absent, &["--warn-age", "2m"]), (Level::Ok, vec![]));
     }
 

@@ -86,7 +86,8 @@ pub(super) fn propose(
     let facts = meant.iter().map(|session| {
         let resources: Vec<&str> = session.resources.keys().map(ResourceName::as_str).collect();
         let now = if session.is_draining() { "takes no new branches" } else { "takes new branches" };
-        format!("{} at {} {now}; it serves {}", session.instance, session.peer, resources.join(", "))
+        let place = if session.peer.is_empty() { "this coordinator's process" } else { &session.peer };
+        format!("{} at {place} {now}; it serves {}", session.instance, resources.join(", "))
     });
     let facts: Vec<String> = facts.collect();
     if meant.is_empty() {

@@ -148,7 +148,7 @@ pub(crate) fn reserve(
     probe: &Probe,
 ) -> Option<(Reservation, Evidence)> {
     let (place, (system, timeline)) = (probe.may_be_last_in.as_ref()?, probe.server.as_ref()?);
-    let evidence = evidence::of_last_branch(probe.xid?, system, timeline);
+    let evidence = probe.mark(evidence::of_last_branch(probe.xid?, system, timeline));
     Some((inner.last_branches()?.reserve(branch.name.id, place)?, evidence))
 }
 

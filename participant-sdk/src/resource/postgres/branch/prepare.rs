@@ -184,7 +184,8 @@ pub(crate) async fn judge(
             "it may not have reached the synchronous standby: {warning}"
         )));
     }
-    read_prepared(probe, answer).map(|(anchor, settings)| (evidence::evidence(xid, &anchor), settings))
+    read_prepared(probe, answer)
+        .map(|(anchor, settings)| (probe.mark(evidence::evidence(xid, &anchor)), settings))
 }
 
 /// Makes sure that a failed PREPARE left nothing prepared, and returns the reason of the no vote. Even a plain refusal may

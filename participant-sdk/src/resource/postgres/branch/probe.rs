@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use pactum_core::id::PreparedName;
-use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_core::vote::{AbortKind, AbortReason, Evidence};
 use pactum_guards::{knows_insert, may_insert_record, work_fits_record};
 
 use super::begin::LocalTransaction;
@@ -31,6 +31,8 @@ use crate::resource::postgres::state::Inner;
 pub(crate) struct Probe {
     /// The 64-bit xid; `None` if the branch may vote read-only.
     pub(crate) xid: Option<u64>,
+    /// Whether its own work is known to have needed no xid.
+    pub(crate) has_only_read: bool,
     pub(crate) is_read_only: bool,
     /// The server process behind the session.
     pub(crate) pid: i32,
@@ -51,6 +53,13 @@ pub(crate) struct Probe {
     pub(crate) may_have_deferred: bool,
     /// Whether this check could have been [sent with the PREPARE](crate::resource::postgres::owned::vote).
     pub(crate) is_usual: bool,
+}
+
+impl Probe {
+    /// Tells coordinators of a branch that has only read, so that its commit does not hide that all writes fail.
+    pub(crate) fn mark(&self, evidence: Evidence) -> Evidence {
+        if self.has_only_read { evidence.without_writes() } else { evidence }
+    }
 }
 
 /// What is known of a local transaction from its begin.
@@ -249,6 +258,7 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
             may_have_deferred: may_be_last && row.get(10)?,
             is_usual: has_written && !is_repeatable_read && !other_role,
             xid,
+            has_only_read: !has_written,
             is_read_only: still_read_only,
             pid,
             server,

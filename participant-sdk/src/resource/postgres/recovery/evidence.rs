@@ -226,6 +226,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_branch_without_writes_has_evidence_that_reads_the_same() {
+        let anchor = Anchor { system: "7431902".into(), timeline: 26, position: 160 };
+        for plain in [evidence(7, &anchor), of_last_branch(7, "7431902", "0000001A")] {
+            let marked = plain.clone().without_writes();
+            assert!(marked.is_without_writes() && !plain.is_without_writes());
+            assert_eq!(
+                (read(&marked), marked.is_of_last_branch()),
+                (read(&plain), plain.is_of_last_branch())
+            );
+        }
+    }
+
+    #[test]
     fn a_live_xid_is_rebuilt_across_the_epoch_on_both_sides() {
         let epoch = 1_u64 << 32;
         assert_eq!(full_xid(1000, 990), 990);

@@ -31,7 +31,7 @@ const LIFT_GUARD: &str = "CLOSE pactum_guard; ";
 /// Its guard fails with [`ENDED`]. A division by zero could also be the error of a deferred trigger.
 const PROMISE: &str = concat!(
     before_the_end!(),
-    ", pg_current_xact_id()::text \
+    ", (pg_current_xact_id_if_assigned() IS NULL)::text, pg_current_xact_id()::text \
      WHERE CASE current_setting('pactum.branch', true) WHEN $1 THEN true ELSE set_config('pactum: ended', '', true) = '' END"
 );
 const ENDED: &str = "pactum: ended";
@@ -113,14 +113,15 @@ async fn prepare_at_once(
             .query_and_run(PROMISE, &[Some(&branch.name.to_string())], Message::new(&sql, true))
             .await?;
         let promise = answer.rows.first().ok_or(sqlx::Error::RowNotFound)?;
-        let (xid, mut settings) = (promise.get(2)?, promise.get(0)?);
+        let (has_only_read, xid, mut settings) = (promise.get(2)?, promise.get(3)?, promise.get(0)?);
         if settings != admitted.settings {
             settings = one_row(session, concat!("SELECT ", session_settings!()), &[]).await?.get(0)?;
         }
-        Ok((heard(session, answer).await?, xid, settings))
+        Ok((heard(session, answer).await?, has_only_read, xid, settings))
     };
     let prepared = async {
-        let (answer, xid, settings) = inner.phase_two().hear_out(pid, sending).await?;
+        let (answer, has_only_read, xid, settings) = inner.phase_two().hear_out(pid, sending).await?;
+        let probe = Probe { has_only_read, ..probe.clone() };
         let (evidence, _) = prepare::judge(inner, branch, xid, &probe, &answer).await?;
         Ok((Prepared::Yes(evidence), Left::Idle(Some(settings))))
     };
