@@ -1,4 +1,4 @@
-# Builds the files of a release, and keeps them as an artifact of the run. It publishes nothing.
+# Makes the release run, builds the files of a release, and keeps them as an artifact of the run. It publishes nothing.
 # Checked with actionlint. It has not run on GitHub yet.
 name: release
 
@@ -11,7 +11,35 @@ permissions:
   contents: read
 
 jobs:
+  check:
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      options: --init --shm-size 6g
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The upgrade and the check of interfaces build the last release.
+          fetch-depth: 0
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # For the other versions of the servers.
+      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: tests/frameworks/go/go.mod
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
+      - run: tests/full --for-release
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: reports
+          path: target/tests-full/*.*
+
   build:
+    needs: check
     runs-on: ubuntu-24.04
     # The C library of this image decides on which systems the command runs: see docs/operations/install.md.
     container: rust:1.95-bookworm

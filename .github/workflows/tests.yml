@@ -47,10 +47,10 @@ jobs:
       - uses: actions/checkout@v4
       - id: list
         working-directory: tests/runner
-        run: python3 -c 'import full, json; print("names=" + json.dumps(list(full.LAYERS)))' >>"$GITHUB_OUTPUT"
+        run: python3 -c 'import json, long_checks; print("names=" + json.dumps(list(long_checks.SOAK)))' >>"$GITHUB_OUTPUT"
 
-  # Each layer is a job of its own, because all together take longer than GitHub's limit of six hours.
-  full:
+  # All layers of a soak, with new seeds. Each is a job of its own, because together they exceed GitHub's limit of six hours.
+  soak:
     needs: layers
     strategy:
       fail-fast: false

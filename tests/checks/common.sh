@@ -16,6 +16,7 @@ releases=(
     8966cad9a4ed287305a22c145ac0562199737b6e # 0.2.0
     80611ac40a5da55ba0077184f806a3fb461eac4b # 0.3.0
     ddb31719d49de3a7cf36eb9a32713d537e7836dc # 0.4.0
+    5f9cbd7d7646395e967eb998a808c2bd1c834a7a # 0.5.0
 )
 target=$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
 

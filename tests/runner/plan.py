@@ -65,7 +65,7 @@ SPLIT = ["cli/runbooks"]
 COMPUTES = ["checks/*", "relay/unit", "simulation/full_stack"]
 LOADS = [*GROUPS["gauntlet"], "cli/bench_floors", "cli/bench_transfer", "system/serial"]
 
-#: Variants of the gauntlet that only tests/full runs. Their small minimums in tests/gate.txt are for `--for-release`.
+#: Variants of the gauntlet that only tests/full runs. Their small minimums in tests/gate.txt are for `NAME.short`.
 ONLY_IN_FULL = ["gateway_gauntlet", "last_branch_gauntlet", "majority_gauntlet"]
 
 #: The longest jobs. They begin first, so that none of them runs alone at the end.

@@ -6,6 +6,7 @@ import io
 import json
 import os
 import re
+import subprocess
 import sys
 import tempfile
 import unittest
@@ -17,12 +18,14 @@ import counters
 import full
 import jobs
 import layers
+import long_checks
 import ordinary
 import plan
 import quick
 import references
 import sessions
 import shipped
+import soak
 import stress
 
 
@@ -96,8 +99,8 @@ class Runner(unittest.TestCase):
             self.assertEqual({job.name: job.names for job in chosen}, expected)
 
     def test_a_shortened_layer_must_reach_the_ordinary_minimums(self):
-        short = full.Layer("", 'echo layer kills $SEED >>"$PACTUM_EVIDENCE"', is_large=False)
-        self.assertEqual([full.run("layer", short, kills, Path())[0] for kills in (1, 2)], [False, True])
+        short = full.Layer("", 'echo layer kills $SEED >>"$PACTUM_EVIDENCE"')
+        self.assertEqual([full.run("layer.short", short, kills, Path())[0] for kills in (1, 2)], [False, True])
 
     def test_a_run_resumes_only_what_has_passed_on_the_same_clean_commit(self):
         Path("tests/gate.txt").write_text("")
@@ -129,13 +132,48 @@ class Runner(unittest.TestCase):
         self.assertEqual(results, {"front": (True, []), "back": (True, []), "broken": (False, [])})
         self.assertEqual(Path("back.log").read_text(), "19 background\n")
 
-    def test_slow_requests_are_counted_only_after_the_background_has_finished(self):
-        layers = {"back": full.Layer("", "sleep 0.5; touch done"), "traffic": full.Layer("", "[ -e done ]")}
-        with mock.patch("counters.judge", return_value=[]):
-            self.assertEqual(full.run_all(layers, ["back"], 7, Path())["traffic"], (True, []))
+    def test_slow_requests_are_counted_while_no_other_layer_runs(self):
+        Path("tests/gate.txt").write_text("")
+        load = full.Layer("", "touch begun; sleep 0.5; touch done")
+        begun = full.Layer("", "until [ -e begun ]; do sleep 0.05; done")
+        layers = {"back": load, "front": begun, "traffic": full.Layer("", "[ -e done ]")}
+        self.assertEqual(full.run_all(layers, ["back"], 7, Path())["traffic"], (True, []))
 
-    def test_each_long_layer_runs_at_some_time(self):
-        self.assertEqual(set(full.FOR_RELEASE).union(*full.OCCASIONS.values()), set(full.LAYERS))
+    def test_each_long_layer_belongs_to_one_run(self):
+        runs = [*long_checks.SOAK, *long_checks.RELEASE_RUN, *long_checks.BENCHMARKS]
+        self.assertEqual(sorted(runs), list(long_checks.LAYERS))
+        self.assertLessEqual({*long_checks.ALONE, *" ".join(long_checks.OCCASIONS.values()).split()}, set(runs))
+
+    def soak(self, minutes, **layers):
+        """Each layer takes as many minutes as it is guessed to. Returns what the soak has added to the record."""
+        Path("tests/gate.txt").write_text("")
+        record, now, call = soak.Record(Path()), [0], subprocess.call
+        before = len(record.entries())
+
+        def timed(command, **options):
+            now[0] += 60 * layers[Path(command[-1]).stem][0]
+            return call(command, **options)
+
+        with (
+            mock.patch("full.LAYERS", {name: full.Layer("", command) for name, (_, command) in layers.items()}),
+            mock.patch("full.SOAK", {name: guess for name, (guess, _) in layers.items()}),
+            mock.patch("full.time", monotonic=lambda: now[0]),
+            mock.patch("full.current_commit", return_value="a"),
+            mock.patch("subprocess.call", timed),
+        ):
+            return full.run_soak(list(layers), minutes, 7, Path()), record.entries()[before:]
+
+    def test_a_soak_records_a_failure_with_its_seed_and_goes_on(self):
+        results, entries = self.soak(45, good=(10, "true"), faulty=(10, "echo $SEED >seed; false"), long=(50, "true"))
+        self.assertEqual(results, {"good": (True, []), "faulty": (False, [])})
+        failures = [(entry["layer"], entry["commit"], entry["seed"]) for entry in entries if not entry["passed"]]
+        self.assertEqual(failures, [("faulty", "a", int(Path("seed").read_text()))])
+        self.assertEqual(len({entry["seed"] for entry in entries}), 4)
+
+    def test_short_soaks_take_the_layers_in_turn(self):
+        layers = dict.fromkeys("abc", (10, "true"))
+        drawn = [entry["layer"] for _ in range(6) for entry in self.soak(15, **layers)[1]]
+        self.assertEqual((sorted(drawn[:3]), drawn[3:]), (["a", "b", "c"], drawn[:3]))
 
     def test_a_layer_that_counted_nothing_fails(self):
         for group in "all", "tests", "rest":

@@ -3,7 +3,7 @@
 use pactum_tests::gauntlet::Outcome;
 
 #[test]
-#[ignore = "tests/full last_branch_gauntlet --for-release"]
+#[ignore = "tests/full last_branch_gauntlet.short"]
 fn nothing_is_lost_while_branches_commit_with_the_decision() {
     // This seed begins with a phase that has all kinds of faults, so the minimums are reached soon.
     Outcome::of(env!("CARGO_BIN_EXE_gauntlet"), &["last-branch", "--seed", "85"]);

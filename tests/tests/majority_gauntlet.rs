@@ -4,7 +4,7 @@
 use pactum_tests::gauntlet::Outcome;
 
 #[test]
-#[ignore = "tests/full majority_gauntlet --for-release"]
+#[ignore = "tests/full majority_gauntlet.short"]
 fn nothing_is_lost_or_blocked_while_one_server_of_the_log_fails_at_a_time() {
     // With this seed the empty server comes early. Once coordinators are killed, it takes much longer to get its votes.
     // The longest pause is only printed, because it depends on the machine.
