@@ -25,11 +25,6 @@ pub mod full_resource;
 #[doc = include_str!("../../README.md")]
 struct Readme;
 
-/// Compiles the two services on the page that compares the ways.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/start/ways.md")]
-struct Ways;
-
 /// Compiles the program on the page about MySQL and MariaDB.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/rust/mysql.md")]

@@ -269,26 +269,27 @@ pub async fn situations(way: Way) {
     }
 }
 
-/// Which situation runs on which way, in Markdown.
+/// Which situations do not run on which ways, and why, in Markdown.
 pub fn table() -> String {
-    let titles = Way::ALL.map(Way::title);
-    let mut table = format!("| Situation | {} |\n|---|{}\n", titles.join(" | "), "---|".repeat(titles.len()));
-    let mut excuses = Vec::new();
+    let mut excused: Vec<(_, Vec<_>, Vec<_>)> = Vec::new();
     for situation in all() {
-        let cells = Way::ALL.map(|way| {
-            let Some(excuse) = situation.excuse(way) else {
-                return String::from(if situation.needs_full_scale(way) { "full" } else { "yes" });
-            };
-            if !excuses.contains(&excuse) {
-                excuses.push(excuse);
+        for way in Way::ALL {
+            let Some(excuse) = situation.excuse(way) else { continue };
+            let place = excused.iter().position(|(other, ..)| *other == excuse).unwrap_or_else(|| {
+                excused.push((excuse, Vec::new(), Vec::new()));
+                excused.len() - 1
+            });
+            let (_, ways, situations) = &mut excused[place];
+            for (list, title) in [(ways, way.title()), (situations, situation.title)] {
+                if !list.contains(&title) {
+                    list.push(title);
+                }
             }
-            format!("({})", excuses.iter().take_while(|other| **other != excuse).count() + 1)
-        });
-        writeln!(table, "| {} | {} |", situation.title, cells.join(" | ")).ok();
+        }
     }
-    table.push_str("\n*full* runs only in `tests/full ways`. A situation does not run on a way if:\n\n");
-    for (place, excuse) in excuses.iter().enumerate() {
-        writeln!(table, "{}. {excuse}", place + 1).ok();
+    let mut table = format!("| Ways | Left out, of {} situations | Because |\n|---|---|---|\n", all().len());
+    for (excuse, ways, situations) in excused {
+        writeln!(table, "| {} | {} | {excuse} |", ways.join("; "), situations.len()).ok();
     }
     table
 }
