@@ -1,4 +1,4 @@
-//! The README's store with four hooks, in a given folder. It calls no `fsync`, since the gauntlet cuts no power.
+//! A store with four hooks, in a given folder. It calls no `fsync`, since the gauntlet cuts no power.
 
 use std::fs;
 use std::io::{ErrorKind, Result};
