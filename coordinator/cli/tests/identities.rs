@@ -91,8 +91,8 @@ fn a_changed_file_that_cannot_be_used_is_reported_until_it_is_corrected() {
         let check = until("the report", || {
             Some(scene.ask(&vera, &["check"])).filter(|check| check.stdout.contains(cause))
         });
-        check.exits(2);
-        scene.ask(&vera, &["doctor"]).exits(1).prints(cause);
+        check.exits(1);
+        scene.ask(&vera, &["doctor", "--strict"]).exits(1).prints(cause);
         scene.directory.write(file, valid);
         until("the end of the report", || scene.ask(&vera, &["check"]).status.success());
     }

@@ -109,7 +109,7 @@ fn a_transaction_has_these_fields_and_what_would_help_it() {
     for offered in next.as_array().unwrap() {
         assert_eq!(offered.as_object().unwrap().keys().collect::<Vec<_>>(), ["command", "why"]);
     }
-    assert_eq!(next[0]["command"], "pactum tx watch 0000004a7f2a");
+    assert_eq!(next[0]["command"], format!("pactum tx watch {GID}"));
     server.ask(&["tx", "show", "ffff", "--no-examine"]).exits(0);
     assert!(!server.seen().inspected[1].examine);
 }
@@ -178,7 +178,7 @@ fn a_page_shows_people_all_of_it() {
     }
     assert!(page.lines().any(|line| line.contains("bank-c") && line.contains("no answer")), "{page}");
     assert!(page.contains("is waited for by  eeeeeeee-eeee-eeee-eeee-eeeeeeeeeeee  for 3.0s"), "{page}");
-    output.says("pactum tx retry 0000004a7f2a").says("pactum participant show bank-c");
+    output.says("Next: start a process of bank-c").says(&format!("pactum tx watch {GID}"));
     let iso = server.ask(&["tx", "show", "ffff", "--time", "unix"]).stdout;
     assert!(iso.contains("decided 1769827278"), "{iso}");
 }
