@@ -25,7 +25,7 @@ class Order(Stage):
         self.assertIn("lose an update", self.two.wait_says("tx unblock", "--output=json", "tx", "show", first.gid))
         for node in self.one, self.two:
             page = node.get(f"/transactions/{first.gid}", node.admin).text
-            self.assertRegex(page, "do=overrule-commit[^>]*resource=orders[^>]*>Unblock<.*lose an update")
+            self.assertRegex(page, "lose an update.*\n.*do=overrule-commit[^>]*resource=orders[^>]*>Unblock<")
         self.assertEqual(self.orders.rows(), set())
 
         until(

@@ -19,14 +19,14 @@ class Messages(Stage):
         self.receiver.status = 200
         self.nothing_waits()
 
-    def test_a_rejected_one_fails_the_checks_until_it_is_sent(self) -> None:
+    def test_a_rejected_one_is_a_warning_until_it_is_sent(self) -> None:
         self.start()
         self.receiver.status = 422
         self.sell()
         self.status_names_the_destination()
         for gateway in self.gateways:
             gateway.wait_fails("check")
-            gateway.wait_fails("doctor")
+            gateway.wait_says("messages_waiting:orders", "doctor")
 
         self.receiver.status = 200
         pactum("outbox", "retry", "--all", "--database", self.urls["orders"])

@@ -138,7 +138,7 @@ pub(super) async fn the_console_works_without_javascript(browser: &mut Browser) 
     browser.fill("#filter", "resource=bank-a state=active").await;
     browser.click_shows("Show", tail(&gid)).await;
     browser.click_on("[data-row]").await;
-    browser.says("What can be done").await;
+    browser.says("Next step").await;
     browser.click_shows("Ask the databases", "open, not prepared").await;
     browser.click("Resolve").await;
     confirm(browser, "by hand, without a script").await;
