@@ -4,6 +4,7 @@ import contextlib
 import time
 from collections.abc import Callable, Iterator
 
+from kit import Answer, until
 from kit.programs import Program
 from runbooks.servers import connect
 from traffic.events import OtherPrograms, frozen, held_back
@@ -105,12 +106,15 @@ def _killed_worker(site: Site, part: str) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _drained(site: Site, part: str) -> Iterator[None]:
+    def is_done(answer: Answer) -> bool:
+        return answer.code == 0 or "NOTHING_TO_DO" in answer.stderr
+
     def tell_all(act: str) -> None:
         # A participant may have both coordinators, and the second then has nothing to do.
         nodes = [copy for copies in site.copies.values() for copy in copies if isinstance(copy, Program)]
         command = "participant", act, "stock" if part == "log" else part, "--reason=test", "--yes"
-        answers = [node.attempt(*command) for node in nodes]
-        assert answers[0].code == 0, answers
+        # Just after a restart of the log, the command says to try again.
+        until(act, lambda: [node.attempt(*command) for node in nodes], lambda answers: is_done(answers[0]))
 
     tell_all("drain")
     yield
