@@ -81,13 +81,14 @@ fn each_problem_ends_with_the_step_that_it_names() {
 fn a_branch_that_has_committed_without_an_acknowledgement_is_finished_too() {
     let demo = Outage::start();
     let admin = demo.0.address("server");
+    let finish = format!(r#"pactum branch finish {} --log "$LOG" --reason test"#, demo.gid("invoice"));
+    let refused = demo.run(&format!(r#"! {finish} --database "$DB_BANK_A" 2>&1"#));
+    assert!(refused.contains("a branch in bank-b too") && !refused.contains("in bank-a too"), "{refused}");
+
     demo.run(r#"psql "$DB_BANK_B" -Atc "SELECT format('COMMIT PREPARED %L', gid) FROM pg_prepared_xacts WHERE database = current_database()" | psql "$DB_BANK_B""#);
 
     // The coordinator then commits bank-a by itself.
-    demo.run(&format!(
-        r#"pactum branch finish {} --database "$DB_BANK_B" --log "$LOG" --reason test"#,
-        demo.gid("invoice")
-    ));
+    demo.run(&format!(r#"{finish} --database "$DB_BANK_B""#));
     problems_when(admin, |problems| problems.iter().any(|problem| problem["part"] == "bank-c"));
     demo.run("pactum problem resolve bank-c --reason test --yes");
     problems_when(admin, |problems| matches!(problems, [only] if only["kind"] == "heuristic"));

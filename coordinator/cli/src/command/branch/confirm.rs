@@ -43,6 +43,8 @@ impl Site {
         let ended = audit.iter().filter_map(|entry| finished_by_hand(&entry.draft));
         let ended: BTreeSet<_> = ended.map(|(gid, branch, _)| (gid, branch)).collect();
 
+        let here: Vec<_> = self.look().await?.into_iter().map(|(branch, _)| branch.name).collect();
+
         for stored in unfinished {
             let StoredState::Decided { record, decided_at, .. } = stored.state else { continue };
             let is_late =
@@ -55,7 +57,7 @@ impl Site {
                     continue;
                 }
                 let fate = self.fate(&name, &decided.evidence).await?;
-                if fate == Fate::Unprovable {
+                if matches!(fate, Fate::Unprovable | Fate::InProgress) && !here.contains(&name) {
                     output.note(format_args!(
                         "{} has a branch in {} too, which may still be prepared: add the --database for it",
                         record.id.gid, decided.branch.resource
