@@ -104,6 +104,24 @@ async fn a_missing_right_is_named_with_its_grant() {
     }
 }
 
+#[tokio::test]
+async fn the_probe_needs_only_the_rights_of_a_branch() {
+    for kind in MysqlKind::under_test() {
+        let (_server, bank) = Bank::on_own_server(kind, &[]).await;
+        bank.resource.check().await.unwrap();
+        for (rights, is_fit) in [("SELECT, INSERT, UPDATE", true), ("SELECT, UPDATE, DELETE", false)] {
+            let (user, url) = bank.user(rights).await;
+            let right = if kind == MysqlKind::MySql { "XA_RECOVER_ADMIN, PROCESS" } else { "PROCESS" };
+            bank.run(&format!("GRANT {right} ON *.* TO {user}")).await;
+            // The second probe would find the lock of a first one that has not ended.
+            for resource in [resource(&url), resource(&url)].iter().cycle().take(3) {
+                let unfit = resource.why_unfit().await;
+                assert_eq!(unfit == Ok(None), is_fit, "{kind}, {rights}: {unfit:?}");
+            }
+        }
+    }
+}
+
 /// The first start creates the marker tables.
 #[tokio::test]
 async fn a_new_database_needs_no_preparation_and_has_an_identity_of_its_own() {

@@ -74,7 +74,16 @@ async fn probe(
             "an earlier trial commit has not ended: check the disk and the replicas",
         )));
     }
-    send(session, marker::trial_commit(server)).await?;
+    let [insert, delete_and_commit] = marker::trial_commit(server);
+    send(session, insert).await?;
+    match send(session, delete_and_commit).await {
+        // Branches delete no marker, so a login without that right is fit.
+        Err(error) if is_denied(&error) => {
+            send(session, Sql::default().text("ROLLBACK AND NO CHAIN; DO RELEASE_LOCK('pactum-probe')"))
+                .await?
+        }
+        committed => committed?,
+    };
     Ok(Ok(None))
 }
 

@@ -148,13 +148,15 @@ pub(super) fn insert(sql: Sql, server: &Server, name: &PreparedName, execution: 
     Key::from(name).values(sql).text(", 1, ").splice(&execution).text(", CONNECTION_ID(), UTC_TIMESTAMP())")
 }
 
-/// A commit that reaches the disk, and leaves nothing. The server would not force one without a write.
-pub(super) fn trial_commit(server: &Server) -> Sql {
+/// The two messages of a commit that reaches the disk, and leaves nothing. The server would not force one without a write.
+pub(super) fn trial_commit(server: &Server) -> [Sql; 2] {
     let key = Key { gid: Uuid::now_v7(), incarnation: Uuid::nil(), branch: BranchId::new(1) };
-    let sql = table(Sql::default().text("START TRANSACTION; INSERT INTO "), server).text(" VALUES (");
-    let sql = key.values(sql).text(", 0, 0, 0, UTC_TIMESTAMP()); DELETE FROM ");
-    key.condition(table(sql, server).text(" WHERE "))
-        .text("; COMMIT AND NO CHAIN; DO RELEASE_LOCK('pactum-probe')")
+    let insert = table(Sql::default().text("START TRANSACTION; INSERT INTO "), server).text(" VALUES (");
+    let delete = table(Sql::default().text("DELETE FROM "), server).text(" WHERE ");
+    [
+        key.values(insert).text(", 0, 0, 0, UTC_TIMESTAMP())"),
+        key.condition(delete).text("; COMMIT AND NO CHAIN; DO RELEASE_LOCK('pactum-probe')"),
+    ]
 }
 
 /// Fails at or under the floor, with [`OUT_OF_RANGE`] in every SQL mode. Otherwise it keeps the floor from being raised
