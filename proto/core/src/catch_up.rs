@@ -6,9 +6,25 @@
 //! decided branch needs no further lock, so this wait is in no deadlock. Each answer must be younger than the program's last
 //! statement.
 //!
+//! The rule does not rely on the commit order. An operator can commit an outer branch at any moment and without a coordinator,
+//! so only that branch's database knows whether it is still hidden.
+//!
 //! `checks/tests/catch_up` explores the rule, and `catch_up.rs` in the SDK runs it.
 
+use crate::coordinator::Phase;
 use crate::snapshot::Standing;
+
+/// What a coordinator knows of one of its open transactions without asking the log.
+///
+/// Only the owner proposes a commit (law 4), so there is none before it does. From then on the log may have the commit, and
+/// others may act on it, before the owner has the log's answer.
+pub fn standing_in(phase: Phase) -> Option<Standing> {
+    match phase {
+        Phase::Active | Phase::Preparing => Some(Standing::NotCommitted),
+        Phase::Committing => Some(Standing::Committed),
+        Phase::Deciding | Phase::Aborting => None,
+    }
+}
 
 /// What a program can have seen of one branch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

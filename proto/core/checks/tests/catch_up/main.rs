@@ -11,7 +11,8 @@ const WHOLE: &str = "a program that has seen a part sees all of it, or writes no
 const NO_DEADLOCK: &str = "no program waits for a transaction that may need its locks";
 const NO_SPREADING: &str = "no program waits for a known commit of which it has seen nothing";
 
-const ONE_SERVER: Scope = Scope { servers: 1, has_last_branch: false, waits_in_server: false, mutant: None };
+const ONE_SERVER: Scope =
+    Scope { servers: 1, has_last_branch: false, waits_in_server: false, keeps_order: false, mutant: None };
 const LAST_BRANCH: Scope = Scope { has_last_branch: true, ..ONE_SERVER };
 const IN_SERVER: Scope = Scope { waits_in_server: true, ..ONE_SERVER };
 const THREE_SERVERS: Scope = Scope { servers: 3, ..ONE_SERVER };
@@ -59,6 +60,8 @@ fn broken_by(mutant: Mutant) -> &'static str {
         | Mutant::LateSignal
         | Mutant::KeepsSnapshotOfLoop
         | Mutant::IgnoresOtherService
+        | Mutant::OwnerTrustsItsSilence
+        | Mutant::TrustsCommitOrder
         | Mutant::WritesAfterLimit => WHOLE,
     }
 }
@@ -70,6 +73,12 @@ fn a_program_sees_all_of_a_transaction_and_waits_for_no_other() {
             Scope { waits_in_server, ..scope }.checker().spawn_bfs().join().assert_properties();
         }
     }
+}
+
+#[test]
+fn the_commit_order_could_be_trusted_if_nobody_could_relax_it() {
+    let scope = Scope { keeps_order: true, mutant: Some(Mutant::TrustsCommitOrder), ..ONE_SERVER };
+    scope.checker().spawn_bfs().join().assert_properties();
 }
 
 #[test]
@@ -88,6 +97,9 @@ fn each_faulty_variant_is_caught() {
         (Mutant::WaitsForUnusedDatabases, ONE_SERVER),
         (Mutant::WaitsForHiddenBranches, ONE_SERVER),
         (Mutant::IgnoresOtherService, ONE_SERVER),
+        (Mutant::OwnerTrustsItsSilence, ONE_SERVER),
+        (Mutant::OwnerTrustsItsSilence, LAST_BRANCH),
+        (Mutant::TrustsCommitOrder, ONE_SERVER),
         (Mutant::UnwatchedLoop, IN_SERVER),
         (Mutant::LateSignal, IN_SERVER),
         (Mutant::KeepsSnapshotOfLoop, IN_SERVER),

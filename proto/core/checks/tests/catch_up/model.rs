@@ -1,7 +1,8 @@
 //! One program beside one transaction. The rule judges each transaction by itself, so one is enough. One that aborts shows
 //! nothing, like one that is never decided.
 
-use pactum_core_checked::catch_up::{Sight, must_wait};
+use pactum_core_checked::catch_up::{Sight, must_wait, standing_in};
+use pactum_core_checked::coordinator::Phase as OwnersPhase;
 use pactum_core_checked::majority::majority;
 use pactum_core_checked::snapshot::Standing;
 
@@ -29,6 +30,10 @@ pub(crate) enum Mutant {
     KeepsSnapshotOfLoop,
     /// The last database belongs to a called service, and neither side knows what the other has used.
     IgnoresOtherService,
+    /// The owner answers that there is no commit until the log has told it of one.
+    OwnerTrustsItsSilence,
+    /// It never waits for the branch that should commit first.
+    TrustsCommitOrder,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +43,8 @@ pub(crate) struct Scope {
     pub(crate) has_last_branch: bool,
     /// The wait begins as a loop in the server, which knows no decisions. The SDK applies the rule to a loop that lasts.
     pub(crate) waits_in_server: bool,
+    /// The branches commit one after the other. Otherwise the order is relaxed, or an operator may unblock a branch.
+    pub(crate) keeps_order: bool,
     pub(crate) mutant: Option<Mutant>,
 }
 
@@ -85,6 +92,7 @@ enum Phase {
 #[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 pub(crate) struct World {
     branches: [Branch; DATABASES],
+    has_proposed: bool,
     has_accepted: [bool; 3],
     phase: Phase,
     /// For each database: which others the program has used since it last caught up there.
@@ -138,6 +146,7 @@ impl World {
         let waits = match scope.mutant {
             Some(Mutant::NoWait) => false,
             Some(Mutant::IgnoresUnclear) if standing == Standing::Unclear => false,
+            Some(Mutant::TrustsCommitOrder) if database == 0 => false,
             Some(Mutant::WaitsForAllPrepared) => true,
             _ => must_wait(standing, Some(&sights)),
         };
@@ -162,21 +171,40 @@ impl World {
         moves
     }
 
+    fn is_decided(&self, scope: Scope) -> bool {
+        self.has_accepted.iter().filter(|it| **it).count() >= majority(scope.servers)
+    }
+
+    /// What the owner can answer from its memory. It hears of the decision at any time after the log has made it.
+    fn owners_answers(&self, scope: Scope) -> Vec<Standing> {
+        let unheard = if self.has_proposed && !scope.plays(Mutant::OwnerTrustsItsSilence) {
+            OwnersPhase::Deciding
+        } else {
+            OwnersPhase::Preparing
+        };
+        let heard = self.is_decided(scope).then_some(OwnersPhase::Committing);
+        [unheard].into_iter().chain(heard).filter_map(standing_in).collect()
+    }
+
     fn of_transaction(&self, scope: Scope) -> Vec<Self> {
-        let is_decided = self.has_accepted.iter().filter(|it| **it).count() >= majority(scope.servers);
+        let has_turn =
+            |place: usize| !scope.keeps_order || self.branches[..place].iter().all(|it| it.is_visible());
         let first_prepared = usize::from(scope.has_last_branch);
         let mut moves = Vec::new();
         for place in first_prepared..DATABASES {
             let next = match self.branches[place] {
                 Branch::Open if place == 0 && scope.plays(Mutant::FreesLockAtVote) => Branch::Committed,
                 Branch::Open => Branch::Prepared,
-                Branch::Prepared if is_decided => Branch::Committing,
+                Branch::Prepared if self.is_decided(scope) && has_turn(place) => Branch::Committing,
                 Branch::Committing => Branch::Committed,
                 Branch::Absent | Branch::Prepared | Branch::Committed => continue,
             };
             moves.push(self.with(|it| it.branches[place] = next));
         }
         if !self.branches[first_prepared..].contains(&Branch::Open) {
+            moves.push(self.with(|it| it.has_proposed = true));
+        }
+        if self.has_proposed {
             moves.extend((0..scope.servers).map(|server| {
                 self.with(|it| {
                     it.has_accepted[server] = true;
@@ -198,7 +226,12 @@ impl World {
                 let truth = if has_commit { Standing::Committed } else { Standing::NotCommitted };
                 let hear =
                     |answer| self.with(|it| it.hear(scope, database, [answers, &[answer][..]].concat()));
-                vec![hear(truth), hear(Standing::Unclear)]
+                let mut moves = vec![hear(truth), hear(Standing::Unclear)];
+                if answers.is_empty() {
+                    let hear_owner = |standing| self.with(|it| it.phase = Phase::Waiting(database, standing));
+                    moves.extend(self.owners_answers(scope).into_iter().map(hear_owner));
+                }
+                moves
             }
             Phase::Waiting(database, _) => vec![self.with(|it| {
                 it.has_given_up |= it.awaited(scope).is_some();
