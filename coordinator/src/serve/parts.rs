@@ -241,8 +241,11 @@ impl Parts {
     /// These services, and those for decisions, evidence, outages, relays, reports, snapshots and visibility.
     pub(super) fn routes(&self, config: &Config) -> Routes {
         let (transactions, participants) = self.calls(config);
-        let decisions =
-            Decisions { lifecycle: Arc::clone(&self.lifecycle), log: Arc::clone(&self.journal.log) };
+        let decisions = Decisions {
+            lifecycle: Arc::clone(&self.lifecycle),
+            shards: Arc::clone(&self.shards),
+            log: Arc::clone(&self.journal.log),
+        };
         let decisions = DecisionsServiceServer::new(decisions).max_decoding_message_size(UNARY_BYTES_MAX);
         let relays = Relays {
             shards: Arc::clone(&self.shards),

@@ -1,7 +1,9 @@
 //! The service for the [waiting rule](pactum_core::catch_up): which transactions have a commit.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pactum_core::catch_up::standing_in;
 use pactum_core::id::TransactionId;
 use pactum_core::outcome::LookUpResult;
 use pactum_core::snapshot::Standing;
@@ -14,10 +16,12 @@ use crate::decision_log::DecisionLog;
 use crate::decision_log::causes::chain;
 use crate::error::ServiceError;
 use crate::lifecycle::Lifecycle;
+use crate::shard::{Inspect, Selection, Shards};
 
 #[derive(Debug)]
 pub(crate) struct Decisions {
     pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) shards: Arc<Shards>,
     pub(crate) log: Arc<dyn DecisionLog>,
 }
 
@@ -42,12 +46,10 @@ impl Decisions {
             return Err(ServiceError::malformed("ids", format!("there are more than {DECIDED_IDS_MAX}")));
         }
         let ids = request.ids.into_iter().map(TransactionId::try_from).collect::<Result<Vec<_>, _>>()?;
-        let standings = self.log.standings(&ids).await;
-        let mut standings =
-            standings.map_err(|error| ServiceError::LogFailed { why: chain(&error) })?.into_iter();
+        let standings = self.standings(&ids).await?;
         let (mut committed, mut unclear) = (Vec::new(), Vec::new());
         for id in ids {
-            match standings.next() {
+            match standings.get(&id) {
                 Some(Standing::Committed) => committed.push(id),
                 Some(Standing::NotCommitted) => {}
                 Some(Standing::Unclear) | None => unclear.push(id.into()),
@@ -63,6 +65,25 @@ impl Decisions {
             branches: branches(records.next()),
         };
         Ok(v1::GetDecidedResponse { committed: committed.into_iter().map(describe).collect(), unclear })
+    }
+
+    /// Asks the log only about the transactions whose standing this coordinator does not know.
+    async fn standings(
+        &self,
+        ids: &[TransactionId],
+    ) -> Result<BTreeMap<TransactionId, Standing>, ServiceError> {
+        let these = Selection::These(ids.iter().map(|id| id.gid).collect());
+        let open = self.shards.inspect(|reply| Inspect::Transactions(these.clone(), reply)).await?;
+        let mut standings: BTreeMap<_, _> =
+            open.iter().flatten().filter_map(|view| Some((view.id, standing_in(view.phase)?))).collect();
+
+        let others: Vec<_> = ids.iter().copied().filter(|id| !standings.contains_key(id)).collect();
+        if !others.is_empty() {
+            let found = self.log.standings(&others).await;
+            let found = found.map_err(|error| ServiceError::LogFailed { why: chain(&error) })?;
+            standings.extend(others.into_iter().zip(found));
+        }
+        Ok(standings)
     }
 }
 

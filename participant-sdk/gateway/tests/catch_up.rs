@@ -26,11 +26,11 @@ async fn it_neither_waits_for_an_undecided_branch_nor_decides_it() {
 #[tokio::test]
 async fn after_a_wait_that_cannot_end_no_change_commits() {
     CATCH_UP.set(Duration::from_millis(20));
-    let stand = Stand::start().await;
-    let (mut a, mut b) = stand.prepared(1).await;
-    // The log cannot tell whether that transaction has committed.
-    stand.send(0, "ALTER TABLE pactum.decisions RENAME decision TO unreadable").await;
+    let (stand, mut b) = Stand::with_client("b").await;
+    let (owner, mut a) = stand.unclear(1).await;
     let call = "SELECT pactum.catch_up('a')";
+    // The owner needs no log to know that it has not proposed a commit.
+    assert_eq!(owner.client("b").await.run(call).await, "ok");
     assert_eq!(b.ask(call).await, ["E 55000", "Z I"]);
     for (before, work, end) in [
         ("SELECT", "SELECT count(*) FROM items", "C COMMIT"),
@@ -49,7 +49,7 @@ async fn after_a_wait_that_cannot_end_no_change_commits() {
     b.run("BEGIN").await;
     b.run("SELECT pactum.catch_up('a?')").await;
     assert!(b.ask("INSERT INTO items VALUES (4); COMMIT").await.contains(&"E 42704".into()));
-    stand.send(0, "ALTER TABLE pactum.decisions RENAME unreadable TO decision").await;
+    stand.repair_log().await;
     a.run("ROLLBACK").await;
     assert_eq!(stand.items().await, NONE);
 }

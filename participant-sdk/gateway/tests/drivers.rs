@@ -149,15 +149,13 @@ async fn the_savepoint_of_a_driver_under_a_strict_name_gets_advice() {
 #[tokio::test]
 async fn a_cancel_request_ends_the_wait_of_a_call_and_no_later_one() {
     CATCH_UP.set(NEVER);
-    let stand = Stand::start().await;
-    let (_root, mut b) = stand.prepared(1).await;
+    let (stand, mut b) = Stand::with_client("b").await;
     let key = b.key.clone();
     let cancel = async || Client::cancel(stand.port, &key).await;
     cancel().await;
     assert_eq!(b.run("SELECT pactum.catch_up('')").await, "ok");
 
-    // The log cannot tell whether that transaction has committed.
-    stand.send(0, "ALTER TABLE pactum.decisions RENAME decision TO unreadable").await;
+    let _unclear = stand.unclear(1).await;
     let waiting = tokio::spawn(async move { (b.ask("SELECT pactum.catch_up('a')").await, b) });
     until("the end of the call", async || {
         cancel().await;

@@ -139,6 +139,20 @@ impl Stand {
         (a, b)
     }
 
+    /// Like [`prepared`](Self::prepared), at another gateway. Then it makes the log unreadable, so that this gateway cannot tell
+    /// whether that transaction has committed. Returns the other gateway and the transaction's root.
+    pub(crate) async fn unclear(&self, id: i32) -> (Self, Client) {
+        let other = self.second().await;
+        let (root, _) = other.prepared(id).await;
+        self.send(0, "ALTER TABLE pactum.decisions RENAME decision TO unreadable").await;
+        (other, root)
+    }
+
+    /// Undoes what [`unclear`](Self::unclear) has done to the log.
+    pub(crate) async fn repair_log(&self) {
+        self.send(0, "ALTER TABLE pactum.decisions RENAME unreadable TO decision").await;
+    }
+
     /// The items of both databases, once no branch has a lock.
     pub(crate) async fn items(&self) -> [Vec<i32>; 2] {
         self.shop.items().await

@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::BoxFuture;
 use pactum_core::id::{Branch, PreparedName, ResourceName, TransactionId};
+use pactum_core::outcome::BranchOutcome;
 use pactum_timers::sdk::CATCH_UP_LINGERS;
+use tokio::sync::broadcast;
 use tokio::time::Instant;
 
 use super::lookup::LookUps;
@@ -84,9 +86,32 @@ pub struct Backlog {
     hidden: LookUps<Branches, Hidden>,
     /// Whether the latest look has found any prepared branch, decided or not.
     had_prepared: AtomicBool,
+    commits: Commits,
+}
+
+/// The branches that this process commits. A listener that falls behind misses some, and learns of those at its next look.
+#[derive(Debug)]
+struct Commits(broadcast::Sender<PreparedName>);
+
+impl Default for Commits {
+    fn default() -> Self {
+        Self(broadcast::Sender::new(64))
+    }
 }
 
 impl Backlog {
+    /// Tells the waiting programs how a branch has ended, which saves them a look.
+    pub(crate) fn note_end(&self, name: &PreparedName, outcome: &BranchOutcome) {
+        if *outcome == BranchOutcome::Committed && self.commits.0.receiver_count() > 0 {
+            self.commits.0.send(name.clone()).ok();
+        }
+    }
+
+    /// The branches that this process commits from now on.
+    pub(crate) fn commits(&self) -> broadcast::Receiver<PreparedName> {
+        self.commits.0.subscribe()
+    }
+
     /// Whether the next look will probably find nothing. This only chooses the cheaper way to look.
     pub(crate) fn was_empty(&self) -> bool {
         !self.had_prepared.load(Ordering::Relaxed)

@@ -20,6 +20,7 @@ use pactum_core::catch_up::{Sight, must_wait};
 use pactum_core::id::{Branch, BranchId, InstanceId, PreparedName, ResourceName, TransactionId};
 use pactum_core::snapshot::Standing;
 use pactum_timers::sdk::{CATCH_UP, CATCH_UP_ANSWER, CATCH_UP_LINGERS};
+use tokio::sync::broadcast;
 use tokio::time::{Instant, sleep};
 
 use self::coordinators::{Coordinators, decided, enlisted, hidden};
@@ -68,7 +69,7 @@ impl Wait<'_> {
     /// Waits until the awaited branches have ended. Returns how long that took, which is zero in the usual case that
     /// there were none.
     pub(crate) async fn run(self) -> Result<Duration, CatchUpError> {
-        let began = Instant::now();
+        let (began, mut commits) = (Instant::now(), self.database.backlog().commits());
         let mut awaited = Awaited::clone(&*self.look(began).await?);
         let (mut waited, mut next_review) = (Duration::ZERO, began);
 
@@ -83,9 +84,14 @@ impl Wait<'_> {
                 return Ok(waited);
             }
 
+            tokio::select! {
+                biased;
+                () = forget_committed(&mut awaited, &mut commits) => return Ok(began.elapsed()),
+                () = pause(began) => {}
+            }
+
             // List the prepared branches again, and keep only the awaited ones that are still there. Branches that were
             // prepared after the wait began do not concern this program.
-            pause(began).await;
             let entries = self.look(began).await?;
             awaited = awaited
                 .into_keys()
@@ -195,6 +201,15 @@ impl Wait<'_> {
             prepared.retain(|name| name.cluster == cluster);
         }
         Ok(prepared)
+    }
+}
+
+/// Removes each branch that this process commits from `awaited`, until none is left.
+async fn forget_committed(awaited: &mut Awaited, commits: &mut broadcast::Receiver<PreparedName>) {
+    while !awaited.is_empty() {
+        if let Ok(name) = commits.recv().await {
+            awaited.remove(&name);
+        }
     }
 }
 

@@ -163,7 +163,9 @@ impl Resource for Inner {
         decided: &Evidence,
         prepared: Option<&Evidence>,
     ) -> Result<BranchOutcome, HookError> {
-        ending::commit(self, branch, decided, prepared).await
+        let outcome = ending::commit(self, branch, decided, prepared).await?;
+        self.backlog.note_end(&branch.name, &outcome);
+        Ok(outcome)
     }
 
     async fn abort(

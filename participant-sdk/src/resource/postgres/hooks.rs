@@ -210,9 +210,10 @@ impl Resource for Inner {
         if decided.is_of_last_branch() {
             return Ok(BranchOutcome::Committed);
         }
-        ending::commit(self, branch, decided, prepared)
-            .await
-            .inspect(|_| visits::has_ended(self, &branch.name))
+        let outcome = ending::commit(self, branch, decided, prepared).await?;
+        self.backlog.note_end(&branch.name, &outcome);
+        visits::has_ended(self, &branch.name);
+        Ok(outcome)
     }
 
     async fn abort(
