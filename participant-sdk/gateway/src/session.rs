@@ -12,13 +12,14 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use pactum::application::Commit;
-use pactum::resource::postgres::LentBranch;
 use pactum::resource::postgres::driver::Session as _;
+use pactum::resource::postgres::{LentBranch, Position};
 use pactum::{AbortKind, AbortReason, Certainty, CommitOrder, Context, Outcome, Transaction};
 use pactum_proto::v1::FailureKind;
 use pactum_timers::gateway::{CLEAR_WITHIN, REASON_WITHIN};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use self::managed::Managed;
 use crate::database::Cancel;
 use crate::link::{Closed, Link};
 use crate::metrics::{Ending, OpenBranch};
@@ -50,6 +51,8 @@ struct Open {
     branch: LentBranch,
     context: Context,
     root: Option<Transaction>,
+    /// Set if a client library has opened it.
+    managed: Option<Managed>,
     _counted: OpenBranch,
 }
 
@@ -252,7 +255,7 @@ impl Session {
     /// `flaw`: why the branch cannot commit.
     async fn commit(&mut self, flaw: Option<&str>) -> Step {
         self.link.proxy.server_failure = None;
-        let Some(Open { branch, context, mut root, _counted }) = self.open.take() else {
+        let Some(Open { branch, context, mut root, managed, _counted }) = self.open.take() else {
             let error = self.link.proxy.doomed().cloned();
             return self
                 .fail_commit(error.unwrap_or_else(|| refusals::aborted_for("it is not open", false)))
@@ -272,13 +275,18 @@ impl Session {
             drop(root);
             return self.fail_commit(error).await;
         }
-        // Only a root's session waits for the decision, and a root commits after its other branches.
-        let commits_first =
-            root.is_some() && (order == Some(CommitOrder::None) || context.enlisted().len() == 1);
+        // Only a root's session waits for the decision, and a root commits after its other branches. A root of `pactum.begin`
+        // always counts as one of several: Django's system check finds out with such a root whether a branch may NOTIFY.
+        let position = match (&root, context.enlisted().len()) {
+            (Some(_), 1) if managed.is_some() => Position::Alone,
+            (Some(_), 1) => Position::First,
+            (Some(_), _) if order == Some(CommitOrder::None) => Position::First,
+            _ => Position::Any,
+        };
         let deciding = async {
             Some(decide(order.into_iter().fold(root.take()?.commit(), Commit::order), &context).await)
         };
-        let (returned, decided) = match branch.commit(&mut self.link, commits_first, deciding).await {
+        let (returned, decided) = match branch.commit_at(position, &mut self.link, deciding).await {
             Ok(ended) => ended,
             Err(reason) => {
                 self.served.metrics.ended(Ending::Aborted);
@@ -299,6 +307,9 @@ impl Session {
             self.link.proxy.committed(None);
             return Continue(());
         };
+        if returned.is_open && ending != Ending::Unknown {
+            return self.end_reader(result.map(drop)).await;
+        }
         self.served.metrics.ended(ending);
         let is_lost = self.link.is_lost() || self.link.proxy.is_in_transaction();
         match result {
@@ -314,6 +325,24 @@ impl Session {
         } else {
             Continue(())
         }
+    }
+
+    /// Ends a sole root that has only read. The coordinator has decided first, since it may know a branch of a called service
+    /// whose response was lost.
+    async fn end_reader(&mut self, decided: Result<(), Report>) -> Step {
+        let error = match decided {
+            Ok(()) => match self.link.commands(&["CLOSE pactum_guard", "COMMIT"]).await {
+                Ok(()) => {
+                    self.served.metrics.ended(Ending::Committed);
+                    self.link.proxy.committed(None);
+                    return Continue(());
+                }
+                Err(lost) => self.link.error.take().unwrap_or_else(|| refusals::down(&lost.to_string())),
+            },
+            Err(error) => error,
+        };
+        self.served.metrics.ended(Ending::Aborted);
+        self.fail_commit(error).await
     }
 
     /// Also for a strict session: it is read-only by default, but some drivers begin each transaction with READ WRITE.

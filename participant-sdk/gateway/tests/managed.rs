@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use pactum_test_kit::Sql as _;
+use pactum_test_kit::wait::until;
 use pactum_timers::sdk::CATCH_UP;
 
 use crate::client::{Client, extended, parse, prepared, sync};
@@ -50,11 +52,94 @@ async fn a_root_gets_a_receipt_with_and_without_other_branches() {
 }
 
 #[tokio::test]
+async fn a_sole_branch_that_has_only_read_is_neither_prepared_nor_recorded() {
+    let stand = Stand::start().await;
+    // The log is in `a`. PostgreSQL would refuse to prepare the NOTIFY.
+    for (database, mode) in
+        [("a", ""), ("b", ""), ("a", "READ ONLY"), ("b_strict", "ISOLATION LEVEL SERIALIZABLE")]
+    {
+        let (mut client, mut listener) = (stand.client(database).await, stand.client(database).await);
+        listener.run("LISTEN news").await;
+        client.run(&format!("BEGIN {mode}")).await;
+        client.run("SELECT pactum.enter('')").await;
+        client.run("SELECT count(*), pg_advisory_xact_lock(1), pg_notify('news', 'read') FROM items").await;
+        let receipt = commit(&mut client, "").await;
+
+        assert_eq!(client.run(&format!("SELECT pactum.outcome('{receipt}')")).await, "committed");
+        until("the notification", async || hears(&mut listener).await).await;
+        assert_eq!(listener.run("SELECT pg_try_advisory_xact_lock(1)").await, "t");
+    }
+    assert_eq!(stand.shop.orders.value::<i64>("SELECT count(*) FROM pactum.decisions").await, 0);
+    assert!(stand.counts(r#"branches_total{database="b",result="committed"} 2"#));
+}
+
+/// Whether a notification has arrived.
+async fn hears(listener: &mut Client) -> bool {
+    listener.ask("SELECT").await.iter().any(|answer| answer.starts_with('A'))
+}
+
+#[tokio::test]
+async fn a_reader_aborts_if_it_does_not_name_the_branch_of_a_service() {
+    let (stand, mut a, mut b) = Stand::with_both().await;
+    a.run("LISTEN news").await;
+    a.run("BEGIN").await;
+    let context = a.run("SELECT pactum.enter('')").await;
+    a.run("NOTIFY news").await;
+    enter(&mut b, &format!("context={context}"), 1).await;
+    commit(&mut b, "").await;
+
+    a.run("SELECT pactum.finish('')").await;
+    // A session gets its own notification with the answer to its COMMIT.
+    assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
+    assert!(!hears(&mut a).await);
+    assert_eq!(stand.items().await, NONE);
+}
+
+#[tokio::test]
+async fn a_sole_branch_is_recorded_if_it_has_written_or_may_have() {
+    let (stand, mut b) = Stand::with_client("b").await;
+    enter(&mut b, "", 1).await;
+    commit(&mut b, "").await;
+
+    // A write to a foreign table would assign no xid.
+    stand.send(1, "CREATE FOREIGN DATA WRAPPER none; CREATE SERVER far FOREIGN DATA WRAPPER none").await;
+    b.run("BEGIN").await;
+    b.run("SELECT pactum.enter('')").await;
+    commit(&mut b, "").await;
+    assert_eq!(stand.shop.orders.value::<i64>("SELECT count(*) FROM pactum.decisions").await, 2);
+    assert_eq!(stand.items().await, [vec![], vec![1]]);
+}
+
+#[tokio::test]
+async fn only_a_branch_that_declines_the_waiting_rule_does_not_wait() {
+    CATCH_UP.set(Duration::from_millis(20));
+    let (stand, mut a, mut b) = Stand::with_both().await;
+    let (_other, mut other_root) = stand.unclear(2).await;
+    let context = enter(&mut a, "waiting_rule=off", 1).await;
+    assert_eq!(try_enter(&mut b, &format!("context={context}")).await, ["E 55000", "Z E"]);
+    b.run("ROLLBACK").await;
+
+    enter(&mut b, &format!("context={context}&waiting_rule=off"), 1).await;
+    assert_eq!(b.run("SELECT pactum.turn()").await, "ok");
+    stand.repair_log().await;
+    commit(&mut a, &commit(&mut b, "").await).await;
+    other_root.run("ROLLBACK").await;
+    assert_eq!(stand.items().await, [[1], [1]]);
+}
+
+#[tokio::test]
 async fn invalid_options_are_refused() {
     let (_stand, mut a) = Stand::with_client("a").await;
-    for options in
-        ["context=", "context=%ff", "contxt=1", "timeout_ms=0", "timeout_ms=3600001", "savepoints", "30"]
-    {
+    for options in [
+        "context=",
+        "context=%ff",
+        "contxt=1",
+        "timeout_ms=0",
+        "timeout_ms=3600001",
+        "savepoints",
+        "30",
+        "waiting_rule=no",
+    ] {
         assert_eq!(try_enter(&mut a, options).await, ["E 22023", "Z E"], "{options}");
         a.run("ROLLBACK").await;
     }
@@ -123,6 +208,7 @@ async fn a_savepoint_around_work_elsewhere_must_cover_all_databases() {
             "C COMMIT",
         ),
         (5, "savepoints=ow", "SAVEPOINT own,turn,ROLLBACK TO own", "C COMMIT"),
+        (6, "waiting_rule=off", "SAVEPOINT own,turn,ROLLBACK TO own", "E 40000"),
     ] {
         enter(&mut a, options, item).await;
         for step in steps.replace("turn", "SELECT pactum.turn()").split(',') {
@@ -140,14 +226,11 @@ async fn a_failed_wait_is_an_error_that_no_savepoint_undoes() {
     let (stand, mut a, mut b) = Stand::with_both().await;
     let context = enter(&mut a, "", 1).await;
     enter(&mut b, &format!("context={context}"), 1).await;
-    let (mut other_root, _other_branch) = stand.prepared(2).await;
+    let (_other, mut other_root) = stand.unclear(2).await;
 
-    // Make the decision log unreadable, so that `pactum.turn` cannot find out whether the other, prepared transaction
-    // has committed.
-    stand.send(0, "ALTER TABLE pactum.decisions RENAME decision TO unreadable").await;
     b.run("SAVEPOINT pactum_1").await;
     assert_eq!(b.ask("SELECT pactum.turn()").await, ["E 55000", "Z E"]);
-    stand.send(0, "ALTER TABLE pactum.decisions RENAME unreadable TO decision").await;
+    stand.repair_log().await;
 
     b.run("ROLLBACK TO pactum_1").await;
     b.run("SELECT pactum.finish()").await;

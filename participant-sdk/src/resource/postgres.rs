@@ -72,7 +72,7 @@ use sqlx::postgres::PgPoolOptions;
 pub use self::branch::borrowed::PostgresBranch;
 // For the gateway. Users do not see these types, but the check for breaking changes does.
 #[cfg_attr(not(pactum_interface), doc(hidden))]
-pub use self::branch::client_session::{JoinError, LentBranch, LentResource, Returned};
+pub use self::branch::client_session::{JoinError, LentBranch, LentResource, Position, Returned};
 pub use self::declared::statement::Statement;
 pub use self::declared::value::Parameter;
 pub use self::driver::SqlError;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue};
 use pactum::context::{ENLISTED_HEADER, TIME_LEFT_MAX};
 use pactum::resource::BranchError;
@@ -77,7 +78,9 @@ impl Session {
                 let asking = outcome(&self.shared, argument);
                 cancellable(&self.cancel.requested, asking).await.flatten().map_err(Failed::from)
             }
-            Function::CatchUp => self.catch_up(argument).await.map_err(Failed::from),
+            Function::CatchUp => {
+                self.catch_up(self.wait(argument.map(str::to_owned))).await.map_err(Failed::from)
+            }
             Function::Snapshot => {
                 let taking = snapshot(&self.shared, &self.served, &self.client.login, argument);
                 cancellable(&self.cancel.requested, taking).await.flatten().map_err(Failed::from)
@@ -157,8 +160,17 @@ impl Session {
         self.open.as_ref().ok_or_else(|| refusals::aborted_for("it is not open", false))
     }
 
+    /// The wait of `pactum.catch_up`. It does not need the session.
+    pub(super) fn wait(&self, seen: Option<String>) -> BoxFuture<'static, Result<(), String>> {
+        let (shared, served) = (Arc::clone(&self.shared), Arc::clone(&self.served));
+        async move { catch_up(&shared, &served, seen.as_deref()).await }.boxed()
+    }
+
     /// An error would end an open transaction. That may go on reading, so it gets the problem as the result.
-    pub(super) async fn catch_up(&mut self, seen: Option<&str>) -> Result<String, Report> {
+    pub(super) async fn catch_up(
+        &mut self,
+        wait: impl Future<Output = Result<(), String>>,
+    ) -> Result<String, Report> {
         let (shared, open) = (&self.shared, &self.open);
         let aborted = async {
             let open = open.as_ref()?;
@@ -166,7 +178,7 @@ impl Session {
             Some(why_aborted(shared, &open.context).await)
         };
         let waited = tokio::select! {
-            waited = cancellable(&self.cancel.requested, catch_up(&self.shared, &self.served, seen)) => waited?,
+            waited = cancellable(&self.cancel.requested, wait) => waited?,
             // Its locks must be freed now.
             Some(error) = aborted => return Err(error),
         };
@@ -232,7 +244,8 @@ impl Session {
             self.link.proxy.took_snapshot(branch.is_serializable());
         }
         let awaited = (!self.shared.branches.is_closed()).then(|| self.shared.branches.token());
-        self.open = Some(Open { branch, context, root, _counted: self.served.metrics.open(awaited) });
+        self.open =
+            Some(Open { branch, context, root, managed: None, _counted: self.served.metrics.open(awaited) });
     }
 
     async fn include(&mut self, enlisted: Option<&str>) -> Result<String, Report> {

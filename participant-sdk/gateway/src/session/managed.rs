@@ -7,32 +7,52 @@
 //! branches. The other branches have *joined* the transaction.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::time::Duration;
 
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use pactum::context::TIME_LEFT_MAX;
 use pactum::{Branch, Context};
 use pactum_core::id::ResourceName;
 use pactum_proto::headers::{self, EnlistedHeader};
 
-use super::Session;
 use super::calls::{Branches, Failed, Root, parse_branches};
+use super::{Session, or_never};
 use crate::protocol::Report;
 use crate::protocol::scan::Function;
 use crate::refusals;
 
+/// What a client library has chosen for its branch.
+#[derive(Clone, Copy)]
+pub(super) struct Managed {
+    has_waiting_rule: bool,
+}
+
 impl Session {
     /// Opens a managed branch, and returns the context of its transaction.
     pub(super) async fn enter(&mut self, options: Option<&str>) -> Result<String, Failed> {
-        let Options { context, root, savepoint_prefix } =
+        let Options { context, root, managed, savepoint_prefix } =
             Options::parse(options.unwrap_or_default(), self.shared.options.timeout)?;
 
+        let wait = context.as_ref().and_then(|context| self.wait_of(context, managed));
+        let wait = wait.map(BoxFuture::shared);
         if let Some(context) = context {
-            self.open_joined(context, Branches::One).await?;
-            self.link.proxy.manage(savepoint_prefix);
-            self.catch_up_with_transaction().await?;
+            // The wait has its own connection, so it runs while the branch is opened.
+            tokio::select! {
+                biased;
+                opened = self.open_joined(context, Branches::One) => opened?,
+                () = or_never(wait.clone().map(|wait| wait.then(|_| pending()))) => {}
+            }
         } else {
             self.open_root(root, Branches::One).await?;
-            self.link.proxy.manage(savepoint_prefix);
+        }
+        self.link.proxy.manage(savepoint_prefix);
+        if let Some(open) = &mut self.open {
+            open.managed = Some(managed);
+        }
+        if let Some(wait) = wait {
+            self.catch_up_or_fail(wait).await?;
         }
         Ok(self.open_branch()?.context_text())
     }
@@ -42,14 +62,24 @@ impl Session {
     pub(super) async fn turn(&mut self) -> Result<String, Report> {
         self.receive_pending_answers().await?;
         self.link.proxy.turned();
-        self.catch_up_with_transaction().await
+        let open = self.open_branch()?;
+        match open.managed.and_then(|managed| self.wait_of(&open.context, managed)) {
+            Some(wait) => self.catch_up_or_fail(wait).await,
+            None => Ok(String::from("ok")),
+        }
     }
 
-    /// Waits until this database shows all commits that the transaction may have seen in any of its databases. A failed
-    /// wait is an error.
-    async fn catch_up_with_transaction(&mut self) -> Result<String, Report> {
-        let its_databases = format!("{}?", self.open_branch()?.context_text());
-        let answer = self.catch_up(Some(&its_databases)).await?;
+    /// The wait for all commits that a transaction may have seen in any of its databases, unless it has declined that.
+    fn wait_of(&self, context: &Context, managed: Managed) -> Option<BoxFuture<'static, Result<(), String>>> {
+        let its_databases = || format!("{}?", headers::format_context(&context.id(), context.time_left()));
+        managed.has_waiting_rule.then(|| self.wait(Some(its_databases())))
+    }
+
+    async fn catch_up_or_fail(
+        &mut self,
+        wait: impl Future<Output = Result<(), String>>,
+    ) -> Result<String, Report> {
+        let answer = self.catch_up(wait).await?;
         self.link.proxy.behind().map_or(Ok(answer), |problem| Err(refusals::behind(problem)))
     }
 
@@ -99,18 +129,19 @@ struct Options {
     /// The transaction to join. Without one, the branch is the root of a new transaction.
     context: Option<Context>,
     root: Root,
+    managed: Managed,
     savepoint_prefix: String,
 }
 
 impl Options {
     fn parse(text: &str, timeout: Duration) -> Result<Self, Report> {
         let invalid = |problem: &str| {
-            let hint =
-                "The options are context, timeout_ms, name, traceparent and savepoints, as in a URL's query.";
+            let hint = "The options are context, timeout_ms, name, traceparent, savepoints and waiting_rule, as in a URL's query.";
             refusals::invalid(&format!("pactum.enter needs {problem}"), hint)
         };
         let root = Root { timeout, name: None, traceparent: None };
-        let mut options = Self { context: None, root, savepoint_prefix: String::from("pactum_") };
+        let managed = Managed { has_waiting_rule: true };
+        let mut options = Self { context: None, root, managed, savepoint_prefix: String::from("pactum_") };
 
         for (key, value) in url::form_urlencoded::parse(text.as_bytes()) {
             match &*key {
@@ -131,6 +162,10 @@ impl Options {
                 }
                 "savepoints" if value.is_empty() => return Err(invalid("a prefix in the option savepoints")),
                 "savepoints" => options.savepoint_prefix = value.into_owned(),
+                "waiting_rule" if value == "on" || value == "off" => {
+                    options.managed.has_waiting_rule = value == "on";
+                }
+                "waiting_rule" => return Err(invalid("on or off in the option waiting_rule")),
                 // Refuse unknown options. If a misspelt `context` were ignored, the service would commit outside its
                 // caller's transaction.
                 _ => return Err(invalid("options that this gateway knows")),

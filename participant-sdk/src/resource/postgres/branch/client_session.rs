@@ -28,6 +28,7 @@ use tokio::time::timeout;
 pub use self::admission::JoinError;
 use self::admission::{Admitted, admit, in_time, restore_marks};
 use self::voting::Left;
+pub use self::voting::Position;
 use super::early_votes::Slot;
 use super::last;
 use crate::context::Context;
@@ -186,6 +187,10 @@ pub struct LentBranch {
 pub struct Returned {
     /// Whether the branch has changed settings of the session for good. They stay even if the transaction aborts.
     pub has_other_settings: bool,
+    /// Whether a branch that is [alone](Position::Alone) has only read, and is still open with its guard. Its lender ends it as
+    /// the transaction has ended. No part of the SDK's interface.
+    #[doc(hidden)]
+    pub is_open: bool,
 }
 
 impl LentBranch {
@@ -294,7 +299,7 @@ impl LentBranch {
     /// # Errors
     /// The branch votes no. Roll back what is still open, or close the session if it has not answered.
     pub fn prepare(self, session: &mut dyn Session) -> BoxFuture<'_, Result<Returned, AbortReason>> {
-        Box::pin(async move { Ok(self.returned(&self.vote(session, false).await?)) })
+        Box::pin(async move { Ok(self.returned(&self.vote(session, Position::Any).await?)) })
     }
 
     /// The same for a session that waits until its transaction is decided. If the branch can commit, `deciding` is awaited, and
@@ -311,7 +316,18 @@ impl LentBranch {
         commits_first: bool,
         deciding: impl Future<Output = T>,
     ) -> Result<(Returned, T), AbortReason> {
-        let left = self.vote(session, commits_first).await?;
+        self.commit_at(if commits_first { Position::First } else { Position::Any }, session, deciding).await
+    }
+
+    /// [`commit`](Self::commit) for any position. No part of the SDK's interface.
+    #[doc(hidden)]
+    pub async fn commit_at<T>(
+        self,
+        position: Position,
+        session: &mut dyn Session,
+        deciding: impl Future<Output = T>,
+    ) -> Result<(Returned, T), AbortReason> {
+        let left = self.vote(session, position).await?;
         let returned = self.returned(&left);
         let Left::Last(waiting) = left else {
             drop(self);
@@ -329,7 +345,7 @@ impl LentBranch {
     fn vote<'a>(
         &'a self,
         session: &'a mut dyn Session,
-        commits_first: bool,
+        position: Position,
     ) -> BoxFuture<'a, Result<Left, AbortReason>> {
         Box::pin(async move {
             if let Some(enlister) = self.inner.enlister() {
@@ -338,7 +354,7 @@ impl LentBranch {
             let Some(mut vote) = self.slot.lock().await else {
                 return Err(AbortReason::new(AbortKind::Requested, "the transaction has aborted"));
             };
-            let voted = voting::vote(&self.inner, session, &self.branch, &self.admitted, commits_first).await;
+            let voted = voting::vote(&self.inner, session, &self.branch, &self.admitted, position).await;
 
             // The program aborts after an error, so no coordinator would count this vote.
             if let Err(reason) = &voted {
@@ -353,6 +369,7 @@ impl LentBranch {
     fn returned(&self, left: &Left) -> Returned {
         Returned {
             has_other_settings: matches!(left, Left::Idle(Some(now)) if *now != self.admitted.settings),
+            is_open: matches!(left, Left::Reader),
         }
     }
 }

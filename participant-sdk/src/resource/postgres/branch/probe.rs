@@ -78,6 +78,8 @@ pub(crate) struct Work<'a> {
     pub(crate) may_be_last: bool,
     /// Whether it could wait for the outcome after a read-only vote.
     pub(crate) may_stay_open: bool,
+    /// Whether it is its transaction's only branch, so that its locks guard no other database.
+    pub(crate) is_alone: bool,
     /// Whether another branch may have been used between its snapshot and its first statement.
     pub(crate) was_begun_early: bool,
 }
@@ -176,10 +178,11 @@ const PROBE_LENT_BESIDE_LOG: &str = probe_beside_log!(
     knows_insert!()
 );
 
-/// Assigns an xid if `$1`; or if `$2`, and the database has foreign servers; or if the branch has more locks than a query takes.
+/// Assigns an xid if `$1`; or if `$2`, and the database has foreign servers; or if `$3`, and the branch has more locks than a query
+/// takes.
 const XID_IF_NEEDED: &str = "\
 SELECT CASE WHEN $1::text::bool OR $2::text::bool AND EXISTS (SELECT FROM pg_catalog.pg_foreign_server) \
-    OR EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE pid = pg_backend_pid() \
+    OR $3::text::bool AND EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE pid = pg_backend_pid() \
         AND locktype IN ('relation', 'advisory') AND mode NOT IN ('AccessShareLock', 'SIReadLock')) \
     THEN pg_current_xact_id()::text END";
 
@@ -196,7 +199,7 @@ const SNAPSHOT_BEFORE_LOCK: &str = "under REPEATABLE READ, this branch may have 
 /// now, and not only at Prepare.
 ///
 /// A branch without an xid votes read-only. It gets one here, and so is prepared, if it
-/// * has an advisory or a table lock, which must last until its turn in the commit order;
+/// * has an advisory or a table lock, which must last until other branches have committed;
 /// * may have written through `postgres_fdw`, which assigns no xid (`docs/evidence/failures.md`, C9, H7, seen);
 /// * may have sent a NOTIFY, and would have to commit before the decision.
 pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'_>) -> Result<Probe, Unfit> {
@@ -230,20 +233,20 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
             None => Backend::of(session, row.optional(6)?).await?,
         };
         let may_have_written = !(work.is_read_only && still_read_only);
+        // Only work in a database without foreign servers fits the record.
+        let fits_record = is_beside_log && row.is(7, "true");
         // A standby assigns none. It is asked only so that a write through a foreign server fails.
-        if xid.is_none() && (server.is_some() || may_have_written) {
-            let [always, if_foreign] = [!work.may_stay_open && !still_read_only, may_have_written]
+        if xid.is_none() && (server.is_some() || may_have_written) && !(work.is_alone && fits_record) {
+            let conditions = [!work.may_stay_open && !still_read_only, may_have_written, !work.is_alone]
                 .map(|flag| Some(if flag { "t" } else { "f" }));
-            xid = one_row(session, XID_IF_NEEDED, &[always, if_foreign]).await?.optional(0)?;
+            xid = one_row(session, XID_IF_NEEDED, &conditions).await?.optional(0)?;
         }
         let is_stale = is_repeatable_read
             && !work.is_read_only
             && inner.is_strict()
             && (work.was_begun_early || one_row(session, HAS_TABLE_LOCK, &[]).await?.get(0)?);
         // With a standby, a commit is certain only on a connection that shows warnings.
-        let may_be_last = is_beside_log
-            && row.is(7, "true")
-            && (!saw(&row.get::<String>(9)?) || inner.own_is_like_pool || is_lent);
+        let may_be_last = fits_record && (!saw(&row.get::<String>(9)?) || inner.own_is_like_pool || is_lent);
         let Hex(role) = row.get(2)?;
         let other_role = role != owner.name();
         let decider = if may_be_last && is_recognised {
@@ -295,6 +298,7 @@ pub(crate) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result
         time_max: local.statement_time_max(),
         may_be_last: true,
         may_stay_open: local.application().is_some(),
+        is_alone: false,
         was_begun_early: local.user().as_ref().is_some_and(|user| user.was_begun_early(name.branch)),
     };
     check(inner, local.session(), work).await.map_err(|unfit| {

@@ -1,7 +1,7 @@
 //! Ends the work of a lent session: it is prepared, or waits to commit with the decision (`last.rs`).
 //!
-//! Unless it is READ ONLY, it is prepared even without changes, since it may have sent a NOTIFY. So its check and its PREPARE can
-//! be sent together.
+//! A branch without changes may have sent a NOTIFY, so it must not commit before the decision. A sole root stays open until then.
+//! Any other is prepared unless it is READ ONLY, so its check and its PREPARE can be sent together.
 
 use futures::future::BoxFuture;
 use pactum_core::vote::{AbortKind, AbortReason};
@@ -41,19 +41,33 @@ pub(super) enum Left {
     /// Its settings, if they may have changed.
     Idle(Option<i64>),
     Last(Waiting),
+    /// Its local transaction, which has changed nothing.
+    Reader,
 }
 
-/// `commits_first`: the session can wait for the decision, and no other branch must commit before this one.
+/// Where a branch stands in its transaction. No part of the SDK's interface.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Position {
+    /// Its session cannot wait for the decision, or another branch must commit before it.
+    Any,
+    /// Its session waits for the decision, and no other branch must commit before it.
+    First,
+    /// The same, and there is no other branch.
+    Alone,
+}
+
 pub(super) async fn vote(
     inner: &Inner,
     session: &mut dyn Session,
     branch: &BranchContext,
     admitted: &Admitted,
-    commits_first: bool,
+    position: Position,
 ) -> Result<(Prepared, Left), AbortReason> {
-    let may_be_last = commits_first && inner.last_branches().is_some();
+    let is_alone = position == Position::Alone;
+    let may_be_last = position != Position::Any && inner.last_branches().is_some();
     let may_be_stale = admitted.isolation == Isolation::RepeatableRead && inner.is_strict();
-    if !(may_be_last || may_be_stale || admitted.is_read_only) {
+    if !(is_alone || may_be_last || may_be_stale || admitted.is_read_only) {
         return prepare_at_once(inner, session, branch, admitted).await;
     }
     let work = Work {
@@ -63,13 +77,17 @@ pub(super) async fn vote(
         backend: None,
         time_max: time_max(branch),
         may_be_last,
-        may_stay_open: false,
+        may_stay_open: is_alone,
+        is_alone,
         was_begun_early: false,
     };
     let mut probe = probe::check(inner, session, work).await.map_err(|unfit| unfit.reason)?;
     probe.other_role &= !inner.phase_two().connections.purpose().is_superuser();
     let around = (Sql::default().text(LIFT_GUARD), Then::Idle);
     let Some(xid) = probe.xid else {
+        if is_alone {
+            return Ok((Prepared::ReadOnly, Left::Reader));
+        }
         let settings = prepare::commit_read_only(inner, session, &branch.name, around, &probe).await?;
         return Ok((Prepared::ReadOnly, Left::Idle(settings)));
     };
