@@ -226,6 +226,30 @@ async fn a_borrow_waits_with_sqlx() {
 }
 
 #[tokio::test]
+async fn only_a_transaction_that_declines_the_rule_reads_old_rows() {
+    let (stage, counter) = with_sqlx().await;
+    let with_handles = async |tx: Context, sql: &'static str| -> Done {
+        stage.locks.on(&tx).execute(TOUCH).await?;
+        Ok(counter.on(&tx).execute(sql).await.map(drop)?)
+    };
+    let with_borrows = async |tx: Context, sql: &'static str| -> Done {
+        let mut branch = counter.begin(&tx).await?;
+        stage.in_locks(&tx, TOUCH).await?;
+        Ok(branch.execute(sql).await.map(drop)?)
+    };
+    // The rival stays stopped, so a program that waits for it never ends.
+    let without_rule = || stage.pactum.begin().without_waiting_rule();
+    for reading in [
+        without_rule().atomic(|tx| with_handles(tx, FIND)).boxed_local(),
+        without_rule().atomic(|tx| with_borrows(tx, FIND)).boxed_local(),
+    ] {
+        let error = stage.beside(Rival::CommittedInLocks, reading).await.unwrap_err();
+        assert!(error.to_string().contains("more than one row"), "{error}");
+    }
+    stage.check("after others have declined", with_handles).await;
+}
+
+#[tokio::test]
 async fn a_borrow_and_a_first_begin_wait_on_owned_sessions() {
     let mut stage = Stage::start().await;
     let counter = stage.pactum.connect_postgres("counter", &database().await).await.unwrap();

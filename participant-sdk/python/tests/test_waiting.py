@@ -143,6 +143,14 @@ def test_a_lock_in_the_inner_database_guards_the_outer_one(send: Callable[..., A
         assert send(order, COUNT) == [(1,)]
 
 
+def test_a_transaction_that_declines_the_rule_reads_old_rows(sale: Sale) -> None:
+    sale.hold(sale.orders)
+    with pactum.transaction(waiting_rule=False):
+        assert (read(sale.stock), read(sale.orders)) == (1, 0)
+    with pactum.transaction():
+        assert (read(sale.stock), read(sale.orders)) == (1, 1)
+
+
 def test_the_parameters_of_executemany_may_take_the_lock(sale: Sale) -> None:
     sale.hold(sale.orders)
     with pactum.transaction(), sale.orders.begin() as order:

@@ -36,11 +36,17 @@ pub struct Begin {
     pub(super) shared: Arc<Shared>,
     pub(super) details: Details,
     pub(super) total_timeout: Option<Duration>,
+    has_waiting_rule: bool,
 }
 
 impl Begin {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { details: Details::new(shared.mode.commit_order), shared, total_timeout: None }
+        Self {
+            details: Details::new(shared.mode.commit_order),
+            shared,
+            total_timeout: None,
+            has_waiting_rule: true,
+        }
     }
 
     details_options!();
@@ -49,6 +55,15 @@ impl Begin {
     /// Without it, each run gets the whole [`timeout`](Self::timeout).
     pub fn total_timeout(mut self, timeout: Duration) -> Self {
         self.total_timeout = Some(timeout);
+        self
+    }
+
+    /// Lets its statements run without [catching up](crate::catch_up) when they turn to another database. It still commits in
+    /// all databases or in none, but a lock or a row that it finds in one database says nothing about the others.
+    ///
+    /// Other transactions still wait, and so do the services that this one calls.
+    pub fn without_waiting_rule(mut self) -> Self {
+        self.has_waiting_rule = false;
         self
     }
 
@@ -81,6 +96,9 @@ impl Begin {
         let context = Context::begin(id, self.details.timeout, self.details.traceparent.as_deref());
         if self.shared.mode.is_strict {
             context.make_strict();
+        }
+        if !self.has_waiting_rule {
+            context.decline_waiting_rule();
         }
         self.shared.descriptions.insert(id, self.details.clone());
         Ok(Transaction {

@@ -63,6 +63,8 @@ pub(super) struct Sightings {
     /// Whether the program has borrowed connections to two databases at once, as in a `join!`. From then on, the order of its
     /// borrows says nothing about the order in which its statements end.
     is_concurrent: bool,
+    /// Whether the program has said that it needs no wait.
+    is_declined: bool,
 }
 
 struct DatabaseUse {
@@ -121,6 +123,11 @@ impl Sightings {
         self.loans.iter().filter(move |loan| loan.name != *name).filter_map(|loan| loan.last_borrow)
     }
 
+    /// Whether the program borrows a second connection in one poll, and so may use both without a wait that it needs.
+    fn misses_waits(&self, name: &ResourceName, now: PollId) -> bool {
+        !self.is_declined && self.borrows_beside(name).any(|other| other.is_same(now))
+    }
+
     fn is_wait_due(&mut self, name: &ResourceName, point: WaitPoint) -> bool {
         let database = self.database(name);
         let caught_up_at = match point {
@@ -138,11 +145,16 @@ impl Enlisted {
     fn is_wait_due(&mut self, name: &ResourceName, point: WaitPoint) -> bool {
         // A call to a service whose response the SDK has not recorded counts as a use of that service, since the
         // program may know the result already.
-        self.unanswered > 0 && point == WaitPoint::Await || self.sightings.is_wait_due(name, point)
+        let has_open_call = self.unanswered > 0 && point == WaitPoint::Await;
+        !self.sightings.is_declined && (has_open_call || self.sightings.is_wait_due(name, point))
     }
 }
 
 impl Context {
+    pub(crate) fn decline_waiting_rule(&self) {
+        self.lock().sightings.is_declined = true;
+    }
+
     /// Whether the transaction must wait before it begins work in this database.
     pub(crate) fn is_wait_due(&self, name: &ResourceName) -> bool {
         self.lock().is_wait_due(name, WaitPoint::Await)
@@ -218,7 +230,7 @@ impl Borrower {
     /// and the wait is then tried again at the next borrow.
     pub(crate) fn borrow(&self, name: &ResourceName, send_wait: impl FnOnce(&Context, Used) -> bool) {
         let now = PollId::current();
-        if self.context.lock().sightings.borrows_beside(name).any(|other| other.is_same(now)) {
+        if self.context.lock().sightings.misses_waits(name, now) {
             warn_of_two_borrows();
         }
         let clock = self.note_use(name);

@@ -113,10 +113,11 @@ class Pactum:
         labels: Mapping[str, str] | None = None,
         join: bool | None = None,
         commit_order: CommitOrder | None = None,
+        waiting_rule: bool = True,
     ) -> Transaction:
         """See :func:`pactum.transaction`."""
         request = t.BeginRequest(details=types.Details(name=name or caller(), labels=labels))
-        return Transaction(self, request, timeout, join, _checked(commit_order or self._commit_order))
+        return Transaction(self, request, timeout, join, _checked(commit_order or self._commit_order), waiting_rule)
 
     def snapshot(self, *databases: Postgres) -> Snapshot:
         """See :func:`pactum.snapshot`."""
@@ -193,8 +194,9 @@ class Transaction:
         timeout: float,
         join: bool | None,
         order: CommitOrder = _DEFAULT_ORDER,
+        waiting_rule: bool = True,
     ) -> None:
-        self._order = order
+        self._order, self._has_waiting_rule = order, waiting_rule
         self._pactum, self._request, self._timeout, self._join = pactum, request, timeout, join
         request.timeout.FromMilliseconds(int(timeout * 1000))
         self._owner = pactum._targets[0]
@@ -307,6 +309,7 @@ class Transaction:
 
     def _enter(self, context: Context) -> Context:
         context._tasks.note_owner()
+        context._uses.has_waiting_rule = self._has_waiting_rule
         self._context, self._token = context, active.set(context)
         return context
 
@@ -533,6 +536,7 @@ def transaction(
     labels: Mapping[str, str] | None = None,
     join: bool | None = None,
     commit_order: CommitOrder | None = None,
+    waiting_rule: bool = True,
 ) -> Transaction:
     """Begins a transaction, for use with ``with`` or ``async with``.
 
@@ -548,10 +552,15 @@ def transaction(
     With the ``commit_order`` "bounded" it waits up to 4 s, and with "none" not at all. With both, a program that does
     not catch up can lose updates.
 
+    With ``waiting_rule=False``, its statements do not catch up when they turn to another database. A lock or a row in
+    one database then says nothing about the others.
+
     Raises at the end of the block: :class:`Aborted`, :class:`OutcomeUnknown`, :class:`Refused`, and
     :class:`HeuristicOutcome`. Without an exception it is committed, durably.
     """
-    return _connected().transaction(name, timeout=timeout, labels=labels, join=join, commit_order=commit_order)
+    return _connected().transaction(
+        name, timeout=timeout, labels=labels, join=join, commit_order=commit_order, waiting_rule=waiting_rule
+    )
 
 
 def snapshot(*databases: Postgres) -> Snapshot:

@@ -27,6 +27,8 @@ class Uses:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self.moment = 0
+        #: False if the program has said that it needs no wait.
+        self.has_waiting_rule = True
         #: The moment of the last use of each database. `_service` is the moment of the last use of any other service.
         self._databases: dict[str, int] = {}
         self._service = 0
@@ -58,4 +60,4 @@ class Uses:
             since = self._caught_up.get(database, 0)
             others = [name for name, moment in self._databases.items() if moment > since and name != database]
             has_service = self._service > since or self._open_calls > 0
-        return Used(frozenset(others), has_service) if others or has_service else None
+        return Used(frozenset(others), has_service) if self.has_waiting_rule and (others or has_service) else None
