@@ -40,7 +40,7 @@ func (b *block) nest(isolation sql.IsolationLevel) (*block, error) {
 	if err := b.refusal(); err != nil {
 		return nil, err
 	}
-	if isolation > max(t.isolation, sql.LevelReadCommitted) {
+	if isolation > max(t.mode.Isolation, sql.LevelReadCommitted) {
 		return nil, errNestedMode
 	}
 	b.unfinished++

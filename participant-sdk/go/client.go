@@ -39,7 +39,7 @@ func (c *Client) Run(ctx context.Context, work func(context.Context) error, opti
 func (c *Client) Atomic(ctx context.Context, work func(context.Context) error, options ...Option) error {
 	settings := c.settings(ctx, options)
 	if outer := blockOf(ctx); outer != nil {
-		inner, err := outer.nest(settings.isolation)
+		inner, err := outer.nest(settings.mode.Isolation)
 		if err != nil {
 			return err
 		}

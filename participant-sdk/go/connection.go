@@ -31,7 +31,7 @@ type pool interface {
 }
 
 type connection interface {
-	begin(ctx context.Context, level sql.IsolationLevel, isAtGateway bool) error
+	begin(ctx context.Context, mode sql.TxOptions, isAtGateway bool) error
 	commit(context.Context) error
 	rollBack(context.Context) error
 	exec(ctx context.Context, query string) error
@@ -73,11 +73,15 @@ func isInterruptedLogin(err error) bool {
 	return (isDisconnect(err) || hasState(err, "57P03")) && !(errors.As(err, &network) && network.Timeout())
 }
 
-func beginStatement(level sql.IsolationLevel) string {
-	if level == sql.LevelDefault {
-		return "BEGIN"
+func beginStatement(mode sql.TxOptions) string {
+	statement := "BEGIN"
+	if mode.Isolation != sql.LevelDefault {
+		statement += " ISOLATION LEVEL " + mode.Isolation.String()
 	}
-	return "BEGIN ISOLATION LEVEL " + level.String()
+	if mode.ReadOnly {
+		statement += " READ ONLY"
+	}
+	return statement
 }
 
 func rollBackAndRelease(ctx context.Context, conn connection) {

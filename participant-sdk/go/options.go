@@ -12,8 +12,9 @@ type Option func(*settings)
 type settings struct {
 	timeout           time.Duration
 	retries           int
-	isolation         sql.IsolationLevel
+	mode              sql.TxOptions
 	name, traceparent string
+	declinesWait      bool
 	hasRetries        bool // Whether retries was chosen, and is not the default of Atomic.
 	isStrict          bool // Whether all work that would commit alone aborts the block. Atomic tolerates some.
 }
@@ -37,7 +38,16 @@ func once(options []Option) []Option {
 }
 
 // WithIsolation sets the isolation level in all databases.
-func WithIsolation(level sql.IsolationLevel) Option { return func(s *settings) { s.isolation = level } }
+func WithIsolation(level sql.IsolationLevel) Option {
+	return func(s *settings) { s.mode.Isolation = level }
+}
+
+// WithReadOnly makes the transaction READ ONLY in all databases of this service, so that none of them is prepared.
+func WithReadOnly() Option { return func(s *settings) { s.mode.ReadOnly = true } }
+
+// WithoutWaitingRule lets the block turn to another database without waiting for the commits that are under way there.
+// It still commits in all databases or in none, but a lock or a row in one database says nothing about the others.
+func WithoutWaitingRule() Option { return func(s *settings) { s.declinesWait = true } }
 
 // WithTraceparent sets the parent span of the commit in a trace. span is a W3C traceparent.
 func WithTraceparent(span string) Option { return func(s *settings) { s.traceparent = span } }

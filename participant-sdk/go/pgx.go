@@ -91,8 +91,8 @@ type pgxConnection struct {
 	conn   *pgx.Conn
 }
 
-func (c pgxConnection) begin(ctx context.Context, level sql.IsolationLevel, _ bool) error {
-	return c.exec(ctx, beginStatement(level))
+func (c pgxConnection) begin(ctx context.Context, mode sql.TxOptions, _ bool) error {
+	return c.exec(ctx, beginStatement(mode))
 }
 
 func (c pgxConnection) commit(ctx context.Context) error   { return c.exec(ctx, "COMMIT") }

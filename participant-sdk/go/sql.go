@@ -75,11 +75,11 @@ type sqlConnection struct {
 	testTx *sql.Tx
 }
 
-func (c *sqlConnection) begin(ctx context.Context, level sql.IsolationLevel, isAtGateway bool) (err error) {
+func (c *sqlConnection) begin(ctx context.Context, mode sql.TxOptions, isAtGateway bool) (err error) {
 	if isAtGateway {
-		return c.exec(ctx, beginStatement(level))
+		return c.exec(ctx, beginStatement(mode))
 	}
-	c.testTx, err = c.conn.BeginTx(context.WithoutCancel(ctx), &sql.TxOptions{Isolation: level})
+	c.testTx, err = c.conn.BeginTx(context.WithoutCancel(ctx), &mode)
 	return err
 }
 

@@ -49,7 +49,7 @@ func (f fixture) status() byte                                { return statusUnk
 func (f fixture) release()                                    {}
 func (f fixture) discard()                                    {}
 
-func (f fixture) begin(ctx context.Context, _ sql.IsolationLevel, _ bool) error {
+func (f fixture) begin(ctx context.Context, _ sql.TxOptions, _ bool) error {
 	return f.send(ctx, "SAVEPOINT pactum")
 }
 

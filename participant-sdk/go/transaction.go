@@ -98,10 +98,15 @@ func (t *transaction) contextText() string {
 }
 
 func (t *transaction) enterOptions() string {
-	if t.id != "" {
-		return "context=" + t.contextText()
+	options := url.Values{}
+	if t.declinesWait {
+		options.Set("waiting_rule", "off")
 	}
-	options := url.Values{"traceparent": {t.traceparent}}
+	if t.id != "" {
+		options.Set("context", t.contextText())
+		return options.Encode()
+	}
+	options.Set("traceparent", t.traceparent)
 	if t.name != "" {
 		options.Set("name", t.name)
 	}
@@ -137,7 +142,7 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 		if opened.isAtGateway, err = t.expectsGateway(ctx, p, conn); err != nil {
 			return err
 		}
-		if err := conn.begin(ctx, t.isolation, opened.isAtGateway); err != nil || !opened.isAtGateway {
+		if err := conn.begin(ctx, t.mode, opened.isAtGateway); err != nil || !opened.isAtGateway {
 			return err
 		}
 		text, err := conn.text(ctx, "SELECT pactum.enter($1)", t.enterOptions())

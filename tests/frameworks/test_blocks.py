@@ -139,6 +139,22 @@ def test_the_isolation_level_holds_in_each_database_for_one_block(app):
 
 
 @pytest.mark.packages
+@each_database
+def test_a_read_only_block_refuses_a_write_in_each_database(app, stage, db):
+    reads = [sql(each, "SELECT count(*) FROM notes") for each in DATABASES]
+    # PostgreSQL would refuse to prepare the NOTIFY.
+    app.run(atomic(*reads, sql(db, "NOTIFY read"), readOnly=True))
+    with fails("read-only"):
+        app.run(atomic(*reads, insert(db, 1), readOnly=True))
+
+
+@pytest.mark.packages
+@each_database
+def test_a_block_that_only_reads_one_database_is_not_prepared(app, db):
+    app.run(atomic(sql(db, "SELECT count(*) FROM notes"), sql(db, "NOTIFY read"), retries=0))
+
+
+@pytest.mark.packages
 def test_the_name_and_the_trace_reach_the_log_and_a_service(app, stage):
     name, headers = "it's */ 100% ü &context=", []
     service = stage.serve(lambda sent: (headers.append(sent) or 409, {}))

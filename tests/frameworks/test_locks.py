@@ -66,6 +66,11 @@ def late_rival(stage, locked, guarded):
     assert is_held.is_set()
 
 
+def misses_rival(db):
+    """Returns a step that fails if it sees the rival's row."""
+    return sql(db, "SELECT 1 / (1 - count(*)) FROM notes")
+
+
 def test_the_rival_is_invisible_without_a_wait(app, stage):
     with late_rival(stage, "stock", "orders") as (commit_half, _), fails("by zero"):
         count = sql("orders", "SELECT 1 / count(*) FROM notes")
@@ -80,6 +85,31 @@ def test_a_lock_guards_the_other_database(app, stage, db, used_before):
         reads = [sql(each, "SELECT 1") for each in used_before]
         app.run(atomic(*reads, commit_half, lock(other(db)), commit_soon, next_number(db)))
     stage.expect(**{db: [1, 2]})
+
+
+@pytest.mark.packages
+@each_database
+@pytest.mark.parametrize("used_before", [(), DATABASES], ids=["first_use", "turn"])
+def test_a_block_can_decline_the_waiting_rule(app, stage, db, used_before):
+    with late_rival(stage, other(db), db) as (commit_half, _):
+        reads = [sql(each, "SELECT 1") for each in used_before]
+        app.run(atomic(*reads, commit_half, lock(other(db)), misses_rival(db), withoutWaitingRule=True))
+    stage.expect(**{db: [1]})
+
+
+@pytest.mark.only("spring")
+def test_a_label_declines_the_waiting_rule(app, stage):
+    with late_rival(stage, "stock", "orders") as (commit_half, _):
+        app.run({"op": "without_waiting_rule", "steps": [commit_half, lock("stock"), misses_rival("orders")]})
+    stage.expect([1])
+
+
+@pytest.mark.packages
+def test_a_nested_block_cannot_decline_the_waiting_rule(app, stage):
+    with late_rival(stage, "stock", "orders") as (commit_half, commit_soon):
+        inner = atomic(next_number("orders"), withoutWaitingRule=True)
+        app.run(atomic(commit_half, lock("stock"), commit_soon, inner))
+    stage.expect([1, 2])
 
 
 @pytest.mark.packages

@@ -13,12 +13,15 @@ from clients import Driver, built, task
 from kit import INHERITED, ROOT, attempt, run, side_by_side, temporary_directory
 from kit.bench import compare, in_turns
 from kit.sql import value
-from steps import DATABASES, both_now, repeat
+from steps import DATABASES, atomic, both_now, insert, plain, repeat, sql
 
 #: The exit status of `tasks readme` if the language's tools cannot install from git.
 NOT_POSSIBLE = 77
 
 SPEED_GOAL = 0.9
+
+#: The work of a block in one database, and the goal for its rate beside a plain transaction.
+ONE_DATABASE = {"reads": (sql("orders", "SELECT 1"), 0.7), "writes": (insert("orders", "NULL"), 0.6)}
 
 
 def test_linters_and_unit_tests_pass(package):
@@ -77,3 +80,30 @@ def test_speed_beside_the_same_calls_by_hand(variant, stage, capsys):
     with capsys.disabled():
         print(flush=True)
         compare(f"{variant}, to the calls by hand", packaged, by_hand, SPEED_GOAL)
+
+
+@pytest.mark.speed
+@pytest.mark.only("go", "node")
+@pytest.mark.parametrize("work", ONE_DATABASE)
+def test_speed_in_one_database_beside_a_plain_transaction(variant, stage, capsys, work):
+    """Prints the throughput of a block relative to the framework's own transaction, both through the gateway."""
+    in_flight, times = 16, 50
+    warm_up, rounds = int(os.environ.get("WARM_UP", 1)), int(os.environ.get("ROUNDS", 5))
+    step, goal = ONE_DATABASE[work]
+    forms = {"block": atomic(step), "plain": plain("orders", step)}
+
+    def rate(form):
+        began = time.monotonic()
+        side_by_side(in_flight, app.run, [repeat(times, forms[form])] * in_flight)
+        return in_flight * times / (time.monotonic() - began)
+
+    port = stage.add_gateway(server_port=stage.server.port)
+    with Driver(variant, stage, port, {"orders": ("orders", in_flight)}, BENCHMARK="1") as app:
+        blocks, plains = in_turns(rate, list(forms), rounds, warm_up)
+    stage.stop_gateway(port)
+
+    written = 2 * (warm_up + rounds) * in_flight * times if work == "writes" else 0
+    assert stage.direct["orders"].execute("DELETE FROM notes").rowcount == written
+    with capsys.disabled():
+        print(flush=True)
+        compare(f"{variant}, a block that {work} one database, to a plain transaction", blocks, plains, goal)

@@ -69,6 +69,24 @@ def test_only_a_turn_to_another_database_waits(waits):
     ]
 
 
+def test_only_the_outermost_block_can_decline_the_rule_and_only_until_its_end(waits):
+    with request():
+        waits.clear()
+        with atomic(waiting_rule=False), atomic():
+            write("one", "default", "stock")
+            names("default")
+        assert waits == []
+        assert names("stock") == {"one"}
+        assert waits == [("stock", "default")]
+
+    for outer in atomic, transaction.atomic:
+        waits.clear()
+        with request(), outer(), atomic(waiting_rule=False):
+            names("default")
+            names("stock")
+        assert waits == [("stock", "default")]
+
+
 def test_each_chunk_of_an_iterator_counts_as_a_use(waits):
     write("one")
     write("two")

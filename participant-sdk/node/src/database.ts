@@ -12,6 +12,12 @@ const QUICK_FAILURE_MS = 2000;
 /** With the growing pauses between them, so many broken connections take about 30 s. */
 const SKIPPED_MAX = 250;
 
+/** The options of BEGIN. */
+interface Mode {
+  isolation: string | undefined;
+  readOnly: boolean | undefined;
+}
+
 export interface Lease {
   client: ClientBase;
   release(mustClose: boolean): unknown;
@@ -89,10 +95,10 @@ export class Connection {
   }
 
   /** Begins the branch. In tests, a fixture may have begun a transaction on this connection. */
-  async begin(isolation: string | undefined, mayBypass: boolean): Promise<void> {
+  async begin({ isolation, readOnly }: Mode, mayBypass: boolean): Promise<void> {
     this.isInFixture = mayBypass && this.status === "T";
     this.isAtGateway = !mayBypass || (!this.isInFixture && (await this.#leadsToGateway()));
-    const begin = isolation ? `BEGIN ISOLATION LEVEL ${isolation}` : "BEGIN";
+    const begin = `BEGIN${isolation ? ` ISOLATION LEVEL ${isolation}` : ""}${readOnly ? " READ ONLY" : ""}`;
     await this.query(this.isInFixture ? "SAVEPOINT pactum" : begin);
   }
 

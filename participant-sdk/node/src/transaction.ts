@@ -24,6 +24,13 @@ export interface TransactionOptions {
   name?: string | undefined;
   /** The isolation level in each database. */
   isolation?: Isolation | undefined;
+  /** Makes the transaction READ ONLY in each database of this service, so that none of them is prepared. */
+  readOnly?: boolean | undefined;
+  /**
+   * With `false`, the block turns to another database without waiting for the commits that are under way there. It
+   * still commits in all databases or in none, but a lock or a row in one database says nothing about the others.
+   */
+  waitingRule?: boolean | undefined;
   /**
    * The parent span of the commit in a trace, as a W3C traceparent. The default is the active span of OpenTelemetry.
    */
@@ -143,14 +150,14 @@ export class Transaction {
   }
 
   async enter(database: Database): Promise<Connection> {
-    const { isolation, timeoutMs } = this.options;
+    const { isolation, readOnly, timeoutMs } = this.options;
     // Without a deadline yet, the transaction waits for the pool as long as it would without Pactum.
     const deadline = this.context || timeoutMs ? this.deadline : Infinity;
     try {
       const held = this.context ? [...this.#branches.keys()] : [];
       const source = held.length > 0 ? { ...database, acquire: () => acquireLater(held, database) } : database;
       const { connection } = await connect(source, deadline, async (branch) => {
-        await branch.begin(isolation, this.mayBypass);
+        await branch.begin({ isolation, readOnly }, this.mayBypass);
         const real = [branch, ...this.#branches.values()].filter((each) => !each.isInFixture);
         if (real.some((each) => each.isAtGateway !== real[0]?.isAtGateway)) {
           throw new UsageError("one pool leads to a gateway and another does not, so they cannot commit together");
@@ -176,7 +183,7 @@ export class Transaction {
     const { timeoutMs, name, traceparent } = this.options;
     const options = this.context ? { context: this.context } : { timeout_ms: timeoutMs, name, traceparent };
 
-    const query = new URLSearchParams();
+    const query = new URLSearchParams(this.options.waitingRule === false ? "waiting_rule=off" : "");
     for (const [key, value] of Object.entries(options)) {
       if (value !== undefined) query.set(key, String(value));
     }

@@ -28,6 +28,8 @@ type step struct {
 	Timeout float64
 	Retries *int
 	Key     *string
+
+	ReadOnly, WithoutWaitingRule bool
 }
 
 type request struct {
@@ -137,6 +139,12 @@ func (p program) atomic(ctx context.Context, s step) error {
 	}
 	if s.Isolation != "" {
 		options = append(options, pactum.WithIsolation(sql.LevelSerializable))
+	}
+	if s.ReadOnly {
+		options = append(options, pactum.WithReadOnly())
+	}
+	if s.WithoutWaitingRule {
+		options = append(options, pactum.WithoutWaitingRule())
 	}
 	if s.Key == nil {
 		return client.Atomic(ctx, func(ctx context.Context) error { return p.run(ctx, s.Steps) }, options...)

@@ -28,6 +28,8 @@ interface Step {
   retries?: number;
   traceparent?: string;
   isolation?: "serializable";
+  readOnly?: boolean;
+  withoutWaitingRule?: boolean;
 }
 
 withoutGateway("WITHOUT_GATEWAY" in process.env);
@@ -96,9 +98,10 @@ async function runStep(step: Step, state: State): Promise<unknown> {
 }
 
 async function runBlock(step: Step, state: State) {
-  const { key, request, timeout, name, retries, traceparent, isolation } = step;
+  const { key, request, timeout, name, retries, traceparent, isolation, readOnly } = step;
   const idempotency = key === undefined ? undefined : { database: stores.orders.handle, scope: "test", key, request };
-  const options = { timeoutMs: timeout && timeout * 1000, name, retries, traceparent, isolation, idempotency };
+  const mode = { isolation, readOnly, waitingRule: !step.withoutWaitingRule };
+  const options = { timeoutMs: timeout && timeout * 1000, name, retries, traceparent, idempotency, ...mode };
 
   const result = await atomic(() => run(step.steps, { ...state, isInBlock: true }).then(() => step.text), options);
   if (idempotency) state.notes.push(result);

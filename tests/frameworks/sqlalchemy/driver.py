@@ -185,6 +185,7 @@ class Program:
         options = {name: step[name] for name in ("timeout", "name", "retries", "traceparent") if name in step}
         if "isolation" in step:
             options["isolation"] = step["isolation"].upper()
+        options |= {"read_only": "readOnly" in step, "waiting_rule": "withoutWaitingRule" not in step}
         key = Key("test", step["key"], step["request"], timedelta(hours=1)) if "key" in step else None
 
         result = wait(pactum.run(native(self.run, step["steps"], None, step.get("text")), key=key, **options))

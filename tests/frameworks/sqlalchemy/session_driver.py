@@ -17,9 +17,9 @@ from sqlalchemy import event, text
 
 
 @cache
-def set_up(timeout=None, name=None):
+def set_up(timeout=None, name=None, waiting_rule=True):
     maker = new_maker(binds={models[db]: engines[db] for db in models})
-    return maker, commit_together(maker, timeout=timeout, name=name)
+    return maker, commit_together(maker, timeout=timeout, name=name, waiting_rule=waiting_rule)
 
 
 Session, pactum = set_up()
@@ -74,7 +74,7 @@ class Program(driver.Program):
         event.listen(session, "after_commit", hook)
 
     def repeat(self, step, retries):
-        maker, _ = set_up(step.get("timeout"), step.get("name"))
+        maker, _ = set_up(step.get("timeout"), step.get("name"), "withoutWaitingRule" not in step)
         span = trace.get_current_span(propagate.extract(step))
         try:
             with trace.use_span(span) if "traceparent" in step else nullcontext():
@@ -86,9 +86,11 @@ class Program(driver.Program):
         self.repeat(step, retries - 1)
 
     def commit(self, session, step):
-        if "isolation" in step:
+        mode = {"isolation_level": step["isolation"].upper()} if "isolation" in step else {}
+        mode |= {"postgresql_readonly": True} if "readOnly" in step else {}
+        if mode:
             for db, model in models.items():
-                engine = engines[db].execution_options(isolation_level=step["isolation"].upper())
+                engine = engines[db].execution_options(**mode)
                 (session.sync_session if IS_ASYNC else session).bind_mapper(model, blocking(engine))
         if "key" in step:
             return self.with_key(session, step)

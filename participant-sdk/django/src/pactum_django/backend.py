@@ -273,7 +273,7 @@ class PactumMixin(BaseDatabaseWrapper):
 
     def _wait(self) -> None:
         if self._waits and self.connection:
-            program.turn_to(self, begins=self.work == Work.NONE)
+            program.turn_to(self, begins=self.work == Work.NONE, waits=not self.shared or self.shared.has_waiting_rule)
 
     # The methods below are called by Django.
 

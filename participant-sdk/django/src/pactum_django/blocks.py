@@ -75,14 +75,18 @@ class Atomic:
     durable: bool
     timeout: float | None
     retries: int
+    waiting_rule: bool = True
 
     @async_unsafe
     @contextmanager
     def _block(self) -> Iterator[SharedTransaction]:
         named = [member(alias) for alias in self.aliases]
-        if self.durable and is_inside_block():
+        is_nested = is_inside_block()
+        if self.durable and is_nested:
             raise RuntimeError("A durable atomic block cannot be inside another atomic block.")
         with block(named[0], named, savepoint=self.savepoint) as shared:
+            if not is_nested:
+                shared.has_waiting_rule = self.waiting_rule
             branches = shared.branches
             if self.timeout and not branches.deadline:
                 branches.deadline = time.monotonic() + self.timeout
@@ -133,6 +137,7 @@ def atomic(
     durable: bool = False,
     timeout: float | None = None,
     retries: int = 0,
+    waiting_rule: bool = True,
 ) -> Atomic: ...
 def atomic(
     *aliases: Any,
@@ -141,6 +146,7 @@ def atomic(
     durable: bool = False,
     timeout: float | None = None,
     retries: int = 0,
+    waiting_rule: bool = True,
 ) -> Any:
     """Like `transaction.atomic`, for all databases. Those that are not named join when they are used.
 
@@ -148,9 +154,17 @@ def atomic(
 
     `timeout`: the transaction aborts after so many seconds. The default is the gateway's.
     `retries`: how often a function runs again after a conflict or a lost connection, if nothing has committed.
+    `waiting_rule`: with False on the outermost block, a lock or a row in one database says nothing about the others.
     """
     if len(aliases) == 1 and callable(aliases[0]):
-        return atomic(using=using, savepoint=savepoint, durable=durable, timeout=timeout, retries=retries)(aliases[0])
+        return atomic(
+            using=using,
+            savepoint=savepoint,
+            durable=durable,
+            timeout=timeout,
+            retries=retries,
+            waiting_rule=waiting_rule,
+        )(aliases[0])
     aliases = (using, *aliases) if using else aliases or (DEFAULT_DB_ALIAS,)
     if not all(isinstance(alias, str) for alias in aliases):
         raise TypeError('Name each database in an argument of its own: atomic("default", "stock").')
@@ -158,4 +172,4 @@ def atomic(
         raise ValueError(f"The timeout must be above 0, and at most {TIMEOUT_MAX} seconds.")
     if not isinstance(retries, int) or retries < 0:
         raise ValueError("retries must be a whole number, and at least 0.")
-    return Atomic(aliases, savepoint, durable, timeout, retries)
+    return Atomic(aliases, savepoint, durable, timeout, retries, waiting_rule)

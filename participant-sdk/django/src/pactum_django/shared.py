@@ -66,6 +66,7 @@ class SharedTransaction:
         self.needed_rollback = False
         #: An error for the end of the outermost block, which would roll back in silence.
         self.unreported: Aborted | None = None
+        self.has_waiting_rule = True
         self._names = (f"{PREFIX}{number}" for number in itertools.count())
         self._guards = ExitStack()
         for each in covered:

@@ -53,12 +53,14 @@ class Program(threading.local):
     def has_used(self, name: str) -> None:
         self._used[name] = next(_ticks)
 
-    def turn_to(self, database: BaseDatabaseWrapper, begins: bool) -> None:
-        """Waits before a statement. `begins`: it is the first one of its local transaction."""
+    def turn_to(self, database: BaseDatabaseWrapper, begins: bool, waits: bool) -> None:
+        """Comes before each statement. `begins`: it is the first one of its local transaction."""
         # A worker may have read its job on a connection that Django does not know.
         if begins and not self.is_request and (queue := job_queue()):
             self.has_used(name_at_gateway(connections[queue]))
         self._databases[database.alias] = database
+        if not waits:
+            return
         own = name_at_gateway(database)
         seen = [name for name, tick in self._used.items() if tick > self._caught_up.get(own, 0) and name != own]
         # In a failed transaction, only a rollback can succeed.

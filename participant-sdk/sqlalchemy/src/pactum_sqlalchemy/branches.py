@@ -106,9 +106,8 @@ class BranchWithoutGateway(Branch):
         super().__init__(bind.connect() if isinstance(bind, Engine) else bind)
         self.owns_connection = isinstance(bind, Engine)
         is_nested, is_sqlite = self.connection.in_transaction(), bind.dialect.name == "sqlite"
-        self.configure(
-            {key: value for key, value in options.items() if key != "isolation_level" or not (is_nested or is_sqlite)}
-        )
+        of_begin = ("isolation_level", "postgresql_readonly") if is_nested or is_sqlite else ()
+        self.configure({key: value for key, value in options.items() if key not in of_begin})
 
         outermost = None if is_nested else self.connection.begin()
         # SQLite's driver sends BEGIN only before a write. The release of an earlier savepoint would then commit.

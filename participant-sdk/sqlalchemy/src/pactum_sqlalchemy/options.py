@@ -16,6 +16,10 @@ class BlockOptions(JoinOptions, total=False):
     timeout: float | None
     name: str | None
     retries: int
+    #: Makes the transaction READ ONLY in each database of this service, so that none of them is prepared.
+    read_only: bool
+    #: With False, the block turns to another database without waiting for the commits that are under way there.
+    waiting_rule: bool
 
 
 @dataclass
@@ -25,3 +29,5 @@ class Options:
     retries: int | None = None
     isolation: Isolation | None = None
     traceparent: str | None = None
+    read_only: bool = False
+    waiting_rule: bool = True

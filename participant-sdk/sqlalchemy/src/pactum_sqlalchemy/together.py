@@ -24,6 +24,7 @@ def commit_together(
     independent: Iterable[Any] = (),
     timeout: float | None = None,
     name: str | None = None,
+    waiting_rule: bool = True,
 ) -> Pactum: ...
 
 
@@ -34,16 +35,23 @@ def commit_together(
     independent: Iterable[Any] = (),
     timeout: float | None = None,
     name: str | None = None,
+    waiting_rule: bool = True,
 ) -> AsyncPactum: ...
 
 
 def commit_together(
-    sessions: Any, *, independent: Iterable[Any] = (), timeout: float | None = None, name: str | None = None
+    sessions: Any,
+    *,
+    independent: Iterable[Any] = (),
+    timeout: float | None = None,
+    name: str | None = None,
+    waiting_rule: bool = True,
 ) -> Pactum | AsyncPactum:
     """Makes the `commit()` of these sessions commit all of their binds, or none.
 
     The engines in `independent` take no part, and commit by themselves. `timeout` is in seconds, and counts from a
-    transaction's first use of a second database. The result is needed only for keys, services and outcomes.
+    transaction's first use of a second database. With `waiting_rule=False`, a lock or a row in one database says
+    nothing about the others. The result is needed only for keys, services and outcomes.
     """
     sessions = getattr(sessions, "session_factory", sessions)
     pactum: Pactum | AsyncPactum
@@ -61,6 +69,6 @@ def commit_together(
             "commit_together takes a sessionmaker, an async_sessionmaker, a scoped session or a Session class"
         )
 
-    own_sessions.listen(sessions, pactum.databases, Options(timeout=timeout, name=name))
+    own_sessions.listen(sessions, pactum.databases, Options(timeout=timeout, name=name, waiting_rule=waiting_rule))
     calls.has_own_sessions = True
     return pactum

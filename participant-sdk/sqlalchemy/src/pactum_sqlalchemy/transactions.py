@@ -174,7 +174,7 @@ class Transaction:
         if self.context is None:
             timeout_ms = None if self.options.timeout is None else round(self.options.timeout * 1000)
             options = {"timeout_ms": timeout_ms, "name": self.options.name, "traceparent": self.traceparent}
-        context = branch.enter(options)
+        context = branch.enter(options | {"waiting_rule": None if self.options.waiting_rule else "off"})
         self.context = self.context or context
 
     def bypasses(self, bind: Engine | Connection) -> bool:
@@ -205,6 +205,8 @@ class Transaction:
             self.refuse(f"{engine.url} is not in the bind= or binds= of the block's sessionmakers")
         if self.options.isolation:
             options = {"isolation_level": self.options.isolation, **options}
+        if self.options.read_only:
+            options = {"postgresql_readonly": True, **options}
 
         ended_before = self.ended
         branch = self._connect(bind, options)

@@ -34,17 +34,19 @@ public final class PactumTemplate {
     /** Null if the application has not chosen a number. */
     private final @Nullable Integer retries;
     private final @Nullable String traceparent;
+    private final boolean declinesWait;
 
     public PactumTemplate(PactumTransactionManager manager) {
-        this(manager, new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_NESTED), null, null);
+        this(manager, new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_NESTED), null, null, false);
     }
 
     private PactumTemplate(PactumTransactionManager manager, TransactionDefinition definition,
-            @Nullable Integer retries, @Nullable String traceparent) {
+            @Nullable Integer retries, @Nullable String traceparent, boolean declinesWait) {
         this.manager = manager;
         this.template = new TransactionTemplate(manager, definition);
         this.retries = retries;
         this.traceparent = traceparent;
+        this.declinesWait = declinesWait;
     }
 
     /** Sets the time limit for each attempt. */
@@ -62,22 +64,32 @@ public final class PactumTemplate {
         return with(definition -> definition.setIsolationLevel(level.value()));
     }
 
+    /** Makes the transaction read-only in each database, so that none of them is prepared. */
+    public PactumTemplate withReadOnly() {
+        return with(definition -> definition.setReadOnly(true));
+    }
+
+    /** Has the effect of {@link PactumTransactionManager#WITHOUT_WAITING_RULE}. */
+    public PactumTemplate withoutWaitingRule() {
+        return new PactumTemplate(manager, template, retries, traceparent, true);
+    }
+
     /** Sets how often the block is retried after a conflict. */
     public PactumTemplate withRetries(int count) {
-        return new PactumTemplate(manager, template, count, traceparent);
+        return new PactumTemplate(manager, template, count, traceparent, declinesWait);
     }
 
     /**
      * Sets the parent span of the commit in a trace, as a W3C traceparent. The default is OpenTelemetry's current span.
      */
     public PactumTemplate withTraceparent(String header) {
-        return new PactumTemplate(manager, template, retries, header);
+        return new PactumTemplate(manager, template, retries, header, declinesWait);
     }
 
     private PactumTemplate with(Consumer<DefaultTransactionDefinition> change) {
         var definition = new DefaultTransactionDefinition(template);
         change.accept(definition);
-        return new PactumTemplate(manager, definition, retries, traceparent);
+        return new PactumTemplate(manager, definition, retries, traceparent, declinesWait);
     }
 
     /** Runs a block that has no result. */
@@ -151,6 +163,7 @@ public final class PactumTemplate {
         var transaction = Resources.current().transaction;
         transaction.isGlobal = true;
         transaction.traceparent = traceparent;
+        transaction.declinesWait = declinesWait;
         try {
             return block.get();
         } catch (RuntimeException error) {

@@ -5,6 +5,7 @@ import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.interceptor.TransactionAttribute;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /**
@@ -12,6 +13,13 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
  * only one database commits as an ordinary local transaction.
  */
 public final class PactumTransactionManager implements PlatformTransactionManager {
+    /**
+     * A label for {@code @Transactional}. The transaction then turns to another database without waiting for the
+     * commits that are under way there. It still commits in all databases or in none, but a lock or a row in one
+     * database says nothing about the others.
+     */
+    public static final String WITHOUT_WAITING_RULE = "pactum.without-waiting-rule";
+
     final Engine engine;
 
     /** Manages each DataSource and each EntityManagerFactory among these beans. */
@@ -39,6 +47,8 @@ public final class PactumTransactionManager implements PlatformTransactionManage
 
         if (status.isNewTransaction()) {
             TransactionSynchronizationManager.registerSynchronization(resources.hooks);
+            resources.transaction.declinesWait = definition instanceof TransactionAttribute attribute
+                    && attribute.getLabels().contains(WITHOUT_WAITING_RULE);
         } else if (resources != null && resources.transaction.isJoined && definition != null) {
             // Spring ignores the isolation level of a method that joins an existing transaction. But this method may be
             // the application's outermost one, which joins only because PactumFilter began the transaction. So apply

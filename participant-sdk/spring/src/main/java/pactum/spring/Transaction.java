@@ -64,6 +64,7 @@ final class Transaction {
     boolean isGlobal;
     boolean isJoined;
     boolean isOver;
+    boolean declinesWait;
 
     /** Whether the switch for tests applies, which it does until the transaction meets a gateway or a real caller. */
     boolean mayBypass;
@@ -211,11 +212,12 @@ final class Transaction {
     }
 
     private String options() {
+        var options = option("waiting_rule", declinesWait ? "off" : null);
         if (context != null) {
-            return option("context", context);
+            return options + option("context", context);
         }
 
-        var options = option("name", definition.getName()) + option("traceparent", Traces.orCurrent(traceparent));
+        options += option("name", definition.getName()) + option("traceparent", Traces.orCurrent(traceparent));
         if (definition.getTimeout() == TransactionDefinition.TIMEOUT_DEFAULT) {
             return options;
         }

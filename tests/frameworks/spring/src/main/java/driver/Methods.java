@@ -7,6 +7,7 @@ import org.springframework.transaction.annotation.Isolation;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionalEventListener;
+import pactum.spring.PactumTransactionManager;
 
 /**
  * Methods with Spring's transaction annotations. Each runs the work that it is given, so that a test can run any code
@@ -44,6 +45,11 @@ class Methods {
 
     @Transactional(readOnly = true)
     public void readOnly(Runnable work) {
+        work.run();
+    }
+
+    @Transactional(label = PactumTransactionManager.WITHOUT_WAITING_RULE)
+    public void withoutWaitingRule(Runnable work) {
         work.run();
     }
 

@@ -133,6 +133,8 @@ class Steps {
         template = step.name() == null ? template : template.withName(step.name());
         template = step.retries() == null ? template : template.withRetries(step.retries());
         template = step.traceparent() == null ? template : template.withTraceparent(step.traceparent());
+        template = step.readOnly() == null ? template : template.withReadOnly();
+        template = step.withoutWaitingRule() == null ? template : template.withoutWaitingRule();
         return step.isolation() == null ? template : template.withIsolation(Isolation.SERIALIZABLE);
     }
 
