@@ -23,7 +23,9 @@ IN_BANK = (
     "pactum-readme-begin",
     "pactum-readme-borrowed",
     "pactum-readme-at-commit",
+    "pactum-readme-no-wait",
     "pactum-gateway",
+    "pactum-gateway-no-wait",
     "hand-written-readme",
 )
 PACTUM = ("pactum", "pactum-one-process", "hand-written-safe", *IN_BANK, "two-commits")
@@ -154,7 +156,9 @@ class Pactum(System):
     """The processes of `pactum bench transfer`. The `wrapper` starts the gateway, or else the load."""
 
     def __init__(self, name, program, banks, log, in_flight, directory, shape="AB", wrapper=()):
-        self.children, self.shape = [], {"steps": SHAPES[shape], "is_mixed": shape == "mixed"}
+        name, declines_wait = name.removesuffix("-no-wait"), name.endswith("-no-wait")
+        self.children = []
+        self.shape = {"steps": SHAPES[shape], "is_mixed": shape == "mixed", "declines_wait": declines_wait}
 
         def start(name, orders, wrapper=()):
             self.children.append(bench_child(program, name, orders, directory, wrapper))

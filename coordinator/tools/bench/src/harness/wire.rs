@@ -119,6 +119,9 @@ pub(crate) struct Shape {
     pub(crate) steps: Vec<[Option<String>; 2]>,
     /// Whether half of the transactions exchange the two banks.
     pub(crate) is_mixed: bool,
+    /// Whether the transactions decline the waiting rule.
+    #[serde(default)]
+    pub(crate) declines_wait: bool,
 }
 
 impl Run {

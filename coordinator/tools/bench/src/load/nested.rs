@@ -43,7 +43,8 @@ impl Worker for Nested {
     async fn once(&mut self, transfers: Transfers) -> Result<u64, BoxError> {
         const ENTER: &str = "SELECT pactum.enter($1)";
         const FINISH: &str = "SELECT pactum.finish($1)";
-        let (mut open, mut options, mut last) = (Vec::new(), Some(String::new()), 0);
+        let rule = if self.script.declines_wait { "waiting_rule=off&" } else { "" };
+        let (mut open, mut options, mut last) = (Vec::new(), Some(rule.to_owned()), 0);
         for step in self.script.draw(transfers.draw()) {
             let (bank, query) = match step {
                 [Some(query), None] => (0, query),
@@ -59,7 +60,7 @@ impl Worker for Nested {
                 options = self
                     .call(&mut open[bank], ENTER, options)
                     .await?
-                    .map(|context| format!("context={context}"));
+                    .map(|context| format!("{rule}context={context}"));
             } else if bank != last {
                 self.call(&mut open[bank], "SELECT pactum.turn()", None).await?;
             }

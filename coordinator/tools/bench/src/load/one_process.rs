@@ -125,7 +125,9 @@ impl Worker for Service {
             }
             Ok(())
         };
-        let done: Result<(), BoxError> = self.pactum.atomic(moving).await;
+        let begin = self.pactum.begin();
+        let begin = if self.script.declines_wait { begin.without_waiting_rule() } else { begin };
+        let done: Result<(), BoxError> = begin.atomic(moving).await;
         if self.accounts.is_some() {
             self.conflicts.repeated_runs += runs.into_inner().saturating_sub(1);
             if let Err(error) = &done

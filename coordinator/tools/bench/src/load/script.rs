@@ -13,6 +13,7 @@ use crate::participant::bank::{Change, UPDATE};
 pub(crate) struct Script {
     steps: Arc<[[Option<SqlStr>; 2]]>,
     is_mixed: bool,
+    pub(super) declines_wait: bool,
 }
 
 /// A statement with its values. It gets the amount as `$1` and the account as `$2`, and must find one row.
@@ -27,10 +28,17 @@ impl Script {
     /// Without a shape, the script runs [`UPDATE`] in one bank and then in the other.
     pub(crate) fn new(shape: Option<Shape>) -> Self {
         let update = || Some(UPDATE.to_owned());
-        let Shape { steps, is_mixed } = shape
-            .unwrap_or_else(|| Shape { steps: vec![[update(), None], [None, update()]], is_mixed: false });
+        let Shape { steps, is_mixed, declines_wait } = shape.unwrap_or_else(|| Shape {
+            steps: vec![[update(), None], [None, update()]],
+            is_mixed: false,
+            declines_wait: false,
+        });
         let shared = |sql: String| AssertSqlSafe(Arc::<str>::from(sql)).into_sql_str();
-        Self { steps: steps.into_iter().map(|step| step.map(|sql| sql.map(shared))).collect(), is_mixed }
+        Self {
+            steps: steps.into_iter().map(|step| step.map(|sql| sql.map(shared))).collect(),
+            is_mixed,
+            declines_wait,
+        }
     }
 
     /// The steps of one transaction.
