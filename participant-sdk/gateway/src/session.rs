@@ -307,9 +307,6 @@ impl Session {
             self.link.proxy.committed(None);
             return Continue(());
         };
-        if returned.is_open && ending != Ending::Unknown {
-            return self.end_reader(result.map(drop)).await;
-        }
         self.served.metrics.ended(ending);
         let is_lost = self.link.is_lost() || self.link.proxy.is_in_transaction();
         match result {
@@ -325,24 +322,6 @@ impl Session {
         } else {
             Continue(())
         }
-    }
-
-    /// Ends a sole root that has only read. The coordinator has decided first, since it may know a branch of a called service
-    /// whose response was lost.
-    async fn end_reader(&mut self, decided: Result<(), Report>) -> Step {
-        let error = match decided {
-            Ok(()) => match self.link.commands(&["CLOSE pactum_guard", "COMMIT"]).await {
-                Ok(()) => {
-                    self.served.metrics.ended(Ending::Committed);
-                    self.link.proxy.committed(None);
-                    return Continue(());
-                }
-                Err(lost) => self.link.error.take().unwrap_or_else(|| refusals::down(&lost.to_string())),
-            },
-            Err(error) => error,
-        };
-        self.served.metrics.ended(Ending::Aborted);
-        self.fail_commit(error).await
     }
 
     /// Also for a strict session: it is read-only by default, but some drivers begin each transaction with READ WRITE.

@@ -81,17 +81,30 @@ async fn hears(listener: &mut Client) -> bool {
 #[tokio::test]
 async fn a_reader_aborts_if_it_does_not_name_the_branch_of_a_service() {
     let (stand, mut a, mut b) = Stand::with_both().await;
-    a.run("LISTEN news").await;
     a.run("BEGIN").await;
     let context = a.run("SELECT pactum.enter('')").await;
-    a.run("NOTIFY news").await;
     enter(&mut b, &format!("context={context}"), 1).await;
     commit(&mut b, "").await;
 
     a.run("SELECT pactum.finish('')").await;
-    // A session gets its own notification with the answer to its COMMIT.
     assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
-    assert!(!hears(&mut a).await);
+    assert_eq!(stand.items().await, NONE);
+}
+
+#[tokio::test]
+async fn a_cursor_of_a_sole_branch_cannot_write_in_its_commit() {
+    let stand = Stand::start().await;
+    for database in ["a", "b"] {
+        let mut client = stand.client(database).await;
+        let function =
+            "CREATE FUNCTION add() RETURNS int LANGUAGE sql AS 'INSERT INTO items VALUES (1) RETURNING 1'";
+        stand.send(usize::from(database == "b"), function).await;
+        client.run("BEGIN").await;
+        client.run("SELECT pactum.enter('')").await;
+        client.run("DECLARE late CURSOR WITH HOLD FOR SELECT add()").await;
+        client.run("SELECT pactum.finish('')").await;
+        assert_eq!(client.ask("COMMIT").await, ["E 0A000", "Z I"], "{database}");
+    }
     assert_eq!(stand.items().await, NONE);
 }
 

@@ -187,10 +187,6 @@ pub struct LentBranch {
 pub struct Returned {
     /// Whether the branch has changed settings of the session for good. They stay even if the transaction aborts.
     pub has_other_settings: bool,
-    /// Whether a branch that is [alone](Position::Alone) has only read, and is still open with its guard. Its lender ends it as
-    /// the transaction has ended. No part of the SDK's interface.
-    #[doc(hidden)]
-    pub is_open: bool,
 }
 
 impl LentBranch {
@@ -369,7 +365,6 @@ impl LentBranch {
     fn returned(&self, left: &Left) -> Returned {
         Returned {
             has_other_settings: matches!(left, Left::Idle(Some(now)) if *now != self.admitted.settings),
-            is_open: matches!(left, Left::Reader),
         }
     }
 }

@@ -178,12 +178,13 @@ const PROBE_LENT_BESIDE_LOG: &str = probe_beside_log!(
     knows_insert!()
 );
 
-/// Assigns an xid if `$1`; or if `$2`, and the database has foreign servers; or if `$3`, and the branch has more locks than a query
-/// takes.
+/// Assigns an xid if `$1`; or if `$2`, and the database has foreign servers. Otherwise it looks for cursors WITH HOLD if the branch
+/// is alone (`$3`), and else for more locks than a query takes.
 const XID_IF_NEEDED: &str = "\
 SELECT CASE WHEN $1::text::bool OR $2::text::bool AND EXISTS (SELECT FROM pg_catalog.pg_foreign_server) \
-    OR $3::text::bool AND EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE pid = pg_backend_pid() \
-        AND locktype IN ('relation', 'advisory') AND mode NOT IN ('AccessShareLock', 'SIReadLock')) \
+    OR CASE WHEN $3::text::bool THEN EXISTS (SELECT FROM pg_catalog.pg_cursor() WHERE is_holdable AND name <> 'pactum_guard') \
+        ELSE EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE pid = pg_backend_pid() \
+            AND locktype IN ('relation', 'advisory') AND mode NOT IN ('AccessShareLock', 'SIReadLock')) END \
     THEN pg_current_xact_id()::text END";
 
 /// Whether the branch has a lock that keeps writers out of a table.
@@ -201,7 +202,8 @@ const SNAPSHOT_BEFORE_LOCK: &str = "under REPEATABLE READ, this branch may have 
 /// A branch without an xid votes read-only. It gets one here, and so is prepared, if it
 /// * has an advisory or a table lock, which must last until other branches have committed;
 /// * may have written through `postgres_fdw`, which assigns no xid (`docs/evidence/failures.md`, C9, H7, seen);
-/// * may have sent a NOTIFY, and would have to commit before the decision.
+/// * may have sent a NOTIFY, and would have to commit before the decision about other branches;
+/// * is alone and has a cursor WITH HOLD, whose query would run in the COMMIT, and may write there.
 pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'_>) -> Result<Probe, Unfit> {
     let unfit = |reason| Unfit { reason, is_elsewhere: false };
     let owner = inner.phase_two().connections.role().await.map_err(|error| {
@@ -233,12 +235,13 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
             None => Backend::of(session, row.optional(6)?).await?,
         };
         let may_have_written = !(work.is_read_only && still_read_only);
-        // Only work in a database without foreign servers fits the record.
+        // Lent work fits the record only without foreign servers and cursors WITH HOLD.
         let fits_record = is_beside_log && row.is(7, "true");
         // A standby assigns none. It is asked only so that a write through a foreign server fails.
         if xid.is_none() && (server.is_some() || may_have_written) && !(work.is_alone && fits_record) {
-            let conditions = [!work.may_stay_open && !still_read_only, may_have_written, !work.is_alone]
-                .map(|flag| Some(if flag { "t" } else { "f" }));
+            let always = !(work.may_stay_open || work.is_alone || still_read_only);
+            let conditions =
+                [always, may_have_written, work.is_alone].map(|flag| Some(if flag { "t" } else { "f" }));
             xid = one_row(session, XID_IF_NEEDED, &conditions).await?.optional(0)?;
         }
         let is_stale = is_repeatable_read

@@ -1,7 +1,7 @@
 //! Ends the work of a lent session: it is prepared, or waits to commit with the decision (`last.rs`).
 //!
-//! A branch without changes may have sent a NOTIFY, so it must not commit before the decision. A sole root stays open until then.
-//! Any other is prepared unless it is READ ONLY, so its check and its PREPARE can be sent together.
+//! A branch without changes commits at its vote if it is READ ONLY or alone. A commit is then never reported before its NOTIFY is
+//! sent. Any other is prepared even without changes, so its check and its PREPARE can be sent together.
 
 use futures::future::BoxFuture;
 use pactum_core::vote::{AbortKind, AbortReason};
@@ -41,8 +41,6 @@ pub(super) enum Left {
     /// Its settings, if they may have changed.
     Idle(Option<i64>),
     Last(Waiting),
-    /// Its local transaction, which has changed nothing.
-    Reader,
 }
 
 /// Where a branch stands in its transaction. No part of the SDK's interface.
@@ -77,7 +75,7 @@ pub(super) async fn vote(
         backend: None,
         time_max: time_max(branch),
         may_be_last,
-        may_stay_open: is_alone,
+        may_stay_open: false,
         is_alone,
         was_begun_early: false,
     };
@@ -85,9 +83,6 @@ pub(super) async fn vote(
     probe.other_role &= !inner.phase_two().connections.purpose().is_superuser();
     let around = (Sql::default().text(LIFT_GUARD), Then::Idle);
     let Some(xid) = probe.xid else {
-        if is_alone {
-            return Ok((Prepared::ReadOnly, Left::Reader));
-        }
         let settings = prepare::commit_read_only(inner, session, &branch.name, around, &probe).await?;
         return Ok((Prepared::ReadOnly, Left::Idle(settings)));
     };
