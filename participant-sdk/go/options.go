@@ -42,7 +42,7 @@ func WithIsolation(level sql.IsolationLevel) Option {
 	return func(s *settings) { s.mode.Isolation = level }
 }
 
-// WithReadOnly makes the transaction READ ONLY in all databases of this service, so that none of them is prepared.
+// WithReadOnly makes the transaction READ ONLY in all databases of this service.
 func WithReadOnly() Option { return func(s *settings) { s.mode.ReadOnly = true } }
 
 // WithoutWaitingRule lets the block turn to another database without waiting for the commits that are under way there.

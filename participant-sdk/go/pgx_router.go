@@ -115,7 +115,8 @@ func (r *pgxRouter) begin(
 	case b == nil:
 		tx.localTx, err = beginLocal(ctx)
 		tx.outside, tx.plain = tx.localTx, cmp.Or(r.plain, &plainTx{transactionOfGoroutine(), tx.execLocal})
-	case options.AccessMode == pgx.ReadOnly || options.BeginQuery != "" || options.CommitQuery != "":
+	case options.AccessMode == pgx.ReadOnly && !b.transaction.mode.ReadOnly,
+		options.BeginQuery != "", options.CommitQuery != "":
 		err = errNestedMode
 	default:
 		// Connect now, because Conn cannot report an error later.

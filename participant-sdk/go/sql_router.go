@@ -130,7 +130,7 @@ func (r *sqlRouter) BeginTx(ctx context.Context, options driver.TxOptions) (driv
 		if err == nil {
 			r.plain = &plainTx{transactionOfGoroutine(), (&sqlConnection{conn: r.borrowed}).exec}
 		}
-	case options.ReadOnly:
+	case options.ReadOnly && !b.transaction.mode.ReadOnly:
 		err = errNestedMode
 	default:
 		r.block, err = b.nest(level)

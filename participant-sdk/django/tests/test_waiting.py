@@ -79,7 +79,8 @@ def test_only_the_outermost_block_can_decline_the_rule_and_only_until_its_end(wa
         assert names("stock") == {"one"}
         assert waits == [("stock", "default")]
 
-    for outer in atomic, transaction.atomic:
+    # None is what a missing setting gives.
+    for outer in atomic, transaction.atomic, lambda: atomic(waiting_rule=None):
         waits.clear()
         with request(), outer(), atomic(waiting_rule=False):
             names("default")

@@ -24,7 +24,7 @@ export interface TransactionOptions {
   name?: string | undefined;
   /** The isolation level in each database. */
   isolation?: Isolation | undefined;
-  /** Makes the transaction READ ONLY in each database of this service, so that none of them is prepared. */
+  /** Makes the transaction READ ONLY in each database of this service. */
   readOnly?: boolean | undefined;
   /**
    * With `false`, the block turns to another database without waiting for the commits that are under way there. It

@@ -86,7 +86,7 @@ class Atomic:
             raise RuntimeError("A durable atomic block cannot be inside another atomic block.")
         with block(named[0], named, savepoint=self.savepoint) as shared:
             if not is_nested:
-                shared.has_waiting_rule = self.waiting_rule
+                shared.has_waiting_rule = self.waiting_rule is not False
             branches = shared.branches
             if self.timeout and not branches.deadline:
                 branches.deadline = time.monotonic() + self.timeout

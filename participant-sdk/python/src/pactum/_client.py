@@ -196,7 +196,7 @@ class Transaction:
         order: CommitOrder = _DEFAULT_ORDER,
         waiting_rule: bool = True,
     ) -> None:
-        self._order, self._has_waiting_rule = order, waiting_rule
+        self._order, self._has_waiting_rule = order, waiting_rule is not False
         self._pactum, self._request, self._timeout, self._join = pactum, request, timeout, join
         request.timeout.FromMilliseconds(int(timeout * 1000))
         self._owner = pactum._targets[0]

@@ -16,7 +16,7 @@ class BlockOptions(JoinOptions, total=False):
     timeout: float | None
     name: str | None
     retries: int
-    #: Makes the transaction READ ONLY in each database of this service, so that none of them is prepared.
+    #: Makes the transaction READ ONLY in each database of this service.
     read_only: bool
     #: With False, the block turns to another database without waiting for the commits that are under way there.
     waiting_rule: bool

@@ -174,7 +174,7 @@ class Transaction:
         if self.context is None:
             timeout_ms = None if self.options.timeout is None else round(self.options.timeout * 1000)
             options = {"timeout_ms": timeout_ms, "name": self.options.name, "traceparent": self.traceparent}
-        context = branch.enter(options | {"waiting_rule": None if self.options.waiting_rule else "off"})
+        context = branch.enter(options | {"waiting_rule": "off" if self.options.waiting_rule is False else None})
         self.context = self.context or context
 
     def bypasses(self, bind: Engine | Connection) -> bool:

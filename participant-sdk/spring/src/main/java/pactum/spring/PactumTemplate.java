@@ -64,7 +64,7 @@ public final class PactumTemplate {
         return with(definition -> definition.setIsolationLevel(level.value()));
     }
 
-    /** Makes the transaction read-only in each database, so that none of them is prepared. */
+    /** Makes the transaction read-only in each database. */
     public PactumTemplate withReadOnly() {
         return with(definition -> definition.setReadOnly(true));
     }
