@@ -14,6 +14,7 @@ from kit.sql import Connection, value
 
 SESSIONS_MAX = 10
 IDLE_SECONDS = 20
+PROBE_SECONDS = 0.1
 
 #: An idle gateway's statements per second may grow by this factor with the tenants, since the count is noisy.
 GROWTH_MAX = 1.5
@@ -37,8 +38,9 @@ def write_in_all(stage: Stage, first: TenantGateway, second: TenantGateway) -> N
 
 def idle(stage: Stage) -> tuple[int, float, float]:
     """Watches an idle gateway. Returns its most sessions, and its statements per second for tenants and for the log."""
-    # The log closes its surplus sessions after 10 s.
-    time.sleep(13)
+    # The log closes its surplus sessions after 10 s. Each database that has had work is probed once more, at most 15 s
+    # later, and the probes take turns.
+    time.sleep(18 + len(stage.names) * PROBE_SECONDS)
     stage.server.psql("ALTER SYSTEM SET log_statement = 'all'", "SELECT pg_reload_conf()")
     offset = len(stage.server.printed())
     began = time.monotonic()
