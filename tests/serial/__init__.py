@@ -16,5 +16,5 @@ answer is that list with the new values appended, or an error's text with the st
 
 In a service's environment, DATABASES is a JSON list of `[name, database library, URL]`, and STRICT (`yes` or `no`) sets
 the SDK's strict mode. COORDINATOR is the address of a coordinator. If LOG is set instead, the service runs an embedded
-coordinator with the decision log at that URL.
+coordinator with the decision log at that URL. If WAITING_RULE is `off`, each transaction declines that rule.
 """

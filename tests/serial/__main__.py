@@ -14,8 +14,9 @@ def main() -> int:
     add = parser.add_argument
     add("--seed", type=int, default=0, help="the seed of the first round (default: 0)")
     add("--rounds", type=int, default=8, help="how many rounds each site runs (default: 8)")
-    add("--sdks", type=runs.folder, help="a folder of tests/serial/build.sh, to test in place of this tree")
-    add("--release", type=runs.folder, action="append", default=[], help="such a folder, to compare with")
+    versions = parser.add_mutually_exclusive_group().add_argument
+    versions("--release", type=runs.folder, action="append", default=[], help="compare with this folder of build.sh")
+    versions("--without-waiting-rule", action="store_true", help="let every transaction decline the rule, and fail")
     options = parser.parse_intermixed_args()
     if min(options.rounds, options.jobs) < 1:
         parser.error("--rounds and --jobs must be at least 1")
@@ -25,7 +26,9 @@ def main() -> int:
     # No release has handles yet.
     sites = [site for site in sites if not (releases and site in ("handles", "borrowed"))]
     queue = [
-        Run(site, sdks, seeds, bool(releases), options.logs) for site in sites for sdks in (options.sdks, *releases)
+        Run(site, sdks, seeds, bool(releases), not options.without_waiting_rule, options.logs)
+        for site in sites
+        for sdks in (None, *releases)
     ]
 
     failed = []

@@ -3,8 +3,8 @@
 # tests/checks/common.sh.
 
 # build_sdks FOLDER: builds the Rust test service with the SDK in the current directory. Then puts the executable and
-# that directory's Python SDK into FOLDER, which can be passed to `tests/checks/serial --sdks`. The current directory
-# must be a copy of the sources, because this function changes its Cargo.toml.
+# that directory's Python SDK into FOLDER, which can be passed to `tests/checks/serial --release`. The current
+# directory must be a copy of the sources, because this function changes its Cargo.toml.
 build_sdks() {
     use_profiles_of_checkout
 
@@ -19,6 +19,9 @@ build_sdks() {
     } >serial/Cargo.toml
 
     sed -i 's/^members = \[/&"serial",/' Cargo.toml
+
+    # A comparison never declines the waiting rule, and up to 0.5.0 no transaction can.
+    sed -i '/^    if var("WAITING_RULE")/,/^    }/d' serial/src/main.rs
 
     # Adapt the service to the SDK of version 0.2.0. There, `participate` is called `join_once`, and a called service
     # works only behind the middleware `ContextLayer`.

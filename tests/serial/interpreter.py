@@ -7,6 +7,7 @@ suspends and needs no event loop.
 
 import asyncio
 import inspect
+import os
 from collections.abc import Coroutine, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
@@ -18,6 +19,9 @@ import pactum
 
 #: Whether the SDK under test supports the HTTP header `pactum-aborted`. Version 0.2.0 does not.
 KNOWS_ABORTED = hasattr(pactum.Context, "response_headers")
+
+#: The arguments of `pactum.transaction`. Released versions do not know `waiting_rule`.
+OPTIONS: dict[str, Any] = {"waiting_rule": False} if os.environ.get("WAITING_RULE") == "off" else {}
 
 
 def without_loop(work: Coroutine[Any, Any, Any]) -> Any:
@@ -40,7 +44,7 @@ class Interpreter:
 
     async def atomic(self, steps: list[Any], values: list[int]) -> list[int]:
         async with AsyncExitStack() as block:
-            await self._enter(block, pactum.transaction())
+            await self._enter(block, pactum.transaction(**OPTIONS))
             return await self.run(None, steps, values)
 
     async def run(self, given: pactum.Context | None, steps: list[Any], values: list[int]) -> list[int]:

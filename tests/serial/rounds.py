@@ -34,6 +34,7 @@ class Run:
     #: Whether the results are compared with those of a released SDK. If so, each round runs six copies of one program,
     #: so that a difference can be traced to that program.
     is_compared: bool
+    has_waiting_rule: bool
     logs: Path
 
 
@@ -56,7 +57,7 @@ class Round:
 def perform(run: Run) -> list[Round]:
     home = emptied(run.logs / (f"{run.site}-{run.sdks.name}" if run.sdks else run.site))
     with cleanup:
-        site = Site(run.site, run.sdks, home)
+        site = Site(run.site, run.sdks, run.has_waiting_rule, home)
         rounds = [_play(site, seed, 100 * place, run.is_compared) for place, seed in enumerate(run.seeds)]
 
     (home / "rounds.txt").write_text("\n".join(each.story for each in rounds))

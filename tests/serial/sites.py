@@ -54,7 +54,7 @@ class Site:
     `sdks` is a folder in which build.sh has put another version of the SDKs, or None for the SDKs of the working tree.
     """
 
-    def __init__(self, name: str, sdks: Path | None, home: Path) -> None:
+    def __init__(self, name: str, sdks: Path | None, has_waiting_rule: bool, home: Path) -> None:
         self.name, self.is_strict, self.is_embedded = name, name in SITES, name == "embedded"
         self.mariadb = ["stock"] if name == "mariadb" else []
         self._program = str(sdks / "serial") if sdks else os.environ["PACTUM_SERIAL"]
@@ -72,6 +72,7 @@ class Site:
         self.delays = {part: Delay(database.url) for part, database in self.databases.items()}
 
         self._environment = {"STRICT": "yes" if self.is_strict else "no", "PYTHONPATH": str(sdks or "")}
+        self._environment["WAITING_RULE"] = "on" if has_waiting_rule else "off"
         if self.is_embedded:
             self._environment["LOG"] = self.delays["stock"].url
         else:

@@ -64,6 +64,10 @@ async fn connect() -> anyhow::Result<Pactum> {
 }
 
 async fn atomic(State(service): Service, Json(work): Json<Work>) -> Answer {
+    if var("WAITING_RULE").is_ok_and(|rule| rule == "off") {
+        let begin = service.pactum.begin().without_waiting_rule();
+        return answer(begin.atomic(move |tx| service.run(tx, work)).await);
+    }
     answer(service.pactum.atomic(move |tx| service.run(tx, work)).await)
 }
 
