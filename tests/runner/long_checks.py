@@ -163,28 +163,30 @@ SOAK = {
     **{"relay_simulation": 10, "fuzz": 30},
     # Random programs, and whether they find faults that are put in
     **{"ways": 30, "cuts": 100, "cuts.short": 20, "serial": 20, "gateway": 15, "repetitions": 30, "scenarios": 10},
-    **{"sql_mutants": 10, "ways_mutant": 60, "combined_mutant": 45, "serial_mutant": 15},
+    **{"sql_mutants": 10, "ways_mutant": 60, "combined_mutant": 45, "serial_mutant": 5},
     # Kills and failovers
     **{"gauntlet": 60, "effects_gauntlet": 30, "keys_gauntlet": 20, "patroni": 30, "backups": 10},
     **dict.fromkeys(ONLY_IN_FULL, 60),
     **{name + SHORT: 2 for name in ONLY_IN_FULL},
     # Outages, as a site and its operators see them
-    **{"health": 15, "traffic": 45, "incidents": 35, "proxies": 5, "tenants": 15, "provider": 5},
+    **{"health": 15, "traffic": 45, "incidents": 35, "proxies": 5, "tenants": 20, "provider": 5},
     # Other people's programs
-    **{"brokers": 20, "relay_receivers": 10, "traces": 10, "server_versions": 60},
-    **{"gateway_clients": 30, "gateway_django": 10, "gateway_pgx": 10, "django_packages": 20},
+    **{"brokers": 20, "relay_receivers": 10, "traces": 10, "server_versions": 60, "mysql": 10},
+    **{"gateway_clients": 30, "gateway_django": 10, "gateway_pgx": 5, "django_packages": 20},
+    # Other builds of the same code
+    **{"cargo_test": 20, "queries": 10, "lean": 10},
     # All older releases
-    **{"versions": 60, "interface": 45, "serial_released": 60, "released_clients": 40},
+    **{"versions": 60, "interface": 45, "serial_released": 60, "released_clients": 40, "copied_helpers": 10},
 }
 
 #: These layers do little but compile. In a release run, they work in the background while others wait for timers.
-COMPILING = ("features", "interface.short", "rustdoc", "lean", "queries", "oldest_rust", "dependencies")
+COMPILING = ("features", "interface.short", "rustdoc", "oldest_rust", "dependencies")
 
 #: What needs a finished version: its packages, tutorials and interfaces, the upgrade to it, and its list of servers.
 RELEASE_RUN = (
     *COMPILING,
-    *("checkout", "cargo_test", "package", "release", "image", "tutorial", "book"),
-    *("upgrade", "released_clients.short", "copied_helpers", "mysql", "server_versions.short"),
+    *("checkout", "package", "release", "image", "tutorial", "book"),
+    *("upgrade", "released_clients.short", "server_versions.short"),
 )
 
 BENCHMARKS = (*(name for name in LAYERS if name.endswith("_speed")), "instructions", "benches")
