@@ -5,6 +5,7 @@ package main
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"sync"
 
@@ -69,12 +70,28 @@ func (p program) goStep(ctx context.Context, s step) (err error) {
 			must(0, objects.Unlink(ctx, must(objects.Create(ctx, 0))))
 			return p.run(ctx, s.Steps)
 		})
+	case "read_only_tx":
+		return readOnlyTx(ctx, p.databases[s.DB])
 	case "conflict_of_bun":
 		return bunError{'C': "40001"}
 	default:
 		return fmt.Errorf("unknown step %q", s.Op)
 	}
 	return nil
+}
+
+func readOnlyTx(ctx context.Context, handle database) error {
+	if d, ok := handle.(withPgx); ok {
+		pool := d.db.(interface {
+			BeginTx(context.Context, pgx.TxOptions) (pgx.Tx, error)
+		})
+		return pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{AccessMode: pgx.ReadOnly}, func(pgx.Tx) error { return nil })
+	}
+	tx, err := handle.(withSQL).db.(*sql.DB).BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
+	if err != nil {
+		return err
+	}
+	return tx.Commit()
 }
 
 // bunError reports its fields as the errors of Bun's pgdriver do.

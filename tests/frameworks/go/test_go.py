@@ -110,6 +110,14 @@ def test_the_connection_and_the_large_objects_of_a_tx_belong_to_it(variant, stag
     stage.expect([2], [2])
 
 
+@pytest.mark.parametrize("name", ["go:pgx", "go:sql"])
+def test_a_read_only_tx_needs_a_read_only_block(variant, stage, name):
+    with Driver(name, stage) as app:
+        app.run(atomic(op("read_only_tx", db="stock"), readOnly=True))
+        with fails("cannot change the isolation level or mode"):
+            app.run(atomic(op("read_only_tx", db="stock")))
+
+
 def test_a_conflict_of_buns_driver_is_repeated(app):
     with fails("40001") as failure:
         app.run(atomic(note("run"), op("conflict_of_bun"), retries=1))
