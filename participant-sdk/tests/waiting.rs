@@ -325,6 +325,19 @@ async fn helpers_and_declared_statements_wait() {
     stage.check("at_commit", declared).await;
 }
 
+/// `tests/checks/serial` has found this with the seed 65728276005247, at the site `borrowed`.
+#[tokio::test]
+async fn a_borrowed_connection_waits_after_a_declared_statement() {
+    let (stage, counter) = with_sqlx().await;
+    let program = async |tx, sql| -> Done {
+        let mut branch = counter.begin(&tx).await?;
+        let borrowed = &mut *branch;
+        stage.locks.at_commit(&tx, Statement::new(TOUCH)).await?;
+        Ok(borrowed.execute(sql).await.map(drop)?)
+    };
+    stage.check("a lock of at_commit", program).await;
+}
+
 #[tokio::test]
 async fn both_sides_of_a_call_wait() {
     let (stage, counter) = with_sqlx().await;

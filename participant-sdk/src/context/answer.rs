@@ -98,9 +98,7 @@ impl Context {
     /// hold. So a lock that the service has taken also guards a connection that has stayed borrowed during the call.
     pub async fn receive_response(&self, headers: &HeaderMap) {
         self.record_response(headers);
-        if let Some(wait) = self.catch_up_where_held() {
-            wait.await.ok();
-        }
+        self.catch_up_where_held().await;
     }
 
     /// The branches known to have enlisted, in the order of their ids. A service can send them to its caller, for

@@ -169,7 +169,7 @@ where
             let response = ready!(this.response.poll(cx))?;
             let wait = this.context.take().and_then(|context| {
                 context.record_response(response.headers());
-                context.catch_up_where_held()
+                context.spawn_catch_up_where_held()
             });
             let Some(wait) = wait else { return Poll::Ready(Ok(response)) };
             (wait, Ok(response))

@@ -10,8 +10,8 @@
 //! connection, and again when the program gives the branch back. Other services count as used at each call that this
 //! process makes, and at the start of each call that it serves.
 //!
-//! The program may keep a borrowed connection for many statements. So each such connection catches up when a call or a handle's
-//! statement returns.
+//! The program may keep a borrowed connection for many statements. So each such connection catches up when a call, a handle's
+//! statement or a statement of `at_commit` returns.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Once};
@@ -190,9 +190,16 @@ impl Context {
         self.lock().sightings.loans.iter().any(|loan| loan.database.is_some())
     }
 
-    /// Starts a task that catches up in each database where the program holds a branch. Returns `None` if it holds no
-    /// branch.
-    pub(crate) fn catch_up_where_held(&self) -> Option<JoinHandle<Vec<()>>> {
+    /// Catches up in each database where the program holds a branch. Call this after work that may have taken a lock
+    /// elsewhere, because the SDK does not see the next statement on a borrowed connection.
+    pub(crate) async fn catch_up_where_held(&self) {
+        if let Some(waits) = self.spawn_catch_up_where_held() {
+            waits.await.ok();
+        }
+    }
+
+    /// The same in a task. Returns `None` if the program holds no branch.
+    pub(super) fn spawn_catch_up_where_held(&self) -> Option<JoinHandle<Vec<()>>> {
         let held: Vec<_> =
             self.lock().sightings.loans.iter().filter_map(|loan| loan.database.clone()).collect();
         let waits: Vec<_> =

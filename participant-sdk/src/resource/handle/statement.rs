@@ -108,16 +108,8 @@ impl<DB: Database> Handle<DB> {
         let is_doomed = result.as_ref().err().map(|error| self.database.is_doomed_by(error));
         self.context.handles().note_statement(self.database.resource(), is_doomed);
         lent.hand_back();
-        self.catch_up_where_held().await;
+        self.context.catch_up_where_held().await;
         result.map_err(|error| self.explain(error))
-    }
-
-    /// The statement may have taken a lock. The SDK does not see the next statement on a connection that the program
-    /// has borrowed, so that connection must catch up now.
-    pub(super) async fn catch_up_where_held(&self) {
-        if let Some(waits) = self.context.catch_up_where_held() {
-            waits.await.ok();
-        }
     }
 
     /// Names the cure for a `SET TRANSACTION`. For a reader, `atomic` needs the server's own error, to run it again in

@@ -86,7 +86,7 @@ where
                 more.push(step);
             }
             note_use();
-            self.catch_up_where_held().await;
+            self.context.catch_up_where_held().await;
 
             let is_awaited = job.upgrade().is_some_and(|job| job.is_detached());
             for step in [Ok(first)].into_iter().chain(more) {

@@ -98,7 +98,9 @@ fn declare<'a>(
                 return is_open.then_some(()).ok_or_else(BranchError::ended);
             }
         }
-        Box::pin(run_now(Purpose::Work, inner, context, || statements)).await
+        Box::pin(run_now(Purpose::Work, inner, context, || statements)).await?;
+        context.catch_up_where_held().await;
+        Ok(())
     })
 }
 
