@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
 use pactum::Cluster;
 use pactum::resource::{BeginOptions, BranchContext, MysqlBranch, MysqlResource, Resource as _};
 use pactum::testing;
@@ -45,9 +44,14 @@ impl Bank {
         Self { resource: resource(&url), outside, name, url, cluster }
     }
 
-    /// Opens a bank on each kind of server that is under test.
+    /// Opens a bank on each kind of server that is under test, one after the other. The start of a server blocks the thread,
+    /// and a login that waited for it would run out of time.
     pub(crate) async fn of_each_kind() -> Vec<(MysqlKind, Self)> {
-        join_all(MysqlKind::under_test().into_iter().map(async |kind| (kind, Self::open(kind).await))).await
+        let mut banks = Vec::new();
+        for kind in MysqlKind::under_test() {
+            banks.push((kind, Self::open(kind).await));
+        }
+        banks
     }
 
     /// Opens a bank on a server that the test may stop or reconfigure.
