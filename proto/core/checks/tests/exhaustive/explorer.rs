@@ -81,6 +81,7 @@ pub enum Action {
     Repeat(Message),
     FinishHook(usize, usize, HookEnd),
     CommitEarly(usize, BranchKey),
+    CommitWithRoot(usize, BranchKey),
     RollBackEarly(usize, BranchKey),
     PrepareEarly(usize, BranchKey, HookEnd),
     LogApplies(usize),
@@ -205,7 +206,11 @@ impl State {
                 Early::Working => {
                     actions.push(Action::CommitEarly(place, *key));
                     actions.extend(self.world.scope.unnamed.map(|_| Action::RollBackEarly(place, *key)));
+                    if self.world.scope.log_home == Some(place) {
+                        actions.push(Action::CommitWithRoot(place, *key));
+                    }
                 }
+                Early::Waiting => actions.push(Action::CommitEarly(place, *key)),
                 Early::Sent | Early::Orphaned => {
                     let ends = [
                         (HookEnd::Done, 1),
@@ -329,6 +334,7 @@ impl State {
                 world.finish_hook(place, index, end, NOW);
             }
             Action::CommitEarly(place, key) => world.commit_early(place, key),
+            Action::CommitWithRoot(place, key) => world.commit_with_root(place, key),
             Action::RollBackEarly(place, key) => world.roll_back_early(place, key),
             Action::PrepareEarly(place, key, end) => {
                 left.spend(end);

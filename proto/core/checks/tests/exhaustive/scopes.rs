@@ -471,6 +471,24 @@ fn a_last_branch_in_the_commit_order() {
         .explore("the log in the inner database");
 }
 
+/// B19, C12, D20: at a gateway, the COMMIT of the branch in the log's database waits for the root's.
+#[test]
+fn a_last_branch_at_a_gateway() {
+    let trouble = Trouble { participant_crashes: 1, lost_answers: 1, timeouts: 1, ..NONE };
+    let explorer = Explorer::new(1, PAIR, sized(trouble, Trouble { coordinator_crashes: 1, ..trouble }))
+        .with(nested)
+        .with(|scope| scope.gateways = vec![0, 1]);
+    explorer
+        .clone()
+        .with(last_branch)
+        .sees(&[Sight::CommittedReported])
+        .explore("a gateway's outer branch has the log");
+    explorer
+        .with(|scope| scope.log_home = Some(1))
+        .sees(&[Sight::LastBranchCommitted, Sight::AbortedReported])
+        .explore("a gateway's inner branch has the log");
+}
+
 /// D20: the later write to a resource wins, with each order, after a takeover, and if an outer branch does not wait.
 #[test]
 fn the_later_write_wins() {

@@ -3,6 +3,9 @@
 //! The core still has such a branch as open, so its deadline may roll it back, and scans of its own process ignore it. Other
 //! processes find it prepared. Its prepare hook only returns what the client's COMMIT has left. One lock keeps the hooks
 //! waiting while that PREPARE is under way.
+//!
+//! In the log's database, a COMMIT may instead wait for the prepare hook, and offer its branch as the last one there. A hook that
+//! waits for an announced COMMIT is the same as a Prepare that arrives later.
 
 use pactum_core_checked::id::{Branch, BranchId};
 use pactum_core_checked::participant::{BranchKey, Command, Event};
@@ -17,6 +20,8 @@ use super::{Held, Message, Reported, TIMEOUT, ToCoordinator, World, branch_id, r
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Early {
     Working,
+    /// The COMMIT has come, and holds the lock. Its PREPARE may begin at any time.
+    Waiting,
     /// The PREPARE is under way.
     Sent,
     /// The same, and its process has died.
@@ -65,6 +70,13 @@ impl Database {
         }
     }
 
+    /// Offers a branch whose COMMIT waits for its prepare hook.
+    pub(super) fn offer_early(&mut self, key: BranchKey, until: Timestamp) -> Option<Evidence> {
+        let evidence = (self.early.get(&key) == Some(&Early::Waiting)).then(|| self.offer(key, until))??;
+        self.early.remove(&key);
+        Some(evidence)
+    }
+
     /// The process in this place has died, with all that it knew.
     pub(super) fn orphan_early(&mut self, place: usize) {
         self.early.retain(|key, early| {
@@ -86,7 +98,7 @@ impl Database {
                 self.early.remove(&key).is_some()
             }
             // Another process cannot end the client's open transaction.
-            Some(Early::Working | Early::Sent | Early::Orphaned) => false,
+            Some(Early::Working | Early::Waiting | Early::Sent | Early::Orphaned) => false,
             Some(Early::Prepared(_) | Early::RolledBack) | None => true,
         }
     }
@@ -140,6 +152,11 @@ impl World {
         self.participants[home].database.early.insert(key, Early::Sent);
     }
 
+    /// The client sends COMMIT together with that of the root.
+    pub fn commit_with_root(&mut self, home: usize, key: BranchKey) {
+        self.participants[home].database.early.insert(key, Early::Waiting);
+    }
+
     /// The server executes that PREPARE, or refuses it.
     pub fn prepare_early(&mut self, home: usize, key: BranchKey, end: HookEnd) {
         let database = &mut self.participants[home].database;
@@ -166,8 +183,14 @@ impl World {
             return false;
         };
         let key = BranchKey { id: *id, branch: branch.id };
-        let early = self.participants[self.scope.home(place)].database.early.get(&key);
-        let is_locked = super::place_of(key.branch) == place && early == Some(&Early::Sent);
+        let home = self.scope.home(place);
+        let is_locked = super::place_of(key.branch) == place
+            && match self.participants[home].database.early.get(&key) {
+                Some(Early::Waiting) => {
+                    !(matches!(command, Command::RunPrepare { .. }) && self.may_offer(home, key))
+                }
+                early => early == Some(&Early::Sent),
+            };
         is_locked && !(overtakes && matches!(command, Command::RunAbort { .. }))
     }
 }

@@ -300,9 +300,12 @@ impl World {
         }
         let database = &mut self.participants[home].database;
         let event = match hook.command {
-            Command::RunPrepare { id, branch, .. } if self.scope.gateways.contains(&place) => {
+            Command::RunPrepare { id, branch, deadline, .. } if self.scope.gateways.contains(&place) => {
                 let key = BranchKey { id, branch: branch.id };
-                Event::PrepareFinished { key, vote: database.vote_early(key, self.scope.early_mutant) }
+                let offered = may_offer.then(|| database.offer_early(key, deadline)).flatten();
+                let vote =
+                    offered.map_or_else(|| database.vote_early(key, self.scope.early_mutant), Vote::Commit);
+                Event::PrepareFinished { key, vote }
             }
             Command::RunPrepare { id, branch, operation, deadline } => {
                 let key = BranchKey { id, branch: branch.id };
