@@ -114,7 +114,10 @@ pub(crate) async fn commit_read_only(
     (start, then): (Sql, Then),
     probe: &Probe,
 ) -> Result<Option<i64>, AbortReason> {
-    let sql = guard(start.text("SELECT 1/"), name).text("::int; COMMIT").text(then.sql());
+    // A lent session was checked just now, and its message closes the guard's cursor by name, which fails in any other transaction.
+    let sql =
+        if inner.settings().is_lent { start } else { guard(start.text("SELECT 1/"), name).text("::int; ") };
+    let sql = sql.text("COMMIT").text(then.sql());
     let ended = inner.phase_two().hear_out(probe.pid, run(session, ask_settings_left(sql, probe))).await;
     let settings = ended.and_then(|answer| read_settings(probe, &answer));
     settings.map_err(|error| guarded_reason("the read-only branch did not end", &error))

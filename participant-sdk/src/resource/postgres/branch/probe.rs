@@ -178,14 +178,41 @@ const PROBE_LENT_BESIDE_LOG: &str = probe_beside_log!(
     knows_insert!()
 );
 
-/// Assigns an xid if `$1`; or if `$2`, and the database has foreign servers. Otherwise it looks for cursors WITH HOLD if the branch
-/// is alone (`$3`), and else for more locks than a query takes.
-const XID_IF_NEEDED: &str = "\
-SELECT CASE WHEN $1::text::bool OR $2::text::bool AND EXISTS (SELECT FROM pg_catalog.pg_foreign_server) \
-    OR CASE WHEN $3::text::bool THEN EXISTS (SELECT FROM pg_catalog.pg_cursor() WHERE is_holdable AND name <> 'pactum_guard') \
-        ELSE EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE pid = pg_backend_pid() \
-            AND locktype IN ('relation', 'advisory') AND mode NOT IN ('AccessShareLock', 'SIReadLock')) END \
-    THEN pg_current_xact_id()::text END";
+/// A query that assigns an xid if one of the conditions holds. With parameters to choose them, the server would plan it each time.
+macro_rules! xid_if {
+    ($($condition:expr),+) => {
+        concat!("SELECT CASE WHEN false", $(" OR ", $condition,)+ " THEN pg_current_xact_id()::text END")
+    };
+}
+
+macro_rules! has_foreign_server {
+    () => {
+        "EXISTS (SELECT FROM pg_catalog.pg_foreign_server)"
+    };
+}
+
+macro_rules! has_more_locks_than_a_query {
+    () => {
+        "EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE pid = pg_backend_pid() \
+         AND locktype IN ('relation', 'advisory') AND mode NOT IN ('AccessShareLock', 'SIReadLock'))"
+    };
+}
+
+/// The query that gives a branch without changes an xid, if it must be prepared anyway. [`check`] lists the reasons.
+fn xid_if_needed(work: &Work<'_>, is_read_only: bool, may_have_written: bool) -> &'static str {
+    if work.is_alone {
+        xid_if!(
+            has_foreign_server!(),
+            "EXISTS (SELECT FROM pg_catalog.pg_cursor() WHERE is_holdable AND name <> 'pactum_guard')"
+        )
+    } else if !(work.may_stay_open || is_read_only) {
+        xid_if!("true")
+    } else if may_have_written {
+        xid_if!(has_foreign_server!(), has_more_locks_than_a_query!())
+    } else {
+        xid_if!(has_more_locks_than_a_query!())
+    }
+}
 
 /// Whether the branch has a lock that keeps writers out of a table.
 const HAS_TABLE_LOCK: &str = "\
@@ -239,10 +266,8 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
         let fits_record = is_beside_log && row.is(7, "true");
         // A standby assigns none. It is asked only so that a write through a foreign server fails.
         if xid.is_none() && (server.is_some() || may_have_written) && !(work.is_alone && fits_record) {
-            let always = !(work.may_stay_open || work.is_alone || still_read_only);
-            let conditions =
-                [always, may_have_written, work.is_alone].map(|flag| Some(if flag { "t" } else { "f" }));
-            xid = one_row(session, XID_IF_NEEDED, &conditions).await?.optional(0)?;
+            let query = xid_if_needed(&work, still_read_only, may_have_written);
+            xid = one_row(session, query, &[]).await?.optional(0)?;
         }
         let is_stale = is_repeatable_read
             && !work.is_read_only
