@@ -275,12 +275,13 @@ impl Session {
             drop(root);
             return self.fail_commit(error).await;
         }
-        // Only a root's session waits for the decision, and a root commits after its other branches. A root of `pactum.begin`
-        // always counts as one of several: Django's system check finds out with such a root whether a branch may NOTIFY.
+        // A root's session waits for the decision, but a root commits after its other branches. A root of `pactum.begin` always
+        // counts as one of several: Django's system check finds out with such a root whether a branch may NOTIFY.
         let position = match (&root, context.enlisted().len()) {
             (Some(_), 1) if managed.is_some() => Position::Alone,
             (Some(_), 1) => Position::First,
             (Some(_), _) if order == Some(CommitOrder::None) => Position::First,
+            (None, _) if managed.is_some_and(Managed::commits_with_root) => Position::BesideRoot,
             _ => Position::Any,
         };
         let deciding = async {
@@ -302,11 +303,7 @@ impl Session {
                 return self.fail_commit(error).await;
             }
         };
-        let Some((ending, result)) = decided else {
-            self.served.metrics.ended(Ending::Prepared);
-            self.link.proxy.committed(None);
-            return Continue(());
-        };
+        let (ending, result) = decided.unwrap_or((Ending::Prepared, Ok(None)));
         self.served.metrics.ended(ending);
         let is_lost = self.link.is_lost() || self.link.proxy.is_in_transaction();
         match result {

@@ -2,7 +2,8 @@
 
 use crate::stand::{NONE, Stand};
 
-async fn stand() -> Stand {
+/// A stand whose clients may write the log.
+pub(crate) async fn stand() -> Stand {
     let stand = Stand::start().await;
     stand
         .send(0, "GRANT USAGE ON SCHEMA pactum TO app; GRANT ALL ON ALL TABLES IN SCHEMA pactum TO app")

@@ -23,6 +23,7 @@ mod stand;
 mod stopping;
 mod strict;
 mod surroundings;
+mod with_root;
 
 /// As many as this scale has, from `PACTUM_SEED_BASE` on.
 fn seeds(ordinary: u64, full: u64) -> std::ops::Range<u64> {

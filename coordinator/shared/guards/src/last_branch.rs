@@ -115,6 +115,12 @@ struct State {
     allowed: HashMap<TransactionId, Vec<BranchId>>,
 }
 
+impl State {
+    fn fits(&self, id: TransactionId, place: &str) -> bool {
+        self.log.as_ref().is_some_and(|(owner, log)| *owner == id.incarnation && log == place)
+    }
+}
+
 struct Offer {
     id: BranchId,
     branch: Box<dyn LastBranch>,
@@ -148,6 +154,12 @@ impl LastBranches {
         self.lock().log.as_ref().is_some_and(|(_, log)| log == place)
     }
 
+    /// Whether the log is in this [`place`], and its coordinator owns the transaction.
+    #[doc(hidden)]
+    pub fn fits(&self, id: TransactionId, place: &str) -> bool {
+        self.lock().fits(id, place)
+    }
+
     /// The coordinator says that this branch may commit before all others.
     pub fn allow(&self, id: TransactionId, branch: BranchId) {
         let mut state = self.lock();
@@ -170,8 +182,7 @@ impl LastBranches {
     /// `None` if the log is elsewhere, another coordinator owns the transaction, or it has a last branch already.
     pub fn reserve(&self, id: TransactionId, place: &str) -> Option<Reservation> {
         let mut state = self.lock();
-        let fits = state.log.as_ref().is_some_and(|(owner, log)| *owner == id.incarnation && log == place);
-        (fits && !state.offers.contains_key(&id)).then(|| {
+        (state.fits(id, place) && !state.offers.contains_key(&id)).then(|| {
             state.offers.insert(id, None);
             Reservation { all: self.clone(), id }
         })

@@ -5,6 +5,9 @@
 //! each library would otherwise have to implement. A branch that `enter` has opened is called *managed*, and
 //! `protocol/block.rs` checks its statements. The first branch of a transaction is its *root*, whose COMMIT commits all
 //! branches. The other branches have *joined* the transaction.
+//!
+//! A joined branch in the log's database can commit together with the decision, which saves two forced writes. Its COMMIT then
+//! waits for the root's, so a client must offer to send both at once.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -18,7 +21,8 @@ use pactum_core::id::ResourceName;
 use pactum_proto::headers::{self, EnlistedHeader};
 
 use super::calls::{Branches, Failed, Root, parse_branches};
-use super::{Session, or_never};
+use super::{Open, Session, or_never};
+use crate::outcome::why_aborted;
 use crate::protocol::Report;
 use crate::protocol::scan::Function;
 use crate::refusals;
@@ -27,12 +31,29 @@ use crate::refusals;
 #[derive(Clone, Copy)]
 pub(super) struct Managed {
     has_waiting_rule: bool,
+    commit: CommitTime,
+}
+
+/// When the client sends the COMMIT of a joined branch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CommitTime {
+    BeforeRoot,
+    /// With the root's if no other branch has finished before this one.
+    WithRootIfFirst,
+    WithRoot,
+}
+
+impl Managed {
+    pub(super) fn commits_with_root(self) -> bool {
+        self.commit == CommitTime::WithRoot
+    }
 }
 
 impl Session {
-    /// Opens a managed branch, and returns the context of its transaction.
+    /// Opens a managed branch, and returns the context of its transaction. A client that has offered to commit the branch with
+    /// the root has that context already, and learns instead whether it should.
     pub(super) async fn enter(&mut self, options: Option<&str>) -> Result<String, Failed> {
-        let Options { context, root, managed, savepoint_prefix } =
+        let Options { context, root, mut managed, savepoint_prefix } =
             Options::parse(options.unwrap_or_default(), self.shared.options.timeout)?;
 
         let wait = context.as_ref().and_then(|context| self.wait_of(context, managed));
@@ -48,13 +69,21 @@ impl Session {
             self.open_root(root, Branches::One).await?;
         }
         self.link.proxy.manage(savepoint_prefix);
+        let has_offered = managed.commit == CommitTime::WithRootIfFirst;
         if let Some(open) = &mut self.open {
+            if has_offered && !open.branch.could_be_last() {
+                managed.commit = CommitTime::BeforeRoot;
+            }
             open.managed = Some(managed);
         }
         if let Some(wait) = wait {
             self.catch_up_or_fail(wait).await?;
         }
-        Ok(self.open_branch()?.context_text())
+        Ok(match managed.commit {
+            _ if !has_offered => self.open_branch()?.context_text(),
+            CommitTime::BeforeRoot => String::from("before_root"),
+            CommitTime::WithRootIfFirst | CommitTime::WithRoot => String::from("with_root"),
+        })
     }
 
     /// Waits until this database shows all commits that the transaction may have seen elsewhere. The client calls this
@@ -93,6 +122,9 @@ impl Session {
             Some(others) => parse_branches(Function::Finish, others)?,
         };
 
+        if enlisted == EnlistedHeader::default() {
+            self.announce_commit().await?;
+        }
         let open = self.open_branch()?;
         enlisted.branches.push(open.branch.enlisted().clone());
         if let Some(database) = split_database(&enlisted.branches) {
@@ -105,6 +137,23 @@ impl Session {
         };
         self.link.proxy.finished();
         Ok(answer)
+    }
+
+    /// No other branch has finished yet. So this one commits with the root, if `enter` has agreed to that.
+    async fn announce_commit(&mut self) -> Result<(), Report> {
+        let Some(Open { branch, context, managed: Some(managed), .. }) = &mut self.open else {
+            return Ok(());
+        };
+        if managed.commit != CommitTime::WithRootIfFirst {
+            return Ok(());
+        }
+
+        managed.commit = CommitTime::WithRoot;
+        let Err(reason) = branch.announce_commit(&mut self.link).await else { return Ok(()) };
+        Err(match branch.aborted().now_or_never() {
+            Some(()) => why_aborted(&self.shared, context).await,
+            None => refusals::not_prepared(&reason, self.link.error.take()),
+        })
     }
 }
 
@@ -136,11 +185,11 @@ struct Options {
 impl Options {
     fn parse(text: &str, timeout: Duration) -> Result<Self, Report> {
         let invalid = |problem: &str| {
-            let hint = "The options are context, timeout_ms, name, traceparent, savepoints and waiting_rule, as in a URL's query.";
+            let hint = "The options are context, timeout_ms, name, traceparent, savepoints, waiting_rule and commit, as in a URL's query.";
             refusals::invalid(&format!("pactum.enter needs {problem}"), hint)
         };
         let root = Root { timeout, name: None, traceparent: None };
-        let managed = Managed { has_waiting_rule: true };
+        let managed = Managed { has_waiting_rule: true, commit: CommitTime::BeforeRoot };
         let mut options = Self { context: None, root, managed, savepoint_prefix: String::from("pactum_") };
 
         for (key, value) in url::form_urlencoded::parse(text.as_bytes()) {
@@ -166,10 +215,15 @@ impl Options {
                     options.managed.has_waiting_rule = value == "on";
                 }
                 "waiting_rule" => return Err(invalid("on or off in the option waiting_rule")),
+                "commit" if value == "with_root" => options.managed.commit = CommitTime::WithRootIfFirst,
+                "commit" => return Err(invalid("with_root in the option commit")),
                 // Refuse unknown options. If a misspelt `context` were ignored, the service would commit outside its
                 // caller's transaction.
                 _ => return Err(invalid("options that this gateway knows")),
             }
+        }
+        if options.context.is_none() && options.managed.commit != CommitTime::BeforeRoot {
+            return Err(invalid("a context beside the option commit"));
         }
         Ok(options)
     }

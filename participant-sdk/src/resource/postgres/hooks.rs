@@ -171,7 +171,7 @@ impl Resource for Inner {
         operation: Option<&Operation>,
     ) -> Result<Prepared, AbortReason> {
         visits::may_be_prepared(self, &branch.name);
-        if let Some(entry) = self.early.take(&branch.name) {
+        if let Some(entry) = self.early.ask(&branch.name, branch.deadline).await {
             let vote = entry.vote().await.unwrap_or_else(|| Err(early_votes::not_committed(&self.name)));
             if matches!(vote, Ok(Prepared::ReadOnly)) {
                 visits::has_ended(self, &branch.name);

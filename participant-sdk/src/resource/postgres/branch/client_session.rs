@@ -21,6 +21,7 @@ use futures::future::BoxFuture;
 use pactum_core::commit_order::CommitOrder;
 use pactum_core::id::{Branch, BranchId, PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_guards::last_branch::LastBranches;
 use pactum_timers::sdk::JOIN_WAIT;
 use sqlx::PgPool;
 use tokio::time::timeout;
@@ -271,6 +272,32 @@ impl LentBranch {
         })
     }
 
+    /// Whether it could commit together with the decision, as far as is known before its work. No part of the SDK's interface.
+    #[doc(hidden)]
+    pub fn could_be_last(&self) -> bool {
+        let Admitted { backend, is_read_only, .. } = &self.admitted;
+        let fits = |last: LastBranches| last.fits(self.branch.name.id, &backend.place);
+        !is_read_only && !self.keeps_snapshot() && self.inner.last_branches().is_some_and(fits)
+    }
+
+    /// Its work is done, and its COMMIT will come at about the same time as the root's. Its deferred triggers run now, so that
+    /// they still take their locks before those of the root. No part of the SDK's interface.
+    ///
+    /// # Errors
+    /// The local transaction has failed.
+    #[doc(hidden)]
+    pub fn announce_commit<'a>(
+        &'a mut self,
+        session: &'a mut dyn Session,
+    ) -> BoxFuture<'a, Result<(), AbortReason>> {
+        Box::pin(async move {
+            // From here on an abort also ends a trigger's wait for a lock.
+            self.slot.announce().await;
+            let checked = voting::run_deferred(&self.inner, session, &self.admitted).await;
+            checked.inspect_err(|reason| self.note_failure(reason))
+        })
+    }
+
     /// Its program has rolled it back. The transaction can still commit, unless it names this branch.
     pub async fn withdraw(self) {
         let reason = AbortReason::withdrawal(&self.inner.name);
@@ -283,7 +310,7 @@ impl LentBranch {
     }
 
     /// The work cannot commit. The branch votes no with this reason.
-    pub async fn fail(self, reason: AbortReason) {
+    pub async fn fail(mut self, reason: AbortReason) {
         if let Some(mut vote) = self.slot.lock().await {
             *vote = Some(Err(reason));
         }
@@ -294,8 +321,8 @@ impl LentBranch {
     ///
     /// # Errors
     /// The branch votes no. Roll back what is still open, or close the session if it has not answered.
-    pub fn prepare(self, session: &mut dyn Session) -> BoxFuture<'_, Result<Returned, AbortReason>> {
-        Box::pin(async move { Ok(self.returned(&self.vote(session, Position::Any).await?)) })
+    pub fn prepare(mut self, session: &mut dyn Session) -> BoxFuture<'_, Result<Returned, AbortReason>> {
+        Box::pin(async move { self.vote(session, Position::Any).await.map(|left| self.returned(&left)) })
     }
 
     /// The same for a session that waits until its transaction is decided. If the branch can commit, `deciding` is awaited, and
@@ -318,7 +345,7 @@ impl LentBranch {
     /// [`commit`](Self::commit) for any position. No part of the SDK's interface.
     #[doc(hidden)]
     pub async fn commit_at<T>(
-        self,
+        mut self,
         position: Position,
         session: &mut dyn Session,
         deciding: impl Future<Output = T>,
@@ -331,15 +358,17 @@ impl LentBranch {
         };
         let deciding = async {
             let decided = deciding.await;
-            // It is still offered if the coordinator has refused the call.
-            last::withdraw(&self.inner, &self.branch).await;
+            // A root is still offered if the coordinator has refused its call. Any other branch is offered only in its prepare hook.
+            if position != Position::BesideRoot {
+                last::withdraw(&self.inner, &self.branch).await;
+            }
             decided
         };
         Ok((returned, tokio::join!(deciding, waiting.end(session)).0))
     }
 
     fn vote<'a>(
-        &'a self,
+        &'a mut self,
         session: &'a mut dyn Session,
         position: Position,
     ) -> BoxFuture<'a, Result<Left, AbortReason>> {
@@ -350,16 +379,17 @@ impl LentBranch {
             let Some(mut vote) = self.slot.lock().await else {
                 return Err(AbortReason::new(AbortKind::Requested, "the transaction has aborted"));
             };
-            let voted = voting::vote(&self.inner, session, &self.branch, &self.admitted, position).await;
-
-            // The program aborts after an error, so no coordinator would count this vote.
-            if let Err(reason) = &voted {
-                self.inner.availability().failures.add(pactum_proto::failure::kind(reason), reason);
-            }
-
+            let voted =
+                voting::vote(&self.inner, session, &self.branch, &self.admitted, &self.slot, position).await;
+            let voted = voted.inspect_err(|reason| self.note_failure(reason));
             *vote = Some(voted.as_ref().map(|(prepared, _)| prepared.clone()).map_err(Clone::clone));
             voted.map(|(_, left)| left)
         })
+    }
+
+    /// The program aborts after an error, so no coordinator would count this failure as a vote.
+    fn note_failure(&self, reason: &AbortReason) {
+        self.inner.availability().failures.add(pactum_proto::failure::kind(reason), reason);
     }
 
     fn returned(&self, left: &Left) -> Returned {

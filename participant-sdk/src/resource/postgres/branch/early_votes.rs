@@ -2,13 +2,19 @@
 //!
 //! One lock for each branch orders its PREPARE and its hooks. A hook waits for a PREPARE that is under way, and no PREPARE
 //! begins after a hook. The first hook removes the branch.
+//!
+//! A branch that has [announced](Slot::announce) its COMMIT holds that lock already. So the prepare hook waits for a COMMIT that
+//! the root's has overtaken.
 
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use pactum_core::id::{PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;
 
 use crate::session::resource::Prepared;
@@ -20,9 +26,11 @@ pub(crate) type Vote = Option<Result<Prepared, AbortReason>>;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Early(Arc<Mutex<BTreeMap<PreparedName, Arc<Entry>>>>);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Entry {
-    vote: tokio::sync::Mutex<Vote>,
+    vote: Arc<tokio::sync::Mutex<Vote>>,
+    /// A hook has come. It may still wait for the lock.
+    reached: CancellationToken,
     taken: CancellationToken,
 }
 
@@ -31,14 +39,16 @@ pub(crate) struct Entry {
 pub(crate) struct Slot {
     entry: Arc<Entry>,
     unknown: Option<(Early, PreparedName)>,
+    announced: Option<OwnedMutexGuard<Vote>>,
 }
 
 impl Early {
     /// Adds an open branch.
     pub(crate) fn open(&self, name: PreparedName) -> Slot {
-        let entry = Arc::<Entry>::default();
+        let taken = CancellationToken::new();
+        let entry = Arc::new(Entry { vote: Arc::default(), reached: taken.child_token(), taken });
         self.lock().insert(name.clone(), Arc::clone(&entry));
-        Slot { entry, unknown: Some((self.clone(), name)) }
+        Slot { entry, unknown: Some((self.clone(), name)), announced: None }
     }
 
     /// Whether no hook has taken the branch.
@@ -53,6 +63,15 @@ impl Early {
     /// Takes a branch for a hook. If it is still open, it can only abort.
     pub(crate) fn take(&self, name: &PreparedName) -> Option<Arc<Entry>> {
         self.lock().remove(name).inspect(|entry| entry.taken.cancel())
+    }
+
+    /// Takes a branch for its prepare hook. One that has announced its COMMIT has until the deadline to send it.
+    pub(crate) async fn ask(&self, name: &PreparedName, deadline: Instant) -> Option<Arc<Entry>> {
+        let entry = Arc::clone(self.lock().get(name)?);
+        entry.reached.cancel();
+        let _no_prepare_begins = timeout_at(deadline.into(), entry.vote.lock()).await;
+        self.take(name);
+        Some(Arc::clone(&entry))
     }
 
     /// No panic is possible while the lock is held.
@@ -84,9 +103,23 @@ impl Slot {
         self.entry.taken.clone().cancelled_owned()
     }
 
+    /// Returns when a hook has come, which may be waiting for the vote.
+    pub(crate) async fn reached(&self) {
+        self.entry.reached.cancelled().await;
+    }
+
+    /// Makes the prepare hook wait for the vote from now on.
+    pub(crate) async fn announce(&mut self) {
+        self.announced = self.lock().await;
+    }
+
     /// The right to prepare the branch. `None` if a hook has taken it.
-    pub(crate) async fn lock(&self) -> Option<tokio::sync::MutexGuard<'_, Vote>> {
-        Some(self.entry.vote.lock().await).filter(|_| !self.entry.taken.is_cancelled())
+    pub(crate) async fn lock(&mut self) -> Option<OwnedMutexGuard<Vote>> {
+        let vote = match self.announced.take() {
+            Some(vote) => vote,
+            None => Arc::clone(&self.entry.vote).lock_owned().await,
+        };
+        Some(vote).filter(|_| !self.entry.taken.is_cancelled())
     }
 }
 
@@ -121,7 +154,7 @@ mod tests {
         let early = Early::default();
         let [first, second] =
             [(); 2].map(|()| branch_context(&Cluster::new("test").unwrap(), Duration::ZERO).name);
-        let slot = early.open(first.clone());
+        let mut slot = early.open(first.clone());
         let mut preparing = slot.lock().await.unwrap();
         let entry = early.take(&first).unwrap();
         assert!(entry.is_busy() && entry.vote().now_or_never().is_none());
@@ -129,7 +162,7 @@ mod tests {
         drop(preparing);
         assert_eq!(entry.vote().await, Some(Ok(Prepared::ReadOnly)));
 
-        let slot = early.open(second.clone());
+        let mut slot = early.open(second.clone());
         assert!(slot.taken().now_or_never().is_none());
         assert_eq!(early.take(&second).unwrap().vote().await, None);
         assert!(slot.taken().now_or_never().is_some() && slot.lock().await.is_none());

@@ -7,10 +7,12 @@ use futures::future::BoxFuture;
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_guards::last_branch::{Insert, LastBranch};
 use tokio::sync::oneshot;
+use tokio::time::timeout_at;
 
 use super::admission::{Admitted, time_max};
 use crate::resource::limits::bounded;
 use crate::resource::options::Isolation;
+use crate::resource::postgres::branch::early_votes::Slot;
 use crate::resource::postgres::branch::prepare;
 use crate::resource::postgres::branch::probe::{self, Probe, Work, before_the_end};
 use crate::resource::postgres::branch::settings::session_settings;
@@ -53,6 +55,25 @@ pub enum Position {
     First,
     /// The same, and there is no other branch.
     Alone,
+    /// Its session waits for the decision, which another session asks for. The coordinator says whether it commits first.
+    BesideRoot,
+}
+
+/// Runs the deferred constraints and triggers now. As in a COMMIT, the limit for a statement does not apply to them.
+pub(super) async fn run_deferred(
+    inner: &Inner,
+    session: &mut dyn Session,
+    admitted: &Admitted,
+) -> Result<(), AbortReason> {
+    let sql = Sql::default().text("SET LOCAL statement_timeout = 0; SET CONSTRAINTS ALL IMMEDIATE");
+    let checked = inner.phase_two().hear_out(admitted.backend.pid, run(session, sql)).await;
+    checked.map(drop).map_err(|error| abort_reason("the branch cannot be prepared", &error))
+}
+
+/// Waits for the request to prepare, with which the coordinator says whether the branch commits before all others.
+async fn commits_first(inner: &Inner, branch: &BranchContext, slot: &Slot) -> bool {
+    timeout_at(branch.deadline.into(), slot.reached()).await.ok();
+    inner.last_branches().is_some_and(|last| last.allows(branch.name.id, branch.name.branch))
 }
 
 pub(super) async fn vote(
@@ -60,6 +81,7 @@ pub(super) async fn vote(
     session: &mut dyn Session,
     branch: &BranchContext,
     admitted: &Admitted,
+    slot: &Slot,
     position: Position,
 ) -> Result<(Prepared, Left), AbortReason> {
     let is_alone = position == Position::Alone;
@@ -86,6 +108,12 @@ pub(super) async fn vote(
         let settings = prepare::commit_read_only(inner, session, &branch.name, around, &probe).await?;
         return Ok((Prepared::ReadOnly, Left::Idle(settings)));
     };
+    if position == Position::BesideRoot
+        && probe.may_be_last_in.is_some()
+        && !commits_first(inner, branch, slot).await
+    {
+        probe.may_be_last_in = None;
+    }
     if let Some((reservation, evidence)) = last::reserve(inner, branch, &probe) {
         let checked = last::run_deferred(inner, session, branch, &probe).await;
         checked.map_err(|error| abort_reason("the branch cannot be prepared", &error))?;
