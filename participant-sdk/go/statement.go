@@ -16,6 +16,9 @@ type branch struct {
 	hadError    bool // Whether PostgreSQL has refused one of its statements.
 	isExposed   bool // Whether the application has the driver's connection, on which it can take locks unseen.
 	savepoints  []*block
+
+	// commitsWithRoot says that its COMMIT goes together with the root's, if no other branch has finished before it.
+	commitsWithRoot bool
 }
 
 // statement is a running statement. It has exclusive use of its branch's connection until its results are read.

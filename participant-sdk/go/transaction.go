@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -20,6 +21,9 @@ const firstWait = 30 * time.Second
 // contextForm matches the text by which services pass on a transaction (the header pactum-context). It captures the
 // transaction's id and the milliseconds until its deadline.
 var contextForm = regexp.MustCompile(`^([0-9a-f]{32}-[0-9a-f]{32})-([0-9]{1,7})$`)
+
+// hasOldGateway is set once a gateway has refused the option commit, as those of version 0.5 do.
+var hasOldGateway atomic.Bool
 
 // transaction is one attempt to run an outermost call of Atomic or Join. Each retry gets a new transaction.
 type transaction struct {
@@ -36,7 +40,8 @@ type transaction struct {
 	id          string
 	deadline    time.Time
 	outermost   *block
-	branches    []*branch // The first is the root, whose COMMIT commits all, unless the transaction is joined.
+	branches    []*branch  // The first is the root, whose COMMIT commits all, unless the transaction is joined.
+	lastBranch  connection // A finished branch whose COMMIT is sent together with the root's.
 	hasBypassed bool
 	hooks       []hook
 	enlisted    []string
@@ -97,10 +102,13 @@ func (t *transaction) contextText() string {
 	return fmt.Sprintf("%s-%d", t.id, max(1, time.Until(t.deadline).Milliseconds()))
 }
 
-func (t *transaction) enterOptions() string {
+func (t *transaction) enterOptions(offersCommit bool) string {
 	options := url.Values{}
 	if t.declinesWait {
 		options.Set("waiting_rule", "off")
+	}
+	if offersCommit {
+		options.Set("commit", "with_root")
 	}
 	if t.id != "" {
 		options.Set("context", t.contextText())
@@ -145,8 +153,9 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 		if err := conn.begin(ctx, t.mode, opened.isAtGateway); err != nil || !opened.isAtGateway {
 			return err
 		}
-		text, err := conn.text(ctx, "SELECT pactum.enter($1)", t.enterOptions())
+		text, err := t.enter(ctx, conn)
 		if err != nil || t.id != "" {
+			opened.commitsWithRoot = text == "with_root"
 			return err
 		}
 		return t.adopt(text)
@@ -163,6 +172,24 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 		return nil, t.fail(errMixed)
 	}
 	return opened, nil
+}
+
+// enter makes the connection's local transaction a branch. Beside a root of our own, it offers to commit both at once.
+func (t *transaction) enter(ctx context.Context, conn connection) (string, error) {
+	offersCommit := t.id != "" && !t.hasCaller && !hasOldGateway.Load()
+	text, err := conn.text(ctx, "SELECT pactum.enter($1)", t.enterOptions(offersCommit))
+	if !offersCommit || !hasState(err, "22023") {
+		return text, err
+	}
+
+	hasOldGateway.Store(true)
+	if err := conn.rollBack(ctx); err != nil {
+		return "", err
+	}
+	if err := conn.begin(ctx, t.mode, true); err != nil {
+		return "", err
+	}
+	return t.enter(ctx, conn)
 }
 
 func (t *transaction) enterFirst(ctx context.Context) error {
@@ -186,10 +213,15 @@ func (t *transaction) commit(ctx context.Context) (err error) {
 	t.finished = strings.Join(t.enlisted, ",")
 	root := slices.IndexFunc(t.branches, func(br *branch) bool { return br.isAtGateway })
 	for i, br := range slices.Backward(t.branches) {
+		isLast := br.commitsWithRoot && t.finished == ""
 		if br.isAtGateway {
 			if t.finished, err = br.conn.text(ctx, "SELECT pactum.finish($1)", t.finished); err != nil {
 				return t.fail(err)
 			}
+		}
+		if isLast {
+			t.lastBranch, t.branches = br.conn, t.branches[:i]
+			continue
 		}
 		if i == root && !t.hasCaller {
 			err = t.commitRoot(ctx, br.conn)
@@ -211,6 +243,21 @@ func (t *transaction) commitRoot(ctx context.Context, conn connection) error {
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), t.deadline.Add(cleanupTimeout))
 	defer cancel()
 
+	if last := t.lastBranch; last != nil {
+		t.lastBranch = nil
+		done := make(chan struct{})
+		defer func() { <-done }()
+		go func() {
+			defer close(done)
+			// Its error does not matter, because the answer of the root is the outcome.
+			if last.commit(ctx) == nil {
+				last.release()
+			} else {
+				rollBackAndRelease(ctx, last)
+			}
+		}()
+	}
+
 	err := conn.commit(ctx)
 	if isDisconnect(err) || hasState(err, "57", "HY") {
 		t.lostAnswer = err
@@ -220,6 +267,9 @@ func (t *transaction) commitRoot(ctx context.Context, conn connection) error {
 
 // close rolls back the branches that have not committed.
 func (t *transaction) close() {
+	if t.lastBranch != nil {
+		rollBackAndRelease(t.ctx, t.lastBranch)
+	}
 	for _, br := range slices.Backward(t.branches) {
 		if br.running == nil {
 			rollBackAndRelease(t.ctx, br.conn)
@@ -228,5 +278,5 @@ func (t *transaction) close() {
 			br.conn.discard()
 		}
 	}
-	t.branches = nil
+	t.branches, t.lastBranch = nil, nil
 }

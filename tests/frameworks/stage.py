@@ -57,10 +57,10 @@ class Stage(Shop):
         self.gateways = {}
         self.balancer = Proxy(self.add_gateway(), self.add_gateway())
 
-    def add_gateway(self, *options, server_port=0, tls=True):
+    def add_gateway(self, *options, server_port=0, tls=True, log="log"):
         """Starts another gateway, and returns its port."""
         options += tuple(f"--listen-{name}={self.folder}/{name}.pem" for name in ("cert", "key") if tls)
-        gateway = self.start_gateway(f"--log={self.url('log')}", *options, databases=NAMES, port=server_port)
+        gateway = self.start_gateway(f"--log={self.url(log)}", *options, databases=NAMES, port=server_port)
         self.gateways[gateway.port] = gateway
         return gateway.port
 

@@ -17,6 +17,9 @@ const DEFAULT_TIMEOUT_MS = 30_000;
 /** The form of the contexts that a gateway makes. Tests may make up others. */
 const REAL_CONTEXT = /^[0-9a-f]{32}-[0-9a-f]{32}-/;
 
+/** Whether a gateway has refused the option `commit`, as those of version 0.5 do. */
+let hasOldGateway = false;
+
 export interface TransactionOptions {
   /** The time limit for each attempt, in milliseconds. The default is set by the gateway, and is usually 30 000. */
   timeoutMs?: number | undefined;
@@ -64,6 +67,8 @@ export class Transaction {
   readonly #branches = new Map<Database, Connection>();
   /** For each branch whose local transaction has failed, the error that caused the failure. */
   readonly #errors = new Map<Connection, unknown>();
+  /** The branches whose COMMIT goes together with the root's, if no other branch has finished before them. */
+  readonly #withRoot = new Set<Connection>();
   #queue: Promise<unknown> = Promise.resolve();
   #isClosed = false;
 
@@ -164,7 +169,7 @@ export class Transaction {
         }
 
         this.upToDate = branch;
-        const context = branch.isAtGateway ? await branch.call("enter", this.#enterOptions()) : undefined;
+        const context = branch.isAtGateway ? await this.#callEnter(branch) : undefined;
         if (this.#isClosed) throw new UsageError("the block of this statement has ended");
 
         if (context && !this.context) this.deadline = deadlineOf(context);
@@ -176,6 +181,29 @@ export class Transaction {
       if (!["3F000", "42883"].includes(sqlState(cause) ?? "")) throw this.doom(cause);
       const problem = "the pool leads to PostgreSQL itself or to an old gateway: in tests, call withoutGateway()";
       throw this.doom(new UsageError(problem, { cause }));
+    }
+  }
+
+  /** Whether one of its own branches is the root. */
+  get #hasRoot(): boolean {
+    return !this.isJoined || this.mayBypass;
+  }
+
+  /** Returns the context. Beside a root of our own, the branch offers to commit together with it. */
+  async #callEnter(branch: Connection): Promise<string> {
+    const { context, options } = this;
+    if (!context || !this.#hasRoot || hasOldGateway) return branch.call("enter", this.#enterOptions());
+
+    try {
+      const answer = await branch.call("enter", `${this.#enterOptions()}&commit=with_root`);
+      if (answer === "with_root") this.#withRoot.add(branch);
+      return context;
+    } catch (error) {
+      if (sqlState(error) !== "22023") throw error;
+      hasOldGateway = true;
+      await branch.query("ROLLBACK");
+      await branch.begin({ isolation: options.isolation, readOnly: options.readOnly }, this.mayBypass);
+      return this.#callEnter(branch);
     }
   }
 
@@ -196,17 +224,23 @@ export class Transaction {
    */
   async commit(): Promise<string> {
     const branches = [...this.#branches.values()];
-    const root = this.isJoined && !this.mayBypass ? undefined : branches.find((branch) => branch.isAtGateway);
+    const root = this.#hasRoot ? branches.find((branch) => branch.isAtGateway) : undefined;
     this.check(branches);
 
     let answer = this.enlisted.join(",");
+    let lastBranch: Connection | undefined;
     for (const branch of branches.toReversed()) {
+      if (answer === "" && this.#withRoot.has(branch)) lastBranch = branch;
       if (branch.isAtGateway) answer = await branch.call("finish", answer);
       // Check again, because a task that was not awaited may have tried a statement in the meantime.
       this.check();
+      if (branch === lastBranch) continue;
 
+      // The error of the last branch does not matter, because the answer of the root is the outcome.
+      const beside = branch === root ? lastBranch : undefined;
+      const besideHasEnded = beside?.commit().catch(() => beside.release());
       try {
-        await branch.commit();
+        await branch.commit().finally(() => besideHasEnded);
       } catch (error) {
         if (branch !== root) throw error;
         await this.close();
