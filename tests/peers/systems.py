@@ -26,6 +26,7 @@ IN_BANK = (
     "pactum-readme-no-wait",
     "pactum-gateway",
     "pactum-gateway-no-wait",
+    "pactum-gateway-prepared",
     "hand-written-readme",
 )
 PACTUM = ("pactum", "pactum-one-process", "hand-written-safe", *IN_BANK, "two-commits")
@@ -175,13 +176,14 @@ class Pactum(System):
                 orders = {"resource": resource, "coordinator": address, "database": bank, "connections": connections}
                 start(resource, {"bank": orders})
             self.work = {"transfer": {"coordinator": address, "banks": resources}}
-        elif name in ("pactum-gateway", "two-commits"):
-            if through_gateway := name == "pactum-gateway":
+        elif name.startswith("pactum-gateway") or name == "two-commits":
+            if through_gateway := name != "two-commits":
                 urls = {f"bank-{number}": bank for number, bank in enumerate(banks)}
                 gateway = Gateway(directory / "gateway.log", [*wrapper, program], env=ENVIRONMENT | QUIET)
                 self.children.append(gateway.start(*database_options(urls | {"log": log})))
                 banks, wrapper = [url(gateway.port, database=name) for name in urls], ()
-            self.work = {"nested": {"banks": banks, "connections": connections, "through_gateway": through_gateway}}
+            orders = {"banks": banks, "connections": connections, "through_gateway": through_gateway}
+            self.work = {"nested": {**orders, "offers_commit": name == "pactum-gateway"}}
         elif name.startswith("pactum-"):
             way = "statements" if name in ONLY_TRANSFERS else "sqlx_in_turn" if name.endswith("-begin") else "handles"
             orders = {"banks": banks, "log": log, "connections": connections, "way": way}

@@ -100,7 +100,8 @@ WHOLE = {
     "order_speed": Layer(
         "an order of twenty statements over a network, beside Narayana",
         f"{RELEASE} tests/peers/run --order --database-delay 1 --disk-delay 2 --rounds 3 --in-flight 1,16 "
-        "--only pactum-readme,pactum-readme-borrowed,pactum-gateway,hand-written-readme,narayana,two-commits",
+        "--only pactum-readme,pactum-readme-borrowed,pactum-gateway,pactum-gateway-prepared,"
+        "hand-written-readme,narayana,two-commits",
     ),
     "shapes_speed": Layer("transactions that turn between their databases", "tests/checks/shapes_speed"),
     "benches": Layer("short runs of the longer benches", f"{TEST} cli bench_ -- --ignored --test-threads 1"),

@@ -14,6 +14,7 @@ use crate::participant::bank::{Transfers, pool};
 pub(crate) struct Nested {
     banks: [PgPool; 2],
     through_gateway: bool,
+    offers_commit: bool,
     script: Script,
 }
 
@@ -21,7 +22,7 @@ impl Nested {
     pub(crate) async fn open(work: &NestedWork, script: Script) -> Result<Self, Failure> {
         let banks =
             [pool(&work.banks[0], work.connections).await?, pool(&work.banks[1], work.connections).await?];
-        Ok(Self { banks, through_gateway: work.through_gateway, script })
+        Ok(Self { banks, through_gateway: work.through_gateway, offers_commit: work.offers_commit, script })
     }
 
     /// Calls a function of the gateway, and returns its result. Does nothing if there is no gateway.
@@ -44,7 +45,9 @@ impl Worker for Nested {
         const ENTER: &str = "SELECT pactum.enter($1)";
         const FINISH: &str = "SELECT pactum.finish($1)";
         let rule = if self.script.declines_wait { "waiting_rule=off&" } else { "" };
+        let offer = if self.offers_commit { "commit=with_root&" } else { "" };
         let (mut open, mut options, mut last) = (Vec::new(), Some(rule.to_owned()), 0);
+        let mut commits_with_root = false;
         for step in self.script.draw(transfers.draw()) {
             let (bank, query) = match step {
                 [Some(query), None] => (0, query),
@@ -57,10 +60,9 @@ impl Worker for Nested {
             };
             if bank == open.len() {
                 open.push(self.banks[bank].begin().await?);
-                options = self
-                    .call(&mut open[bank], ENTER, options)
-                    .await?
-                    .map(|context| format!("{rule}context={context}"));
+                let answer = self.call(&mut open[bank], ENTER, options).await?;
+                commits_with_root = answer.as_deref() == Some("with_root");
+                options = answer.map(|context| format!("{rule}{offer}context={context}"));
             } else if bank != last {
                 self.call(&mut open[bank], "SELECT pactum.turn()", None).await?;
             }
@@ -71,6 +73,11 @@ impl Worker for Nested {
         let mut finished = Some(String::new());
         while let Some(mut innermost) = open.pop() {
             finished = self.call(&mut innermost, FINISH, finished).await?;
+            if commits_with_root && let Some(mut root) = open.pop() {
+                self.call(&mut root, FINISH, finished).await?;
+                tokio::join!(innermost.commit(), root.commit()).1?;
+                break;
+            }
             innermost.commit().await?;
         }
         Ok(1)
