@@ -99,7 +99,7 @@ WHOLE = {
     ),
     "order_speed": Layer(
         "an order of twenty statements over a network, beside Narayana",
-        f"{RELEASE} tests/peers/run --order --database-delay 1 --disk-delay 2 --rounds 3 --in-flight 1,16 "
+        f"{RELEASE} tests/peers/run --order --database-delay 1 --disk-delay 2 --rounds 5 --in-flight 1,16 "
         "--only pactum-readme,pactum-readme-borrowed,pactum-gateway,pactum-gateway-prepared,"
         "hand-written-readme,narayana,two-commits",
     ),
