@@ -65,6 +65,8 @@ async fn old_markers_are_deleted_though_a_branch_is_in_doubt() {
             let branch = bank.worked(entry).await;
             assert_eq!(bank.resource.commit_one_phase(&branch, None).await, RegisterAnswer::Committed);
         }
+        // A transaction's age is counted in whole milliseconds.
+        tokio::time::sleep(Duration::from_millis(1)).await;
         assert_eq!(bank.resource.forget_markers_older_than(Duration::ZERO).await, Ok(5), "{kind}");
         let outcome = bank.resource.commit(&doubtful, &evidence, Some(&evidence)).await;
         assert_eq!(outcome, COMMITTED, "{kind}");
