@@ -243,22 +243,19 @@ func (t *transaction) commitRoot(ctx context.Context, conn connection) error {
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), t.deadline.Add(cleanupTimeout))
 	defer cancel()
 
+	lastErr := make(chan error, 1)
 	if last := t.lastBranch; last != nil {
 		t.lastBranch = nil
-		done := make(chan struct{})
-		defer func() { <-done }()
-		go func() {
-			defer close(done)
-			// Its error does not matter, because the answer of the root is the outcome.
-			if last.commit(ctx) == nil {
-				last.release()
-			} else {
-				rollBackAndRelease(ctx, last)
-			}
-		}()
+		go func() { lastErr <- commitAndRelease(ctx, last) }()
+	} else {
+		lastErr <- nil
 	}
 
+	// The root's answer is the outcome. If it says only that the transaction has aborted, the other branch may say why.
 	err := conn.commit(ctx)
+	if cause := <-lastErr; hasState(err, "40000") && sqlState(cause) != "" {
+		return cause
+	}
 	if isDisconnect(err) || hasState(err, "57", "HY") {
 		t.lostAnswer = err
 	}

@@ -5,12 +5,13 @@ where its gateways keep their log. It reaches one gateway at a time, through the
 """
 
 import signal
+import threading
 
 import pytest
 from clients import Driver
 from kit import LIMIT, Proxy, side_by_side
 from kit.sql import value
-from steps import atomic, both_now, each_database, fails, hook, lock, note, write
+from steps import atomic, both_now, each_database, fails, hook, lock, note, sql, write
 
 pytestmark = pytest.mark.only("go", "node")
 
@@ -42,6 +43,35 @@ def test_a_deferred_constraint_keeps_its_error(shop, db):
     with fails("notes_n_key") as failure:
         shop.run(atomic(*both_now(1), hook(note("hook")), write(db, 1)))
     assert (failure.value.notes, failure.value.receipt or None) == ([], None)
+
+
+def test_a_branch_that_cannot_be_prepared_keeps_its_error(shop):
+    with fails("cannot PREPARE") as failure:
+        shop.run(atomic(*both_now(1), sql("stock", "CREATE TEMPORARY TABLE scratch ()")))
+    assert "the transaction has aborted" not in str(failure.value)
+
+
+def test_a_commit_succeeds_if_only_the_root_answers(shop, stage):
+    is_held, has_returned, has_given_up = (threading.Event() for _ in range(3))
+
+    def hold(_database, _answer):
+        shop.front.before_answer = None
+        is_held.set()
+        if not has_returned.wait(LIMIT):
+            has_given_up.set()
+
+    # The answers are encrypted. That of the last branch is the only one between these two statements.
+    def before_request(_database, request):
+        if b"EXECUTE pactum_decide" in request:
+            shop.front.before_answer = hold
+        elif b"COMMIT PREPARED" in request:
+            is_held.wait(LIMIT)
+
+    stage.proxy.before_request = before_request
+    assert shop.run(atomic(*both_now(1), hook(note("hook")), timeout=5)) == ["hook"]
+    has_returned.set()
+    assert is_held.is_set() and not has_given_up.is_set()
+    stage.expect([1], fourth=[1])
 
 
 def test_a_commit_whose_answers_are_lost_succeeds(shop, stage):

@@ -2,6 +2,7 @@
 // its commit.
 
 import { type Connection, connect, type Database } from "./database";
+import { waitUntil } from "./deadline";
 import { ignore, isConflict, sqlState, TransactionAborted, UsageError, warnOnce } from "./errors";
 import { recoverOutcome } from "./outcome";
 import { scopes } from "./scope";
@@ -234,20 +235,28 @@ export class Transaction {
       if (branch.isAtGateway) answer = await branch.call("finish", answer);
       // Check again, because a task that was not awaited may have tried a statement in the meantime.
       this.check();
-      if (branch === lastBranch) continue;
 
-      // The error of the last branch does not matter, because the answer of the root is the outcome.
-      const beside = branch === root ? lastBranch : undefined;
-      const besideHasEnded = beside?.commit().catch(() => beside.release());
-      try {
-        await branch.commit().finally(() => besideHasEnded);
-      } catch (error) {
-        if (branch !== root) throw error;
-        await this.close();
-        await recoverOutcome(error, answer, [...this.#branches.keys()]);
-      }
+      if (branch === root) await this.#commitRoot(root, lastBranch, answer);
+      else if (branch !== lastBranch) await branch.commit();
     }
     return answer;
+  }
+
+  /** The root's answer is the outcome. If that of the last branch is lost, `close` ends its connection. */
+  async #commitRoot(root: Connection, last: Connection | undefined, receipt: string): Promise<void> {
+    const lastCommit = last?.commit().catch((error: unknown) => last.release().then(() => error));
+    const lastError = () => lastCommit && waitUntil(this.deadline, "a commit", lastCommit).catch(ignore);
+    try {
+      await root.commit();
+      await lastError();
+    } catch (error) {
+      // If the root says only that the transaction has aborted, the other branch may say why.
+      const cause = await lastError();
+      if (sqlState(error) === "40000" && sqlState(cause)) throw cause;
+
+      await this.close();
+      await recoverOutcome(error, receipt, [...this.#branches.keys()]);
+    }
   }
 
   /** Rolls back what has not committed, and returns the connections to their pools. */
