@@ -26,6 +26,8 @@ mod full_pool;
 mod handle;
 #[cfg(feature = "journal")]
 pub mod journal;
+#[doc(hidden)]
+pub mod lent;
 mod limits;
 mod lookup;
 #[cfg(feature = "mysql")]

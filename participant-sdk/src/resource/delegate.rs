@@ -58,6 +58,10 @@ impl<D: Driver> Resource for PostgresResource<D> {
     delegate_hooks!();
 }
 
+impl Resource for super::lent::AnyLent {
+    delegate_hooks!();
+}
+
 impl Resource for LentResource {
     delegate_hooks!();
 }

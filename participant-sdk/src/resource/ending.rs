@@ -18,11 +18,11 @@ use std::time::{Duration, Instant};
 
 use pactum_core::id::PreparedName;
 use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
-use pactum_core::vote::Evidence;
+use pactum_core::vote::{AbortReason, Evidence};
 use pactum_timers::sdk::PURSUIT_GRACE;
 
 use crate::session::examine::BranchPresence;
-use crate::session::resource::{BranchContext, HookError};
+use crate::session::resource::{BranchContext, HookError, Prepared};
 
 /// A database that ends prepared branches by their names.
 pub(super) trait Phase2: Send + Sync {
@@ -217,6 +217,20 @@ pub(super) async fn abort<D: Phase2>(
         // If it is prepared elsewhere, the next scan there finds it and it is rolled back then.
         Fate::Aborted | Fate::Unprovable | Fate::Elsewhere => Ok(BranchOutcome::Aborted),
         Fate::InProgress => Err(database.in_progress(name, execution)),
+    }
+}
+
+/// The same for the branch of a lent session, given what came of its COMMIT.
+pub(super) async fn abort_lent<D: Phase2>(
+    database: &D,
+    branch: &BranchContext,
+    vote: Option<Result<Prepared, AbortReason>>,
+) -> Result<BranchOutcome, HookError> {
+    match vote {
+        Some(Ok(Prepared::Yes(evidence))) => abort(database, branch, Some(&evidence)).await,
+        Some(Err(_)) => abort(database, branch, None).await,
+        // The session's program rolls it back.
+        Some(Ok(Prepared::ReadOnly)) | None => Ok(BranchOutcome::Aborted),
     }
 }
 

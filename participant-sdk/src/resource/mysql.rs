@@ -39,10 +39,12 @@ mod examine;
 mod finish;
 mod holders;
 mod hooks;
+mod lent;
 mod marker;
 mod names;
 mod pooler;
 mod prepare;
+mod probes;
 mod server;
 mod server_wait;
 mod sessions;
@@ -61,12 +63,18 @@ use tokio::sync::Semaphore;
 
 pub use self::branch::MysqlBranch;
 use self::holders::Telling;
+#[doc(hidden)]
+pub use self::lent::{Answer, ClientSession, XaSession};
 use self::marker::Anchor;
 use self::prepare::HeldBranches;
-pub(super) use self::sql::{abort_reason, is_conflict, message, number, sqlstate, sqlstate_of};
+#[doc(hidden)]
+pub use self::sql::{ServerError, is_down, sqlstate};
+pub(super) use self::sql::{abort_reason, is_conflict, message, number, sqlstate_of};
 use self::state::Inner;
 pub use self::view::MysqlView;
 use super::connections::connections_for;
+use super::lent::early_votes::Early;
+use super::lookup::LookUps;
 use super::operation::OperationFuture;
 use super::register;
 use crate::participant::throwaway::Throwaway;
@@ -107,6 +115,10 @@ impl MysqlResource {
                 owners: sessions::Owners::default(),
                 begun: Arc::default(),
                 held: HeldBranches::default(),
+                early: Early::default(),
+                detached: sessions::Detached::default(),
+                identified: probes::Identified::default(),
+                siblings: LookUps::default(),
                 ages,
                 cancelling: Arc::default(),
                 telling: Telling::default(),

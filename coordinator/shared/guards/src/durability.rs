@@ -23,8 +23,8 @@ pub const POSTGRES_CURE: &str = "set it to on in postgresql.conf and reload. Onl
      without it, add options=-cpactum.durable_storage%3Don to the parameters of the address";
 
 /// The same for MySQL and MariaDB.
-pub const MYSQL_CURE: &str =
-    "turn it on. Only if the provider's storage is durable without it, call MysqlResource::durable_storage";
+pub const MYSQL_CURE: &str = "turn it on. Only if the provider's storage is durable without it, call MysqlResource::durable_storage, or \
+     add durable_storage=true to its URL at a gateway";
 
 /// The settings that durable storage makes unnecessary, each with its cure.
 pub const REPLACEABLE: [(&str, &str); 3] =

@@ -61,47 +61,60 @@ pub(super) fn settings_kept(sql: Sql, kind: Kind) -> Sql {
 /// Restores what `begin` has set, after the branch has ended. `GET_LOCK` belongs to the session, and the service can no
 /// longer release it.
 pub(super) fn restore(sql: Sql, kind: Kind) -> Sql {
+    restore_limits(sql.text("SET SESSION TRANSACTION READ WRITE; DO RELEASE_ALL_LOCKS(); "), kind)
+}
+
+/// The setting that limits the time of a statement.
+fn statement_time(kind: Kind) -> &'static str {
+    match kind {
+        Kind::MariaDb => "max_statement_time",
+        Kind::Mysql => "max_execution_time",
+    }
+}
+
+/// The assignments that keep the session's time limits in variables.
+pub(super) fn save_limits(sql: Sql, kind: Kind) -> Sql {
     sql.text(
-        "SET SESSION TRANSACTION READ WRITE; DO RELEASE_ALL_LOCKS(); \
-         SET SESSION wait_timeout = @pactum_idle, innodb_lock_wait_timeout = @pactum_lock, \
+        "@pactum_idle = @@SESSION.wait_timeout, @pactum_lock = @@SESSION.innodb_lock_wait_timeout, \
+         @pactum_tables = @@SESSION.lock_wait_timeout, @pactum_statement = @@SESSION.",
+    )
+    .text(statement_time(kind))
+}
+
+/// The assignments of a branch's time limits, in a later statement than [`save_limits`].
+pub(super) fn limit(sql: Sql, kind: Kind, options: BeginOptions, left: Duration) -> Sql {
+    // The database must end the transaction if this process is paused or disconnected.
+    let idle = seconds(left.saturating_add(ABANDONED_GRACE.get()));
+    let sql = shorter(sql.text("wait_timeout = "), "@pactum_idle", idle);
+    let sql = lock_limits(sql.text(", "), options, left);
+    let sql = sql.text(", ").text(statement_time(kind)).text(" = ");
+    // 0 is no limit. MariaDB counts seconds with a fraction, and MySQL milliseconds.
+    let usual = "IF(@pactum_statement > 0, @pactum_statement, ~0)";
+    match kind {
+        Kind::MariaDb => sql.text("LEAST(").text(usual).text(", ").splice(&seconds(left)).text(")"),
+        Kind::Mysql => shorter(sql, usual, seconds(left).saturating_mul(1000)),
+    }
+}
+
+/// The statement that undoes [`limit`].
+pub(super) fn restore_limits(sql: Sql, kind: Kind) -> Sql {
+    sql.text(
+        "SET SESSION wait_timeout = @pactum_idle, innodb_lock_wait_timeout = @pactum_lock, \
          lock_wait_timeout = @pactum_tables, ",
     )
-    .text(match kind {
-        Kind::MariaDb => "max_statement_time = @pactum_statement",
-        Kind::Mysql => "max_execution_time = @pactum_statement",
-    })
+    .text(statement_time(kind))
+    .text(" = @pactum_statement")
 }
 
 /// The statements that begin a branch.
 fn statement(options: BeginOptions, name: &PreparedName, xid: &Xid, server: &Server, left: Duration) -> Sql {
-    let statement_time = match server.kind {
-        Kind::MariaDb => "max_statement_time",
-        Kind::Mysql => "max_execution_time",
-    };
-    let sql = settings(Sql::default().text("SET @pactum_settings = "), server.kind)
-        .text(
-            ", @pactum_idle = @@SESSION.wait_timeout, @pactum_lock = @@SESSION.innodb_lock_wait_timeout, \
-             @pactum_tables = @@SESSION.lock_wait_timeout, @pactum_statement = @@SESSION.",
-        )
-        .text(statement_time);
+    let sql = settings(Sql::default().text("SET @pactum_settings = "), server.kind);
+    let sql = save_limits(sql.text(", "), server.kind);
     let sql = waits::take_name(sql.text(", @pactum_named = "), name);
     // Without autocommit this query would begin a transaction, inside of which no branch can begin.
     let sql = sql.text(", @pactum_autocommit = @@SESSION.autocommit, SESSION autocommit = 1");
     let sql = marker::anchor(sql.text("; SET @pactum_database = "), server);
-    // The database must end the transaction if this process is paused or disconnected.
-    let sql = shorter(
-        sql.text("; SET SESSION autocommit = @pactum_autocommit, wait_timeout = "),
-        "@pactum_idle",
-        seconds(left.saturating_add(ABANDONED_GRACE.get())),
-    );
-    let sql = lock_limits(sql.text(", "), options, left);
-    let sql = sql.text(", ").text(statement_time).text(" = ");
-    // 0 is no limit. MariaDB counts seconds with a fraction, and MySQL milliseconds.
-    let usual = "IF(@pactum_statement > 0, @pactum_statement, ~0)";
-    let sql = match server.kind {
-        Kind::MariaDb => sql.text("LEAST(").text(usual).text(", ").splice(&seconds(left)).text(")"),
-        Kind::Mysql => shorter(sql, usual, seconds(left).saturating_mul(1000)),
-    };
+    let sql = limit(sql.text("; SET SESSION autocommit = @pactum_autocommit, "), server.kind, options, left);
     let sql = match options.isolation {
         None => sql,
         Some(isolation) => sql.text("; SET TRANSACTION ISOLATION LEVEL ").text(isolation.sql()),

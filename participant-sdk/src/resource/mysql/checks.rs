@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use pactum_guards::durability::{self, MYSQL_CURE, Protection};
 use sqlx::MySqlConnection;
+use uuid::Uuid;
 
 use super::marker;
 use super::server::{Kind, Server};
 use super::sessions::{anchor, is_denied};
-use super::sql::{NO_SUCH_TABLE, SYNTAX, Sql, column, number, send};
+use super::sql::{NO_SUCH_TABLE, ROLLED_BACK, SYNTAX, Sql, column, number, prepare_and_detach, send};
 use super::state::Inner;
 use crate::resource::ending::Failed;
 use crate::resource::errors::{describe, unsettled};
@@ -148,7 +149,7 @@ async fn ask(
     {
         return refuse(format!(
             "its marker tables are missing and could not be created: {}. Run the statements of \
-             MysqlResource::install_sql as a user who may create tables",
+             MysqlResource::install_sql as a user who may create tables, or grant CREATE on the database for one start",
             describe(&error)
         ));
     }
@@ -166,7 +167,8 @@ async fn ask(
         Kind::Mysql => "mysql",
     };
     let identity = |identity: &str| format!("{kind}:{identity}");
-    let one_phase = one_phase(server.kind, &variables);
+    let is_lent = inner.settings().is_lent;
+    let one_phase = one_phase(server.kind, &variables) && !is_lent;
     let mut registration = Registration::new(identity(&anchor.identity)).with_marker(one_phase);
     registration.replaces =
         inner.settings().replaced.iter().map(|anchor| identity(&anchor.identity)).collect();
@@ -176,10 +178,63 @@ async fn ask(
         tracing::warn!(resource = %inner.name, "not checked: {not_checked}");
         registration.settings.insert("not_checked".to_owned(), not_checked);
     }
-    registration
-        .settings
-        .insert("pool_connections".to_owned(), inner.pool.options().get_max_connections().to_string());
+    if is_lent {
+        if let Some(why) = check_for_clients(inner, session, server.kind).await? {
+            return refuse(why);
+        }
+        registration.settings.insert(pactum_proto::settings::GATEWAY.to_owned(), "on".to_owned());
+    } else {
+        let connections = inner.pool.options().get_max_connections();
+        registration.settings.insert("pool_connections".to_owned(), connections.to_string());
+    }
     Ok(Ok(registration))
+}
+
+/// What lent sessions need beyond the rest. Returns why they cannot take part, and warns of rights that only their locks need.
+async fn check_for_clients(
+    inner: &Inner,
+    session: &mut MySqlConnection,
+    kind: Kind,
+) -> Result<Option<String>, sqlx::Error> {
+    if kind == Kind::MariaDb && !detaches(session).await? {
+        return Ok(Some(String::from(
+            "this MariaDB does not let go of a prepared branch under pseudo_slave_mode, which the gateway needs: use version \
+             10.5.2 to 11.8, or the Rust SDK",
+        )));
+    }
+
+    let mut global = String::new();
+    for row in send(session, Sql::default().text("SHOW GRANTS")).await? {
+        let grant = column(&row, 0)?.unwrap_or_default();
+        global.extend(grant.split_once(" ON *.* ").map(|(rights, _)| rights));
+    }
+    let kill = if kind == Kind::MariaDb { "CONNECTION ADMIN" } else { "CONNECTION_ADMIN" };
+    let has = |right: &str| global.contains(right) || global.contains("ALL PRIVILEGES");
+    if inner.passed.get().is_none() && !(has("PROCESS") && (has(kill) || has("SUPER"))) {
+        let cure = grant(session, &format!("PROCESS, {kill}")).await?;
+        tracing::warn!(
+            resource = %inner.name,
+            "if clients log in as other users than the gateway, their aborted statements and deadlocks keep their locks until \
+             a time limit: run {cure}"
+        );
+    }
+    Ok(None)
+}
+
+/// Prepares an empty branch as a lent session does, and tells whether its session has let go of it.
+async fn detaches(session: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
+    let trial = Uuid::now_v7();
+    let xid = |sql: Sql| sql.text("'pactum-probe ").splice(&trial).text("'");
+    let sql = xid(xid(Sql::default().text("XA START ")).text("; XA END "));
+    let sql = xid(prepare_and_detach(sql.text("; "), Kind::MariaDb));
+    let sql = xid(sql.text("; SET @pactum_attached = @@in_transaction; XA ROLLBACK "));
+    // The server has forgotten a detached branch without changes, and says so with an error.
+    if let Err(error) = send(session, sql).await
+        && number(&error) != Some(ROLLED_BACK)
+    {
+        return Err(error);
+    }
+    Ok(send(session, Sql::default().text("SELECT 1 FROM DUAL WHERE @pactum_attached")).await?.is_empty())
 }
 
 /// Whether a commit in one phase is durable. With the binary log of MariaDB, a crash can turn it back into a prepared branch,

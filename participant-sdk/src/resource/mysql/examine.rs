@@ -221,7 +221,7 @@ async fn gone(
     question: &BranchQuestion,
 ) -> Result<BranchFinding, sqlx::Error> {
     let found = |presence| BranchFinding::new(question.name.clone(), presence);
-    if inner.begun.contains(question.name.id, question.name.branch) {
+    if inner.begun.contains(question.name.id, question.name.branch) || inner.early.contains(&question.name) {
         return Ok(found(BranchPresence::Open));
     }
     let unknown = found(BranchPresence::Unknown);

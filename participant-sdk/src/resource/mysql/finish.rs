@@ -10,6 +10,8 @@
 //! 3. XA COMMIT                                      1397 ─▶ missing: the marker decides
 //! 4. Is the marker committed, and not locked?       no ─▶ alarm, never an acknowledgement
 //! ```
+//! The first two are not needed for a lent session of this process, which has let go of its branch (`lent.rs`).
+//!
 //! At MySQL any session may end any branch at once, and only step 3 is needed. A second order would wait for the first, which
 //! may wait for a replica, and hold one more session each time. So the order takes a lock of the branch's name first.
 
@@ -79,7 +81,7 @@ impl Phase2 for Inner {
             "{name} is not prepared here. It was prepared in another database (identity {}, server {}) than the one \
              that resource {resource} leads to. If two databases share the name {resource}, give each its own. If a \
              failover is under way, the address may lead to the old primary. If this database has replaced the other \
-             for good, call MysqlResource::replaces(\"{anchor}\")",
+             for good, call MysqlResource::replaces(\"{anchor}\"), or add replaces={anchor} to its URL at a gateway",
             anchor.identity, anchor.server
         ))
     }
@@ -170,14 +172,18 @@ async fn end_at_mariadb(
     name: &PreparedName,
     verb: Verb,
 ) -> Result<Ended, Failed> {
-    let Some(listed) = inner.listed(name).await.map_err(Failed::Refused)? else { return Ok(Ended::Missing) };
-    if inner.is_attached(&listed).await.map_err(Failed::Refused)? {
-        return Err(Failed::Refused(HookError::new(format!(
-            "{name} still belongs to the session that prepared it (connection {}). Its process ends it, or the session is \
-             closed after {} s",
-            listed.owner,
-            HELD_TIME_MAX.as_secs()
-        ))));
+    if !inner.detached.take(name) {
+        let Some(listed) = inner.listed(name).await.map_err(Failed::Refused)? else {
+            return Ok(Ended::Missing);
+        };
+        if inner.is_attached(&listed).await.map_err(Failed::Refused)? {
+            return Err(Failed::Refused(HookError::new(format!(
+                "{name} still belongs to the session that prepared it (connection {}). Its process ends it, or the session \
+                 is closed after {} s",
+                listed.owner,
+                HELD_TIME_MAX.as_secs()
+            ))));
+        }
     }
     let _turn = inner.turns.acquire().await;
     let mut control = inner.control().await.map_err(Failed::Refused)?;

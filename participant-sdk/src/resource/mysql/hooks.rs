@@ -150,6 +150,9 @@ impl Resource for Inner {
         branch: &BranchContext,
         operation: Option<&Operation>,
     ) -> Result<Prepared, AbortReason> {
+        if let Some(vote) = self.early.ask(branch, &self.name).await {
+            return vote;
+        }
         match ready(self, branch, operation).await? {
             Ready::Left => Ok(Prepared::ReadOnly),
             Ready::Open(open) => prepare::prepare(self, branch, open).await,
@@ -173,6 +176,9 @@ impl Resource for Inner {
         branch: &BranchContext,
         prepared: Option<&Evidence>,
     ) -> Result<BranchOutcome, HookError> {
+        if let Some(entry) = self.early.take(&branch.name) {
+            return ending::abort_lent(self, branch, entry.vote().await).await;
+        }
         if give_up(self, &branch.name).await {
             return Ok(BranchOutcome::Aborted);
         }
@@ -197,7 +203,7 @@ impl Resource for Inner {
         prepared: &Evidence,
         commit: bool,
     ) -> Result<BranchPresence, HookError> {
-        if self.begun.contains(branch.name.id, branch.name.branch) {
+        if self.begun.contains(branch.name.id, branch.name.branch) || self.early.contains(&branch.name) {
             return Ok(BranchPresence::Open);
         }
         ending::overrule(self, &branch.name, prepared, commit).await

@@ -27,8 +27,8 @@ use super::begin::let_go;
 use super::begin::{restore, settings_kept};
 use super::server::{Kind, Server};
 use super::sql::{
-    self, DEADLOCK, EXISTS, LOCKED, OUT_OF_RANGE, Sql, abort_reason, column, count, is_lost, is_on, number,
-    send,
+    self, DEADLOCK, EXISTS, LOCKED, OUT_OF_RANGE, Splice, Sql, abort_reason, column, count, is_lost, is_on,
+    number, send,
 };
 use super::state::{Inner, Open};
 use crate::resource::database::Local as _;
@@ -144,8 +144,19 @@ impl Key {
 
 /// Inserts the marker of a branch that is about to be prepared or committed. Fails if there is one.
 pub(super) fn insert(sql: Sql, server: &Server, name: &PreparedName, execution: u64) -> Sql {
-    let sql = table(sql.text("INSERT INTO "), server).text(" VALUES (");
-    Key::from(name).values(sql).text(", 1, ").splice(&execution).text(", CONNECTION_ID(), UTC_TIMESTAMP())")
+    insert_for(sql, server, name, execution, &"CONNECTION_ID()")
+}
+
+/// The same with the number of the session.
+pub(super) fn insert_for(
+    sql: Sql,
+    server: &Server,
+    name: &PreparedName,
+    execution: u64,
+    owner: &dyn Splice,
+) -> Sql {
+    let sql = Key::from(name).values(table(sql.text("INSERT INTO "), server).text(" VALUES ("));
+    sql.text(", 1, ").splice(&execution).text(", ").splice(owner).text(", UTC_TIMESTAMP())")
 }
 
 /// The two messages of a commit that reaches the disk, and leaves nothing. The server would not force one without a write.
@@ -343,10 +354,13 @@ pub(super) fn anchor(sql: Sql, server: &Server) -> Sql {
 impl Anchor {
     /// Reads the text of [`anchor`].
     pub(super) fn read(row: &MySqlRow, index: usize) -> Result<Self, sqlx::Error> {
+        Self::required(column(row, index)?.as_deref())
+    }
+
+    pub(super) fn required(text: Option<&str>) -> Result<Self, sqlx::Error> {
         let missing =
             "the row of pactum_marker_floor is missing: restore it with a floor no lower than before";
-        let text = column(row, index)?.and_then(|text| Self::parse(&text));
-        text.ok_or_else(|| sqlx::Error::Protocol(String::from(missing)))
+        text.and_then(Self::parse).ok_or_else(|| sqlx::Error::Protocol(String::from(missing)))
     }
 
     pub(super) fn parse(text: &str) -> Option<Self> {

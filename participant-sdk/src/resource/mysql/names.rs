@@ -60,13 +60,13 @@ pub(super) fn read(joined: &[u8], gtrid_length: usize, tag: &str) -> Option<Prep
 mod tests {
     use std::time::Duration;
 
-    use super::super::server::Kind;
+    use super::super::server::{Kind, Tag};
     use super::super::sql::Identifier;
     use super::*;
     use crate::testing::branch_context;
 
     fn server(tag: &str) -> Server {
-        Server { kind: Kind::MariaDb, database: Identifier::new("bank"), tag: tag.to_owned() }
+        Server { kind: Kind::MariaDb, database: Identifier::new("bank"), tag: Tag(tag.to_owned()) }
     }
 
     #[test]

@@ -132,6 +132,11 @@ pub(super) fn verb_text(sql: Sql, verb: Verb, xid: &Xid) -> Sql {
     .splice(xid)
 }
 
+/// Not 0, which stands for no execution.
+pub(super) fn new_execution() -> u64 {
+    rand::random_range(1..=u64::MAX)
+}
+
 /// Prepares a branch whose work is finished.
 pub(super) async fn prepare(
     inner: &Inner,
@@ -149,8 +154,7 @@ pub(super) async fn prepare(
         return Ok(Prepared::ReadOnly);
     }
     let (name, server) = (&branch.name, Arc::clone(&local.server));
-    // Not 0, which stands for no execution.
-    let execution = rand::random_range(1..=u64::MAX);
+    let execution = new_execution();
     let sql = settings_kept(Sql::default().text("SELECT "), server.kind).text(", @pactum_database; ");
     let sql = marker::insert(sql, &server, name, execution).text("; XA END ").splice(&local.xid);
     let sql = sql.text("; XA PREPARE ").splice(&local.xid);
@@ -208,7 +212,7 @@ pub(super) async fn prepare(
 /// Rolls back a branch whose PREPARE may have succeeded, or may still be under way. The marker shows when that is over: it
 /// is locked while the server works on the branch, or has it prepared. Once *aborted* stands in its place, a late PREPARE
 /// fails.
-async fn undo(inner: &Inner, branch: &BranchContext) -> Result<bool, HookError> {
+pub(super) async fn undo(inner: &Inner, branch: &BranchContext) -> Result<bool, HookError> {
     ending::abort(inner, branch, None).await?;
     Ok(matches!(inner.settle(&branch.name).await, RegisterAnswer::Aborted(_) | RegisterAnswer::Forgotten))
 }

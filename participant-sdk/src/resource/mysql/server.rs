@@ -1,5 +1,6 @@
 //! Which server a session leads to, and the resource's own sessions.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use pactum_timers::sdk::LOOKING_IDLE_MAX;
 use sqlx::mysql::{MySqlConnectOptions, MySqlRow};
 use sqlx::{MySql, MySqlConnection};
 
-use super::sql::{Identifier, READ_ONLY, Sql, column, count, is_lost, is_on, number, send};
+use super::sql::{Identifier, READ_ONLY, Splice, Sql, column, count, is_lost, is_on, number, send};
 use crate::resource::connections;
 use crate::resource::errors::describe;
 use crate::session::resource::HookError;
@@ -28,8 +29,20 @@ pub(super) struct Server {
     /// The database of the pool's connections.
     pub(super) database: Identifier,
     /// Marks the names of its branches. See `names.rs`.
-    pub(super) tag: String,
+    pub(super) tag: Tag,
 }
+
+/// Hexadecimal digits that the server has computed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Tag(pub(super) String);
+
+impl fmt::Display for Tag {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl Splice for Tag {}
 
 /// What connections are for.
 #[derive(Clone, Copy, Debug)]
@@ -125,5 +138,5 @@ fn server(row: &MySqlRow) -> Result<Option<Server>, sqlx::Error> {
     };
     let is_mariadb = version.contains("MariaDB");
     let kind = if is_mariadb { Kind::MariaDb } else { Kind::Mysql };
-    Ok(Some(Server { kind, database: Identifier::new(&database), tag }))
+    Ok(Some(Server { kind, database: Identifier::new(&database), tag: Tag(tag) }))
 }

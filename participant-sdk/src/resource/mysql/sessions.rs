@@ -1,6 +1,7 @@
 //! Which branches are prepared, and whether their own sessions still hold them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use pactum_core::id::{Cluster, PreparedName};
@@ -8,7 +9,7 @@ use sqlx::MySqlConnection;
 
 use super::marker::{self, Anchor, Key, evidence};
 use super::names;
-use super::server::Server;
+use super::server::{Kind, Server};
 use super::sql::{DENIED, Sql, column, count, number, send};
 use super::state::Inner;
 use crate::resource::limits::{bounded, prompt};
@@ -49,6 +50,23 @@ pub(super) struct Listed {
     /// The connection that prepared it. Numbers begin again when the server restarts.
     pub(super) owner: u64,
     pub(super) prepared_for: Duration,
+}
+
+/// The branches that this process has prepared at MariaDB, and that their sessions are known to have let go of.
+#[derive(Debug, Default)]
+pub(super) struct Detached(Mutex<BTreeSet<PreparedName>>);
+
+impl Detached {
+    pub(super) fn add(&self, name: &PreparedName, kind: Kind) {
+        if kind == Kind::MariaDb {
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone());
+        }
+    }
+
+    /// Forgets the branch, and returns whether it was one of them.
+    pub(super) fn take(&self, name: &PreparedName) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(name)
+    }
 }
 
 impl Inner {
@@ -140,7 +158,7 @@ pub(super) async fn prepared(
     for row in &send(session, Sql::default().text("XA RECOVER")).await? {
         let joined: Vec<u8> = sqlx::Row::try_get_unchecked(row, 3)?;
         let length = usize::try_from(count(row, 1)?).unwrap_or(usize::MAX);
-        found.extend(names::read(&joined, length, &server.tag));
+        found.extend(names::read(&joined, length, &server.tag.0));
     }
     Ok(found)
 }

@@ -1,14 +1,16 @@
 //! Sends SQL text, quotes what it contains, and interprets the errors of MySQL and MariaDB.
 
+use std::error::Error;
 use std::fmt;
 
 use futures::TryStreamExt as _;
 use pactum_core::vote::{AbortKind, AbortReason};
-use sqlx::error::DatabaseError;
+use sqlx::error::{DatabaseError, ErrorKind};
 use sqlx::mysql::{MySqlDatabaseError, MySqlRow};
 use sqlx::{Either, MySqlConnection, Row as _};
 
-use crate::resource::errors::describe;
+use super::server::Kind;
+use crate::resource::errors::{describe, is_refused_login};
 pub(super) use crate::resource::sql::{Splice, Sql};
 
 impl Splice for uuid::fmt::Simple {}
@@ -80,16 +82,62 @@ pub(super) fn is_on(row: &MySqlRow, index: usize) -> Result<bool, sqlx::Error> {
 
 /// The number of a database error, if it is one of MySQL or MariaDB.
 pub(in crate::resource) fn number(error: &sqlx::Error) -> Option<u16> {
-    Some(database_error(error)?.number())
+    number_of(error.as_database_error()?)
+}
+
+fn number_of(error: &(dyn DatabaseError + 'static)) -> Option<u16> {
+    let of_lent_session = || Some(error.try_downcast_ref::<ServerError>()?.number);
+    error.try_downcast_ref().map(MySqlDatabaseError::number).or_else(of_lent_session)
 }
 
 /// The message of such an error, without its code.
 pub(in crate::resource) fn message(error: &sqlx::Error) -> &str {
-    database_error(error).map_or("", MySqlDatabaseError::message)
+    error.as_database_error().map_or("", DatabaseError::message)
 }
 
-fn database_error(error: &sqlx::Error) -> Option<&MySqlDatabaseError> {
-    error.as_database_error()?.try_downcast_ref()
+/// An error that a lent session has got. sqlx lets nobody else make its own type.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct ServerError {
+    /// Such as 1062.
+    pub number: u16,
+    /// Without the number.
+    pub message: String,
+}
+
+impl DatabaseError for ServerError {
+    fn message(&self) -> &str {
+        &self.message
+    }
+
+    fn as_error(&self) -> &(dyn Error + Send + Sync + 'static) {
+        self
+    }
+
+    fn as_error_mut(&mut self) -> &mut (dyn Error + Send + Sync + 'static) {
+        self
+    }
+
+    fn into_error(self: Box<Self>) -> Box<dyn Error + Send + Sync> {
+        self
+    }
+
+    fn kind(&self) -> ErrorKind {
+        ErrorKind::Other
+    }
+}
+
+/// Whether a login that has failed in this way may succeed later, without a change of any setting.
+pub fn is_down(error: &sqlx::Error) -> bool {
+    !is_refused_login(error)
+}
+
+/// The beginning of an `XA PREPARE` after which the session has no branch (`lent.rs`).
+pub(super) fn prepare_and_detach(sql: Sql, kind: Kind) -> Sql {
+    sql.text(match kind {
+        Kind::MariaDb => "SET STATEMENT pseudo_slave_mode = 1 FOR XA PREPARE ",
+        Kind::Mysql => "XA PREPARE ",
+    })
 }
 
 /// `ER_DUP_ENTRY`
@@ -102,14 +150,18 @@ pub(super) const NO_SUCH_TABLE: u16 = 1146;
 pub(super) const LOCKED: u16 = 1205;
 /// `ER_LOCK_DEADLOCK`
 pub(super) const DEADLOCK: u16 = 1213;
+/// `ER_TABLEACCESS_DENIED_ERROR`
+pub(super) const TABLE_DENIED: u16 = 1142;
 /// Missing rights: on a table, in general, on `XA RECOVER`.
-pub(super) const DENIED: [u16; 3] = [1142, 1227, 1401];
+pub(super) const DENIED: [u16; 3] = [TABLE_DENIED, 1227, 1401];
 /// `ER_OPTION_PREVENTS_STATEMENT`: `read_only`
 pub(super) const READ_ONLY: u16 = 1290;
 /// `XAER_NOTA`
 pub(super) const NO_SUCH_XID: u16 = 1397;
 /// `ER_XAER_RMFAIL`
 const WRONG_STATE: u16 = 1399;
+/// `ER_XAER_OUTSIDE`
+pub(super) const IN_TRANSACTION: u16 = 1400;
 /// `ER_XA_RBROLLBACK`
 pub(super) const ROLLED_BACK: u16 = 1402;
 /// `ER_DATA_OUT_OF_RANGE`
@@ -145,7 +197,9 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
             "; the branch was ended by its user, was rolled back after a deadlock, or used what a branch cannot \
              contain: COMMIT, ROLLBACK, LOCK TABLES, or a change of tables (DDL)",
         ),
-        Some(1400) => (AbortKind::LocalFailure, "; the pool's connections must have no open transaction"),
+        Some(IN_TRANSACTION) => {
+            (AbortKind::LocalFailure, "; the pool's connections must have no open transaction")
+        }
         Some(IN_READ_ONLY | NO_SUCH_XID | ROLLED_BACK) => {
             (AbortKind::LocalFailure, "; the branch was ended by its user (what he committed stays)")
         }
@@ -165,7 +219,7 @@ pub(in crate::resource) fn abort_reason(doing: &str, error: &sqlx::Error) -> Abo
 }
 
 /// PostgreSQL's SQLSTATE for an error that comes from the state of the server. MySQL's own is `HY000` for most of them.
-pub(in crate::resource) fn sqlstate(number: u16) -> Option<&'static str> {
+pub fn sqlstate(number: u16) -> Option<&'static str> {
     match number {
         // The network has failed.
         1043 | 1152 | 1158..=1161 | 1184 => Some("08006"),
@@ -188,7 +242,7 @@ pub(in crate::resource) fn sqlstate(number: u16) -> Option<&'static str> {
 }
 
 /// The SQLSTATE with which an error of MySQL or MariaDB is reported to operators. `None` for other errors.
-pub(in crate::resource) fn sqlstate_of<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a str> {
+pub(in crate::resource) fn sqlstate_of<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a str> {
     let error = error.downcast_ref::<Box<dyn DatabaseError>>()?;
     let own: &MySqlDatabaseError = error.try_downcast_ref()?;
     sqlstate(own.number()).or(own.code())
@@ -196,8 +250,7 @@ pub(in crate::resource) fn sqlstate_of<'a>(error: &'a (dyn std::error::Error + '
 
 /// Whether this is a lock timeout, a deadlock, or a write conflict (MariaDB). The next try may succeed.
 pub(in crate::resource) fn is_conflict(error: &(dyn DatabaseError + 'static)) -> bool {
-    let error = error.try_downcast_ref::<MySqlDatabaseError>();
-    error.is_some_and(|error| matches!(error.number(), LOCKED | DEADLOCK | 1020 | 1613 | 1614))
+    matches!(number_of(error), Some(LOCKED | DEADLOCK | 1020 | 1613 | 1614))
 }
 
 #[cfg(test)]

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use pactum_core::id::ResourceName;
+use pactum_core::id::{ResourceName, TransactionId};
 use sqlx::{MySqlConnection, MySqlPool};
 use tokio::sync::Semaphore;
 
 use super::holders::Telling;
 use super::marker::Anchor;
 use super::prepare::HeldBranches;
+use super::probes::Identified;
 use super::server::{Connections, Control, Purpose, Server};
 use super::sessions;
 use crate::access::registry::Registry;
@@ -18,6 +19,8 @@ use crate::participant::throwaway::Throwaway;
 use crate::resource::ages::Ages;
 use crate::resource::backlog::Backlog;
 use crate::resource::connections::{MONITORING_CONNECTIONS_MAX, Pings, connections_for};
+use crate::resource::lent::early_votes::Early;
+use crate::resource::lookup::LookUps;
 use crate::resource::waits::Cancelling;
 use crate::resource::{database, operation};
 use crate::session::resource::HookError;
@@ -47,6 +50,12 @@ pub(super) struct Inner {
     pub(super) begun: Arc<Registry<Finished>>,
     /// Branches that this process has prepared.
     pub(super) held: HeldBranches,
+    /// The branches of lent sessions that no hook has taken.
+    pub(super) early: Early,
+    pub(super) detached: sessions::Detached,
+    pub(super) identified: Identified,
+    /// Questions whether a transaction has a prepared branch here.
+    pub(super) siblings: LookUps<TransactionId, bool>,
     /// The branches that have a session, or wait for one.
     pub(super) ages: Arc<Ages>,
     pub(super) cancelling: Arc<Cancelling>,
@@ -62,6 +71,8 @@ pub(super) struct Settings {
     pub(super) operations: BTreeMap<String, operation::Handler<MySqlConnection>>,
     pub(super) replaced: Vec<Anchor>,
     pub(super) is_declared_durable: bool,
+    /// Whether its branches run on lent sessions.
+    pub(super) is_lent: bool,
     pub(super) enlister: Option<Enlister>,
 }
 

@@ -6,7 +6,7 @@
 //! MariaDB the other process tells them (`holders.rs`).
 //!
 //! At MySQL, prepared branches have no session. They are recognised by their rows in the marker table: a locking read that
-//! skips the row makes the server list the row's lock.
+//! skips the row makes the server list the row's lock. At MariaDB those of lent sessions have none either (`probes.rs`).
 
 use std::collections::HashMap;
 
@@ -46,7 +46,7 @@ pub(super) fn take_name(sql: Sql, name: &PreparedName) -> Sql {
 }
 
 /// An expression for the session of a branch. NULL if it has none.
-fn session_of(sql: Sql, name: &SessionName) -> Sql {
+pub(super) fn session_of(sql: Sql, name: &SessionName) -> Sql {
     sql.text("IS_USED_LOCK('").splice(name).text("')")
 }
 
@@ -148,6 +148,9 @@ async fn edges(
             holders::tell(inner, &waits.iter().filter(blocks_others).filter_map(holder).collect());
             if waits.iter().any(|wait| !own.contains_key(&wait.holder_session)) {
                 branches.extend(holders::told(session).await?);
+            }
+            if waits.iter().any(|wait| wait.holder_session == 0) {
+                prepared = inner.identified.update(session, server, inner.phase_two()).await?;
             }
         }
         Kind::Mysql => {

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | begin | `begin`, `opening`, `same_database`; `client_session` if the session belongs to a client of the gateway |
 //! | work | `borrowed` is what the service holds; `guard` and `manual_end` handle a COMMIT by hand; `required`; `server_wait` catches up |
-//! | vote | `probe` and `settings` check the work; then `prepare`, or `last` with `deciders`, or `marker` for a single branch; `then`; `early_votes` |
+//! | vote | `probe` and `settings` check the work; then `prepare`, or `last` with `deciders`, or `marker` for a single branch; `then` |
 //! | end | `finish`, with `end_command` and `end_limits`; `rollback` before the vote |
 //!
 //! # What is checked, and how often
@@ -53,7 +53,6 @@ pub(super) mod begin;
 pub(super) mod borrowed;
 pub(super) mod client_session;
 pub(super) mod deciders;
-pub(super) mod early_votes;
 pub(super) mod end_command;
 pub(super) mod end_limits;
 pub(super) mod finish;

@@ -13,7 +13,7 @@ use pactum_guards::survey::Survey;
 use super::branch::begin::LocalTransaction;
 use super::branch::probe::{self, Probe};
 use super::branch::server_wait::Watcher;
-use super::branch::{early_votes, last, manual_end, marker, prepare};
+use super::branch::{last, manual_end, marker, prepare};
 use super::declared::{execute, in_transaction};
 use super::driver::{Driver as _, Pooled};
 use super::owned::vote;
@@ -171,8 +171,7 @@ impl Resource for Inner {
         operation: Option<&Operation>,
     ) -> Result<Prepared, AbortReason> {
         visits::may_be_prepared(self, &branch.name);
-        if let Some(entry) = self.early.ask(&branch.name, branch.deadline).await {
-            let vote = entry.vote().await.unwrap_or_else(|| Err(early_votes::not_committed(&self.name)));
+        if let Some(vote) = self.early.ask(branch, &self.name).await {
             if matches!(vote, Ok(Prepared::ReadOnly)) {
                 visits::has_ended(self, &branch.name);
             }
@@ -235,10 +234,7 @@ impl Resource for Inner {
                     last::withdraw(self, branch).await;
                     Ok(BranchOutcome::Aborted)
                 }
-                Some(Ok(Prepared::Yes(evidence))) => ending::abort(self, branch, Some(&evidence)).await,
-                Some(Err(_)) => ending::abort(self, branch, None).await,
-                // The session's program rolls it back.
-                Some(Ok(Prepared::ReadOnly)) | None => Ok(BranchOutcome::Aborted),
+                vote => ending::abort_lent(self, branch, vote).await,
             };
         }
         let watch = self.begun.watch(branch.name.id, branch.name.branch);

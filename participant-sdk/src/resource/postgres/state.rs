@@ -9,7 +9,6 @@ use pactum_guards::primary::Follower;
 use sqlx::PgPool;
 
 use super::branch::deciders::Deciders;
-use super::branch::early_votes::Early;
 use super::branch::end_limits::PhaseTwo;
 use super::branch::last::Room;
 use super::branch::settings;
@@ -29,6 +28,7 @@ use crate::participant::throwaway::Throwaway;
 use crate::resource::ages::Ages;
 use crate::resource::backlog::Backlog;
 use crate::resource::connections::{MONITORING_CONNECTIONS_MAX, Pings, connections_for};
+use crate::resource::lent::early_votes::Early;
 use crate::resource::lookup::LookUps;
 use crate::resource::waits::Cancelling;
 use crate::resource::{database, operation};

@@ -1,13 +1,5 @@
 //! Branches on sessions that belong to another program, such as the client of a gateway.
-//!
-//! Such a session goes on after its COMMIT, so its branch cannot wait for Prepare. It is prepared at that COMMIT, and is
-//! *open, yet prepared* (`docs/evidence/failures.md`, C12). That is no vote: `early_votes.rs` keeps the result until a hook takes it.
-//!
-//! ```text
-//!  join ─▶ open ── prepare ─▶ prepared ── the prepare hook ─▶ yes
-//!           │                    └─────── the abort hook ───▶ ROLLBACK PREPARED
-//!           └─ any hook ─▶ `aborted` returns: the lender rolls back
-//! ```
+//! `resource/lent.rs` has the rules that all databases share.
 
 mod admission;
 mod messages;
@@ -19,31 +11,27 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pactum_core::commit_order::CommitOrder;
-use pactum_core::id::{Branch, BranchId, PreparedName, ResourceName};
+use pactum_core::id::{Branch, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_guards::last_branch::LastBranches;
-use pactum_timers::sdk::JOIN_WAIT;
 use sqlx::PgPool;
-use tokio::time::timeout;
 
-pub use self::admission::JoinError;
 use self::admission::{Admitted, admit, in_time, restore_marks};
 use self::voting::Left;
 pub use self::voting::Position;
-use super::early_votes::Slot;
 use super::last;
 use crate::context::Context;
-use crate::participant::{EnlistError, StartError};
-use crate::resource::ages::Age;
-use crate::resource::database::Database as _;
+use crate::participant::StartError;
 use crate::resource::errors::BranchError;
+pub use crate::resource::lent::JoinError;
+use crate::resource::lent::early_votes::Early;
+use crate::resource::lent::{AnyLent, Enlistment, Lender, Named};
 use crate::resource::options::Isolation;
 use crate::resource::postgres::driver::{ServicePool, Session};
 use crate::resource::postgres::sessions::primary::tenant_pool;
 use crate::resource::postgres::sessions::sql::{Identifier, Sql, one_row, run};
 use crate::resource::postgres::state::Inner;
 use crate::session::erased::DynResource;
-use crate::session::resource::BranchContext;
 
 const IS_MARKED: &str = "SELECT (current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::text";
 
@@ -153,33 +141,25 @@ async fn join(
     session: &mut dyn Session,
     is_sole: bool,
 ) -> Result<LentBranch, JoinError> {
-    let enlister = inner.enlister().ok_or(BranchError::NotStarted)?;
-    let Ok(cluster) = timeout(JOIN_WAIT.get(), enlister.wait_for_cluster()).await else {
-        return Err(BranchError::NotEnlisted(EnlistError::NotAttached).into());
-    };
-    if context.time_left().is_zero() {
-        return Err(BranchError::DeadlinePassed.into());
+    let named = Named::new(&**inner, context).await?;
+    let admitted = admit(inner, session, &named.branch, is_sole).await?;
+    let age = inner.ages.begin(&named.branch.name);
+    let place = named.enlist(AnyLent(Arc::<Inner>::clone(inner)), age, context).await?;
+    Ok(LentBranch { inner: Arc::clone(inner), place, admitted })
+}
+
+impl Lender for Inner {
+    fn early(&self) -> &Early {
+        &self.early
     }
-    let name = PreparedName { cluster, id: context.id(), branch: BranchId::withdrawable(rand::random()) };
-    let branch = BranchContext { name, deadline: context.deadline() };
-    let admitted = admit(inner, session, &branch, is_sole).await?;
-    // Before the coordinator knows the branch, since a hook may come at once.
-    let (mut slot, age) = (inner.early.open(branch.name.clone()), inner.ages.begin(&branch.name));
-    let added = timeout(JOIN_WAIT.get(), enlister.add(context, &inner.name, branch.name.branch)).await;
-    let added = added.unwrap_or(Err(EnlistError::Unanswered)).map_err(BranchError::NotEnlisted)?;
-    slot.keep();
-    Ok(LentBranch { inner: Arc::clone(inner), branch, enlisted: added, slot, admitted, _age: age })
 }
 
 /// The open transaction of a lent session, as a branch. If it is dropped, the branch votes no.
 #[must_use = "a branch that is dropped aborts its transaction"]
 pub struct LentBranch {
     inner: Arc<Inner>,
-    branch: BranchContext,
-    enlisted: Branch,
-    slot: Slot,
+    place: Enlistment,
     admitted: Admitted,
-    _age: Age,
 }
 
 /// A lent session whose branch is prepared, or has ended since it changed nothing.
@@ -199,7 +179,7 @@ impl LentBranch {
 
     /// How the transaction's commit must name it.
     pub fn enlisted(&self) -> &Branch {
-        &self.enlisted
+        self.place.enlisted()
     }
 
     /// What the session's setting `pactum.commit_order` said when it joined.
@@ -232,9 +212,9 @@ impl LentBranch {
     /// # Errors
     /// The session must be closed.
     pub fn restart<'a>(&'a self, session: &'a mut dyn Session) -> BoxFuture<'a, Result<(), BranchError>> {
-        Box::pin(in_time(&self.branch, async move {
+        Box::pin(in_time(&self.place.branch, async move {
             run(session, Sql::default().text("ROLLBACK AND CHAIN")).await?;
-            restore_marks(session, &self.branch, &self.admitted).await
+            restore_marks(session, &self.place.branch, &self.admitted).await
         }))
     }
 
@@ -243,11 +223,11 @@ impl LentBranch {
     /// # Errors
     /// The session must be closed.
     pub fn mark_again<'a>(&'a self, session: &'a mut dyn Session) -> BoxFuture<'a, Result<(), BranchError>> {
-        Box::pin(in_time(&self.branch, async move {
-            if one_row(session, IS_MARKED, &[Some(&self.branch.name.to_string())]).await?.get(0)? {
+        Box::pin(in_time(&self.place.branch, async move {
+            if one_row(session, IS_MARKED, &[Some(&self.place.branch.name.to_string())]).await?.get(0)? {
                 return Ok(());
             }
-            restore_marks(session, &self.branch, &self.admitted).await
+            restore_marks(session, &self.place.branch, &self.admitted).await
         }))
     }
 
@@ -263,7 +243,7 @@ impl LentBranch {
     ) -> BoxFuture<'a, Result<(), AbortReason>> {
         Box::pin(async move {
             match self.admitted.may_claim {
-                Some(true) => messages::claim(session, &self.branch).await,
+                Some(true) => messages::claim(session, &self.place.branch).await,
                 Some(false) if !commits_last => {
                     Err(AbortReason::new(AbortKind::LocalFailure, messages::NO_RIGHT))
                 }
@@ -276,7 +256,7 @@ impl LentBranch {
     #[doc(hidden)]
     pub fn could_be_last(&self) -> bool {
         let Admitted { backend, is_read_only, .. } = &self.admitted;
-        let fits = |last: LastBranches| last.fits(self.branch.name.id, &backend.place);
+        let fits = |last: LastBranches| last.fits(self.place.branch.name.id, &backend.place);
         !is_read_only && !self.keeps_snapshot() && self.inner.last_branches().is_some_and(fits)
     }
 
@@ -292,28 +272,25 @@ impl LentBranch {
     ) -> BoxFuture<'a, Result<(), AbortReason>> {
         Box::pin(async move {
             // From here on an abort also ends a trigger's wait for a lock.
-            self.slot.announce().await;
+            self.place.slot.announce().await;
             let checked = voting::run_deferred(&self.inner, session, &self.admitted).await;
-            checked.inspect_err(|reason| self.note_failure(reason))
+            checked.inspect_err(|reason| self.place.note_failure(reason))
         })
     }
 
     /// Its program has rolled it back. The transaction can still commit, unless it names this branch.
     pub async fn withdraw(self) {
-        let reason = AbortReason::withdrawal(&self.inner.name);
-        self.fail(reason).await;
+        self.place.withdraw().await;
     }
 
     /// Returns once the branch can only abort. Roll the local transaction back then: no hook can reach the session.
     pub fn aborted(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.slot.taken()
+        self.place.aborted()
     }
 
     /// The work cannot commit. The branch votes no with this reason.
-    pub async fn fail(mut self, reason: AbortReason) {
-        if let Some(mut vote) = self.slot.lock().await {
-            *vote = Some(Err(reason));
-        }
+    pub async fn fail(self, reason: AbortReason) {
+        self.place.fail(reason).await;
     }
 
     /// Prepares the finished work. The session is then outside of any transaction. Do not drop the future: an abort would
@@ -360,7 +337,7 @@ impl LentBranch {
             let decided = deciding.await;
             // A root is still offered if the coordinator has refused its call. Any other branch is offered only in its prepare hook.
             if position != Position::BesideRoot {
-                last::withdraw(&self.inner, &self.branch).await;
+                last::withdraw(&self.inner, &self.place.branch).await;
             }
             decided
         };
@@ -373,23 +350,12 @@ impl LentBranch {
         position: Position,
     ) -> BoxFuture<'a, Result<Left, AbortReason>> {
         Box::pin(async move {
-            if let Some(enlister) = self.inner.enlister() {
-                enlister.work_done(&self.branch.name);
-            }
-            let Some(mut vote) = self.slot.lock().await else {
-                return Err(AbortReason::new(AbortKind::Requested, "the transaction has aborted"));
-            };
-            let voted =
-                voting::vote(&self.inner, session, &self.branch, &self.admitted, &self.slot, position).await;
-            let voted = voted.inspect_err(|reason| self.note_failure(reason));
-            *vote = Some(voted.as_ref().map(|(prepared, _)| prepared.clone()).map_err(Clone::clone));
+            let vote = self.place.begin_vote().await?;
+            let Enlistment { branch, slot, .. } = &self.place;
+            let voted = voting::vote(&self.inner, session, branch, &self.admitted, slot, position).await;
+            self.place.end_vote(vote, voted.as_ref().map(|(prepared, _)| prepared));
             voted.map(|(_, left)| left)
         })
-    }
-
-    /// The program aborts after an error, so no coordinator would count this failure as a vote.
-    fn note_failure(&self, reason: &AbortReason) {
-        self.inner.availability().failures.add(pactum_proto::failure::kind(reason), reason);
     }
 
     fn returned(&self, left: &Left) -> Returned {
@@ -399,8 +365,15 @@ impl LentBranch {
     }
 }
 
+#[doc(hidden)]
+impl AsRef<Enlistment> for LentBranch {
+    fn as_ref(&self) -> &Enlistment {
+        &self.place
+    }
+}
+
 impl fmt::Debug for LentBranch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LentBranch").field("name", &self.branch.name).finish_non_exhaustive()
+        f.debug_struct("LentBranch").field("name", &self.place.branch.name).finish_non_exhaustive()
     }
 }

@@ -1,22 +1,24 @@
 //! What the gateway does with its tenants. None of it is part of the SDK's interface.
 
-use std::sync::Arc;
-
 use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Gid};
-use pactum_core::vote::AbortReason;
-use pactum_proto::v1::FailureKind;
 use pactum_timers::sdk::{TIDY_PERIOD_MAX, VISIT_TRUSTED};
 
 use super::servers::Servers;
 use super::tenant::Tenant;
 use crate::resource::database::Database as _;
+use crate::resource::lent::AnyLent;
 use crate::resource::postgres::branch::client_session::LentResource;
 use crate::resource::postgres::sessions::lock_waits::behind_prepared;
 use crate::session::resource::HookError;
 
 #[doc(hidden)]
 impl LentResource {
+    /// The same resource, with what all kinds of database can do.
+    pub fn any(&self) -> AnyLent {
+        AnyLent(self.inner.clone())
+    }
+
     /// Lets it share its server with the others of these. Call this after its settings.
     pub fn share(&self, servers: &Servers) {
         let inner = &self.inner;
@@ -73,21 +75,6 @@ impl LentResource {
         }
     }
 
-    /// A client's work or login has failed. Operators are told if that goes on, and nothing commits.
-    pub fn note_failure(&self, kind: FailureKind, reason: &AbortReason) {
-        self.inner.availability().failures.add(kind, reason);
-    }
-
-    /// Starts its probes, unless they run already.
-    pub fn start_probes(&self) {
-        self.inner.availability().fitness.start();
-    }
-
-    /// Why the probes have found it unable to take part.
-    pub fn unfit(&self) -> Option<String> {
-        self.inner.availability().fitness.problem()
-    }
-
     /// Call this before a client's login. At a full server, the sessions that end branches come first.
     pub fn give_way(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
@@ -95,18 +82,6 @@ impl LentResource {
                 tenant.server().phase_two.give_way().await;
             }
         })
-    }
-
-    /// Fails if the database is known to be down.
-    pub fn check_available(&self) -> BoxFuture<'static, Result<(), Arc<str>>> {
-        let availability = self.inner.availability();
-        Box::pin(async move { availability.check().await })
-    }
-
-    /// Returns the database's outage, once there is one.
-    pub fn outage(&self) -> BoxFuture<'static, Arc<str>> {
-        let availability = self.inner.availability();
-        Box::pin(async move { availability.outage().await })
     }
 
     /// The server processes that wait for a lock of a prepared branch, each with that branch's transaction.

@@ -7,6 +7,7 @@ use pactum_core::commit_order::CommitOrder;
 use pactum_timers::sdk::ABANDONED_GRACE;
 
 use crate::resource::errors::{BranchError, describe};
+use crate::resource::lent::{JoinError, SECOND_BRANCH};
 use crate::resource::limits::limited;
 use crate::resource::options::{BeginOptions, Isolation};
 use crate::resource::postgres::branch::guard::forbid_commit;
@@ -61,26 +62,6 @@ static MARK_SOLE: LazyLock<String> = LazyLock::new(|| {
         *MARK
     )
 });
-
-/// A session could not join a transaction.
-#[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum JoinError {
-    /// The session leads to another server than the resource's own connections. Close it.
-    #[error("{0}")]
-    Elsewhere(String),
-    /// The resource could not end a branch of this login. The text names the cure.
-    #[error("{0}")]
-    OtherLogin(String),
-    /// The branch must be its transaction's only one in this database, and there is another.
-    #[error("{SECOND_BRANCH}")]
-    SecondBranch,
-    /// The database or the coordinator has refused, or did not answer.
-    #[error(transparent)]
-    Branch(#[from] BranchError),
-}
-
-const SECOND_BRANCH: &str = "the transaction has another branch in this database";
 
 /// A session, as it was when it joined.
 pub(super) struct Admitted {

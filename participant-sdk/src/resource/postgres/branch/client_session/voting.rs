@@ -10,9 +10,9 @@ use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
 use super::admission::{Admitted, time_max};
+use crate::resource::lent::early_votes::Slot;
 use crate::resource::limits::bounded;
 use crate::resource::options::Isolation;
-use crate::resource::postgres::branch::early_votes::Slot;
 use crate::resource::postgres::branch::prepare;
 use crate::resource::postgres::branch::probe::{self, Probe, Work, before_the_end};
 use crate::resource::postgres::branch::settings::session_settings;

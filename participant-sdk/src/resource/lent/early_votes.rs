@@ -1,4 +1,4 @@
-//! The votes of branches that are prepared before a coordinator asks for it (`client_session.rs`).
+//! The votes of branches that are prepared before a coordinator asks for it (`lent.rs`).
 //!
 //! One lock for each branch orders its PREPARE and its hooks. A hook waits for a PREPARE that is under way, and no PREPARE
 //! begins after a hook. The first hook removes the branch.
@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 use pactum_core::id::{PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
@@ -17,7 +16,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;
 
-use crate::session::resource::Prepared;
+use crate::session::resource::{BranchContext, Prepared};
 
 /// `None` until the branch's COMMIT.
 pub(crate) type Vote = Option<Result<Prepared, AbortReason>>;
@@ -65,13 +64,19 @@ impl Early {
         self.lock().remove(name).inspect(|entry| entry.taken.cancel())
     }
 
-    /// Takes a branch for its prepare hook. One that has announced its COMMIT has until the deadline to send it.
-    pub(crate) async fn ask(&self, name: &PreparedName, deadline: Instant) -> Option<Arc<Entry>> {
-        let entry = Arc::clone(self.lock().get(name)?);
+    /// The vote for the prepare hook, if the branch is one of these. One that has announced its COMMIT has until the deadline
+    /// to send it.
+    pub(crate) async fn ask(
+        &self,
+        branch: &BranchContext,
+        resource: &ResourceName,
+    ) -> Option<Result<Prepared, AbortReason>> {
+        let entry = Arc::clone(self.lock().get(&branch.name)?);
         entry.reached.cancel();
-        let _no_prepare_begins = timeout_at(deadline.into(), entry.vote.lock()).await;
-        self.take(name);
-        Some(Arc::clone(&entry))
+        let no_prepare_begins = timeout_at(branch.deadline.into(), entry.vote.lock()).await;
+        self.take(&branch.name);
+        drop(no_prepare_begins);
+        Some(entry.vote().await.unwrap_or_else(|| Err(not_committed(resource))))
     }
 
     /// No panic is possible while the lock is held.
@@ -132,7 +137,7 @@ impl Drop for Slot {
 }
 
 /// The vote of a branch without a COMMIT.
-pub(crate) fn not_committed(resource: &ResourceName) -> AbortReason {
+fn not_committed(resource: &ResourceName) -> AbortReason {
     let message = format!(
         "the local transaction in {resource} had not committed: it was still open, or its connection was lost"
     );
