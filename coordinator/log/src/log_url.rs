@@ -119,12 +119,18 @@ impl LogUrl {
             return Some(shown?.join(", "));
         }
         let text = self.0.as_str();
-        let Some((scheme, rest)) = postgres(text) else {
+        let mysql = text.split_once("://").filter(|(scheme, _)| matches!(*scheme, "mysql" | "mariadb"));
+        let Some((scheme, rest)) = postgres(text).or(mysql) else {
             let known = text.starts_with("sqlite:") || text.starts_with("memory:");
             let (place, query) = text.split_once('?').map_or((text, ""), |(place, _)| (place, "?…"));
             return known.then(|| format!("{place}{query}"));
         };
-        if self.check("").is_err() || is_ambiguous(rest) {
+        // The gateway keeps the URLs of its databases in this type too.
+        let is_valid = match mysql {
+            Some(_) => sqlx_core::Url::parse(text).is_ok(),
+            None => self.check("").is_ok(),
+        };
+        if !is_valid || is_ambiguous(rest) {
             return None;
         }
         let (authority, path, query) = parts(rest);

@@ -1,25 +1,30 @@
 //! Starts a gateway, accepts its clients, and stops it in order.
 
 use std::collections::BTreeSet;
+use std::future::pending;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use futures::future::{OptionFuture, join_all};
+use futures::FutureExt as _;
+use futures::future::{OptionFuture, join_all, select};
 use pactum::participant::StartError;
 use pactum::resource::postgres::Servers;
 use pactum::{Pactum, Participant};
 use pactum_guards::panics::on_panic;
-use pactum_timers::gateway::{ASK_EVERY, ATTACH_WITHIN, FIRST_LOOK_WITHIN, LOOK_EVERY, RECOVER_WITHIN};
+use pactum_timers::gateway::{
+    ASK_EVERY, ATTACH_WITHIN, FIRST_LOOK_WITHIN, FORGET_EVERY, LOOK_EVERY, RECOVER_WITHIN,
+};
 use pactum_timers::sdk::{SCAN_INTERVAL, TIDY_PERIOD_MAX};
 use tokio::net::{TcpListener, UnixListener};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::database::Database;
+use crate::database::mysql::Mysql;
 use crate::login::{self, ClientTls};
 use crate::members::attached;
 use crate::metrics::Metrics;
@@ -117,6 +122,7 @@ impl Gateway {
         };
         shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).scan()));
         shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).tidy()));
+        shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).forget_markers()));
         let passed = Box::pin(shared.start_all(&databases)).await?;
         timeout(ATTACH_WITHIN.get(), shared.attached(&passed)).await.ok();
         // This opens a connection before clients can take all that the server has.
@@ -155,17 +161,40 @@ impl Gateway {
         self.shared.faults.send_replace(faults);
     }
 
-    /// Serves clients at this listener too, from now on.
+    /// Serves clients of PostgreSQL at this listener too, from now on.
     pub fn listen(&self, listener: Listener) {
-        self.accept(listener, None);
+        self.accept(listener, pending(), |shared, client, permit| {
+            login::postgres::serve(shared, client, None, permit)
+        });
     }
 
     /// The same for clients that use TLS.
     pub fn listen_with_tls(&self, listener: Listener, tls: ClientTls) {
-        self.accept(listener, Some(tls));
+        self.accept(listener, pending(), move |shared, client, permit| {
+            login::postgres::serve(shared, client, Some(tls.clone()), permit)
+        });
     }
 
-    fn accept(&self, listener: Listener, tls: Option<ClientTls>) {
+    /// Serves the clients of one MySQL or MariaDB database at this listener, for as long as the gateway has that database.
+    /// With `tls`, its server needs TLS too. Returns `false` if the gateway has no such database.
+    pub fn listen_for(&self, name: &str, listener: Listener, tls: Option<ClientTls>) -> bool {
+        let Some(served) = self.shared.members().get(name).map(|it| Arc::clone(&it.served)) else {
+            return false;
+        };
+        let Some(mysql) = served.database.mysql().cloned() else { return false };
+        self.accept(listener, served.database.retired(), move |shared, client, permit| {
+            login::mysql::serve(shared, (Arc::clone(&served), mysql.clone()), client, tls.clone(), permit)
+        });
+        true
+    }
+
+    /// `serve` gets each client, with a permit that it holds until the client's first message.
+    fn accept<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        listener: Listener,
+        until: impl Future<Output = ()> + Send + 'static,
+        serve: impl Fn(Arc<Shared>, Box<dyn Socket>, OwnedSemaphorePermit) -> F + Send + 'static,
+    ) {
         let (shared, sessions, ended) = (Arc::clone(&self.shared), self.sessions.clone(), self.ended.clone());
         let leaving = shared.leaving.clone();
         let accepting = async move {
@@ -174,8 +203,7 @@ impl Gateway {
                 match listener.accept().await {
                     Ok(client) => {
                         // A task of its own is not polled for the end of the gateway at each message.
-                        let session =
-                            sessions.spawn(login::serve(Arc::clone(&shared), client, tls.clone(), permit));
+                        let session = sessions.spawn(serve(Arc::clone(&shared), client, permit));
                         let abort = session.abort_handle();
                         let ended = ended.clone();
                         tokio::spawn(async move {
@@ -190,6 +218,7 @@ impl Gateway {
                 }
             }
         };
+        let accepting = select(Box::pin(until), Box::pin(accepting)).map(drop);
         self.shared.spawn(
             self.ended.clone().run_until_cancelled_owned(leaving.run_until_cancelled_owned(accepting)),
         );
@@ -321,6 +350,15 @@ impl Shared {
         loop {
             sleep(TIDY_PERIOD_MAX.get()).await;
             self.servers.tidy();
+        }
+    }
+
+    async fn forget_markers(self: Arc<Self>) {
+        loop {
+            sleep(FORGET_EVERY.get()).await;
+            for served in self.databases() {
+                OptionFuture::from(served.database.mysql().map(Mysql::forget_old_markers)).await;
+            }
         }
     }
 

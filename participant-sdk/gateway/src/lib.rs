@@ -1,15 +1,15 @@
-//! A gateway that speaks PostgreSQL's protocol, so that a service in any language takes part in transactions without an
+//! A gateway that speaks the protocols of PostgreSQL and MySQL, so that a service in any language takes part in transactions without an
 //! SDK. `pactum gateway` runs it, and `docs/gateway/gateway.md` is its manual.
 //!
 //! ```text
-//!  client ── one connection ──▶ gateway ── one connection ──▶ PostgreSQL
+//!  client ── one connection ──▶ gateway ── one connection ──▶ database
 //!                                  │ the SDK: application and participant
 //!                                  ▼
 //!                             coordinator
 //! ```
 //! All messages pass unchanged, except for a few calls such as `SELECT pactum.begin()`, and the COMMIT of a transaction
 //! that has made one. What is sent to prepare a branch, and how it ends, is up to the SDK
-//! ([`LentResource`](pactum::resource::postgres::LentResource)).
+//! ([`LentResource`](pactum::resource::postgres::LentResource), and `mysql/lent.rs` there).
 //!
 //! * `protocol`: one session as a pure state machine. It takes bytes, and returns bytes and events.
 //! * `link`: its two sockets. `session`: what is done at each event. `refusals`: the errors that clients get.

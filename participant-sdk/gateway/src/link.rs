@@ -1,7 +1,10 @@
-//! Moves bytes between the two sockets of a session and its [`Proxy`], and lends the session to the SDK.
+//! Moves bytes between the two sockets of a session and its [`Protocol`]. The files in `link/` lend the session to the SDK.
 //!
 //! Both directions flow at once, and each stops reading when its buffer is full. So a slow reader slows its own server
 //! process down, and costs no memory.
+
+mod mysql;
+mod postgres;
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -10,18 +13,13 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf as _, BytesMut};
 use futures::future::{BoxFuture, MaybeDone, maybe_done};
-use pactum::SqlError;
-use pactum::resource::postgres::driver::{Answer, Message, Row, Session, SqlFuture};
 use pactum_timers::gateway::LAST_BYTES_WITHIN;
 use tokio::io::AsyncWrite as _;
 use tokio_util::io::poll_read_buf;
 
 use crate::database::Database;
-use crate::protocol::message::Field;
-use crate::protocol::wire::Reader;
-use crate::protocol::{BUFFER_MAX, Event, Fault, Proxy, Reply, Report};
+use crate::protocol::{BUFFER_MAX, Buffers, Fault, Protocol, Report};
 use crate::socket::Socket;
-use crate::vanished::vanished;
 
 /// The least room for one read.
 const READ_MIN: usize = 8 * 1024;
@@ -78,8 +76,8 @@ impl Side {
 }
 
 /// A session after its login.
-pub(crate) struct Link {
-    pub(crate) proxy: Proxy,
+pub(crate) struct Link<P> {
+    pub(crate) proxy: P,
     client: Side,
     server: Side,
     /// Whether a statement of the gateway was not answered. The session cannot go on then.
@@ -88,27 +86,17 @@ pub(crate) struct Link {
     pub(crate) error: Option<Report>,
     /// Returns when the database is down. An idle session does not look at it, and may outlast the outage.
     outage: MaybeDone<BoxFuture<'static, Arc<str>>>,
-    /// Returns when the session's server process is known to be gone.
     vanished: MaybeDone<BoxFuture<'static, ()>>,
-    /// The server process that the login has named. A pooler makes this number up.
-    announced_process: Option<i32>,
-    /// The server process that had the session's first branch.
-    first_process: Option<i32>,
 }
 
-impl Link {
-    /// `key` is what the server gave the session for cancelling its statements.
+impl<P: Protocol> Link<P> {
+    /// `vanished` returns when the session's server process is known to be gone.
     pub(crate) fn new(
-        client: Box<dyn Socket>,
-        server: Box<dyn Socket>,
-        key: &[u8],
+        proxy: P,
+        [client, server]: [Box<dyn Socket>; 2],
         database: &Database,
-        login: &str,
+        vanished: BoxFuture<'static, ()>,
     ) -> Self {
-        let announced_process = Reader(key).number();
-        let mut proxy = Proxy::default();
-        proxy.may_be_shared = true;
-
         let side = |socket| Side { socket, has_ended: false, needs_flush: false };
         Self {
             proxy,
@@ -116,27 +104,13 @@ impl Link {
             server: side(server),
             is_lost: false,
             error: None,
-            announced_process,
-            first_process: None,
             outage: maybe_done(database.resource().outage()),
-            vanished: maybe_done(vanished(
-                database.clone(),
-                announced_process.unwrap_or_default(),
-                login.into(),
-            )),
+            vanished: maybe_done(vanished),
         }
     }
 
-    /// Notes the server process of a new branch. Returns `false` if a pooler has moved the connection to another process.
-    ///
-    /// A pooler can have another mode for each login, and the gateway cannot use a client's login for a check of its own.
-    pub(crate) fn stays_on(&mut self, process: i32) -> bool {
-        self.proxy.may_be_shared = self.announced_process != Some(process);
-        *self.first_process.get_or_insert(process) == process
-    }
-
     /// Forwards up to the next event. With `until_idle` it returns `None` once the session is idle. The future may be dropped.
-    pub(crate) async fn next(&mut self, until_idle: bool) -> Result<Option<Event>, Closed> {
+    pub(crate) async fn next(&mut self, until_idle: bool) -> Result<Option<P::Event>, Closed> {
         poll_fn(|context| {
             loop {
                 // Plain work that has begun is never cut. New work is refused before it is sent.
@@ -146,7 +120,7 @@ impl Link {
                 }
                 if may_cut && let Some(outage) = self.awaited_outage(context) {
                     // A silent server would run these statements when it is back.
-                    self.proxy.to_server.clear();
+                    self.proxy.buffers().to_server.clear();
                     self.error.get_or_insert_with(|| crate::refusals::down(&outage));
                     return Poll::Ready(Err(Closed::Down(outage)));
                 }
@@ -175,28 +149,28 @@ impl Link {
     /// Whether an answer is due from a process that is gone. A slow client first gets what has arrived.
     fn waits_in_vain(&mut self, context: &mut Context<'_>) -> bool {
         self.proxy.awaits_server()
-            && self.proxy.to_client.is_empty()
+            && self.proxy.buffers().to_client.is_empty()
             && Pin::new(&mut self.vanished).poll(context).is_ready()
     }
 
     /// What has arrived before the end is still passed on, and a statement of the gateway needs no client.
-    fn closed(&self) -> Option<Closed> {
-        if self.server.has_ended && self.proxy.to_client.len() < BUFFER_MAX {
+    fn closed(&mut self) -> Option<Closed> {
+        if self.server.has_ended && self.proxy.buffers().to_client.len() < BUFFER_MAX {
             return Some(Closed::Server);
         }
         (self.client.has_ended && !self.is_lost && !self.proxy.has_waiting_input()).then_some(Closed::Client)
     }
 
     fn write(&mut self, context: &mut Context<'_>) -> bool {
-        self.server.write(context, &mut self.proxy.to_server)
-            | self.client.write(context, &mut self.proxy.to_client)
+        let Buffers { to_server, to_client, .. } = self.proxy.buffers();
+        self.server.write(context, to_server) | self.client.write(context, to_client)
     }
 
     fn read(&mut self, context: &mut Context<'_>) -> bool {
-        let proxy = &mut self.proxy;
-        let of_server =
-            proxy.from_server.len() < BUFFER_MAX && self.server.read(context, &mut proxy.from_server);
-        let of_client = proxy.has_room_for_client() && self.client.read(context, &mut proxy.from_client);
+        let has_room = self.proxy.has_room_for_client();
+        let Buffers { from_client, from_server, .. } = self.proxy.buffers();
+        let of_server = from_server.len() < BUFFER_MAX && self.server.read(context, from_server);
+        let of_client = has_room && self.client.read(context, from_client);
         of_server || of_client
     }
 
@@ -220,72 +194,16 @@ impl Link {
             });
             tokio::time::timeout(LAST_BYTES_WITHIN.get(), written).await.ok();
         };
-        flush(&mut { server }, &mut proxy.to_server).await;
-        flush(&mut client, &mut proxy.to_client).await;
+        flush(&mut { server }, proxy.buffers().to_server).await;
+        flush(&mut client, proxy.buffers().to_client).await;
     }
 
-    /// Waits for the answer to a message of the gateway. If the future is dropped, the session stays lost.
-    async fn ask(&mut self, send: impl FnOnce(&mut Proxy)) -> Result<Reply, SqlError> {
+    /// Sends a message of the gateway, and waits for the next event. The session is lost until the caller has found its answer there.
+    async fn exchange(&mut self, send: impl FnOnce(&mut P)) -> Result<Option<P::Event>, Closed> {
         if std::mem::replace(&mut self.is_lost, true) {
-            return Err(SqlError::lost(Closed::Server));
+            return Err(Closed::Server);
         }
         send(&mut self.proxy);
-        let reply = match self.next(false).await.map_err(SqlError::lost)? {
-            Some(Event::Replied(reply)) => reply,
-            Some(Event::NotBegun(_)) => return Err(SqlError::lost("the server has refused BEGIN")),
-            _ => return Err(SqlError::lost("the server has answered something else")),
-        };
-        self.is_lost = false;
-        let Some(error) = reply.error else { return Ok(reply) };
-        let [sqlstate, message, hint, constraint] =
-            [Field::Sqlstate, Field::Message, Field::Hint, Field::Constraint].map(|code| error.field(code));
-        self.error.get_or_insert(error);
-        let (sqlstate, message) = (sqlstate.unwrap_or_default(), message.unwrap_or_default());
-        Err(SqlError::refused(&sqlstate, &message, hint.as_deref(), constraint.as_deref()))
+        self.next(false).await
     }
-
-    /// Runs commands of the gateway, up to the first that fails.
-    pub(crate) async fn commands(&mut self, commands: &[&str]) -> Result<(), SqlError> {
-        self.ask(|proxy| proxy.run(commands.iter().copied())).await.map(drop)
-    }
-}
-
-/// The rules for lent sessions need neither `execute` nor `count`.
-impl Session for Link {
-    fn execute<'a>(&'a mut self, commands: &'a str) -> SqlFuture<'a, ()> {
-        Box::pin(async move { self.commands(&[commands]).await })
-    }
-
-    fn count<'a>(&'a mut self, _: &'a str) -> SqlFuture<'a, u64> {
-        Box::pin(async { Err(SqlError::lost("the gateway runs no statements of a service")) })
-    }
-
-    fn query<'a>(&'a mut self, query: &'a str, values: &'a [Option<&'a str>]) -> SqlFuture<'a, Vec<Row>> {
-        Box::pin(async move {
-            let reply = self.ask(|proxy| proxy.query(query, values)).await?;
-            Ok(reply.rows.into_iter().map(Row::from_iter).collect())
-        })
-    }
-
-    fn run<'a>(&'a mut self, message: Message<'a>) -> SqlFuture<'a, Answer> {
-        Box::pin(async move { self.ask(|proxy| proxy.run(message.commands())).await.map(answer) })
-    }
-
-    fn query_and_run<'a>(
-        &'a mut self,
-        query: &'a str,
-        values: &'a [Option<&'a str>],
-        message: Message<'a>,
-    ) -> SqlFuture<'a, Answer> {
-        Box::pin(async move {
-            self.ask(|proxy| proxy.query_and_run(query, values, message.commands())).await.map(answer)
-        })
-    }
-}
-
-fn answer(reply: Reply) -> Answer {
-    let mut answer = Answer::default();
-    reply.rows.into_iter().for_each(|row| answer.add_row(Row::from_iter(row)));
-    answer.set_warning(reply.warning);
-    answer
 }

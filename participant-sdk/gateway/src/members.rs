@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
 use pactum::participant::{SessionState, StartError};
 use pactum::resource::PreparedName;
@@ -15,6 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::database::Database;
+use crate::database::postgres::Postgres;
 use crate::escapes::Escapes;
 use crate::exporter::Exporters;
 use crate::shared::{Member, Served, Shared};
@@ -40,7 +42,7 @@ impl Shared {
             if !names.insert(database.name()) {
                 return Err(twice(database));
             }
-            database.resource().share(&self.servers);
+            self.share(database);
         }
         let stalled = CancellationToken::new();
         let mut starts = FuturesUnordered::new();
@@ -80,7 +82,8 @@ impl Shared {
     }
 
     async fn start_one(&self, database: &Database, stalled: &CancellationToken) -> Result<First, StartError> {
-        if stalled.run_until_cancelled(database.resource().first_turn()).await.is_none() {
+        let turn = OptionFuture::from(database.postgres().map(|it| it.resource().first_turn()));
+        if stalled.run_until_cancelled(turn).await.is_none() {
             return self.add(database).await.map(|()| First::PutOff);
         }
         // A check would wait for a server that is down.
@@ -108,12 +111,18 @@ impl Shared {
         Ok(First::Failed(problem))
     }
 
+    fn share(&self, database: &Database) {
+        if let Some(postgres) = database.postgres() {
+            postgres.resource().share(&self.servers);
+        }
+    }
+
     /// Serves a database from now on. It takes part once it has passed its check.
     pub(crate) async fn add(&self, database: &Database) -> Result<(), StartError> {
         if self.members().contains_key(database.name()) {
             return Err(twice(database));
         }
-        database.resource().share(&self.servers);
+        self.share(database);
         self.start(database, Some(NOT_CHECKED.to_owned())).await
     }
 
@@ -149,9 +158,18 @@ impl Shared {
         if database.resource().has_open_branches() || served.metrics.has_open() {
             return false;
         }
-        let is_cleared = match cluster {
-            Some(cluster) => database.resource().is_cleared(&cluster).await || database.is_dropped().await,
-            None => Box::pin(self.may_go_unattached(database)).await,
+        let is_cleared = match (cluster, database.postgres()) {
+            (Some(cluster), Some(postgres)) => {
+                postgres.resource().is_cleared(&cluster).await || postgres.is_dropped().await
+            }
+            (None, Some(postgres)) => Box::pin(self.may_go_unattached(postgres)).await,
+            // A line that has never worked may be mistyped, so an error does not keep it.
+            (cluster, None) => match cluster.clone().or_else(|| self.cluster()) {
+                Some(ours) => {
+                    database.resource().recover(&ours).await.map_or(cluster.is_none(), |it| it.is_empty())
+                }
+                None => false,
+            },
         };
         if !is_cleared {
             return false;
@@ -164,7 +182,7 @@ impl Shared {
     }
 
     /// Whether a database that was never attached may go. It may have branches of an earlier run, or its line may be mistyped.
-    async fn may_go_unattached(&self, database: &Database) -> bool {
+    async fn may_go_unattached(&self, database: &Postgres) -> bool {
         let Ok(_turn) = timeout(FIRST_ANSWER_WITHIN.get(), self.last_looks.acquire()).await else {
             return false;
         };
@@ -193,12 +211,12 @@ impl Shared {
     }
 
     /// One that stays, and if possible one that works.
-    fn another_at_address_of(&self, database: &Database) -> Option<Database> {
+    fn another_at_address_of(&self, database: &Postgres) -> Option<Postgres> {
         let address = database.server().address();
         let members = self.members();
-        let others =
-            members.values().filter(|it| !it.is_leaving && it.served.database.server().address() == address);
-        others.min_by_key(|it| it.problem().is_some()).map(|it| it.served.database.clone())
+        let others = members.values().filter_map(|it| Some((it, it.served.database.postgres()?)));
+        let others = others.filter(|(it, other)| !it.is_leaving && other.server().address() == address);
+        others.min_by_key(|(it, _)| it.problem().is_some()).map(|(_, other)| other.clone())
     }
 }
 

@@ -67,6 +67,29 @@ pub(crate) fn down(outage: &str) -> Report {
     Report::error("08006", outage)
 }
 
+pub(crate) fn lost() -> Report {
+    unavailable("the connection to the database is lost")
+}
+
+pub(crate) fn not_cleared() -> Report {
+    aborted_for("its session could not be rolled back, and is closed", false)
+}
+
+/// A session of MySQL has called `enter` after its first statement.
+pub(crate) fn not_declared(database: &str) -> Report {
+    Report::error(
+        "25001",
+        &format!("the transaction has begun in {database} as an ordinary one, which MySQL cannot change"),
+    )
+    .hint("Declare it global before its first statement, or use a PostgreSQL database first.")
+}
+
+pub(crate) fn no_password() -> Report {
+    Report::error("28000", "the login has no password, and the database sees the gateway's address instead of yours").hint(
+        "Give the account a password. If everyone who reaches the gateway may use such accounts, start it with --unsafe-trust.",
+    )
+}
+
 /// The statement has waited for a lock that stays until the outage is over.
 pub(crate) fn stalled_lock(database: &ResourceName, holder: Gid, outage: &str) -> Report {
     Report::error("55P03", &describe_lock(database, holder, outage))

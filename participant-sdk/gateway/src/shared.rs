@@ -15,7 +15,8 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::database::{Cancel, Database};
+use crate::database::Database;
+use crate::database::postgres::{Cancel, Postgres};
 use crate::escapes::Escapes;
 use crate::exporter::Exporters;
 use crate::metrics::{DatabaseMetrics, Metrics};
@@ -105,6 +106,14 @@ impl Served {
         self.database.resource().note_failure(kind, &reason);
     }
 
+    /// For what only PostgreSQL can do.
+    pub(crate) fn postgres(&self) -> Result<&Postgres, Report> {
+        self.database.postgres().ok_or_else(|| {
+            Report::error("0A000", &format!("this needs PostgreSQL, and {} is MySQL or MariaDB", self.name()))
+                .hint("It has a port of its own, for Spring, SQLAlchemy and Go, and it has no snapshots.")
+        })
+    }
+
     pub(crate) fn name(&self) -> &str {
         self.database.name()
     }
@@ -179,10 +188,10 @@ impl Shared {
         self.members().values().map(|member| Arc::clone(&member.served)).collect()
     }
 
-    /// One database for each host and port.
-    pub(crate) fn one_of_each_host(&self) -> Vec<Arc<Served>> {
-        let by_host = self.databases().into_iter().map(|served| (served.database.server().address(), served));
-        by_host.collect::<BTreeMap<_, _>>().into_values().collect()
+    /// One database of PostgreSQL for each host and port.
+    pub(crate) fn one_of_each_host(&self) -> Vec<Postgres> {
+        let databases = self.databases().into_iter().filter_map(|served| served.database.postgres().cloned());
+        databases.map(|it| (it.server().address(), it)).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
     /// No panic is possible while the lock is held.

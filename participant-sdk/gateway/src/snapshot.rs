@@ -40,6 +40,7 @@ pub(crate) async fn snapshot(
     let databases = names.split(',').map(|name| shared.database(name.trim().as_bytes()));
     let databases = databases.collect::<Result<Vec<_>, _>>()?;
     let databases: Vec<&Served> = databases.iter().map(Arc::as_ref).collect();
+    databases.iter().chain([&home]).try_for_each(|served| served.postgres().map(drop))?;
     let (home, login) =
         (export(home).await.map_err(|error| refusals::no_snapshot(&error))?, login.to_owned());
     let may_hold = home.exporter.run(|session| {
@@ -65,7 +66,10 @@ pub(crate) struct Export {
 
 async fn export(served: &Served) -> Result<Export, SnapshotError> {
     let resource = served.database.resource().name().clone();
-    match served.exporters.get(served.database.options()).await {
+    let Some(database) = served.database.postgres() else {
+        return Err(SnapshotError::Database { resource, problem: String::from("it is not PostgreSQL") });
+    };
+    match served.exporters.get(database.options()).await {
         Ok(exporter) => Ok(Export { resource, exporter, id: String::new() }),
         Err(error) => Err(SnapshotError::Database { resource, problem: error.to_string() }),
     }

@@ -1,4 +1,4 @@
-//! Cancels statements that wait for a lock of a *stalled* transaction, which cannot end until a database or the log is
+//! Cancels statements at PostgreSQL that wait for a lock of a *stalled* transaction, which cannot end until a database or the log is
 //! back.
 //!
 //! If a branch waits for such a lock, the coordinators end its wait. But most statements of a gateway's clients belong
@@ -11,6 +11,7 @@ use pactum::Resource as _;
 use pactum_timers::gateway::{STALLED_LOCKS_EVERY, STALLED_LOCKS_WITHIN};
 use tokio::time::{sleep, timeout};
 
+use crate::database::postgres::Postgres;
 use crate::refusals;
 use crate::shared::{Served, Shared};
 
@@ -45,7 +46,7 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
 /// Cancels the statements in one database that wait for a stalled transaction. Returns whether any belonged to a client
 /// of this gateway.
 async fn end_waits(shared: &Shared, served: &Served) -> bool {
-    let resource = served.database.resource();
+    let Some(resource) = served.database.postgres().map(Postgres::resource) else { return false };
     let waits = resource.waiting_for_prepared().await;
     if waits.is_empty() {
         return false;
@@ -67,7 +68,11 @@ async fn end_waits(shared: &Shared, served: &Served) -> bool {
         let session =
             keys.iter().find(|(key, it)| key.starts_with(&process.to_be_bytes()) && it.is_at(served.name()));
         if let Some((_, session)) = session {
-            session.stalled.send_replace(Some(refusals::stalled_lock(resource.name(), holder, outage)));
+            session.signals.stalled.send_replace(Some(refusals::stalled_lock(
+                resource.name(),
+                holder,
+                outage,
+            )));
             has_found = true;
         }
     }

@@ -15,7 +15,7 @@ use sqlx::Connection as _;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
-use crate::database::Database;
+use crate::database::postgres::Postgres;
 
 /// Every role may read these two columns. A new server may have given the number to another process.
 const EXISTS: &str =
@@ -37,10 +37,10 @@ impl Processes {
 }
 
 /// Returns once the database has been down, and has come back without this process. Poll it only while an answer is due.
-pub(crate) fn vanished(database: Database, process: i32, login: Box<str>) -> BoxFuture<'static, ()> {
+pub(crate) fn vanished(database: Postgres, process: i32, login: Box<str>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         loop {
-            database.resource().outage().await;
+            database.resource().any().outage().await;
             if Box::pin(is_missing(&database, process, &login)).await {
                 return;
             }
@@ -48,7 +48,7 @@ pub(crate) fn vanished(database: Database, process: i32, login: Box<str>) -> Box
     })
 }
 
-async fn is_missing(database: &Database, process: i32, login: &str) -> bool {
+async fn is_missing(database: &Postgres, process: i32, login: &str) -> bool {
     loop {
         sleep(VANISHED_EVERY.get()).await;
         if !database.processes.are_named.load(Ordering::Relaxed) {
@@ -64,9 +64,9 @@ async fn is_missing(database: &Database, process: i32, login: &str) -> bool {
 }
 
 /// Returns `None` while the server is down. A process counts as existing if the server refuses to tell.
-async fn exists(database: Database, process: i32, login: String) -> Option<bool> {
+async fn exists(database: Postgres, process: i32, login: String) -> Option<bool> {
     let _turn = database.processes.asking.lock().await;
-    if timeout(Duration::ZERO, database.resource().outage()).await.is_ok() {
+    if timeout(Duration::ZERO, database.resource().any().outage()).await.is_ok() {
         return None;
     }
     let asking = async {

@@ -10,6 +10,7 @@ use pactum_timers::gateway::{LOOK_EVERY, LOOK_WITHIN};
 use tokio::time::{Instant, timeout};
 
 use crate::database::Database;
+use crate::database::postgres::Postgres;
 
 /// What the last look at a database has found.
 #[derive(Debug, Default)]
@@ -38,8 +39,8 @@ impl Watch {
     pub(crate) async fn problem_now(&self, database: &Database) -> Option<String> {
         // On a server with many databases, a look goes through the session of any one of them, and can fail because of
         // that neighbour. So only this database's own login decides.
-        if database.resource().is_one_of_many() {
-            let error = database.resource().try_login().await.err()?;
+        if let Some(tenant) = database.postgres().map(Postgres::resource).filter(|it| it.is_one_of_many()) {
+            let error = tenant.try_login().await.err()?;
             return Some(cannot_use(database.name(), &error.to_string()));
         }
 

@@ -1,6 +1,6 @@
 //! Wrong and large input ends its own connection, and costs no memory.
 
-use pactum_gateway::protocol::{BUFFER_MAX, Proxy};
+use pactum_gateway::protocol::{BUFFER_MAX, Protocol as _, Proxy};
 use pactum_test_kit::wait::until;
 
 use crate::client::{Client, SSL_REQUEST, message, query, start_message, sync};

@@ -13,6 +13,7 @@ mod forwarding;
 mod last_branch;
 mod logins;
 mod managed;
+mod mysql;
 mod outages;
 mod reports;
 mod round_trips;

@@ -4,7 +4,7 @@
 
 #![no_main]
 
-use pactum_gateway::protocol::{BUFFER_MAX, Event, Proxy, Report, Role};
+use pactum_gateway::protocol::{BUFFER_MAX, Event, Protocol as _, Proxy, Report, Role};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let (mut proxy, mut rest) = (Proxy::default(), bytes);
@@ -35,7 +35,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
             }
         }
         if piece.is_empty() {
-            proxy.doom(Report::error("40001", "x"));
+            proxy.block().doom(Report::error("40001", "x"));
         }
         assert!(proxy.to_client.len() < 3 * BUFFER_MAX && proxy.to_server.len() < 3 * BUFFER_MAX);
         proxy.to_client.clear();

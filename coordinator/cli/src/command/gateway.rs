@@ -18,7 +18,7 @@ use pactum_proto::error::ErrorCode;
 use serde::Serialize;
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 
-use self::databases::Databases;
+use self::databases::{Databases, Ports};
 use super::serve::key_value;
 use crate::address;
 use crate::config::Sources;
@@ -43,7 +43,8 @@ const MONITOR_PORT: u16 = 7603;
                   The first interrupt drains and stops; the second one stops at once."
 )]
 pub(crate) struct GatewayCommand {
-    /// A database: the name that clients use, and a login with which the gateway ends branches. May be repeated
+    /// A database: the name that clients use, and a login with which the gateway ends branches. MySQL and MariaDB need a port for
+    /// their clients: `mysql://…?listen=7604`. May be repeated
     #[arg(long, value_name = "NAME=URL")]
     database: Vec<String>,
     /// File with a line NAME=URL for each database; this keeps passwords out of the command line, and lets them change
@@ -114,6 +115,9 @@ pub(crate) struct GatewayCommand {
 struct Addresses {
     clients: Option<SocketAddr>,
     socket: Option<PathBuf>,
+    /// The address of each MySQL or MariaDB database.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    mysql: BTreeMap<String, SocketAddr>,
     monitor: String,
     admin: Option<String>,
     peers: Option<String>,
@@ -128,11 +132,16 @@ impl GatewayCommand {
         let credentials = sources.log_credentials();
         let (mut config, settings) = sources.read_all()?;
         config.tracer = spans.tracer();
-        let databases = Databases::read(&settings)?;
+        let mut databases = Databases::read(&settings)?;
         let named = databases.named();
         check_coordinator(&config, &settings)?;
         let tls = client_tls(&config, &settings)?;
         let (mut addresses, listeners, monitor) = bind(&config, &settings).await?;
+        let ports = Ports {
+            address: addresses.clients.map_or(Ipv4Addr::LOCALHOST.into(), |it| it.ip()),
+            tls: tls.clone(),
+        };
+        addresses.mysql = databases.bind(&ports).await?;
         server::allow_many_files();
         make_room_for_databases(&mut config);
         show_to_operators(&mut config, &settings, &named, &addresses);
@@ -160,6 +169,7 @@ impl GatewayCommand {
                 _ => gateway.listen(listener),
             }
         }
+        databases.listen(&gateway, &ports);
         gateway.monitor(monitor);
         show(output, &addresses, &named, &gateway, started)?;
         write_ready_file(ready_file.as_deref(), &addresses).await?;
@@ -172,7 +182,7 @@ impl GatewayCommand {
             Some(error) = OptionFuture::from(served.as_ref().map(Coordinator::failed)) => {
                 return Err(Failure::failed("the coordinator failed").because(&error));
             }
-            never = databases.follow(&gateway) => match never {},
+            never = databases.follow(&gateway, &ports) => match never {},
         }
         let stopping = async {
             gateway.stop().await;
@@ -437,6 +447,9 @@ fn show(
     ];
     for (what, address) in lines.into_iter().filter_map(|(what, address)| Some((what, address?))) {
         output.text(format_args!("{what:<16} {address}"))?;
+    }
+    for (name, address) in &addresses.mysql {
+        output.text(format_args!("{:<16} mysql://{address} for {name}", "clients"))?;
     }
     for (name, url) in databases {
         output.text(format_args!("{:<16} {name} = {url}", "database"))?;

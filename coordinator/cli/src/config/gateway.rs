@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use pactum_coordinator::config::{LogUrl, Setting, read_text};
+use pactum_gateway::Database;
 use serde_json::Value;
 
 use super::value;
@@ -124,8 +125,15 @@ pub(crate) fn named(text: &str, place: &str) -> Result<Named, Failure> {
     pactum::ResourceName::new(name).map_err(|error| {
         Failure::usage(format!("{place}: the name of a database is invalid")).because(&error).next(form)
     })?;
+    // The gateway checks the rest of such a URL.
+    if Database::is_mysql(url.reveal()) {
+        return Ok((name.to_owned(), url));
+    }
     if !["postgres://", "postgresql://"].iter().any(|scheme| url.reveal().starts_with(scheme)) {
-        return Err(Failure::usage(format!("{place}: database {name} has no URL of PostgreSQL")).next(form));
+        return Err(Failure::usage(format!(
+            "{place}: database {name} has no URL of PostgreSQL, MySQL or MariaDB"
+        ))
+        .next(form));
     }
     address::check(&url, &format!("{place}: the URL of database {name}"))?;
     Ok((name.to_owned(), url))

@@ -8,9 +8,9 @@ use tokio::time::sleep;
 
 use super::Failed;
 use super::password::{receive, send};
-use crate::database::Server;
-use crate::protocol::Report;
+use crate::database::postgres::{Postgres, Server};
 use crate::protocol::message::{Backend, Field};
+use crate::protocol::{Fault, Report};
 use crate::shared::Served;
 use crate::socket::Socket;
 
@@ -25,35 +25,43 @@ pub(super) struct Greeting {
 
 pub(super) async fn greet(
     chosen: &Served,
+    database: &Postgres,
     start: &[u8],
     patience: Duration,
 ) -> Result<(Server, Greeting), Failed> {
-    let resource = chosen.database.resource();
-    resource.check_available().await.map_err(|outage| Report::error("08001", &outage))?;
-    resource.give_way().await;
-
-    loop {
+    let greet = || async {
+        database.resource().give_way().await;
         // Look the host up on each attempt, because a failover changes it.
-        let host = chosen.database.server();
-        let greeted = async {
-            let mut socket = host.connect().await?;
-            send(&mut *socket, start).await?;
-            let answer = receive::<Backend>(&mut *socket).await?;
-            io::Result::Ok(answer.map(|answer| Greeting { socket, answer }))
-        };
-        let greeted = greeted.await;
+        let host = database.server();
+        let mut socket = host.connect().await?;
+        send(&mut *socket, start).await?;
+        let answer = receive::<Backend>(&mut *socket).await?;
+        Ok(answer.map(|answer| (host, Greeting { socket, answer })))
+    };
+    let is_starting = |(_, Greeting { answer: (kind, body), .. }): &(Server, Greeting)| {
+        *kind == Backend::Error && Report::read(body).field(Field::Sqlstate).as_deref() == Some("57P03")
+    };
+    with_patience(chosen, patience, greet, is_starting).await
+}
 
+/// Runs `greet`, which opens a connection and reads the server's first message, until the server is there.
+pub(super) async fn with_patience<T, F: Future<Output = io::Result<Result<T, Fault>>>>(
+    chosen: &Served,
+    patience: Duration,
+    greet: impl Fn() -> F,
+    is_starting: impl Fn(&T) -> bool,
+) -> Result<T, Failed> {
+    chosen.database.resource().check_available().await.map_err(|outage| Report::error("08001", &outage))?;
+    loop {
+        let greeted = greet().await;
         let is_away = match &greeted {
-            Ok(Ok(Greeting { answer: (Backend::Error, body), .. })) => {
-                Report::read(body).field(Field::Sqlstate).as_deref() == Some("57P03")
-            }
-            Ok(_) => false,
+            Ok(greeting) => greeting.as_ref().is_ok_and(&is_starting),
             // The TLS library reports a rejected certificate as `InvalidData`. The server is then running, so retrying
             // would not help.
             Err(error) => error.kind() != io::ErrorKind::InvalidData,
         };
         if chosen.watch.note_login(is_away).is_none_or(|away_for| away_for >= patience) {
-            return Ok((host, greeted.map_err(|error| unreachable(chosen, &error))??));
+            return Ok(greeted.map_err(|error| unreachable(chosen, &error))??);
         }
         sleep(TRY_AGAIN).await;
     }

@@ -11,6 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::greeting::{Greeting, unreachable};
 use super::{Client, Failed};
+use crate::database::postgres::Postgres;
 use crate::protocol::message::{Backend, Field, Frontend};
 use crate::protocol::wire::{self, Reader};
 use crate::protocol::{Fault, Report};
@@ -33,7 +34,7 @@ const SASL_FINAL: i32 = 12;
 /// Passes the login on, up to the server's first ReadyForQuery. Returns the connection, and the key that cancels its statements.
 pub(super) async fn log_in(
     Client { socket: client, has_tls }: &mut Client,
-    chosen: &Served,
+    (chosen, database): (&Served, &Postgres),
     Greeting { socket: mut server, answer: first }: Greeting,
     may_trust: bool,
 ) -> Result<(Box<dyn Socket>, Vec<u8>), Failed> {
@@ -69,7 +70,7 @@ pub(super) async fn log_in(
         }
         match kind {
             Backend::KeyData => key = body,
-            Backend::ParameterStatus if !chosen.database.accepts(&body) => {
+            Backend::ParameterStatus if !database.accepts(&body) => {
                 let problem = format!("database {} has no primary at the moment", chosen.name());
                 return Err(Report::error("57P03", &problem).into());
             }
@@ -77,7 +78,7 @@ pub(super) async fn log_in(
             Backend::Error => {
                 let error = Report::read(&body);
                 if error.field(Field::Sqlstate).as_deref() == Some(TOO_MANY_CONNECTIONS) {
-                    chosen.database.resource().note_full();
+                    database.resource().note_full();
                 }
                 return Err(Failed::Told(error));
             }

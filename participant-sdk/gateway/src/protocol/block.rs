@@ -4,7 +4,7 @@
 
 use super::message::Status;
 use super::savepoints::{Name, Savepoints};
-use super::scan::Function;
+use super::scan::{Function, Verb};
 use super::snapshot::Snapshot;
 use super::wire::Report;
 
@@ -39,7 +39,7 @@ pub(super) struct Managed {
 /// The transaction block of a session.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
-pub(super) struct Block {
+pub struct Block {
     pub(super) status: Status,
     pub(super) savepoints: Savepoints,
     /// Whether a rollback to a savepoint may have undone its guard.
@@ -52,11 +52,11 @@ pub(super) struct Block {
     pub(super) managed: Option<Managed>,
     pub(super) snapshot: Snapshot,
     /// Why it could not catch up. It then commits no change.
-    pub(super) behind: Option<String>,
+    pub(crate) behind: Option<String>,
     /// Why its global transaction has aborted. The client gets this instead of any error.
-    pub(super) doom: Option<Report>,
+    pub(crate) doom: Option<Report>,
     /// Whether it still has the work and the locks of that transaction.
-    pub(super) must_be_cleared: bool,
+    pub(crate) must_be_cleared: bool,
 }
 
 impl Block {
@@ -71,10 +71,23 @@ impl Block {
         match tag {
             b"BEGIN\0" | b"START TRANSACTION\0" if self.managed.is_some() => return Some(End::BegunByHand),
             b"BEGIN\0" | b"START TRANSACTION\0" => self.status = Status::Open,
-            b"SAVEPOINT\0" => self.savepoints.define(savepoint),
-            b"RELEASE\0" => self.savepoints.release(savepoint.as_ref()),
+            b"SAVEPOINT\0" => self.note_savepoint(Verb::Define, savepoint),
+            b"RELEASE\0" => self.note_savepoint(Verb::Release, savepoint),
             // ROLLBACK TO has the same tag. If the transaction has ended, its COMMIT fails.
-            b"ROLLBACK\0" if self.savepoints.depth() > 0 => {
+            b"ROLLBACK\0" if self.savepoints.depth() > 0 => self.note_savepoint(Verb::RollBackTo, savepoint),
+            b"ROLLBACK\0" => return self.end(End::RolledBack),
+            b"COMMIT\0" | b"PREPARE TRANSACTION\0" => return self.end(End::Escaped),
+            _ => {}
+        }
+        None
+    }
+
+    /// A statement about a savepoint has succeeded.
+    pub(super) fn note_savepoint(&mut self, verb: Verb, savepoint: Option<Name>) {
+        match verb {
+            Verb::Define => self.savepoints.define(savepoint),
+            Verb::Release => self.savepoints.release(savepoint.as_ref()),
+            Verb::RollBackTo => {
                 self.status = Status::Open;
                 let older = self.savepoints.roll_back_to(savepoint.as_ref());
                 self.is_half_undone |= older < self.savepoints.around_include;
@@ -83,11 +96,45 @@ impl Block {
                     older < self.savepoints.around_turn && !self.is_shared(savepoint.as_ref());
                 self.savepoints.around_turn = self.savepoints.around_turn.min(self.savepoints.depth());
             }
-            b"ROLLBACK\0" => return self.end(End::RolledBack),
-            b"COMMIT\0" | b"PREPARE TRANSACTION\0" => return self.end(End::Escaped),
-            _ => {}
         }
-        None
+    }
+
+    /// The open transaction has become a branch.
+    pub fn joined(&mut self, role: Role) {
+        (self.role, self.status) = (Some(role), Status::Open);
+        self.guards();
+    }
+
+    /// The new branch belongs to a client library, which sets the savepoints with this prefix in all databases.
+    pub fn manage(&mut self, savepoint_prefix: String) {
+        self.managed = Some(Managed { savepoint_prefix, is_finished: false });
+    }
+
+    /// The client has worked elsewhere since its last statement in this branch.
+    pub(crate) fn turned(&mut self) {
+        self.savepoints.around_turn = self.savepoints.depth();
+    }
+
+    /// The client library has announced the COMMIT of its branch.
+    pub(crate) fn finished(&mut self) {
+        self.includes();
+        if let Some(managed) = &mut self.managed {
+            managed.is_finished = true;
+        }
+    }
+
+    /// The client has waited for the decided branches of its database.
+    pub(crate) fn caught_up(&mut self) {
+        if self.can_begin_again() {
+            self.snapshot.caught_up();
+        }
+    }
+
+    /// The branch's global transaction has aborted. The shell is asked to clear it, unless the client ends it first.
+    pub fn doom(&mut self, error: Report) {
+        if self.role.is_some() {
+            (self.doom, self.must_be_cleared) = (Some(error), true);
+        }
     }
 
     /// Whether the client library has set this savepoint in all databases.
@@ -127,7 +174,7 @@ impl Block {
     }
 
     /// Why the branch cannot commit.
-    pub(super) fn flaw(&self) -> Option<&'static str> {
+    pub(crate) fn flaw(&self) -> Option<&'static str> {
         match (self.status, self.is_half_undone) {
             (Status::Failed, _) => Some("one of its statements had failed"),
             (_, true) => {
@@ -156,6 +203,14 @@ impl Block {
             | (Function::Snapshot, _, None)
             | (Function::Include, Status::Open, Some(Role::Root)) => None,
             (Function::Turn | Function::Finish, ..) if self.managed.is_some() => None,
+            (Function::Commit, ..) if self.managed.as_ref().is_some_and(|managed| managed.is_finished) => {
+                None
+            }
+            (Function::Commit | Function::RollBack, ..) => refuse(
+                "25000",
+                "needs a branch of MySQL or MariaDB, which only pactum.finish gets ready to commit",
+                "At PostgreSQL, send COMMIT or ROLLBACK.",
+            ),
             (Function::Turn | Function::Finish, ..) => refuse(
                 "25000",
                 "found no branch of pactum.enter: the application may have rolled it back by hand",

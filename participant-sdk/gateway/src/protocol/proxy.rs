@@ -13,28 +13,20 @@ mod statements;
 
 use std::sync::Arc;
 
-use bytes::{Buf as _, BytesMut};
+use bytes::BytesMut;
 
 use self::own::Prepared;
 pub use self::own::Reply;
 use self::shortcuts::Begin;
 use self::statements::{Taken, begins_call};
-use super::block::{Block, End, Managed, Role};
+use super::block::{Block, End, Role};
+use super::common::{BUFFER_MAX, Buffers, CALL_MAX, LOOK_MAX, Protocol, Rest};
 use super::flow::{Flow, Owner};
 use super::message::{Backend, Field, Frontend, Status};
 use super::names::Names;
 use super::savepoints::Name;
 use super::scan::{Function, Statement, scan};
 use super::wire::{self, Fault, HEAD, Reader, Report, put};
-
-/// So much of a message is looked at. The rest is streamed, and a longer statement is not scanned.
-const LOOK_MAX: usize = 64 * 1024;
-
-/// The same for a call. All branches of a transaction fit into one `pactum.include`.
-const CALL_MAX: usize = 512 * 1024;
-
-/// Nothing more is added to a buffer of this size, except for a long call.
-pub const BUFFER_MAX: usize = HEAD + LOOK_MAX;
 
 /// The server's limits for the body of a message that carries data, and of any other.
 const LARGE_MAX: usize = 0x3fff_fffe - 4;
@@ -69,7 +61,7 @@ pub enum Event {
     RolledBack,
     /// The server has committed a branch alone. The client was not told yet, and the session must end.
     Escaped,
-    /// After [`Proxy::doom`]: the local transaction can now be replaced by a failed one.
+    /// After [`Block::doom`]: the local transaction can now be replaced by a failed one.
     Clear,
     /// The gateway's own message is answered.
     Replied(Reply),
@@ -80,13 +72,13 @@ pub enum Event {
     /// A rollback to a savepoint may have undone the guard of the branch.
     Unguarded,
     /// The COMMIT of a transaction that is no branch and must not write, because it is [strict](Proxy::is_strict) or
-    /// [behind](Proxy::behind). It needs the same as a branch's.
+    /// could not catch up. It needs the same as a branch's.
     LocalCommit,
     /// With [`Proxy::is_leaving`]: a pool checks this idle connection. If it ends now, the pool opens another one.
     Ping,
     /// The server has refused a BEGIN that the gateway had answered. Nothing has run since, and the session must end.
     NotBegun(Report),
-    /// The application has sent this statement in a [managed](Proxy::manage) branch. The session must end, since later
+    /// The application has sent this statement in a [managed](Block::manage) branch. The session must end, since later
     /// statements could commit alone.
     ByHand(&'static str),
 }
@@ -99,26 +91,6 @@ enum Held {
     Execute,
     /// An Execute whose Parse or Bind has failed. The client has that error, and expects no other answer.
     Skipped,
-}
-
-/// The part of a message that has not arrived yet.
-#[derive(Clone, Copy, Debug, Default)]
-struct Rest {
-    bytes: usize,
-    is_hidden: bool,
-}
-
-impl Rest {
-    /// Moves what has arrived. Returns whether the message is complete.
-    fn pass(&mut self, from: &mut BytesMut, to: &mut BytesMut) -> bool {
-        let bytes = self.bytes.min(from.len());
-        if !self.is_hidden {
-            to.extend_from_slice(&from[..bytes]);
-        }
-        from.advance(bytes);
-        self.bytes -= bytes;
-        self.bytes == 0
-    }
 }
 
 /// One session. The shell fills the two buffers `from_…`, calls [`advance`](Self::advance), and empties the two others.
@@ -135,8 +107,7 @@ pub struct Proxy {
     pub to_client: BytesMut,
     /// Why the gateway has cancelled the running statement. The client gets this instead of the server's error.
     pub(crate) cancel_reason: Option<Report>,
-    /// The first error of a branch's statement since the shell has taken one. Later ones only follow from it.
-    pub(crate) server_failure: Option<Report>,
+    server_failure: Option<Report>,
     /// Whether the client's last message only checks an idle connection, or begins a transaction on it.
     is_no_work: bool,
     /// Whether only its branches may write.
@@ -167,92 +138,6 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Handles what has arrived, up to the next event.
-    ///
-    /// # Errors
-    /// One side has broken the protocol.
-    pub fn advance(&mut self) -> Result<Option<Event>, Fault> {
-        while self.to_client.len() < BUFFER_MAX && self.down.pass(&mut self.from_server, &mut self.to_client)
-        {
-            let Some((kind, length)) = wire::head(&self.from_server)? else { break };
-            let needed = if matches!(
-                kind,
-                Backend::CommandComplete | Backend::ReadyForQuery | Backend::Error | Backend::Notice
-            ) || !self.flow.is_for_client()
-            {
-                length.min(LOOK_MAX)
-            } else {
-                0
-            };
-            if self.from_server.len() < HEAD + needed {
-                break;
-            }
-            let input = std::mem::take(&mut self.from_server);
-            let event = self.take_of_server(kind, length, &input[HEAD..HEAD + needed]);
-            self.from_server = input;
-            if !matches!(event, Ok(None)) {
-                self.down.pass(&mut self.from_server, &mut self.to_client);
-                return event;
-            }
-        }
-        while self.to_server.len() < BUFFER_MAX && self.up.pass(&mut self.from_client, &mut self.to_server) {
-            if self.held.is_some() || self.reply.is_some() || self.flow.is_full() || self.flow.awaits_begin()
-            {
-                break;
-            }
-            if self.block.must_be_cleared && !self.flow.is_deaf() {
-                self.block.must_be_cleared = !self.settle();
-                return Ok((!self.block.must_be_cleared).then_some(Event::Clear));
-            }
-            if self.block.is_unguarded && !self.flow.is_deaf() {
-                if !self.settle() {
-                    break;
-                }
-                if self.block.status == Status::Open {
-                    self.block.guards();
-                    return Ok(Some(Event::Unguarded));
-                }
-            }
-            let Some((kind, length)) = wire::head(&self.from_client)? else { break };
-            if self.block.snapshot.must_be_renewed
-                && matches!(kind, Frontend::Query | Frontend::Parse | Frontend::Bind | Frontend::FunctionCall)
-                && !self.flow.is_deaf()
-            {
-                if !self.settle() {
-                    break;
-                }
-                self.block.snapshot.must_be_renewed = false;
-                if self.block.status == Status::Open {
-                    return Ok(Some(Event::FirstStatement));
-                }
-            }
-            let Some(needed) = self.arrived(kind, length)? else { break };
-            self.send_delayed_begin();
-            let input = std::mem::take(&mut self.from_client);
-            self.up = Rest { bytes: HEAD + length, is_hidden: false };
-            let (body, following) = input[HEAD..].split_at(needed);
-            let is_whole = needed == length;
-            let taken = if is_whole && kind == Frontend::Bind && self.bind_call(body, following).is_some() {
-                Taken::Passed
-            } else {
-                self.take_of_client(kind, body, is_whole)
-            };
-            self.from_client = input;
-            match taken {
-                Taken::Passed => {}
-                Taken::Waits => {
-                    self.up = Rest::default();
-                    break;
-                }
-                Taken::Held(event) => {
-                    self.up.pass(&mut self.from_client, &mut self.to_server);
-                    return Ok(Some(event));
-                }
-            }
-        }
-        Ok(None)
-    }
-
     /// How many bytes of the client's next message are looked at. `None` until they have arrived.
     fn arrived(&mut self, kind: Frontend, length: usize) -> Result<Option<usize>, Fault> {
         let mut needed = looked_at(kind, length)?;
@@ -262,11 +147,6 @@ impl Proxy {
         }
         self.awaits_long_call = self.from_client.len() < HEAD + needed;
         Ok((!self.awaits_long_call).then_some(needed))
-    }
-
-    /// Whether more should be added to [`from_client`](Self::from_client).
-    pub(crate) fn has_room_for_client(&self) -> bool {
-        self.from_client.len() < HEAD + self.look_max()
     }
 
     fn look_max(&self) -> usize {
@@ -384,27 +264,8 @@ impl Proxy {
 
     /// The open transaction has become a branch.
     pub fn joined(&mut self, role: Role) {
-        self.block.role = Some(role);
-        self.block.guards();
+        self.block.joined(role);
         self.begin = Begin::MayBeDelayed;
-    }
-
-    /// The new branch belongs to a client library, which sets the savepoints with this prefix in all databases.
-    pub fn manage(&mut self, savepoint_prefix: String) {
-        self.block.managed = Some(Managed { savepoint_prefix, is_finished: false });
-    }
-
-    /// The client has worked elsewhere since its last statement in this branch.
-    pub fn turned(&mut self) {
-        self.block.savepoints.around_turn = self.block.savepoints.depth();
-    }
-
-    /// The client library has announced the COMMIT of its branch.
-    pub fn finished(&mut self) {
-        self.block.includes();
-        if let Some(managed) = &mut self.block.managed {
-            managed.is_finished = true;
-        }
     }
 
     /// The new branch keeps one snapshot for all its statements.
@@ -417,30 +278,138 @@ impl Proxy {
         self.complete(b"SET\0");
     }
 
-    /// The client has waited for the decided branches of its database.
-    pub fn caught_up(&mut self) {
-        if self.block.can_begin_again() {
-            self.block.snapshot.caught_up();
-        }
-    }
-
-    /// That wait has failed in an open transaction.
-    pub fn stays_behind(&mut self, problem: String) {
-        self.block.behind = Some(problem);
-    }
-
-    /// What was given to [`stays_behind`](Self::stays_behind) in this transaction.
-    pub fn behind(&self) -> Option<&str> {
-        self.block.behind.as_deref()
-    }
-
     /// The body of the held message, if that is a Query.
     pub(crate) fn held_query(&self) -> Option<&[u8]> {
         if let Some(Held::Query(body)) = &self.held { Some(body) } else { None }
     }
 
-    /// Gives the held call its result, which must be ASCII. The server must have answered everything.
-    pub fn answer(&mut self, value: &str) {
+    /// Answers the held COMMIT. The gateway's own statements have ended the transaction.
+    pub fn committed(&mut self, warning: Option<&Report>) {
+        warning.inspect(|warning| warning.put(&mut self.to_client));
+        self.complete(b"COMMIT\0");
+        // Also after a Query: sqlx sends a Sync when the connection returns to its pool.
+        self.has_answered = true;
+    }
+
+    /// Answers the held message without the server.
+    fn complete(&mut self, tag: &[u8]) {
+        put(&mut self.to_client, Backend::CommandComplete, &[tag]);
+        if let Some(Held::Query(_)) = self.held.take() {
+            put(&mut self.to_client, Backend::ReadyForQuery, &[self.block.status.body()]);
+        } else {
+            self.has_answered = self.flow.is_synced();
+        }
+    }
+
+    /// Whether a transaction is open at the server.
+    pub fn is_in_transaction(&self) -> bool {
+        self.block.status != Status::Idle
+    }
+}
+
+impl Protocol for Proxy {
+    type Event = Event;
+
+    fn advance(&mut self) -> Result<Option<Event>, Fault> {
+        while self.to_client.len() < BUFFER_MAX && self.down.pass(&mut self.from_server, &mut self.to_client)
+        {
+            let Some((kind, length)) = wire::head(&self.from_server)? else { break };
+            let needed = if matches!(
+                kind,
+                Backend::CommandComplete | Backend::ReadyForQuery | Backend::Error | Backend::Notice
+            ) || !self.flow.is_for_client()
+            {
+                length.min(LOOK_MAX)
+            } else {
+                0
+            };
+            if self.from_server.len() < HEAD + needed {
+                break;
+            }
+            let input = std::mem::take(&mut self.from_server);
+            let event = self.take_of_server(kind, length, &input[HEAD..HEAD + needed]);
+            self.from_server = input;
+            if !matches!(event, Ok(None)) {
+                self.down.pass(&mut self.from_server, &mut self.to_client);
+                return event;
+            }
+        }
+        while self.to_server.len() < BUFFER_MAX && self.up.pass(&mut self.from_client, &mut self.to_server) {
+            if self.held.is_some() || self.reply.is_some() || self.flow.is_full() || self.flow.awaits_begin()
+            {
+                break;
+            }
+            if self.block.must_be_cleared && !self.flow.is_deaf() {
+                self.block.must_be_cleared = !self.settle();
+                return Ok((!self.block.must_be_cleared).then_some(Event::Clear));
+            }
+            if self.block.is_unguarded && !self.flow.is_deaf() {
+                if !self.settle() {
+                    break;
+                }
+                if self.block.status == Status::Open {
+                    self.block.guards();
+                    return Ok(Some(Event::Unguarded));
+                }
+            }
+            let Some((kind, length)) = wire::head(&self.from_client)? else { break };
+            if self.block.snapshot.must_be_renewed
+                && matches!(kind, Frontend::Query | Frontend::Parse | Frontend::Bind | Frontend::FunctionCall)
+                && !self.flow.is_deaf()
+            {
+                if !self.settle() {
+                    break;
+                }
+                self.block.snapshot.must_be_renewed = false;
+                if self.block.status == Status::Open {
+                    return Ok(Some(Event::FirstStatement));
+                }
+            }
+            let Some(needed) = self.arrived(kind, length)? else { break };
+            self.send_delayed_begin();
+            let input = std::mem::take(&mut self.from_client);
+            self.up = Rest { bytes: HEAD + length, is_hidden: false };
+            let (body, following) = input[HEAD..].split_at(needed);
+            let is_whole = needed == length;
+            let taken = if is_whole && kind == Frontend::Bind && self.bind_call(body, following).is_some() {
+                Taken::Passed
+            } else {
+                self.take_of_client(kind, body, is_whole)
+            };
+            self.from_client = input;
+            match taken {
+                Taken::Passed => {}
+                Taken::Waits => {
+                    self.up = Rest::default();
+                    break;
+                }
+                Taken::Held(event) => {
+                    self.up.pass(&mut self.from_client, &mut self.to_server);
+                    return Ok(Some(event));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn buffers(&mut self) -> Buffers<'_> {
+        let Self { from_client, to_server, from_server, to_client, .. } = self;
+        Buffers { from_client, to_server, from_server, to_client }
+    }
+
+    fn block(&mut self) -> &mut Block {
+        &mut self.block
+    }
+
+    fn server_failure(&mut self) -> &mut Option<Report> {
+        &mut self.server_failure
+    }
+
+    fn leave(&mut self) {
+        self.is_leaving = true;
+    }
+
+    fn answer(&mut self, value: &str) {
         if self.called == Function::Include.name() {
             self.block.includes();
         }
@@ -463,8 +432,8 @@ impl Proxy {
         self.complete(b"SELECT 1\0");
     }
 
-    /// Makes the held message fail, and with it an open transaction.
-    pub fn refuse(&mut self, error: Report) {
+    /// An open transaction fails too.
+    fn refuse(&mut self, error: Report) {
         let owner = Owner::Refused(Box::new(error));
         match self.held.take() {
             Some(Held::Query(_)) => {
@@ -480,81 +449,38 @@ impl Proxy {
         }
     }
 
-    /// Answers the held COMMIT. The gateway's own statements have ended the transaction.
-    pub fn committed(&mut self, warning: Option<&Report>) {
-        warning.inspect(|warning| warning.put(&mut self.to_client));
-        self.complete(b"COMMIT\0");
-        // Also after a Query: sqlx sends a Sync when the connection returns to its pool.
-        self.has_answered = true;
-    }
-
-    /// Answers the held message without the server.
-    fn complete(&mut self, tag: &[u8]) {
-        put(&mut self.to_client, Backend::CommandComplete, &[tag]);
-        if let Some(Held::Query(_)) = self.held.take() {
-            put(&mut self.to_client, Backend::ReadyForQuery, &[self.block.status.body()]);
-        } else {
-            self.has_answered = self.flow.is_synced();
-        }
-    }
-
-    /// The branch's global transaction has aborted. [`Event::Clear`] follows, unless the client ends it first.
-    pub fn doom(&mut self, error: Report) {
-        if self.block.role.is_some() {
-            (self.block.doom, self.block.must_be_cleared) = (Some(error), true);
-        }
-    }
-
-    /// Sends the client its last message, unless that would land inside another.
-    pub fn end_with(&mut self, error: &Report) {
+    fn end_with(&mut self, error: &Report) {
         if self.down.bytes == 0 || self.down.is_hidden {
             error.fatal().put(&mut self.to_client);
         }
     }
 
-    /// What was given to [`doom`](Self::doom) in this transaction.
-    pub fn doomed(&self) -> Option<&Report> {
-        self.block.doom.as_ref()
-    }
-
-    /// Whether an aborted branch still waits for [`Event::Clear`].
-    pub fn must_be_cleared(&self) -> bool {
-        self.block.must_be_cleared
-    }
-
-    /// Whether the server may be running a statement. One about a savepoint does not count: it ends by itself.
-    pub fn is_busy(&self) -> bool {
+    fn is_busy(&self) -> bool {
         self.flow.is_busy() && self.flow.savepoint().is_none()
     }
 
-    /// Whether the server owes an answer.
-    pub(crate) fn awaits_server(&self) -> bool {
+    fn awaits_server(&self) -> bool {
         self.flow.is_busy()
     }
 
-    /// Whether the client may have work at the server that is no part of a global transaction.
-    pub(crate) fn has_plain_work(&self) -> bool {
+    fn has_plain_work(&self) -> bool {
         let is_running = !(self.flow.only_begins() || self.is_no_work);
         self.block.role.is_none() && (is_running || self.block.snapshot.has_statements)
     }
 
-    /// Whether a transaction is open at the server.
-    pub fn is_in_transaction(&self) -> bool {
-        self.block.status != Status::Idle
+    fn has_room_for_client(&self) -> bool {
+        self.from_client.len() < HEAD + self.look_max()
     }
 
-    /// Whether the session could end now without losing anything.
-    pub fn is_idle(&self) -> bool {
+    fn is_idle(&self) -> bool {
         self.flow.is_quiet() && !self.is_in_transaction() && self.from_client.is_empty() && self.up.bytes == 0
     }
 
-    /// Whether the client has said goodbye, so that the server's end is no failure.
-    pub(crate) fn has_client_left(&self) -> bool {
+    fn has_client_left(&self) -> bool {
         self.flow.is_terminated
     }
 
-    /// Whether a message of the client has arrived that must wait for the server.
-    pub fn has_waiting_input(&self) -> bool {
+    fn has_waiting_input(&self) -> bool {
         let is_complete =
             |(_, length): (Frontend, usize)| self.from_client.len() >= HEAD + length.min(self.look_max());
         !self.from_client.is_empty()

@@ -27,10 +27,14 @@ pub enum Function {
     Turn,
     /// `pactum.finish([enlisted])`
     Finish,
+    /// `pactum.commit()`, only at MySQL
+    Commit,
+    /// `pactum.roll_back()`, only at MySQL
+    RollBack,
 }
 
 impl Function {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 11] = [
         Self::Begin,
         Self::Join,
         Self::Include,
@@ -40,6 +44,8 @@ impl Function {
         Self::Enter,
         Self::Turn,
         Self::Finish,
+        Self::Commit,
+        Self::RollBack,
     ];
 
     /// Its name in SQL, without the schema.
@@ -54,6 +60,8 @@ impl Function {
             Self::Enter => "enter",
             Self::Turn => "turn",
             Self::Finish => "finish",
+            Self::Commit => "commit",
+            Self::RollBack => "roll_back",
         }
     }
 }

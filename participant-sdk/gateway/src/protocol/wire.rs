@@ -82,6 +82,11 @@ impl Report {
         Self::new("ERROR", sqlstate, &format!("pactum: {message}"))
     }
 
+    /// An error that MySQL or MariaDB has sent.
+    pub(super) fn of_server(sqlstate: &str, message: &str) -> Self {
+        Self::new("ERROR", sqlstate, message)
+    }
+
     pub(crate) fn warning(message: &str) -> Self {
         Self::new("WARNING", "01000", &format!("pactum: {message}"))
     }

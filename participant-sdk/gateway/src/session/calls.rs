@@ -1,4 +1,4 @@
-//! The calls of the schema `pactum`.
+//! The calls of the schema `pactum` that all kinds of database have, and how a branch is opened.
 
 use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
@@ -7,25 +7,19 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue};
-use pactum::context::{ENLISTED_HEADER, TIME_LEFT_MAX};
+use pactum::context::ENLISTED_HEADER;
 use pactum::resource::BranchError;
-use pactum::resource::postgres::{JoinError, LentBranch};
+use pactum::resource::lent::JoinError;
 use pactum::{Context, Transaction};
-use pactum_guards::session::POOLER_CURE;
 use pactum_proto::headers::{self, EnlistedHeader};
 
-use super::{Open, Session, Step, origin};
+use super::{Dialect, Open, Session, Step, origin};
 use crate::cancellable::cancellable;
 use crate::catch_up::catch_up;
-use crate::outcome::{list, outcome, receipt, why_aborted};
+use crate::outcome::{outcome, receipt, why_aborted};
 use crate::protocol::scan::Function;
-use crate::protocol::{ALLOW_WRITES, Report, Role};
+use crate::protocol::{Protocol as _, Report, Role};
 use crate::refusals;
-use crate::snapshot::snapshot;
-
-/// Makes the server refuse a COMMIT that the gateway does not see, as the guard of a branch does.
-const FORBID_COMMIT: &str = "DECLARE pactum_behind CURSOR WITH HOLD FOR \
-    SELECT pg_catalog.current_setting('pactum: this database is behind, so send COMMIT as a statement of its own')";
 
 /// A call has failed.
 pub(super) enum Failed {
@@ -46,6 +40,7 @@ impl Failed {
             JoinError::Elsewhere(problem) => Self::Fatal(refusals::unavailable(&problem)),
             JoinError::Branch(error) => refusals::not_joined(&error).into(),
             JoinError::SecondBranch => refusals::split(database).into(),
+            JoinError::HasBegun => refusals::not_declared(database).into(),
             _ => refusals::other_login(&error.to_string()).into(),
         }
     }
@@ -60,32 +55,31 @@ pub(super) struct Root {
 
 /// How many branches a transaction may have in the session's database.
 #[derive(Clone, Copy)]
-pub(super) enum Branches {
+pub(crate) enum Branches {
     One,
     Any,
 }
 
-impl Session {
-    pub(super) async fn call(&mut self, function: Function, argument: Option<&str>) -> Step {
-        let result = match function {
-            Function::Begin => self.begin(argument).await,
-            Function::Join => self.join(argument).await,
-            Function::Enter => self.enter(argument).await,
-            Function::Turn => self.turn().await.map_err(Failed::from),
-            Function::Finish => self.finish(argument).await.map_err(Failed::from),
-            Function::Include => self.include(argument).await.map_err(Failed::from),
+impl<D: Dialect> Session<D> {
+    /// Runs `enter`, `turn`, `finish`, `outcome` or `catch_up`.
+    pub(super) async fn common_call(
+        &mut self,
+        function: Function,
+        argument: Option<&str>,
+    ) -> Result<String, Failed> {
+        Ok(match function {
+            Function::Enter => self.enter(argument).await?,
+            Function::Turn => self.turn().await?,
+            Function::Finish => self.finish(argument).await?,
             Function::Outcome => {
-                let asking = outcome(&self.shared, argument);
-                cancellable(&self.cancel.requested, asking).await.flatten().map_err(Failed::from)
+                cancellable(&self.signals.requested, outcome(&self.shared, argument)).await??
             }
-            Function::CatchUp => {
-                self.catch_up(self.wait(argument.map(str::to_owned))).await.map_err(Failed::from)
-            }
-            Function::Snapshot => {
-                let taking = snapshot(&self.shared, &self.served, &self.client.login, argument);
-                cancellable(&self.cancel.requested, taking).await.flatten().map_err(Failed::from)
-            }
-        };
+            _ => self.catch_up(self.wait(argument.map(str::to_owned))).await?,
+        })
+    }
+
+    /// Gives the client the result of its call.
+    pub(super) fn conclude(&mut self, function: Function, result: Result<String, Failed>) -> Step {
         let opens_branch = matches!(function, Function::Begin | Function::Join | Function::Enter);
         if opens_branch && let Err(Failed::Refused(error) | Failed::Fatal(error)) = &result {
             self.note_refusal(error);
@@ -96,19 +90,6 @@ impl Session {
             Err(Failed::Refused(error) | Failed::Fatal(error)) => return Break(error),
         }
         Continue(())
-    }
-
-    async fn begin(&mut self, seconds: Option<&str>) -> Result<String, Failed> {
-        let time = seconds
-            .map_or(Some(self.shared.options.timeout), |text| text.parse().ok().map(Duration::from_secs));
-        let Some(time) = time.filter(|time| !time.is_zero() && *time <= TIME_LEFT_MAX) else {
-            let hint = "Give a whole number of seconds from 1 to 3600, or nothing.";
-            return Err(refusals::invalid("the timeout of pactum.begin is invalid", hint).into());
-        };
-        let name = self.link.proxy.held_query().and_then(origin::name_in_comment).map(str::to_owned);
-        let traceparent = self.link.proxy.traceparent.take();
-        self.open_root(Root { timeout: time, name, traceparent }, Branches::Any).await?;
-        Ok(self.open_branch()?.context_text())
     }
 
     pub(super) async fn open_root(&mut self, options: Root, branches: Branches) -> Result<(), Failed> {
@@ -123,25 +104,16 @@ impl Session {
         if let Err(JoinError::Branch(BranchError::NotEnlisted(_))) = joined
             && let Some(Ok(other)) = begin.into_future().now_or_never()
             && other.id().incarnation != root.id().incarnation
-            && self.link.commands(&["CLOSE pactum_guard"]).await.is_ok()
+            && D::may_lend_again(&mut self.link).await
         {
             (joined, root) = (self.lend(other.context(), branches).await, other);
         }
         let context = root.context().clone();
         let branch = joined.map_err(|error| Failed::not_joined(self.served.name(), error))?;
-        origin::describe(&mut root, &branch, &self.client.login, options.name.as_deref());
+        origin::describe(&mut root, D::names(&branch), &self.client.login, options.name.as_deref());
         self.opened(branch, context.clone(), Some(root));
         self.shared.neighbours.serve(&self.shared.pactum, context.id().incarnation);
         Ok(())
-    }
-
-    async fn join(&mut self, context: Option<&str>) -> Result<String, Failed> {
-        let context = Context::parse(context.unwrap_or_default()).map_err(|error| {
-            let hint = "Pass the result of pactum.begin, or the header pactum-context of the request.";
-            refusals::invalid(&format!("pactum.join needs a context: {}", error.rule), hint)
-        })?;
-        self.open_joined(context, Branches::Any).await?;
-        Ok(list(vec![self.open_branch()?.branch.enlisted().clone()]))
     }
 
     pub(super) async fn open_joined(&mut self, context: Context, branches: Branches) -> Result<(), Failed> {
@@ -156,7 +128,7 @@ impl Session {
         Ok(())
     }
 
-    pub(super) fn open_branch(&self) -> Result<&Open, Report> {
+    pub(super) fn open_branch(&self) -> Result<&Open<D::Branch>, Report> {
         self.open.as_ref().ok_or_else(|| refusals::aborted_for("it is not open", false))
     }
 
@@ -174,28 +146,22 @@ impl Session {
         let (shared, open) = (&self.shared, &self.open);
         let aborted = async {
             let open = open.as_ref()?;
-            open.branch.aborted().await;
+            open.branch.as_ref().aborted().await;
             Some(why_aborted(shared, &open.context).await)
         };
         let waited = tokio::select! {
-            waited = cancellable(&self.cancel.requested, wait) => waited?,
+            waited = cancellable(&self.signals.requested, wait) => waited?,
             // Its locks must be freed now.
             Some(error) = aborted => return Err(error),
         };
         match waited {
             Ok(()) => {
-                self.link.proxy.caught_up();
+                self.link.proxy.block().caught_up();
                 Ok(String::from("ok"))
             }
-            Err(problem) if self.link.proxy.is_in_transaction() => {
+            Err(problem) if D::forbid_commit(self).await => {
                 let problem = problem.replace(|letter: char| !letter.is_ascii(), "?");
-                if self.link.proxy.behind().is_none() {
-                    self.link
-                        .commands(&[FORBID_COMMIT])
-                        .await
-                        .map_err(|_failed| refusals::behind(&problem))?;
-                }
-                self.link.proxy.stays_behind(problem.clone());
+                self.link.proxy.block().behind = Some(problem.clone());
                 Ok(problem)
             }
             Err(problem) => Err(refusals::behind(&problem)),
@@ -213,57 +179,23 @@ impl Session {
         if let Some(problem) = self.served.watch.problem_now(&self.served.database).await {
             return Err(refusals::unavailable(&problem));
         }
-        if self.link.proxy.is_strict {
-            self.link.commands(&[ALLOW_WRITES]).await.map_err(|error| refusals::not_writable(&error))?;
-        }
-        Ok(())
+        D::admit(&mut self.link).await
     }
 
-    async fn lend(&mut self, context: &Context, branches: Branches) -> Result<LentBranch, JoinError> {
+    async fn lend(&mut self, context: &Context, branches: Branches) -> Result<D::Branch, JoinError> {
         self.served.takers().insert(self.client.login.clone());
-        let resource = self.served.database.resource();
-        let branch = match branches {
-            Branches::One => resource.join_as_sole_branch(context, &mut self.link).await?,
-            Branches::Any => resource.join(context, &mut self.link).await?,
-        };
-        if self.link.stays_on(branch.server_process()) {
-            self.served.database.processes.note_branch(!self.link.proxy.may_be_shared);
-            return Ok(branch);
-        }
-
-        let (database, login) = (self.served.name(), &self.client.login);
-        let problem =
-            format!("a pooler in front of {database} shares the sessions of login {login}: {POOLER_CURE}");
-        tracing::warn!(problem, "a transaction cannot join");
-        Err(JoinError::Elsewhere(problem))
+        D::lend(self, context, branches).await
     }
 
-    fn opened(&mut self, branch: LentBranch, context: Context, root: Option<Transaction>) {
-        self.link.proxy.joined(if root.is_some() { Role::Root } else { Role::Joined });
-        if branch.keeps_snapshot() {
-            self.link.proxy.took_snapshot(branch.is_serializable());
-        }
+    fn opened(&mut self, branch: D::Branch, context: Context, root: Option<Transaction>) {
+        D::opened(&mut self.link.proxy, &branch, if root.is_some() { Role::Root } else { Role::Joined });
         let awaited = (!self.shared.branches.is_closed()).then(|| self.shared.branches.token());
         self.open =
             Some(Open { branch, context, root, managed: None, _counted: self.served.metrics.open(awaited) });
     }
-
-    async fn include(&mut self, enlisted: Option<&str>) -> Result<String, Report> {
-        self.receive_pending_answers().await?;
-        let enlisted = parse_branches(Function::Include, enlisted.unwrap_or_default())?;
-        Ok(self.open_branch()?.include(&enlisted))
-    }
-
-    /// Brings the answers to the client's Parse and Bind.
-    pub(super) async fn receive_pending_answers(&mut self) -> Result<(), Report> {
-        if self.link.proxy.is_busy() {
-            self.link.commands(&[]).await.map_err(|error| refusals::unavailable(&error.to_string()))?;
-        }
-        Ok(())
-    }
 }
 
-impl Open {
+impl<B> Open<B> {
     pub(super) fn context_text(&self) -> String {
         headers::format_context(&self.context.id(), self.context.time_left())
     }

@@ -21,10 +21,10 @@ use pactum_core::id::ResourceName;
 use pactum_proto::headers::{self, EnlistedHeader};
 
 use super::calls::{Branches, Failed, Root, parse_branches};
-use super::{Open, Session, or_never};
+use super::{Dialect, Open, Session, or_never};
 use crate::outcome::why_aborted;
-use crate::protocol::Report;
 use crate::protocol::scan::Function;
+use crate::protocol::{Protocol as _, Report};
 use crate::refusals;
 
 /// What a client library has chosen for its branch.
@@ -49,7 +49,7 @@ impl Managed {
     }
 }
 
-impl Session {
+impl<D: Dialect> Session<D> {
     /// Opens a managed branch, and returns the context of its transaction. A client that has offered to commit the branch with
     /// the root has that context already, and learns instead whether it should.
     pub(super) async fn enter(&mut self, options: Option<&str>) -> Result<String, Failed> {
@@ -68,10 +68,10 @@ impl Session {
         } else {
             self.open_root(root, Branches::One).await?;
         }
-        self.link.proxy.manage(savepoint_prefix);
+        self.link.proxy.block().manage(savepoint_prefix);
         let has_offered = managed.commit == CommitTime::WithRootIfFirst;
         if let Some(open) = &mut self.open {
-            if has_offered && !open.branch.could_be_last() {
+            if has_offered && !D::could_be_last(&open.branch) {
                 managed.commit = CommitTime::BeforeRoot;
             }
             open.managed = Some(managed);
@@ -89,8 +89,8 @@ impl Session {
     /// Waits until this database shows all commits that the transaction may have seen elsewhere. The client calls this
     /// when it comes back from another database, or from a call to a service.
     pub(super) async fn turn(&mut self) -> Result<String, Report> {
-        self.receive_pending_answers().await?;
-        self.link.proxy.turned();
+        D::receive_pending_answers(&mut self.link).await?;
+        self.link.proxy.block().turned();
         let open = self.open_branch()?;
         match open.managed.and_then(|managed| self.wait_of(&open.context, managed)) {
             Some(wait) => self.catch_up_or_fail(wait).await,
@@ -109,14 +109,14 @@ impl Session {
         wait: impl Future<Output = Result<(), String>>,
     ) -> Result<String, Report> {
         let answer = self.catch_up(wait).await?;
-        self.link.proxy.behind().map_or(Ok(answer), |problem| Err(refusals::behind(problem)))
+        self.link.proxy.block().behind.as_deref().map_or(Ok(answer), |problem| Err(refusals::behind(problem)))
     }
 
     /// Ends the branch's work and permits its COMMIT. `others` lists the transaction's other branches. A joined branch
     /// returns that list with itself added, and a root returns the receipt, with which the client can later ask for the
     /// outcome.
     pub(super) async fn finish(&mut self, others: Option<&str>) -> Result<String, Report> {
-        self.receive_pending_answers().await?;
+        D::receive_pending_answers(&mut self.link).await?;
         let mut enlisted = match others {
             None | Some("") => EnlistedHeader::default(),
             Some(others) => parse_branches(Function::Finish, others)?,
@@ -126,7 +126,7 @@ impl Session {
             self.announce_commit().await?;
         }
         let open = self.open_branch()?;
-        enlisted.branches.push(open.branch.enlisted().clone());
+        enlisted.branches.push(open.branch.as_ref().enlisted().clone());
         if let Some(database) = split_database(&enlisted.branches) {
             return Err(refusals::split(database.as_str()));
         }
@@ -135,7 +135,7 @@ impl Session {
             Some(_) => open.include(&enlisted),
             None => headers::format_enlisted(&enlisted).unwrap_or_default(),
         };
-        self.link.proxy.finished();
+        self.link.proxy.block().finished();
         Ok(answer)
     }
 
@@ -149,8 +149,8 @@ impl Session {
         }
 
         managed.commit = CommitTime::WithRoot;
-        let Err(reason) = branch.announce_commit(&mut self.link).await else { return Ok(()) };
-        Err(match branch.aborted().now_or_never() {
+        let Err(reason) = D::announce_commit(branch, &mut self.link).await else { return Ok(()) };
+        Err(match branch.as_ref().aborted().now_or_never() {
             Some(()) => why_aborted(&self.shared, context).await,
             None => refusals::not_prepared(&reason, self.link.error.take()),
         })

@@ -1,13 +1,17 @@
 //! Tells operators whose transaction a root is.
 
 use pactum::Transaction;
-use pactum::resource::postgres::LentBranch;
 
-/// `given` is the name that came with the call.
-pub(super) fn describe(root: &mut Transaction, branch: &LentBranch, login: &str, given: Option<&str>) {
-    let names = [given.unwrap_or_default(), branch.given_name(), branch.application()];
+/// `given` is the name that came with the call. The two others are from the session's settings.
+pub(super) fn describe(
+    root: &mut Transaction,
+    [set, application]: [&str; 2],
+    login: &str,
+    given: Option<&str>,
+) {
+    let names = [given.unwrap_or_default(), set, application];
     let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or(login);
-    root.describe(name, &[("login", login), ("application", branch.application())]);
+    root.describe(name, &[("login", login), ("application", application)]);
 }
 
 /// Unlike the setting, a comment costs the client no round trip. Older gateways ignore it.

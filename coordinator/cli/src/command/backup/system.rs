@@ -68,6 +68,13 @@ impl Places {
         if let Some(path) = &self.database_file {
             given.extend(read_databases(&typed::meant(path))?);
         }
+        if let Some((name, _)) =
+            given.iter().find(|(_, url)| pactum_gateway::Database::is_mysql(url.reveal()))
+        {
+            return Err(Failure::new(Exit::Usage, format!("database {name} has no URL of PostgreSQL")).next(
+                "this command covers only PostgreSQL: leave MySQL and MariaDB out, and use their own tools",
+            ));
+        }
         let mut names = BTreeSet::from([LOG]);
         if let Some((name, _)) = given.iter().find(|(name, _)| !names.insert(name)) {
             return Err(Failure::new(Exit::Usage, format!("the name {name} is used twice")));

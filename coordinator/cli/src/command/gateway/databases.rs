@@ -5,16 +5,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use futures::future::join_all;
 use pactum_coordinator::config::LogUrl;
-use pactum_gateway::{Database, DatabaseError, Gateway};
+use pactum_gateway::{ClientTls, Database, DatabaseError, Gateway, Listener};
 use pactum_timers::command::LOGINS_PERIOD;
+use tokio::net::TcpListener;
 use tokio::time::sleep;
 
+use super::bind_tcp;
 use crate::config::gateway::{Named, Settings, read_lines};
-use crate::failure::Failure;
+use crate::failure::{Context as _, Failure};
 
 /// What the settings and the file ask for.
 #[derive(Default, PartialEq)]
@@ -23,10 +26,26 @@ struct Wanted {
     faults: BTreeSet<String>,
 }
 
+/// Where the clients of MySQL and MariaDB connect. Each such database has a port of its own.
+pub(super) struct Ports {
+    pub(super) address: IpAddr,
+    pub(super) tls: Option<ClientTls>,
+}
+
+impl Ports {
+    async fn bind(&self, database: &Database) -> Result<Option<TcpListener>, Failure> {
+        let Some(port) = database.client_port() else { return Ok(None) };
+        let option = format!("listen= in the URL of database {}", database.name());
+        bind_tcp(&option, (self.address, port).into()).await.map(Some)
+    }
+}
+
 /// Those that the gateway has.
 pub(super) struct Databases<'a> {
     settings: &'a Settings,
     served: BTreeMap<String, (LogUrl, Database)>,
+    /// The ports that are bound before the gateway has started.
+    bound: Vec<(String, TcpListener)>,
     /// The faults that were logged, and still exist.
     told: BTreeSet<String>,
 }
@@ -54,7 +73,7 @@ impl<'a> Databases<'a> {
                     .next("give --database orders=postgres://user@host/orders")
             }));
         }
-        let mut databases = Self { settings, served, told: BTreeSet::new() };
+        let mut databases = Self { settings, served, bound: Vec::new(), told: BTreeSet::new() };
         databases.tell(faults.iter().map(Failure::line).collect());
         Ok(databases)
     }
@@ -67,8 +86,29 @@ impl<'a> Databases<'a> {
         self.served.values().map(|(_, database)| database.clone()).collect()
     }
 
+    /// Binds the ports of MySQL and MariaDB, and returns their addresses.
+    pub(super) async fn bind(&mut self, ports: &Ports) -> Result<BTreeMap<String, SocketAddr>, Failure> {
+        let mut addresses = BTreeMap::new();
+        for (name, (_, database)) in &self.served {
+            if let Some(listener) = ports.bind(database).await? {
+                addresses.insert(
+                    name.clone(),
+                    listener.local_addr().context("the address for clients is not known")?,
+                );
+                self.bound.push((name.clone(), listener));
+            }
+        }
+        Ok(addresses)
+    }
+
+    pub(super) fn listen(&mut self, gateway: &Gateway, ports: &Ports) {
+        for (name, listener) in self.bound.drain(..) {
+            gateway.listen_for(&name, Listener::Tcp(listener), ports.tls.clone());
+        }
+    }
+
     /// Keeps the gateway in step with the file. A pipe can be read only once.
-    pub(super) async fn follow(mut self, gateway: &Gateway) -> Infallible {
+    pub(super) async fn follow(mut self, gateway: &Gateway, ports: &Ports) -> Infallible {
         let file = self.settings.database_file.as_deref().filter(|file| file.is_file());
         let mut before = Wanted::default();
         loop {
@@ -76,7 +116,7 @@ impl<'a> Databases<'a> {
             let Some(file) = file else { return std::future::pending().await };
             sleep(LOGINS_PERIOD.get()).await;
             let wanted = self.wanted(file);
-            let faults = self.apply(gateway, &wanted, &before).await;
+            let faults = self.apply(gateway, ports, &wanted, &before).await;
             self.tell(faults);
             before = wanted;
         }
@@ -93,7 +133,13 @@ impl<'a> Databases<'a> {
     }
 
     /// Returns all faults. The file may be half written, so a database comes or goes only if two readings agree on that.
-    async fn apply(&mut self, gateway: &Gateway, wanted: &Wanted, before: &Wanted) -> BTreeSet<String> {
+    async fn apply(
+        &mut self,
+        gateway: &Gateway,
+        ports: &Ports,
+        wanted: &Wanted,
+        before: &Wanted,
+    ) -> BTreeSet<String> {
         let mut faults = wanted.faults.clone();
         let mut leaving = Vec::new();
         for (name, (url, served)) in &mut self.served {
@@ -121,7 +167,7 @@ impl<'a> Databases<'a> {
         for (name, url) in &wanted.urls {
             if before.urls.get(name) == Some(url)
                 && !self.served.contains_key(name)
-                && let Err(fault) = self.add(gateway, name, url).await
+                && let Err(fault) = self.add(gateway, ports, name, url).await
             {
                 faults.insert(fault);
             }
@@ -129,9 +175,18 @@ impl<'a> Databases<'a> {
         faults
     }
 
-    async fn add(&mut self, gateway: &Gateway, name: &str, url: &LogUrl) -> Result<(), String> {
+    async fn add(
+        &mut self,
+        gateway: &Gateway,
+        ports: &Ports,
+        name: &str,
+        url: &LogUrl,
+    ) -> Result<(), String> {
         let database = database(name, url, self.settings).map_err(|fault| fault.line())?;
+        let listener = ports.bind(&database).await.map_err(|fault| fault.line())?;
         gateway.add(database.clone()).await.map_err(|error| error.to_string())?;
+        self.bound.extend(listener.map(|listener| (name.to_owned(), listener)));
+        self.listen(gateway, ports);
         tracing::info!(database = name, "a new database is served");
         self.served.insert(name.to_owned(), (url.clone(), database));
         Ok(())
@@ -178,6 +233,10 @@ fn twice(name: &str) -> Failure {
 fn database(name: &str, url: &LogUrl, settings: &Settings) -> Result<Database, Failure> {
     let database = Database::new(name, url.reveal())
         .map_err(|error| Failure::usage(format!("database {name} cannot be used")).because(&error))?;
+    if Database::is_mysql(url.reveal()) && database.client_port().is_none() {
+        return Err(Failure::usage(format!("database {name} has no port for its clients"))
+            .next("add one to its URL, like mysql://user:password@host/database?listen=7604"));
+    }
     let is_of_file = settings.databases.iter().all(|(given, _)| given != name);
     let database = if is_of_file { database.optional() } else { database };
     let database = settings.replaces.iter().copied().fold(database, Database::replaces);

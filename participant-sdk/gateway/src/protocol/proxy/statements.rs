@@ -1,6 +1,7 @@
 //! Finds out which statement a message of the client runs, and holds it if it needs the gateway.
 
-use super::{ALLOW_WRITES, CALL_MAX, Event, Held, Proxy};
+use super::{ALLOW_WRITES, Event, Held, Proxy};
+use crate::protocol::common::{Protocol as _, too_long};
 use crate::protocol::flow::Owner;
 use crate::protocol::message::{Frontend, Object, Status};
 use crate::protocol::names::{Meaning, Names, Undo, Value};
@@ -280,11 +281,7 @@ impl Proxy {
             Meaning::Call(_, Value::Parameter, _) => {
                 self.refuse(Report::error("42P02", "there is no parameter $1"));
             }
-            Meaning::Call(function, Value::TooLong, _) => {
-                let problem =
-                    format!("a call of pactum.{} may have at most {CALL_MAX} bytes", function.name());
-                self.refuse(Report::error("54000", &problem));
-            }
+            Meaning::Call(function, Value::TooLong, _) => self.refuse(too_long(function)),
             Meaning::Call(function, Value::Known(ref argument), ref traceparent) => {
                 let Some(refusal) = self.block.refusal(function) else {
                     self.called = function.name();

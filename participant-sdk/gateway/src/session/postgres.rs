@@ -1,0 +1,355 @@
+//! A session of PostgreSQL: its COMMIT and its other events, and the calls that only PostgreSQL has.
+
+use std::ops::ControlFlow::{Break, Continue};
+use std::time::Duration;
+
+use pactum::application::Commit;
+use pactum::context::TIME_LEFT_MAX;
+use pactum::resource::postgres::driver::Session as _;
+use pactum::resource::postgres::{JoinError, LentBranch, Position};
+use pactum::{AbortKind, AbortReason, CommitOrder, Context};
+use pactum_guards::session::POOLER_CURE;
+use pactum_timers::gateway::CLEAR_WITHIN;
+use tokio::time::timeout;
+
+use super::calls::{Branches, Failed, Root, parse_branches};
+use super::managed::Managed;
+use super::{Dialect, Open, Session, Step, decide, origin};
+use crate::cancellable::cancellable;
+use crate::database::postgres::{Cancel, Postgres};
+use crate::link::Link;
+use crate::metrics::Ending;
+use crate::outcome::list;
+use crate::protocol::scan::Function;
+use crate::protocol::{ALLOW_WRITES, Event, Protocol as _, Proxy, Report, Role};
+use crate::refusals;
+use crate::snapshot::snapshot;
+
+/// Makes the server refuse a COMMIT that the gateway does not see, as the guard of a branch does.
+const FORBID_COMMIT: &str = "DECLARE pactum_behind CURSOR WITH HOLD FOR \
+    SELECT pg_catalog.current_setting('pactum: this database is behind, so send COMMIT as a statement of its own')";
+
+/// What a session of PostgreSQL has beyond the common state.
+pub(crate) struct AtPostgres {
+    database: Postgres,
+    cancel: Cancel,
+    /// The server process that the login has named. A pooler makes this number up.
+    announced_process: Option<i32>,
+    /// The server process that had the session's first branch.
+    first_process: Option<i32>,
+}
+
+impl AtPostgres {
+    pub(crate) fn new(database: Postgres, cancel: Cancel, announced_process: Option<i32>) -> Self {
+        Self { database, cancel, announced_process, first_process: None }
+    }
+}
+
+impl Dialect for AtPostgres {
+    type Proxy = Proxy;
+    type Branch = LentBranch;
+
+    fn is_commit(event: &Event) -> bool {
+        matches!(event, Event::Commit(_))
+    }
+
+    async fn handle(session: &mut Session<Self>, event: Event) -> Step {
+        session.handle(event).await
+    }
+
+    async fn cancel(&self) {
+        self.cancel.send().await;
+    }
+
+    /// Nothing is forwarded meanwhile, so the cancellation cannot hit a later statement.
+    async fn end_stalled_statement(session: &mut Session<Self>) {
+        if session.link.proxy.is_busy() {
+            session.link.proxy.cancel_reason.clone_from(&session.signals.stalled.borrow());
+            session.dialect.cancel().await;
+        }
+    }
+
+    async fn admit(link: &mut Link<Proxy>) -> Result<(), Report> {
+        if link.proxy.is_strict {
+            link.commands(&[ALLOW_WRITES]).await.map_err(|error| refusals::not_writable(&error))?;
+        }
+        Ok(())
+    }
+
+    async fn lend(
+        session: &mut Session<Self>,
+        context: &Context,
+        branches: Branches,
+    ) -> Result<LentBranch, JoinError> {
+        let Session { link, dialect, served, client, .. } = session;
+        let resource = dialect.database.resource();
+        let branch = match branches {
+            Branches::One => resource.join_as_sole_branch(context, link).await?,
+            Branches::Any => resource.join(context, link).await?,
+        };
+
+        // A pooler can have another mode for each login, and the gateway cannot use a client's login for a check of its own.
+        let process = branch.server_process();
+        link.proxy.may_be_shared = dialect.announced_process != Some(process);
+        if *dialect.first_process.get_or_insert(process) == process {
+            dialect.database.processes.note_branch(!link.proxy.may_be_shared);
+            return Ok(branch);
+        }
+
+        let (database, login) = (served.name(), &client.login);
+        let problem =
+            format!("a pooler in front of {database} shares the sessions of login {login}: {POOLER_CURE}");
+        tracing::warn!(problem, "a transaction cannot join");
+        Err(JoinError::Elsewhere(problem))
+    }
+
+    async fn may_lend_again(link: &mut Link<Proxy>) -> bool {
+        link.commands(&["CLOSE pactum_guard"]).await.is_ok()
+    }
+
+    fn opened(proxy: &mut Proxy, branch: &LentBranch, role: Role) {
+        proxy.joined(role);
+        if branch.keeps_snapshot() {
+            proxy.took_snapshot(branch.is_serializable());
+        }
+    }
+
+    fn names(branch: &LentBranch) -> [&str; 2] {
+        [branch.given_name(), branch.application()]
+    }
+
+    /// Brings the answers to the client's Parse and Bind.
+    async fn receive_pending_answers(link: &mut Link<Proxy>) -> Result<(), Report> {
+        if link.proxy.is_busy() {
+            link.commands(&[]).await.map_err(|error| refusals::unavailable(&error.to_string()))?;
+        }
+        Ok(())
+    }
+
+    async fn forbid_commit(session: &mut Session<Self>) -> bool {
+        let link = &mut session.link;
+        link.proxy.is_in_transaction()
+            && (link.proxy.block().behind.is_some() || link.commands(&[FORBID_COMMIT]).await.is_ok())
+    }
+
+    fn could_be_last(branch: &LentBranch) -> bool {
+        branch.could_be_last()
+    }
+
+    async fn announce_commit(branch: &mut LentBranch, link: &mut Link<Proxy>) -> Result<(), AbortReason> {
+        branch.announce_commit(link).await
+    }
+}
+
+impl Session<AtPostgres> {
+    async fn handle(&mut self, event: Event) -> Step {
+        self.link.error = None;
+        match event {
+            Event::Call(function, argument) => {
+                return self.call(function, argument.as_deref().map(str::trim)).await;
+            }
+            Event::Commit(flaw) => return self.commit(flaw).await,
+            Event::LocalCommit => return self.commit_without_writes().await,
+            Event::RolledBack => {
+                self.note_server_failure();
+                if let Some(open) = self.end(Ending::RolledBack) {
+                    open.branch.withdraw().await;
+                }
+            }
+            Event::Ping => return Break(refusals::stopping()),
+            Event::NotBegun(error) => return Break(error),
+            Event::ByHand(statement) => {
+                self.served.metrics.ended(Ending::Aborted);
+                let error = refusals::by_hand(statement);
+                self.note_refusal(&error);
+                return Break(error);
+            }
+            Event::Escaped => {
+                let transaction = self.open.as_ref().map(|open| tracing::field::display(open.context.id()));
+                tracing::error!(
+                    database = self.served.name(),
+                    transaction,
+                    "a client has closed the guard of its branch and committed it alone: the databases may disagree"
+                );
+                if let Some(open) = self.open.take() {
+                    self.served.escapes.note(open.context.id());
+                }
+                self.served.metrics.ended(Ending::Escaped);
+                self.shared.report_escapes().await;
+                return Break(refusals::escaped());
+            }
+            Event::Clear => return self.clear().await,
+            Event::FirstStatement | Event::Unguarded => {
+                let Some(Open { branch, .. }) = &self.open else { return Continue(()) };
+                let link = &mut self.link;
+                let marking =
+                    if event == Event::Unguarded { branch.mark_again(link) } else { branch.restart(link) };
+                if let Err(error) = marking.await {
+                    return Break(refusals::not_joined(&error));
+                }
+            }
+            Event::IsolationLevel(statement) => return self.set_level(&statement).await,
+            Event::Replied(_) => {}
+        }
+        Continue(())
+    }
+
+    /// The call has run a query, so only a new local transaction accepts the statement.
+    async fn set_level(&mut self, statement: &str) -> Step {
+        if let Err(error) = self.link.commands(&["ROLLBACK AND CHAIN", statement]).await {
+            let Some(sent) = self.link.error.take() else {
+                return Break(refusals::unavailable(&error.to_string()));
+            };
+            self.link.proxy.refuse(sent);
+            return Continue(());
+        }
+        if let Some(open) = &self.open
+            && let Err(error) = open.branch.mark_again(&mut self.link).await
+        {
+            return Break(refusals::not_joined(&error));
+        }
+        self.link.proxy.level_is_set();
+        Continue(())
+    }
+
+    /// `flaw`: why the branch cannot commit.
+    async fn commit(&mut self, flaw: Option<&str>) -> Step {
+        *self.link.proxy.server_failure() = None;
+        let Some(Open { branch, context, mut root, managed, _counted }) = self.open.take() else {
+            let error = self.link.proxy.block().doom.clone();
+            return self
+                .fail_commit(error.unwrap_or_else(|| refusals::aborted_for("it is not open", false)))
+                .await;
+        };
+        let (is_aborted, order) = (branch.aborted(), branch.commit_order());
+        let commits_last = root.is_some() && order.unwrap_or_default() == CommitOrder::Unlimited;
+        let checked = match flaw.or(self.link.proxy.block().behind.as_deref()) {
+            Some(flaw) => Err(AbortReason::new(AbortKind::LocalFailure, flaw)),
+            None => branch.claim_messages(&mut self.link, commits_last).await,
+        };
+        if let Err(reason) = checked {
+            let error = self.refuse_commit(&reason);
+            branch.fail(reason).await;
+            drop(root);
+            return self.fail_commit(error).await;
+        }
+        // A root's session waits for the decision, but a root commits after its other branches. A root of `pactum.begin` always
+        // counts as one of several: Django's system check finds out with such a root whether a branch may NOTIFY.
+        let position = match (&root, context.enlisted().len()) {
+            (Some(_), 1) if managed.is_some() => Position::Alone,
+            (Some(_), 1) => Position::First,
+            (Some(_), _) if order == Some(CommitOrder::None) => Position::First,
+            (None, _) if managed.is_some_and(Managed::commits_with_root) => Position::BesideRoot,
+            _ => Position::Any,
+        };
+        let deciding = async {
+            Some(decide(order.into_iter().fold(root.take()?.commit(), Commit::order), &context).await)
+        };
+        let (returned, decided) = match branch.commit_at(position, &mut self.link, deciding).await {
+            Ok(ended) => ended,
+            Err(reason) => {
+                let error = self.not_prepared(&context, root, &reason, is_aborted).await;
+                return self.fail_commit(error).await;
+            }
+        };
+        let (ending, result) = decided.unwrap_or((Ending::Prepared, Ok(None)));
+        self.served.metrics.ended(ending);
+        let is_lost = self.link.is_lost() || self.link.proxy.is_in_transaction();
+        match result {
+            Ok(warning) => self.link.proxy.committed(warning.as_ref()),
+            // A rollback would have undone the settings, and the client expects that.
+            Err(error) if ending == Ending::Unknown || returned.has_other_settings || is_lost => {
+                return Break(error);
+            }
+            Err(error) => self.link.proxy.refuse(error),
+        }
+        if is_lost { Break(refusals::lost()) } else { Continue(()) }
+    }
+
+    /// Also for a strict session: it is read-only by default, but some drivers begin each transaction with READ WRITE.
+    async fn commit_without_writes(&mut self) -> Step {
+        let behind =
+            self.link.proxy.block().behind.as_deref().map(|problem| refusals::aborted_for(problem, false));
+        // A rollback to a savepoint may have closed it.
+        let guard = "SELECT 1 FROM pg_catalog.pg_cursors WHERE name = 'pactum_behind'";
+        let has_guard =
+            behind.is_some() && self.link.query(guard, &[]).await.is_ok_and(|rows| !rows.is_empty());
+        let commit: &[&str] = if has_guard { &["CLOSE pactum_behind", "COMMIT"] } else { &["COMMIT"] };
+        let written = self
+            .link
+            .query("SELECT 1 WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL", &[])
+            .await;
+        if written.is_ok_and(|rows| rows.is_empty()) && self.link.commands(commit).await.is_ok() {
+            self.link.proxy.committed(None);
+            return Continue(());
+        }
+        let error = self.link.error.take().or(behind).unwrap_or_else(refusals::no_branch);
+        self.fail_commit(error).await
+    }
+
+    async fn fail_commit(&mut self, error: Report) -> Step {
+        if self.link.proxy.is_in_transaction() {
+            timeout(CLEAR_WITHIN.get(), self.link.commands(&["ROLLBACK"])).await.ok();
+        }
+        if self.link.is_lost() || self.link.proxy.is_in_transaction() {
+            return Break(error);
+        }
+        self.link.proxy.refuse(error);
+        Continue(())
+    }
+
+    /// Frees the locks of an aborted branch. A failed transaction takes its place: outside of one, the client's next
+    /// statements would commit by themselves. Closing the connection instead would crash some programs.
+    async fn clear(&mut self) -> Step {
+        let commands =
+            ["ROLLBACK", "BEGIN", "SELECT pg_catalog.current_setting('pactum: the transaction has aborted')"];
+        match timeout(CLEAR_WITHIN.get(), self.link.commands(&commands)).await {
+            Ok(Err(error)) if error.sqlstate() == Some("42704") => Continue(()),
+            Ok(_) | Err(_) => Break(refusals::not_cleared()),
+        }
+    }
+
+    async fn call(&mut self, function: Function, argument: Option<&str>) -> Step {
+        let result = match function {
+            Function::Begin => self.begin(argument).await,
+            Function::Join => self.join(argument).await,
+            Function::Include => self.include(argument).await.map_err(Failed::from),
+            Function::Snapshot => {
+                let taking = snapshot(&self.shared, &self.served, &self.client.login, argument);
+                cancellable(&self.signals.requested, taking).await.flatten().map_err(Failed::from)
+            }
+            // The block lets these through only at the end of a managed branch.
+            Function::Commit | Function::RollBack => return Break(refusals::by_hand("pactum.commit")),
+            _ => self.common_call(function, argument).await,
+        };
+        self.conclude(function, result)
+    }
+
+    async fn begin(&mut self, seconds: Option<&str>) -> Result<String, Failed> {
+        let time = seconds
+            .map_or(Some(self.shared.options.timeout), |text| text.parse().ok().map(Duration::from_secs));
+        let Some(time) = time.filter(|time| !time.is_zero() && *time <= TIME_LEFT_MAX) else {
+            let hint = "Give a whole number of seconds from 1 to 3600, or nothing.";
+            return Err(refusals::invalid("the timeout of pactum.begin is invalid", hint).into());
+        };
+        let name = self.link.proxy.held_query().and_then(origin::name_in_comment).map(str::to_owned);
+        let traceparent = self.link.proxy.traceparent.take();
+        self.open_root(Root { timeout: time, name, traceparent }, Branches::Any).await?;
+        Ok(self.open_branch()?.context_text())
+    }
+
+    async fn join(&mut self, context: Option<&str>) -> Result<String, Failed> {
+        let context = Context::parse(context.unwrap_or_default()).map_err(|error| {
+            let hint = "Pass the result of pactum.begin, or the header pactum-context of the request.";
+            refusals::invalid(&format!("pactum.join needs a context: {}", error.rule), hint)
+        })?;
+        self.open_joined(context, Branches::Any).await?;
+        Ok(list(vec![self.open_branch()?.branch.enlisted().clone()]))
+    }
+
+    async fn include(&mut self, enlisted: Option<&str>) -> Result<String, Report> {
+        AtPostgres::receive_pending_answers(&mut self.link).await?;
+        let enlisted = parse_branches(Function::Include, enlisted.unwrap_or_default())?;
+        Ok(self.open_branch()?.include(&enlisted))
+    }
+}

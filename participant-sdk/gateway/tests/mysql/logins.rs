@@ -1,0 +1,153 @@
+//! The start of the gateway, and of a client's connection.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::{Arc, Mutex};
+
+use pactum::Pactum;
+use pactum_gateway::{ClientTls, Database, Gateway, Options};
+use pactum_test_kit::mysql::{self, MysqlKind};
+use pactum_test_kit::proxy::{Direction, contains};
+use pactum_test_kit::wait::until;
+use pactum_test_kit::{Proxy, Sql as _, assert_fails};
+use rustls::ServerConfig;
+use rustls::pki_types::PrivateKeyDer;
+use sqlx::{Connection as _, MySqlConnection};
+
+use super::packets::Raw;
+use super::{Session, Stand, listen_for_stock, on_each, start};
+
+#[tokio::test]
+async fn the_server_checks_the_password_and_a_login_without_one_is_refused() {
+    on_each(async |stand| {
+        let url = stand.url_at(stand.port);
+        assert_fails(MySqlConnection::connect(&url.replace("secret", "wrong")).await, "Access denied");
+        stand.direct.run(&format!("ALTER USER {} IDENTIFIED BY ''", stand.name)).await;
+        assert_fails(MySqlConnection::connect(&url.replace(":secret", "")).await, "--unsafe-trust");
+
+        // A proof for another plugin does not count, and a command that is sent ahead does not run.
+        let mut raw = Raw::open(stand.port).await;
+        raw.respond(&stand.name, b"no proof", "mysql_clear_password").await;
+        let question = raw.next().await.unwrap();
+        assert_eq!(question[0], 0xfe);
+        raw.send(&[(3, b""), (0, b"\x03INSERT INTO items VALUES (1)")]).await;
+        assert!(contains(&raw.next().await.unwrap(), "--unsafe-trust"));
+        assert_eq!((raw.next().await, stand.items().await[1].len()), (None, 0));
+    })
+    .await;
+}
+
+#[allow(deprecated, reason = "newer versions of rustls deprecate ring")]
+#[tokio::test]
+async fn tls_is_on_both_sides_or_on_neither_and_works_with_an_empty_password_cache() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o755)).unwrap();
+    let [made, other] =
+        [(); 2].map(|()| rcgen::generate_simple_self_signed([String::from("localhost")]).unwrap());
+    let texts =
+        [("cert", made.cert.pem()), ("key", made.signing_key.serialize_pem()), ("other", other.cert.pem())];
+    let [cert, key, other] = texts.map(|(name, text)| {
+        let path = folder.path().join(name);
+        std::fs::write(&path, text).unwrap();
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
+        path.display().to_string()
+    });
+    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![made.cert.der().clone()], PrivateKeyDer::from(made.signing_key))
+        .unwrap();
+    let tls = ClientTls::new(move || config.clone());
+
+    for kind in MysqlKind::under_test() {
+        let server = mysql::own(kind, &[("ssl_cert", &cert), ("ssl_key", &key)]);
+        let stand = Stand::on(&server, Options::default()).await;
+        let connect = async |port, mode: &str| {
+            stand.direct.run("FLUSH PRIVILEGES").await;
+            let url = format!("{}?ssl-mode={mode}&ssl-ca={cert}", stand.url_at(port));
+            let mut session = Session(MySqlConnection::connect(&url).await?);
+            let cipher =
+                sqlx::raw_sql("SHOW SESSION STATUS LIKE 'Ssl_cipher'").fetch_one(&mut session.0).await?;
+            session.run("DELETE FROM items").await;
+            session.commit_item(1).await;
+            Ok::<_, sqlx::Error>(!sqlx::Row::get_unchecked::<&str, _>(&cipher, 1).is_empty())
+        };
+        let required = listen_for_stock(&stand.gateway, Some(tls.clone())).await;
+        let optional = listen_for_stock(&stand.gateway, Some(tls.clone().optional())).await;
+        assert!(connect(required, "verify_identity").await.unwrap());
+        assert!(connect(optional, "preferred").await.unwrap());
+        assert!(!connect(optional, "disabled").await.unwrap());
+        assert!(!connect(stand.port, "preferred").await.unwrap());
+        assert_fails(connect(required, "disabled").await, "the gateway needs TLS");
+
+        let verified =
+            |authority| format!("{}?ssl-ca={authority}", stand.url.replace("127.0.0.1", "localhost"));
+        let (gateway, _, plain) = start(&stand.shop, &verified(&cert), Options::default()).await;
+        assert_fails(connect(plain, "preferred").await, "--listen-cert");
+        assert!(connect(listen_for_stock(&gateway, Some(tls.clone())).await, "required").await.unwrap());
+        assert_fails(start_alone(&verified(&other)).await, "certificate");
+
+        let (gateway, ..) =
+            start(&stand.shop, &format!("{}?ssl-mode=disabled", stand.url), Options::default()).await;
+        assert_fails(
+            connect(listen_for_stock(&gateway, Some(tls.clone())).await, "required").await,
+            "Turn TLS on",
+        );
+    }
+}
+
+async fn start_alone(url: &str) -> Result<(), String> {
+    let database = Database::new("stock", url).map_err(|error| error.to_string())?;
+    let pactum = Pactum::embedded("memory:").await.unwrap();
+    Gateway::start(pactum, vec![database], Options::default())
+        .await
+        .map(drop)
+        .map_err(|error| error.to_string())
+}
+
+#[tokio::test]
+async fn the_start_names_the_cure_for_a_wrong_url_and_for_a_missing_right() {
+    for (url, cure) in [
+        ("mysql://me:hunter2@host", "write it like"),
+        ("mysql://me:hunter2/x@host/stock", "write it like"),
+        ("mysql://me:hunter2@host/stock?listen=70000", "must be a port"),
+        ("mysql://me:hunter2@host/stock?lisen=7604", "unknown parameter"),
+        ("mysql://me:hunter2@host/stock?tls=true", "ssl-mode=verify_identity"),
+        ("mariadb://me:hunter2@host/stock?ssl-ca=/no/file", "/no/file"),
+    ] {
+        let error = start_alone(url).await.unwrap_err();
+        assert!(error.contains(cure) && !error.contains("hunter2"), "{url}: {error}");
+    }
+    for kind in MysqlKind::under_test() {
+        let server = mysql::shared(kind);
+        let url = Stand::on(server, Options::default()).await.url_at(server.port());
+        assert_fails(start_alone(&url).await, "run GRANT");
+        assert_fails(start_alone(&url.replace("secret", "wrong")).await, "Access denied");
+    }
+}
+
+/// The server counts a login against its host only if it ends before its verdict.
+#[tokio::test]
+async fn a_client_that_leaves_or_sends_nonsense_after_the_greeting_does_not_count_against_the_gateways_host()
+{
+    for kind in MysqlKind::under_test() {
+        let (server, verdicts) = (mysql::shared(kind), Arc::new(Mutex::new(0)));
+        let counted = Arc::clone(&verdicts);
+        let proxy = Proxy::inspecting(server.port(), move || {
+            let counted = Arc::clone(&counted);
+            move |_: Direction, chunk: &mut Vec<u8>| {
+                *counted.lock().unwrap() += usize::from(contains(chunk, "Access denied for"));
+            }
+        });
+        let proxy = proxy.await;
+        let stand = Stand::through(server, Options::default(), |url| proxy.url(url)).await;
+
+        drop(Raw::open(stand.port).await);
+        for nonsense in [&b"GET / HTTP/1.1\r\n\r\n"[..], &crate::client::SSL_REQUEST] {
+            let mut raw = Raw::open(stand.port).await;
+            raw.write(nonsense).await;
+            assert!(raw.next().await.is_none_or(|error| contains(&error, "not the protocol of MySQL")));
+        }
+        until("three verdicts", async || *verdicts.lock().unwrap() == 3).await;
+    }
+}
