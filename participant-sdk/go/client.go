@@ -1,4 +1,4 @@
-// Package pactum commits changes to several PostgreSQL databases together, through Pactum's gateway.
+// Package pactum commits changes to several PostgreSQL, MySQL or MariaDB databases together, through Pactum's gateway.
 //
 // [Client.SQL] and [Client.Pool] make a handle for each of the application's pools. [Client.Run] runs a
 // function, called a block, in one transaction. The handles find that transaction in the context.

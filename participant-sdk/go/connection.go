@@ -18,6 +18,7 @@ const cleanupTimeout = 10 * time.Second
 const (
 	statusUnknown = 0
 	statusIdle    = 'I'
+	statusOpen    = 'T'
 	statusFailed  = 'E'
 )
 

@@ -20,6 +20,7 @@ var (
 	errNoPool       = errors.New("pactum: the database must be a handle from this client's SQL or Pool")
 	errAcquire      = errors.New("pactum: a connection from Acquire would commit alone: use the handle, or its Begin")
 	errNestedKey    = errors.New("pactum: only the outermost block can have an idempotency key")
+	errKeyInMySQL   = errors.New("pactum: MySQL stores no idempotency keys: give the key a Database in PostgreSQL")
 	errNestedJoin   = errors.New("pactum: a block cannot join another transaction")
 	errNestedMode   = errors.New("pactum: a transaction in a block cannot change the isolation level or mode")
 )

@@ -44,6 +44,7 @@ func (c *sqlConnector) Connect(context.Context) (driver.Conn, error) {
 
 func (c *sqlConnector) Close() error {
 	closeSpare(c.sqlPool)
+	kinds.Delete(c.DB)
 	return c.DB.Close()
 }
 
@@ -64,11 +65,14 @@ func (p sqlPool) newSpare() pool {
 
 func (p sqlPool) acquire(ctx context.Context) (connection, error) {
 	conn, err := p.Conn(ctx)
-	return &sqlConnection{conn: conn}, err
+	return &sqlConnection{conn: conn, pool: p.DB}, err
 }
 
 type sqlConnection struct {
 	conn *sql.Conn
+	pool *sql.DB
+	// isMySQL is set by learnKind, for a pool that should lead to a gateway.
+	isMySQL bool
 	// inUse keeps discard from closing the connection just as another goroutine starts a statement.
 	inUse sync.Mutex
 	// testTx is the transaction in tests without a gateway. Mocks and fixtures recognise only the driver's own.
@@ -76,16 +80,25 @@ type sqlConnection struct {
 }
 
 func (c *sqlConnection) begin(ctx context.Context, mode sql.TxOptions, isAtGateway bool) (err error) {
-	if isAtGateway {
-		return c.exec(ctx, beginStatement(mode))
+	if !isAtGateway {
+		c.testTx, err = c.conn.BeginTx(context.WithoutCancel(ctx), &mode)
+		return err
 	}
-	c.testTx, err = c.conn.BeginTx(context.WithoutCancel(ctx), &mode)
-	return err
+	if err := c.learnKind(ctx); err != nil {
+		return err
+	}
+	if c.isMySQL {
+		return c.setMode(ctx, mode)
+	}
+	return c.exec(ctx, beginStatement(mode))
 }
 
 func (c *sqlConnection) commit(ctx context.Context) error {
 	if c.testTx != nil {
 		return c.testTx.Commit()
+	}
+	if c.isMySQL {
+		return c.exec(ctx, "SELECT pactum.commit()")
 	}
 	return c.exec(ctx, "COMMIT")
 }
@@ -94,17 +107,28 @@ func (c *sqlConnection) rollBack(ctx context.Context) error {
 	if c.testTx != nil {
 		return c.testTx.Rollback()
 	}
+	if c.isMySQL {
+		return c.exec(ctx, "SELECT pactum.roll_back()")
+	}
 	return c.exec(ctx, "ROLLBACK")
 }
 
 func (c *sqlConnection) exec(ctx context.Context, query string) error {
 	_, err := c.conn.ExecContext(ctx, query)
-	return err
+	return c.withState(err)
 }
 
-func (c *sqlConnection) text(ctx context.Context, query string, args ...any) (string, error) {
+func (c *sqlConnection) text(ctx context.Context, query string, args ...any) (_ string, err error) {
+	if args != nil && c.testTx == nil {
+		if err = c.learnKind(ctx); err == nil && c.isMySQL {
+			query, err = asText(query, args)
+			args = nil
+		}
+	}
 	var text sql.NullString
-	err := c.conn.QueryRowContext(ctx, query, args...).Scan(&text)
+	if err == nil {
+		err = c.withState(c.conn.QueryRowContext(ctx, query, args...).Scan(&text))
+	}
 	return text.String, err
 }
 
@@ -114,6 +138,8 @@ func (c *sqlConnection) status() byte {
 		status = statusUnknown
 		if adapter, ok := raw.(interface{ Conn() *pgx.Conn }); ok {
 			status = pgxStatus(adapter.Conn())
+		} else if c.isMySQL {
+			status = statusOpen
 		}
 		return nil
 	})

@@ -137,8 +137,12 @@ func (s *statement) end(err error) error {
 		s.cancel()
 		close(s.ended)
 		t.requireTurns(s.branch)
-		if isConflict(err) {
-			t.fail(err)
+		cause := err
+		if c, isSQL := s.branch.conn.(*sqlConnection); isSQL {
+			cause = c.withState(err)
+		}
+		if isConflict(cause) {
+			t.fail(cause)
 		}
 	}
 	return err

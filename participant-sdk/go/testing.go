@@ -13,7 +13,7 @@ var (
 	directPools      sync.Map // The pools that are known to lead to PostgreSQL itself.
 )
 
-// WithoutGateway lets pools lead to PostgreSQL itself, to SQLite or to a mock. Such databases commit one after the
+// WithoutGateway lets pools lead to PostgreSQL or MySQL itself, to SQLite or to a mock. Such databases commit one after the
 // other, so call it only in tests, for example in TestMain. Transactions at a gateway stay atomic.
 func WithoutGateway() { isWithoutGateway.Store(true) }
 
@@ -53,7 +53,7 @@ func (f fixture) begin(ctx context.Context, _ sql.TxOptions, _ bool) error {
 	return f.send(ctx, "SAVEPOINT pactum")
 }
 
-func (f fixture) commit(ctx context.Context) error             { return f.send(ctx, "RELEASE pactum") }
+func (f fixture) commit(ctx context.Context) error             { return f.send(ctx, "RELEASE SAVEPOINT pactum") }
 func (f fixture) rollBack(ctx context.Context) error           { return f.send(ctx, "ROLLBACK TO pactum") }
 func (f fixture) exec(ctx context.Context, query string) error { return f.send(ctx, query) }
 

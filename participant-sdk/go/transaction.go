@@ -163,6 +163,9 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 	if hasState(err, "3F000", "42883") {
 		err = fmt.Errorf("the pool leads to PostgreSQL itself or to an old gateway (tests can call WithoutGateway): %w", err)
 	}
+	if hasState(err, "42000") {
+		err = fmt.Errorf("the pool leads to MySQL itself, and not to a gateway (tests can call WithoutGateway): %w", err)
+	}
 	if err != nil {
 		return nil, t.fail(err)
 	}

@@ -10,7 +10,7 @@
   <groupId>pactum</groupId>
   <artifactId>pactum-spring</artifactId>
   <version>0.5.0</version>
-  <description>A Spring transaction manager that commits in several PostgreSQL databases together</description>
+  <description>A Spring transaction manager that commits in several databases together</description>
   <licenses>
     <license>
       <name>MIT OR Apache-2.0</name>

@@ -1,12 +1,10 @@
 """A branch, which is the part of a transaction in one database, and its calls to the gateway."""
 
-import time
-from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 from urllib.parse import urlencode
 
-from sqlalchemy import Connection, Engine, QueuePool, TextClause, exc, text
+from sqlalchemy import Connection, Engine, TextClause, text
 
 from .errors import OTHER_DATABASES, Refused, sqlstate
 from .internals import ExecutionOptions
@@ -32,9 +30,6 @@ OWN_CALL: dict[str, Any] = {**UNWATCHED, "stream_results": False, "yield_per": N
 #: The status that libpq reports for a connection without an open transaction (PQTRANS_IDLE).
 IDLE = 0
 
-LOGINS_MAX = 3
-QUICK_FAILURE_SECONDS = 2
-
 
 class Branch:
     is_at_gateway = True
@@ -53,6 +48,10 @@ class Branch:
     def ask(self, call: TextClause, **values: object) -> Any:
         return self.connection.scalar(call, values, execution_options=OWN_CALL)
 
+    def begin(self) -> None:
+        """Begins an ordinary local transaction."""
+        self.ask(BEGIN)
+
     def enter(self, options: dict[str, object]) -> str:
         """Makes the local transaction a part of a global one. Returns the context, by which others join it."""
         given = {name: value for name, value in options.items() if value is not None}
@@ -61,8 +60,11 @@ class Branch:
         except Exception as error:
             problems = dict.fromkeys(("3F000", "42883"), "leads to PostgreSQL itself, or to a gateway older than 0.4.0")
             if problem := (problems | {"25P01": "uses AUTOCOMMIT"}).get(sqlstate(error)):
-                raise Refused(f"{self.connection.engine.url} {problem}. {OTHER_DATABASES}") from error
+                raise self.unfit(problem) from error
             raise
+
+    def unfit(self, problem: str) -> Refused:
+        return Refused(f"{self.connection.engine.url} {problem}. {OTHER_DATABASES}")
 
     def configure(self, options: ExecutionOptions) -> None:
         """Applies SQLAlchemy's execution options. It refuses another isolation level once the branch has begun."""
@@ -129,50 +131,3 @@ class BranchWithoutGateway(Branch):
                 self.level.rollback()
             if self.owns_connection:
                 self.connection.close()
-
-
-def log_in(engine: Engine) -> Connection:
-    """A login that fails at once may have reached a gateway that stops, so it is tried again. A timeout is not."""
-    end = time.monotonic() + QUICK_FAILURE_SECONDS
-    for _ in range(LOGINS_MAX - 1):
-        try:
-            return engine.connect()
-        except Exception as error:
-            if isinstance(error, exc.TimeoutError) or time.monotonic() >= end:
-                raise
-    return engine.connect()
-
-
-def connect(engine: Engine, options: ExecutionOptions, begin: Callable[[Branch], object]) -> Branch:
-    """Takes a connection, and runs `begin` on it. If the connection turns out to be closed, tries another one."""
-    if engine.driver not in DRIVERS:
-        raise Refused(
-            f"Pactum needs psycopg, psycopg2 or asyncpg, but the engine has {engine.driver}. {OTHER_DATABASES}"
-        )
-
-    # Allow enough attempts to get past closed connections. Every connection in the pool may be closed, and even a new
-    # one may reach a gateway that is shutting down.
-    attempts = 3
-    if isinstance(engine.pool, QueuePool):
-        attempts += max(engine.pool.size(), engine.pool.checkedin())
-
-    while True:
-        branch = Branch(log_in(engine))
-        try:
-            branch.configure(options)
-            begin(branch)
-            return branch
-        except BaseException as error:
-            state = sqlstate(error)
-            is_closed = (
-                isinstance(error, Exception)
-                and not isinstance(error, Refused)
-                and (state[:2] in ("", "08") or state == "57P01")
-            )
-            if is_closed:
-                branch.connection.invalidate()
-            branch.close()
-
-            attempts -= 1
-            if not (is_closed and attempts):
-                raise

@@ -8,6 +8,9 @@ logger = logging.getLogger("pactum_sqlalchemy")
 #: An attribute that marks the error of a listener or an independent engine, after the other databases have committed.
 AFTER_COMMIT = "pactum_after_commit"
 
+#: An attribute that gives an error of MySQL a SQLSTATE.
+STATE = "pactum_sqlstate"
+
 OTHER_DATABASES = (
     "Use an engine that leads to the gateway, or list it in independent=. In tests, call without_gateway()."
 )
@@ -52,6 +55,8 @@ class OutcomeUnknown(PactumError):
 def sqlstate(error: BaseException) -> str:
     """Returns the error's SQLSTATE, or an empty string if it has none."""
     original = getattr(error, "orig", error)
+    if hasattr(original, STATE):
+        return str(getattr(original, STATE))
     return getattr(original, "sqlstate", None) or getattr(original, "pgcode", None) or ""
 
 

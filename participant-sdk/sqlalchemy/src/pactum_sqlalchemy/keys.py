@@ -12,6 +12,7 @@ from sqlalchemy.orm import Session
 
 from .databases import Databases, Maker, binds_of, blocking_bind
 from .errors import KeyReused, Refused, sqlstate
+from .mysql import is_mysql
 from .own_sessions import shared_transaction
 from .transactions import Transaction, current
 
@@ -49,6 +50,8 @@ def claim(transaction: Transaction, key: Key) -> str | None:
 
 def has_keys(connection: Connection) -> bool:
     """Whether the database can store keys. Only tests without a gateway can use one that cannot."""
+    if is_mysql(connection.engine):
+        raise Refused("MySQL stores no idempotency keys: give the Key a database in PostgreSQL")
     return connection.dialect.name != "sqlite"
 
 

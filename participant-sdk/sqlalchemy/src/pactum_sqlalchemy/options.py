@@ -31,3 +31,4 @@ class Options:
     traceparent: str | None = None
     read_only: bool = False
     waiting_rule: bool = True
+    always_global: bool = False

@@ -9,8 +9,9 @@ from sqlalchemy import Connection, Engine, event
 from sqlalchemy.orm import Session, SessionTransaction
 
 from . import ending, internals, testing
-from .branches import DRIVERS, OWNER, Branch
+from .branches import OWNER, Branch
 from .databases import Databases
+from .engines import can_take_part, why_outside
 from .errors import OTHER_DATABASES, Aborted, OutcomeUnknown, Refused, logger
 from .internals import ExecutionOptions
 from .options import Options
@@ -51,7 +52,7 @@ class Link:
             transaction.refuse("the gateway prepares the databases: remove twophase=True from the session")
         if bind is not self.outsider:
             self.refuse_outsider()
-        if isinstance(bind, Engine) and bind.driver in DRIVERS:
+        if isinstance(bind, Engine) and can_take_part(bind):
             transaction.databases.used[bind] = None
             return self.branch(bind, options).connection
 
@@ -62,7 +63,7 @@ class Link:
 
     def refuse_outsider(self) -> None:
         if bind := self.outsider:
-            why = "is bound as an open connection" if isinstance(bind, Connection) else f"has the driver {bind.driver}"
+            why = "is bound as an open connection" if isinstance(bind, Connection) else why_outside(bind)
             self.transaction.refuse(f"{bind.engine.url} would commit alone, since it {why}. {OTHER_DATABASES}")
 
     def branch(self, engine: Engine, options: ExecutionOptions) -> Branch:
@@ -233,12 +234,26 @@ def link_of(session: Session) -> Link | None:
     return getattr(session.get_transaction(), LINK, None)
 
 
+def declare_global(session: Any) -> None:
+    """Says that the session's present transaction may go on from MySQL or MariaDB to another database or a service.
+
+    Call this before its first statement. If that runs in PostgreSQL, nothing changes.
+    """
+    if link := begun_link(blocking_session(session)):
+        link.transaction.is_declared = True
+
+
 def shared_transaction(session: Session) -> Transaction | None:
     """Returns the session's transaction for use with a service or a key. In tests, it may have none."""
+    link = begun_link(session)
+    return link.share() if link else None
+
+
+def begun_link(session: Session) -> Link | None:
     if not session.in_transaction():
         session.begin()
     if link := link_of(session):
-        return link.share()
+        return link
     if not testing.is_without_gateway:
         raise Refused("this session commits alone: pass its sessionmaker or its class to commit_together()")
     return None

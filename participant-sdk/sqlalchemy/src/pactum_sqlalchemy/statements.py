@@ -14,7 +14,9 @@ from sqlalchemy.exc import UnboundExecutionError
 from sqlalchemy.orm import Session, object_mapper
 from sqlalchemy.sql.expression import ReleaseSavepointClause, RollbackToSavepointClause, SavepointClause
 
+from . import mysql
 from .branches import OWNER, TURN
+from .engines import gateways
 from .errors import Aborted, Refused, is_conflict, warn_once
 from .outside_objects import note_mapper
 from .own_sessions import ServiceLink, link_of
@@ -31,6 +33,7 @@ def listen() -> None:
     event.listen(Engine, "before_cursor_execute", before_statement)
     event.listen(Engine, "after_cursor_execute", after_statement)
     event.listen(Engine, "handle_error", after_error)
+    event.listen(Engine, "rollback", mysql.before_rollback)
     event.listen(Session, "before_attach", before_attach)
     event.listen(Session, "do_orm_execute", lambda state: note_mapper(state.bind_mapper))
 
@@ -112,11 +115,16 @@ def after_statement(connection: Connection, _cursor: Any, _sql: str, _values: An
 
 
 def after_error(error: ExceptionContext) -> None:
+    if error.engine and mysql.is_mysql(error.engine) and gateways.get(error.engine.pool):
+        mysql.note_state(error.original_exception)
     if error.connection and (transaction := error.connection.get_execution_options().get(OWNER)):
         context = error.execution_context
         is_savepoint = context is not None and isinstance(clause_of(context), SAVEPOINT_CLAUSES)
         if transaction.is_watched() and (is_savepoint or is_conflict(error.original_exception)):
             transaction.doom(error.sqlalchemy_exception or error.original_exception)
+        branch = transaction.branches[error.connection.engine]
+        if isinstance(branch, mysql.MysqlBranch) and is_conflict(error.original_exception):
+            branch.conflict = error.original_exception
         note_end(error.connection, context)
 
 

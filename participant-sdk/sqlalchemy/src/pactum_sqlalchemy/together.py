@@ -25,6 +25,7 @@ def commit_together(
     timeout: float | None = None,
     name: str | None = None,
     waiting_rule: bool = True,
+    always_global: bool = False,
 ) -> Pactum: ...
 
 
@@ -36,6 +37,7 @@ def commit_together(
     timeout: float | None = None,
     name: str | None = None,
     waiting_rule: bool = True,
+    always_global: bool = False,
 ) -> AsyncPactum: ...
 
 
@@ -46,12 +48,14 @@ def commit_together(
     timeout: float | None = None,
     name: str | None = None,
     waiting_rule: bool = True,
+    always_global: bool = False,
 ) -> Pactum | AsyncPactum:
     """Makes the `commit()` of these sessions commit all of their binds, or none.
 
     The engines in `independent` take no part, and commit by themselves. `timeout` is in seconds, and counts from a
     transaction's first use of a second database. With `waiting_rule=False`, a lock or a row in one database says
-    nothing about the others. The result is needed only for keys, services and outcomes.
+    nothing about the others. `always_global=True` does what `declare_global` does, for each transaction. The result is
+    needed only for keys, services and outcomes.
     """
     sessions = getattr(sessions, "session_factory", sessions)
     pactum: Pactum | AsyncPactum
@@ -69,6 +73,7 @@ def commit_together(
             "commit_together takes a sessionmaker, an async_sessionmaker, a scoped session or a Session class"
         )
 
-    own_sessions.listen(sessions, pactum.databases, Options(timeout=timeout, name=name, waiting_rule=waiting_rule))
+    options = Options(timeout=timeout, name=name, waiting_rule=waiting_rule, always_global=always_global)
+    own_sessions.listen(sessions, pactum.databases, options)
     calls.has_own_sessions = True
     return pactum

@@ -11,10 +11,12 @@ from sqlalchemy import Connection, Engine
 from sqlalchemy.orm import InstanceState
 
 from . import spares, testing
-from .branches import BEGIN, OWNER, Branch, BranchWithoutGateway, connect
+from .branches import OWNER, Branch, BranchWithoutGateway
 from .databases import Databases, Maker
+from .engines import connect, leads_to_gateway
 from .errors import OTHER_DATABASES, Aborted, Refused, is_conflict
 from .internals import ExecutionOptions
+from .mysql import is_mysql
 from .options import Options
 from .savepoints import Savepoint, innermost
 from .sessions import BlockSession, Levels
@@ -52,6 +54,8 @@ class Transaction:
         self.is_of_session = is_of_session
         #: Whether the gateway commits it. That of a session is an ordinary one until it uses a second database.
         self.is_global = not (is_of_session or self.may_bypass)
+        #: Whether it becomes global at its first statement, if that runs in MySQL.
+        self.is_declared = options.always_global
         #: What `pactum.outcome` needs. It is set just before the COMMIT that decides.
         self.receipt = ""
         self.traceparent = options.traceparent or current_traceparent()
@@ -182,7 +186,7 @@ class Transaction:
         if not self.may_bypass:
             return False
         is_fixture = isinstance(bind, Connection) and bind.in_transaction()
-        place = "fixture" if is_fixture else "gateway" if testing.leads_to_gateway(bind.engine) else "server"
+        place = "fixture" if is_fixture else "gateway" if leads_to_gateway(bind.engine) else "server"
         self.places.add(place)
         if self.places >= {"gateway", "server"}:
             self.refuse("one engine leads to a gateway and another does not: list that one in independent=")
@@ -194,10 +198,10 @@ class Transaction:
         if isinstance(bind, Connection) and bind in self.databases.binds():
             self.refuse(f"a sessionmaker is bound to an open connection. {OTHER_DATABASES}")
 
-        if self.branches or not self.is_of_session:
+        if self.branches or not self.is_of_session or (self.is_declared and is_mysql(bind.engine)):
             self.make_global()
         with spares.later({engine.pool for engine in self.branches}, bind.engine.pool, self.databases):
-            return connect(bind.engine, options, self._enter if self.is_global else lambda branch: branch.ask(BEGIN))
+            return connect(bind.engine, options, self._enter if self.is_global else lambda branch: branch.begin())
 
     def _open(self, bind: Engine | Connection, options: ExecutionOptions) -> None:
         engine = bind.engine

@@ -24,6 +24,9 @@ final class Branch {
     private static final boolean HAS_HIKARI =
             ClassUtils.isPresent("com.zaxxer.hikari.HikariDataSource", Branch.class.getClassLoader());
 
+    /** The gateway answers this itself. A server without a gateway refuses it. */
+    private static final String PROBE = "SELECT pactum.catch_up('')";
+
     /** For each JDBC URL, whether it leads to a gateway. The key is not the pool, since that may route to several. */
     private static final Map<String, Boolean> GATEWAYS = new ConcurrentHashMap<>();
 
@@ -53,6 +56,12 @@ final class Branch {
      * opened a cursor or unwrapped the driver's connection.
      */
     boolean hasHiddenWork;
+
+    /** Whether the connection leads to MySQL or MariaDB behind a gateway. {@link #isAtGateway} finds that out. */
+    boolean isMysql;
+
+    /** Whether a gateway may have a branch on that connection, which then needs a call to end. */
+    private boolean needsEndingCall;
 
     private @Nullable Seat seat;
     private @Nullable Connection connection;
@@ -87,23 +96,28 @@ final class Branch {
 
     /** Whether the connection leads to a gateway. Call this before {@link #begin}. */
     boolean isAtGateway() throws SQLException {
-        if (driver == null) {
+        isMysql = driver == null && Mysql.isBehind(connection());
+        if (driver == null && !isMysql) {
             return false;
         }
 
-        var url = driver.getMetaData().getURL();
+        var url = (isMysql ? connection() : driver).getMetaData().getURL();
         if (!GATEWAYS.containsKey(url)) {
             try {
-                connection().setAutoCommit(true);
-                call("SELECT pactum.catch_up('')");
+                // At PostgreSQL, an error would spoil the transaction.
+                if (!isMysql) {
+                    connection().setAutoCommit(true);
+                }
+                execute(PROBE);
                 GATEWAYS.put(url, true);
             } catch (SQLException error) {
-                if (!Errors.hasState(error, "3F", "42")) {
+                if (isMysql ? Errors.hasState(error, "08", "57") : !Errors.hasState(error, "3F", "42")) {
                     throw error;
                 }
                 GATEWAYS.put(url, false);
             }
         }
+        isMysql &= GATEWAYS.get(url);
         return GATEWAYS.get(url);
     }
 
@@ -127,6 +141,12 @@ final class Branch {
             execute(isReadOnly ? "BEGIN READ ONLY" : "BEGIN");
         }
         connection().setAutoCommit(false);
+        if (isMysql && entersNext && isReadOnly) {
+            execute("SET TRANSACTION READ ONLY");
+        } else if (isMysql && !entersNext && !previousAutoCommit) {
+            // Nothing has been sent yet that would find a dead connection.
+            execute(PROBE);
+        }
     }
 
     boolean hasFailed() {
@@ -138,22 +158,46 @@ final class Branch {
     }
 
     String enter(String options) throws SQLException {
+        needsEndingCall = isMysql;
         try {
             return call("SELECT pactum.enter(?)", options);
         } catch (SQLException error) {
             if (Errors.hasState(error, "3F000", "42883")) {
                 throw new SQLException(pool + " must connect to a Pactum gateway that has pactum.enter", error);
             }
+            if (isMysql && Errors.hasState(error, "25001")) {
+                throw new TransactionAbortedException(Mysql.NOT_DECLARED, error);
+            }
             throw error;
         }
     }
 
+    void commit() throws SQLException {
+        if (needsEndingCall) {
+            execute("SELECT pactum.commit()");
+            needsEndingCall = false;
+        } else {
+            connection().commit();
+        }
+    }
+
     String call(String sql, String... arguments) throws SQLException {
+        if (isMysql) {
+            return query(connection(), Mysql.asText(sql, arguments[0]));
+        }
         try (var statement = connection().prepareStatement(sql)) {
             for (int index = 0; index < arguments.length; index++) {
                 statement.setString(index + 1, arguments[index]);
             }
             var rows = statement.executeQuery();
+            rows.next();
+            return rows.getString(1);
+        }
+    }
+
+    static String query(Connection connection, String sql) throws SQLException {
+        try (var statement = connection.createStatement()) {
+            var rows = statement.executeQuery(sql);
             rows.next();
             return rows.getString(1);
         }
@@ -172,7 +216,9 @@ final class Branch {
                 return;
             }
             try {
-                if (!used.getAutoCommit()) {
+                if (needsEndingCall) {
+                    execute("SELECT pactum.roll_back()");
+                } else if (!used.getAutoCommit()) {
                     used.rollback();
                 }
                 used.setAutoCommit(previousAutoCommit);
@@ -187,6 +233,7 @@ final class Branch {
             LOG.debug("Discarded a broken connection", error);
         } finally {
             connection = null;
+            needsEndingCall = false;
             if (seat != null) {
                 seat.release();
                 seat = null;

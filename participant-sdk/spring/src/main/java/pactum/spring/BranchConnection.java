@@ -133,9 +133,11 @@ final class BranchConnection implements InvocationHandler {
         steps++;
         try {
             return forward(target, method, arguments);
-        } catch (SQLException error) {
+        } catch (SQLException sent) {
+            var error = branch.isMysql ? Mysql.withState(sent) : sent;
             if (Errors.isConflict(error)) {
                 transaction.conflict = error;
+                transaction.hasLostWork |= branch.isMysql;
             }
             throw error;
         } finally {

@@ -5,7 +5,9 @@ import java.util.Objects;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 import org.springframework.dao.DuplicateKeyException;
+import org.springframework.jdbc.core.ConnectionCallback;
 import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.util.Assert;
 
 /**
  * Lets the work of a request commit only once.
@@ -23,6 +25,8 @@ public record IdempotencyKey(DataSource database, String scope, String key, Stri
 
     /** Claims the key for this transaction. Returns the stored result, or null if the key is new. */
     @Nullable String claim() {
+        Assert.state(!new JdbcTemplate(database).execute((ConnectionCallback<Boolean>) Mysql::isBehind),
+                "MySQL stores no idempotency keys: give the key a database in PostgreSQL");
         var sql = "SELECT pactum_participant.claim_key(?, ?, ?, ?::interval)";
         var interval = Objects.toString(keep, null);
         try {

@@ -1,5 +1,6 @@
 package pactum.spring;
 
+import java.sql.Connection;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.Callable;
@@ -56,7 +57,8 @@ final class Outcomes {
 
     private static String askOnce(DataSource pool, String receipt) {
         try {
-            return new JdbcTemplate(pool).queryForObject("SELECT pactum.outcome(?)", String.class, receipt);
+            return new JdbcTemplate(pool).execute((Connection connection) ->
+                    Branch.query(connection, Mysql.asText("SELECT pactum.outcome(?)", receipt)));
         } catch (DataAccessException error) {
             LOG.debug("Could not ask for the outcome of " + receipt, error);
             return "unknown";

@@ -1,5 +1,6 @@
 package pactum.spring;
 
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.transaction.PlatformTransactionManager;
@@ -19,6 +20,12 @@ public final class PactumTransactionManager implements PlatformTransactionManage
      * database says nothing about the others.
      */
     public static final String WITHOUT_WAITING_RULE = "pactum.without-waiting-rule";
+
+    /**
+     * A label for {@code @Transactional}. A transaction needs it if its first database is MySQL or MariaDB, and it goes
+     * on to another one or to a service. It is then global from its first statement on. PostgreSQL ignores the label.
+     */
+    public static final String GLOBAL = "pactum.global";
 
     final Engine engine;
 
@@ -47,8 +54,9 @@ public final class PactumTransactionManager implements PlatformTransactionManage
 
         if (status.isNewTransaction()) {
             TransactionSynchronizationManager.registerSynchronization(resources.hooks);
-            resources.transaction.declinesWait = definition instanceof TransactionAttribute attribute
-                    && attribute.getLabels().contains(WITHOUT_WAITING_RULE);
+            var labels = definition instanceof TransactionAttribute it ? it.getLabels() : List.<String>of();
+            resources.transaction.declinesWait = labels.contains(WITHOUT_WAITING_RULE);
+            resources.transaction.isDeclared = labels.contains(GLOBAL) || engine.settings.isAlwaysGlobal();
         } else if (resources != null && resources.transaction.isJoined && definition != null) {
             // Spring ignores the isolation level of a method that joins an existing transaction. But this method may be
             // the application's outermost one, which joins only because PactumFilter began the transaction. So apply

@@ -13,10 +13,11 @@ import org.springframework.core.env.StandardEnvironment;
  * The application's properties for this package.
  *
  * @param isWithoutGateway whether databases without a gateway may commit one after the other, which is only for tests
+ * @param isAlwaysGlobal whether each transaction counts as if it had the label {@link PactumTransactionManager#GLOBAL}
  * @param meaning what getConnection() means in a transaction
  * @param independent the data sources that take no part in transactions
  */
-record Settings(boolean isWithoutGateway, Meaning meaning, List<DataSource> independent) {
+record Settings(boolean isWithoutGateway, boolean isAlwaysGlobal, Meaning meaning, List<DataSource> independent) {
     static final String GET_CONNECTION = "pactum.get-connection";
 
     /** The values of that property. The README describes them. */
@@ -38,7 +39,7 @@ record Settings(boolean isWithoutGateway, Meaning meaning, List<DataSource> inde
                 .map(index -> environment.getProperty("pactum.independent[" + index + "]")).takeWhile(Objects::nonNull);
         var names = Stream.concat(Stream.of(line), list);
         return new Settings(environment.getProperty("pactum.without-gateway", Boolean.class, false),
-                Meaning.of(environment),
+                environment.getProperty("pactum.always-global", Boolean.class, false), Meaning.of(environment),
                 names.map(name -> Resources.poolOf(beans.getBean(name, DataSource.class))).toList());
     }
 

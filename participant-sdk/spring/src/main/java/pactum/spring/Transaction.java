@@ -66,6 +66,12 @@ final class Transaction {
     boolean isOver;
     boolean declinesWait;
 
+    /** Whether the application has said that the transaction may go on from MySQL to another database or a service. */
+    boolean isDeclared;
+
+    /** Whether MySQL has rolled back after that conflict. Its next statement would begin a new local transaction. */
+    boolean hasLostWork;
+
     /** Whether the switch for tests applies, which it does until the transaction meets a gateway or a real caller. */
     boolean mayBypass;
     boolean hasCaller;
@@ -109,6 +115,9 @@ final class Transaction {
         if (isGlobal && wasEndedByHand) {
             fail("the application has sent COMMIT or ROLLBACK by hand");
         }
+        if (isGlobal && hasLostWork) {
+            fail(conflict);
+        }
         if (failure != null) {
             throw failure;
         }
@@ -138,6 +147,8 @@ final class Transaction {
             try {
                 context = used.get(0).enter(options());
             } catch (SQLException error) {
+                throw fail(error);
+            } catch (RuntimeException error) {
                 throw fail(error);
             }
         }
@@ -194,6 +205,7 @@ final class Transaction {
                 if (!used.isEmpty()) {
                     context();
                 }
+                isGlobal |= isDeclared && branch.isMysql;
                 branch.begin(definition, isGlobal);
                 if (isGlobal) {
                     context = branch.enter(options());
@@ -291,7 +303,7 @@ final class Transaction {
                     finished = branch.call("SELECT pactum.finish(?)", finished);
                 }
                 mayHaveCommitted = index == 0 && !hasCaller;
-                branch.connection().commit();
+                branch.commit();
             } catch (SQLException error) {
                 if (!mayHaveCommitted || !Errors.isLostAnswer(error)) {
                     throw fail(error);
