@@ -23,6 +23,8 @@ PACKAGES = {
     "node": ["knex", "knex_client", "drizzle", "pg"],
     "spring": ["jpa", "jdbc"],
 }
+#: The variants that can use MySQL and MariaDB.
+WITH_MYSQL = ["sqlalchemy", "go:gorm", "go:sql", "spring"]
 CLIENTS = PACKAGES | {"rails": ["default"], "laravel": ["default"]}
 
 #: The seconds that a driver may take to start. On a busy machine, Spring needs more than a minute.
@@ -71,6 +73,7 @@ class Driver(Process):
             "CERTIFICATE": str(stage.folder / "cert.pem"),
             "POOLS": " ".join(f"{pool}:{database}:{size}" for pool, (database, size) in pools.items()),
         }
+        environment |= stage.driver_settings(port or stage.balancer.port)
         command = task(self.client, "start", built(self.client), self.variant)
         output = temporary_directory() / "driver.log"
         super().__init__(command, output, ready=self.port, ready_within=START_WITHIN, env=environment | variables)

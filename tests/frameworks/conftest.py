@@ -10,9 +10,10 @@ import pytest
 
 pytest.register_assert_rewrite("stage")
 
-from clients import CLIENTS, PACKAGES, Driver  # noqa: E402
+from clients import CLIENTS, PACKAGES, WITH_MYSQL, Driver  # noqa: E402
+from mysql_stage import MysqlStage  # noqa: E402
 from stage import Stage  # noqa: E402
-from steps import atomic, both_now  # noqa: E402
+from steps import DATABASES, IN_MYSQL, atomic, both_now  # noqa: E402
 
 MODES = ("readme", "speed")
 FIRST_VARIANTS = [f"{package}:{variants[0]}" for package, variants in PACKAGES.items()]
@@ -26,6 +27,13 @@ def pytest_addoption(parser):
     parser.addoption("--first-variants", action="store_true", help="only the variants that CI runs")
     parser.addoption("--readme", action="store_true", help="install the packages, and run their READMEs' programs")
     parser.addoption("--speed", action="store_true", help="compare the packages with the same calls by hand")
+    parser.addoption("--mysql", choices=("mariadb", "mysql"), help="put `stock` on a server of this kind")
+    parser.addoption("--both", action="store_true", help="with --mysql: put `orders` there too")
+
+
+def pytest_configure(config):
+    if config.option.mysql:
+        IN_MYSQL.extend(DATABASES if config.option.both else ["stock"])
 
 
 def is_among(name, words):
@@ -37,7 +45,8 @@ def chosen(config):
     words = config.option.client or CLIENTS
     if unknown := set(words) - {*names, *CLIENTS}:
         raise pytest.UsageError(f"There is no client {unknown.pop()}. Choose from {', '.join(names)}.")
-    return [name for name in (SAMPLE if config.option.first_variants else names) if is_among(name, words)]
+    names = [name for name in (SAMPLE if config.option.first_variants else names) if is_among(name, words)]
+    return [name for name in names if not IN_MYSQL or is_among(name, WITH_MYSQL)]
 
 
 def chosen_packages(config):
@@ -51,7 +60,18 @@ def pytest_generate_tests(metafunc):
         metafunc.parametrize("package", chosen_packages(metafunc.config))
 
 
+def fits_databases(item):
+    """Whether the test's databases are of the kinds that it needs."""
+    if item.get_closest_marker("mysql"):
+        return bool(IN_MYSQL)
+    given = getattr(item, "callspec", None)
+    usual = [given.params["db"]] if given and "db" in given.params else DATABASES
+    return not any(db in IN_MYSQL for mark in item.iter_markers("postgres") for db in mark.args or usual)
+
+
 def applies(item):
+    if not fits_databases(item):
+        return False
     if any(bool(item.get_closest_marker(mode)) != item.config.getoption(mode) for mode in MODES):
         return False
     if "all_packages" in item.fixturenames:
@@ -72,7 +92,8 @@ def pytest_collection_modifyitems(items):
 @pytest.fixture(scope="session")
 def stage(request):
     # A comparison of speed must include the forced writes.
-    return Stage(on_disk=request.config.option.speed)
+    option = request.config.option
+    return MysqlStage(option.speed, option.mysql, IN_MYSQL) if IN_MYSQL else Stage(on_disk=option.speed)
 
 
 @pytest.fixture(scope="session")

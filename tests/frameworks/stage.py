@@ -25,6 +25,10 @@ CREATE SEQUENCE conflicts;
 CREATE FUNCTION conflict(times int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
     IF nextval('conflicts') <= times THEN RAISE serialization_failure USING MESSAGE = 'a staged conflict'; END IF;
     RETURN 0;
+END $$;
+CREATE FUNCTION must(holds bool) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+    IF NOT holds THEN RAISE 'it is not so'; END IF;
+    RETURN 0;
 END $$"""
 
 
@@ -43,6 +47,9 @@ class UnwatchedGateway(Gateway):
 
 class Stage(Shop):
     gateway_class = UnwatchedGateway
+    balancer_class = Proxy
+    #: The databases that are in MySQL or MariaDB: see mysql_stage.py.
+    in_mysql = ()
 
     def __init__(self, on_disk):
         super().__init__(*NAMES, "log", on_disk=on_disk)
@@ -55,12 +62,13 @@ class Stage(Shop):
         request = "openssl req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -subj /CN=localhost"
         run([*request.split(), "-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1"], cwd=self.folder)
         self.gateways = {}
-        self.balancer = Proxy(self.add_gateway(), self.add_gateway())
+        self.balancer = self.balancer_class(self.add_gateway(), self.add_gateway())
 
     def add_gateway(self, *options, server_port=0, tls=True, log="log"):
         """Starts another gateway, and returns its port."""
         options += tuple(f"--listen-{name}={self.folder}/{name}.pem" for name in ("cert", "key") if tls)
-        gateway = self.start_gateway(f"--log={self.url(log)}", *options, databases=NAMES, port=server_port)
+        names = tuple(name for name in NAMES if name not in self.in_mysql)
+        gateway = self.start_gateway(f"--log={self.url(log)}", *options, databases=names, port=server_port)
         self.gateways[gateway.port] = gateway
         return gateway.port
 
@@ -85,7 +93,14 @@ class Stage(Shop):
             self.add_gateway()
         self.balancer.targets = list(self.gateways)[:2]
         for name in NAMES:
-            self.direct[name].execute("SELECT setval('conflicts', 1, false)")
+            self.reset_conflicts(name)
+
+    def reset_conflicts(self, database):
+        self.direct[database].execute("SELECT setval('conflicts', 1, false)")
+
+    def driver_settings(self, _port):
+        """Returns further variables for a driver that reaches PostgreSQL at this port."""
+        return {}
 
     def connect(self, database):
         """Opens a psycopg connection to a gateway, so that the test itself can act as a service in a transaction."""

@@ -11,6 +11,9 @@ from clients import Failed
 DATABASES = ("orders", "stock")
 each_database = pytest.mark.parametrize("db", DATABASES)
 
+#: Those of them that the command line has put in MySQL or MariaDB.
+IN_MYSQL = []
+
 RAISE = {"op": "raise"}
 
 
@@ -81,7 +84,17 @@ def next_number(db):
     If the count misses a row, the new number is a duplicate, and a unique constraint fails the commit. That exposes an
     outdated read.
     """
-    return sql(db, "INSERT INTO notes (n) SELECT count(*) + 1 FROM notes")
+    return sql(db, "CALL next_number()" if db in IN_MYSQL else "INSERT INTO notes (n) SELECT count(*) + 1 FROM notes")
+
+
+def must(db, condition, source=""):
+    """Returns a step that fails with `it is not so` unless the condition holds."""
+    return sql(db, f"SELECT must({condition}) {source}")
+
+
+def notify(db):
+    """Returns a step after which PostgreSQL cannot prepare its transaction. At MySQL it does nothing."""
+    return sql(db, "DO 0" if db in IN_MYSQL else "NOTIFY sold")
 
 
 def conflict(db, times):

@@ -51,6 +51,7 @@ def test_work_that_would_commit_alone_joins_or_is_refused(app):
         app.run(once(insert("orders", 1), stray, RAISE))
 
 
+@pytest.mark.postgres
 def test_a_deadlock_with_a_plain_transaction_is_an_ordinary_one(app, stage):
     first, second = (f"SELECT 1 FROM pg_advisory_xact_lock({n})" for n in (1, 2))
     # PostgreSQL looks for a deadlock once, after a second of waiting. So it aborts the sale, which closes the circle.

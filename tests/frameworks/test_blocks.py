@@ -13,6 +13,7 @@ from clients import Failed
 from kit.sql import value
 from steps import (
     DATABASES,
+    IN_MYSQL,
     RAISE,
     atomic,
     both,
@@ -25,7 +26,9 @@ from steps import (
     hook,
     insert,
     lock,
+    must,
     note,
+    notify,
     other,
     sql,
     transaction,
@@ -53,6 +56,7 @@ def test_a_deferred_constraint_rolls_back_both_and_runs_no_hook(app, db):
     assert (failure.value.notes, failure.value.receipt or None) == ([], None)
 
 
+@pytest.mark.postgres
 @each_database
 def test_a_swallowed_error_commits_nothing(app, db):
     with fails():
@@ -70,7 +74,7 @@ def test_a_second_use_of_a_database_sees_the_first(app, stage, db):
 def test_a_transaction_in_one_database_runs_as_before(app, stage, db):
     # PostgreSQL cannot prepare a transaction that has run NOTIFY. So this commit succeeds only if it is an ordinary
     # one, without two-phase commit.
-    app.run(transaction(db, write(db, 1), sql(db, "NOTIFY sold")))
+    app.run(transaction(db, write(db, 1), notify(db)))
     with fails("raised"):
         app.run(transaction(db, insert(db, 2), RAISE))
     stage.expect(**{db: [1]})
@@ -84,6 +88,7 @@ def test_a_block_does_not_outlive_the_frameworks_transaction_in_part(app, stage,
 
 
 @pytest.mark.packages
+@pytest.mark.postgres
 @pytest.mark.parametrize("statement", ["BEGIN", "COMMIT", "ROLLBACK"])
 @each_database
 def test_nothing_commits_after_an_end_by_hand(app, db, statement):
@@ -124,7 +129,7 @@ def test_repetitions_have_a_limit(app, retries):
 @pytest.mark.packages
 def test_a_swallowed_timeout_commits_nothing(app):
     # The sleep of 20 s is shorter than the default timeout of a transaction, so only `timeout=1` below can stop it.
-    sleep = sql("stock", "SELECT 1 FROM pg_sleep(20)")
+    sleep = sql("stock", "SELECT SLEEP(20)" if IN_MYSQL else "SELECT 1 FROM pg_sleep(20)")
     with fails():
         app.run(atomic(*both_now(1), caught(sleep), *map(caught, both_now(2)), timeout=1))
 
@@ -132,8 +137,8 @@ def test_a_swallowed_timeout_commits_nothing(app):
 @pytest.mark.packages
 def test_the_isolation_level_holds_in_each_database_for_one_block(app):
     def demand(level):
-        text = f"SELECT 1 / count(*) WHERE current_setting('transaction_isolation') = '{level}'"
-        return [sql(db, text) for db in DATABASES]
+        setting = "current_setting('transaction_isolation')"
+        return [must(db, f"{setting} = '{level}'") for db in DATABASES if db not in IN_MYSQL]
 
     app.run(atomic(*demand("serializable"), isolation="serializable"), atomic(*demand("read committed")))
 
@@ -143,15 +148,16 @@ def test_the_isolation_level_holds_in_each_database_for_one_block(app):
 def test_a_read_only_block_refuses_a_write_in_each_database(app, stage, db):
     reads = [sql(each, "SELECT count(*) FROM notes") for each in DATABASES]
     # PostgreSQL would refuse to prepare the NOTIFY.
-    app.run(atomic(*reads, sql(db, "NOTIFY read"), readOnly=True))
-    with fails("read-only"):
+    app.run(atomic(*reads, notify(db), readOnly=True))
+    with fails("read-only|READ ONLY"):
         app.run(atomic(*reads, insert(db, 1), readOnly=True))
 
 
 @pytest.mark.packages
+@pytest.mark.postgres
 @each_database
 def test_a_block_that_only_reads_one_database_is_not_prepared(app, db):
-    app.run(atomic(sql(db, "SELECT count(*) FROM notes"), sql(db, "NOTIFY read"), retries=0))
+    app.run(atomic(sql(db, "SELECT count(*) FROM notes"), notify(db), retries=0))
 
 
 @pytest.mark.packages

@@ -13,7 +13,7 @@ from kit import LIMIT, Proxy, side_by_side
 from kit.sql import value
 from steps import atomic, both_now, each_database, fails, hook, lock, note, sql, write
 
-pytestmark = pytest.mark.only("go", "node")
+pytestmark = [pytest.mark.only("go", "node"), pytest.mark.postgres("orders", "stock")]
 
 WERE_LAST = "SELECT count(*) FROM notes n JOIN pactum.decisions d ON d.xmin = n.xmin"
 

@@ -22,6 +22,7 @@ from steps import (
     each_database,
     fails,
     lock,
+    must,
     next_number,
     note,
     other,
@@ -68,12 +69,12 @@ def late_rival(stage, locked, guarded):
 
 def misses_rival(db):
     """Returns a step that fails if it sees the rival's row."""
-    return sql(db, "SELECT 1 / (1 - count(*)) FROM notes")
+    return must(db, "count(*) = 0", "FROM notes")
 
 
 def test_the_rival_is_invisible_without_a_wait(app, stage):
-    with late_rival(stage, "stock", "orders") as (commit_half, _), fails("by zero"):
-        count = sql("orders", "SELECT 1 / count(*) FROM notes")
+    with late_rival(stage, "stock", "orders") as (commit_half, _), fails("it is not so"):
+        count = must("orders", "count(*) > 0", "FROM notes")
         app.run(commit_half, transaction("stock", lock("stock")), transaction("orders", count))
     stage.expect([1])
 

@@ -49,6 +49,7 @@ def test_the_frameworks_inner_rollback_covers_both_databases(app, stage, db):
         stage.expect([1, 4], [1, 4])
 
 
+@pytest.mark.postgres(*DATABASES)
 @each_database
 @pytest.mark.parametrize("failing", DATABASES)
 def test_an_error_that_is_swallowed_in_an_inner_transaction_leaves_no_half(app, db, failing):

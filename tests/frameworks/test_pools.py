@@ -13,7 +13,7 @@ import pytest
 from clients import Driver
 from kit import LIMIT, side_by_side, until
 from kit.sql import value
-from steps import DATABASES, call, insert, lock, once, other, plain, sql, together
+from steps import DATABASES, IN_MYSQL, call, insert, lock, once, other, plain, sql, together
 
 pytestmark = pytest.mark.packages
 
@@ -89,7 +89,8 @@ def test_a_route_calls_its_own_process(app, stage):
 def test_spares_serve_both_orders_and_nothing_else(shop, stage):
     """The phases share a process, because it remembers the orders that it has seen."""
     for db in DATABASES:
-        stage.direct[db].execute("DROP TABLE IF EXISTS sessions; CREATE TABLE sessions (pid int)")
+        stage.direct[db].execute("DROP TABLE IF EXISTS sessions")
+        stage.direct[db].execute("CREATE TABLE sessions (pid int)")
 
     sell_on_a_hot_row(shop, stage, with_pactum, ["orders"])
     assert all(count_sessions(stage, db) <= size for db, size in SIZES.items())
@@ -97,14 +98,18 @@ def test_spares_serve_both_orders_and_nothing_else(shop, stage):
     close_a_circle_around_a_waiter(shop, stage)
     sell_on_a_hot_row(shop, stage, with_pactum, DATABASES)
     assert count_sessions(stage, "orders") > SIZES["orders"]
-    is_open = "WHERE pid IN (SELECT pid FROM pg_stat_activity)"
-    until("spares are closed", lambda: all(count_sessions(stage, db, is_open) <= size for db, size in SIZES.items()))
+    until("spares are closed", lambda: all(count_sessions(stage, db, is_open(db)) <= SIZES[db] for db in SIZES))
 
     sell_on_a_hot_row(shop, stage, without_pactum, DATABASES)
 
 
 def note_session(db):
-    return sql(db, "INSERT INTO sessions SELECT pg_backend_pid()")
+    return sql(db, f"INSERT INTO sessions SELECT {'CONNECTION_ID()' if db in IN_MYSQL else 'pg_backend_pid()'}")
+
+
+def is_open(db):
+    sessions = "id FROM information_schema.processlist" if db in IN_MYSQL else "pid FROM pg_stat_activity"
+    return f"WHERE pid IN (SELECT {sessions})"
 
 
 def count_sessions(stage, db, condition=""):

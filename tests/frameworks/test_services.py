@@ -7,6 +7,7 @@ balancer.
 
 from contextlib import ExitStack, closing
 
+import pymysql
 import pytest
 from clients import Driver
 from stage import NAMES, value
@@ -37,7 +38,11 @@ def service(stage, n, status=200, db="third"):
 
     def answer(headers):
         with stage.connect(db) as connection:
-            branch = value(connection, "SELECT pactum.join(%s)", headers["pactum-context"])
+            try:
+                branch = value(connection, "SELECT pactum.join(%s)", headers["pactum-context"])
+            except pymysql.Error as error:
+                connection.rollback()
+                return 500, {"pactum-aborted": f"failed; {error}"}
             connection.execute(insert(db, n)["text"])
             if status == 409:
                 connection.rollback()

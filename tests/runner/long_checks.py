@@ -81,6 +81,7 @@ WHOLE = {
         f"{FROM_SEED} {TEST} gateway && {LARGE} {TEST} cli gateway:: {ALOUD} --include-ignored",
     ),
     "gateway_clients": Layer("all clients of the gateway, and their READMEs", "tests/checks/gateway_clients"),
+    "mysql_clients": Layer("the packages with MySQL and MariaDB, and the example", "tests/checks/mysql_clients"),
     "released_clients": Layer("programs that were written for the packages of 0.4.0", "tests/checks/released_clients"),
     "copied_helpers": Layer("the helpers that users have copied from earlier versions", "tests/checks/copied_helpers"),
     "client_speed": Layer(
@@ -102,6 +103,10 @@ WHOLE = {
         f"{RELEASE} tests/peers/run --order --database-delay 1 --disk-delay 2 --rounds 5 --in-flight 1,16 "
         "--only pactum-readme,pactum-readme-borrowed,pactum-gateway,pactum-gateway-prepared,"
         "hand-written-readme,narayana,two-commits",
+    ),
+    "mysql_speed": Layer(
+        "reads and the order with MariaDB at the gateway",
+        f"{RELEASE} $(tests/python/environment)/python tests/peers/mysql",
     ),
     "shapes_speed": Layer("transactions that turn between their databases", "tests/checks/shapes_speed"),
     "benches": Layer("short runs of the longer benches", f"{TEST} cli bench_ -- --ignored --test-threads 1"),
@@ -173,7 +178,7 @@ SOAK = {
     **{"health": 15, "traffic": 45, "incidents": 35, "proxies": 5, "tenants": 20, "provider": 5},
     # Other people's programs
     **{"brokers": 20, "relay_receivers": 10, "traces": 10, "server_versions": 60, "mysql": 10},
-    **{"gateway_clients": 30, "gateway_django": 10, "gateway_pgx": 5, "django_packages": 20},
+    **{"gateway_clients": 30, "mysql_clients": 60, "gateway_django": 10, "gateway_pgx": 5, "django_packages": 20},
     # Other builds of the same code
     **{"cargo_test": 20, "queries": 10, "lean": 10},
     # All older releases
@@ -201,8 +206,8 @@ OCCASIONS = {
     "how a way of taking part votes or commits": "cuts",
     "recovery, takeover or the log": "gauntlet last_branch_gauntlet majority_gauntlet patroni",
     "the SQL of the log or the SDK": "sql_mutants",
-    "the gateway": "gateway gateway_gauntlet gateway_django gateway_pgx tenants traffic",
-    "a package for a framework": "gateway_clients released_clients",
+    "the gateway": "gateway gateway_gauntlet gateway_django gateway_pgx mysql tenants traffic",
+    "a package for a framework": "gateway_clients mysql_clients released_clients",
     "problems or alerts": "health incidents",
     "the relay's scheduler": "relay_simulation relay_receivers",
     "TLS, keepalives or traces": "proxies traces",

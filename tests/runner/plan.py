@@ -125,6 +125,10 @@ def rank(job: Job) -> tuple[bool, int]:
     return job.lane is not Lane.LOADS, next(listed, len(FIRST))
 
 
+#: The part of the clients' suite that CI repeats with a database in MariaDB.
+ON_MARIADB = ["--client=go", "--client=sqlalchemy:session", "test_mysql.py", "test_blocks.py", "test_services.py"]
+
+
 def counts_for(name: str, layer: str) -> bool:
     """Whether a job writes the counters of a layer. A sample of the cuts runs in the job of the ways."""
     folder, _, module = name.partition("/")
@@ -139,6 +143,7 @@ def checks(python: Path) -> list[Job]:
     return [
         *(Job(f"clients/{name}", [*clients, "--client", name], Lane.WAITS) for name in CLIENT_PACKAGES),
         Job("clients/together", [*clients, "-k", "all_languages"], Lane.WAITS),
+        Job("clients/mariadb", [*clients, "--mysql=mariadb", *ON_MARIADB], Lane.WAITS),
         # It comes before clippy, since it would wait for cargo's lock until that has ended.
         Job("docs/examples", ["cargo", "test", *TESTED, "--doc", "--no-fail-fast"], tests=1),
         Job("lints/rustfmt", ["cargo", "fmt", "--all", "--check"]),

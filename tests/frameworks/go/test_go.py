@@ -103,6 +103,7 @@ def test_a_handle_acts_as_its_pool_beside_a_block(app, stage):
     stage.expect(stock=[2])
 
 
+@pytest.mark.postgres
 def test_the_connection_and_the_large_objects_of_a_tx_belong_to_it(variant, stage):
     first, second = op("raw_connection", RAISE, db="stock", n=1), op("raw_connection", db="stock", n=2)
     with Driver("go:pgx", stage) as app:
@@ -110,7 +111,7 @@ def test_the_connection_and_the_large_objects_of_a_tx_belong_to_it(variant, stag
     stage.expect([2], [2])
 
 
-@pytest.mark.parametrize("name", ["go:pgx", "go:sql"])
+@pytest.mark.parametrize("name", [pytest.param("go:pgx", marks=pytest.mark.postgres), "go:sql"])
 def test_a_read_only_tx_needs_a_read_only_block(variant, stage, name):
     with Driver(name, stage) as app:
         app.run(atomic(op("read_only_tx", db="stock"), readOnly=True))
@@ -154,6 +155,7 @@ def test_goroutines_share_one_branch_in_each_database(app, stage):
     stage.expect(range(1, 6), range(1, 6))
 
 
+@pytest.mark.postgres
 def test_a_statement_that_still_runs_aborts_its_block(app, stage):
     with fails("ended before"):
         app.run(atomic(*both(1), op("spawn", sql("stock", "SELECT pg_sleep(20)")), stage.visit(stage.wait_for_sleeper)))

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"gorm.io/driver/mysql"
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
@@ -39,30 +40,45 @@ func open(variant, name string, size int) (handle, plain database) {
 	if os.Getenv("WITHOUT_GATEWAY") != "" {
 		url = strings.Replace(url, "verify-full", "disable", 1)
 	}
+	driver, mysqlPort := "pgx", os.Getenv("MYSQL_PORT_"+name)
+	if mysqlPort != "" {
+		driver, url = "mysql", fmt.Sprintf("me:secret@tcp(127.0.0.1:%s)/%s?%s", mysqlPort, name, mysqlTLS())
+	}
 	if variant == "pgx" {
 		pool := must(pgxpool.New(context.Background(), fmt.Sprint(url, "&pool_max_conns=", size)))
 		return withPgx{client.Pool(pool)}, withPgx{pool}
 	}
 
-	pool := must(sql.Open("pgx", url))
+	pool := must(sql.Open(driver, url))
 	pool.SetMaxIdleConns(size)
 	if variant == "sql" {
 		pool.SetMaxOpenConns(size)
-		return withSQL{client.SQL(pool)}, withSQL{pool}
+		return withSQL{client.SQL(pool), driver}, withSQL{pool, driver}
 	}
 
 	// Users of GORM set the limit on db.DB(), which is the handle.
 	wrapped := client.SQL(pool)
 	wrapped.SetMaxOpenConns(size)
-	return openGorm(wrapped), openGorm(pool)
+	return openGorm(wrapped, driver), openGorm(pool, driver)
+}
+
+func mysqlTLS() string {
+	if os.Getenv("MYSQL_TLS") == "" {
+		return "tls=false"
+	}
+	return "tls=skip-verify"
 }
 
 type withGorm struct{ db *gorm.DB }
 
 type note struct{ ID, N int }
 
-func openGorm(db *sql.DB) database {
-	return withGorm{must(gorm.Open(postgres.New(postgres.Config{Conn: db}), &gorm.Config{Logger: logger.Discard}))}
+func openGorm(db *sql.DB, driver string) database {
+	dialect := postgres.New(postgres.Config{Conn: db})
+	if driver == "mysql" {
+		dialect = mysql.New(mysql.Config{Conn: db})
+	}
+	return withGorm{must(gorm.Open(dialect, &gorm.Config{Logger: logger.Discard}))}
 }
 
 func (d withGorm) exec(ctx context.Context, query string) error {
@@ -92,7 +108,10 @@ func (d withGorm) leaveRowsOpen(ctx context.Context) error {
 	return err
 }
 
-type withSQL struct{ db gorm.ConnPool }
+type withSQL struct {
+	db     gorm.ConnPool
+	driver string
+}
 
 func (d withSQL) exec(ctx context.Context, query string) error {
 	_, err := d.db.ExecContext(ctx, query)
@@ -110,13 +129,17 @@ func (d withSQL) transaction(ctx context.Context, work func(database) error) err
 		return err
 	}
 	defer tx.Rollback()
-	if err := work(withSQL{tx}); err != nil {
+	if err := work(withSQL{tx, d.driver}); err != nil {
 		return err
 	}
 	return tx.Commit()
 }
 
 func (d withSQL) write(ctx context.Context, n int) error {
+	if d.driver == "mysql" {
+		_, err := d.db.ExecContext(ctx, "INSERT INTO notes (n) VALUES (?)", n)
+		return err
+	}
 	_, err := d.text(ctx, insert, n)
 	return err
 }

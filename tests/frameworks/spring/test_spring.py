@@ -13,6 +13,7 @@ from clients import Driver
 from kit.sql import value
 from steps import (
     DATABASES,
+    IN_MYSQL,
     RAISE,
     atomic,
     both,
@@ -24,6 +25,7 @@ from steps import (
     fails,
     hook,
     insert,
+    must,
     note,
     once,
     sql,
@@ -38,7 +40,7 @@ def step(op, *steps, **fields):
 
 
 def demand(setting, text):
-    return [sql(db, f"SELECT 1 / count(*) WHERE current_setting('{setting}') = '{text}'") for db in DATABASES]
+    return [must(db, f"current_setting('{setting}') = '{text}'") for db in DATABASES if db not in IN_MYSQL]
 
 
 @pytest.fixture
@@ -48,8 +50,9 @@ def context(app, stage):
 
 
 def test_only_a_second_database_needs_the_gateway(variant, stage):
+    scratch = sql("stock", "CREATE TEMPORARY TABLE scratch (n int)")
     with Driver(variant, stage, stage.server.port) as direct:
-        direct.run(atomic(write("stock", 1), sql("stock", "CREATE TEMP TABLE scratch ()"), atomic(write("stock", 2))))
+        direct.run(atomic(write("stock", 1), scratch, atomic(write("stock", 2))))
         with fails("must connect to a Pactum gateway"):
             direct.run(atomic(insert("orders", 3), caught(insert("stock", 3))))
     stage.expect(stock=[1, 2])
@@ -138,6 +141,7 @@ def test_the_application_says_what_get_connection_means(variant, stage, meaning,
         assert "ERROR" not in app.printed()
 
 
+@pytest.mark.postgres("stock")
 def test_a_caught_error_fails_only_a_transaction_that_may_have_written(app):
     error = caught(sql("stock", "SELECT 1 / 0"))
     app.run(step("read_only", sql("stock", "SET LOCAL statement_timeout = 5000"), error))
@@ -179,6 +183,7 @@ def test_an_own_transaction_after_joined_work_is_a_savepoint(app, stage):
     stage.expect([2], [2])
 
 
+@pytest.mark.postgres("stock")
 def test_a_caught_error_of_a_joined_connection_is_no_commit(app):
     with fails("its error was caught"):
         app.run(atomic(insert("stock", 1), caught(insert("stock", -1) | {"op": "stray"})))

@@ -31,7 +31,15 @@ from sqlalchemy.util import await_only, greenlet_spawn
 IS_ASYNC = sys.argv[1].startswith("async")
 DBAPI = os.environ.get("DBAPI", "asyncpg" if IS_ASYNC else "psycopg")
 URL = f"postgresql+{DBAPI}://me:secret@127.0.0.1:{os.environ['GATEWAY_PORT']}/"
+MYSQL_DBAPI = os.environ.get("MYSQL_DBAPI", "aiomysql" if IS_ASYNC else "pymysql")
 without_gateway("WITHOUT_GATEWAY" in os.environ)
+
+
+def url_of(database):
+    if not (port := os.environ.get(f"MYSQL_PORT_{database}")):
+        return URL + database
+    tls = f"?ssl_ca={os.environ['CERTIFICATE']}" if "MYSQL_TLS" in os.environ else ""
+    return f"mysql+{MYSQL_DBAPI}://me:secret@127.0.0.1:{port}/{database}{tls}"
 
 
 def new_model():
@@ -45,7 +53,7 @@ def new_model():
 
 new_engine, new_maker = (create_async_engine, async_sessionmaker) if IS_ASYNC else (create_engine, sessionmaker)
 pools = [pool.split(":") for pool in os.environ["POOLS"].split()]
-engines = {db: new_engine(URL + database, pool_size=int(size), max_overflow=0) for db, database, size in pools}
+engines = {db: new_engine(url_of(database), pool_size=int(size), max_overflow=0) for db, database, size in pools}
 models = {db: new_model() for db in engines}
 if os.environ.get("BINDS"):
     makers = dict.fromkeys(models, new_maker(binds={models[db]: engines[db] for db in models}))

@@ -5,6 +5,7 @@ loop, and with SQLAlchemy's after_commit event.
 """
 
 import asyncio
+import os
 import time
 from contextlib import nullcontext, suppress
 from functools import cache
@@ -12,14 +13,15 @@ from functools import cache
 import driver
 from driver import IS_ASYNC, engines, models, native, new_maker, services, wait, within
 from opentelemetry import propagate, trace
-from pactum_sqlalchemy import Key, commit_together, is_conflict
+from pactum_sqlalchemy import Key, commit_together, declare_global, is_conflict
 from sqlalchemy import event, text
 
 
 @cache
 def set_up(timeout=None, name=None, waiting_rule=True):
     maker = new_maker(binds={models[db]: engines[db] for db in models})
-    return maker, commit_together(maker, timeout=timeout, name=name, waiting_rule=waiting_rule)
+    options = {"always_global": True} if os.environ.get("ALWAYS_GLOBAL") == "true" else {}
+    return maker, commit_together(maker, timeout=timeout, name=name, waiting_rule=waiting_rule, **options)
 
 
 Session, pactum = set_up()
@@ -46,6 +48,8 @@ class Program(driver.Program):
                 self.nest(session, steps)
             case "atomic" | "transaction" | "once":
                 self.repeat(step, step.get("retries", 0))
+            case "declared":
+                self.repeat(step, 0)
             case "hook":
                 self.add_hook(session.sync_session if IS_ASYNC else session, steps)
             case "call":
@@ -92,6 +96,8 @@ class Program(driver.Program):
             for db, model in models.items():
                 engine = engines[db].execution_options(**mode)
                 (session.sync_session if IS_ASYNC else session).bind_mapper(model, blocking(engine))
+        if step["op"] == "declared":
+            declare_global(session)
         if "key" in step:
             return self.with_key(session, step)
         self.run(step["steps"], in_both(session))

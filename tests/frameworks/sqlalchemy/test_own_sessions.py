@@ -16,6 +16,7 @@ from pactum_sqlalchemy import Aborted, Key, Pactum, Refused, commit_together, is
 from pactum_sqlalchemy.httpx import Transport
 from sqlalchemy import Column, Integer, create_engine, event, exc, select, text
 from sqlalchemy.orm import Session, SessionTransaction, declarative_base, scoped_session, sessionmaker
+from steps import IN_MYSQL
 
 pytestmark = [pytest.mark.only("sqlalchemy:session"), pytest.mark.filterwarnings("error::sqlalchemy.exc.SAWarning")]
 
@@ -34,6 +35,8 @@ Order, Item, Third = MODELS.values()
 
 
 def engine_for(stage, db, port=None, **options):
+    if db in stage.in_mysql:
+        return create_engine(stage.mysql_url(db, port or stage.balancer.port), **options)
     url = stage.url(db, port or stage.balancer.port)
     return create_engine("postgresql+psycopg:" + url.partition(":")[2], **options)
 
@@ -42,7 +45,7 @@ def engine_for(stage, db, port=None, **options):
 def shop(variant, stage):
     binds = {model: engine_for(stage, db, pool_size=4, max_overflow=0) for db, model in MODELS.items()}
     maker = sessionmaker(binds[Order], binds=binds)
-    yield SimpleNamespace(Session=maker, binds=binds, pactum=commit_together(maker))
+    yield SimpleNamespace(Session=maker, binds=binds, pactum=commit_together(maker, always_global=bool(IN_MYSQL)))
     assert [engine.pool.checkedout() for engine in binds.values()] == [0, 0, 0]
     for engine in binds.values():
         engine.dispose()
@@ -79,12 +82,13 @@ def test_a_commit_includes_a_savepoint_that_is_still_open(shop, stage):
 @pytest.mark.parametrize("failing", [Order, Item])
 def test_a_class_and_a_scoped_session_commit_together(shop, failing):
     for sessions in type("Own", (Session,), {}), scoped_session(sessionmaker()):
-        commit_together(sessions)
+        commit_together(sessions, always_global=bool(IN_MYSQL))
         with sessions(binds=shop.binds) as session, pytest.raises(exc.IntegrityError):
             session.add_all([Order(n=1), Item(n=1), failing(n=1)])
             session.commit()
 
 
+@pytest.mark.postgres("orders")
 def test_execution_options_apply_in_both_forms(shop, stage):
     stage.direct["orders"].execute("CREATE SCHEMA tenant CREATE TABLE notes (id serial, n int)")
 
@@ -176,6 +180,7 @@ def test_a_fixture_rolls_back_at_a_gateway(shop, request):
         stock.rollback()
 
 
+@pytest.mark.postgres("stock")
 def test_a_spare_connection_has_the_setup_of_its_pool(shop, stage):
     engine = shop.binds[Item]
     event.listen(engine, "connect", lambda raw, _: (raw.execute("SET shop.tenant = 7"), raw.commit()))
@@ -192,6 +197,7 @@ def test_a_spare_connection_has_the_setup_of_its_pool(shop, stage):
         assert tenants(Order, Item) == [None, "7"]
 
 
+@pytest.mark.postgres("orders")
 def test_a_helpers_commit_waits_for_the_result_of_its_key(shop, stage):
     def sell(then):
         session.add_all(rows := [Order(n=1), Item(n=1)])

@@ -6,6 +6,7 @@
 | resources | temporary folders and free ports, which are released when the program ends |
 | processes | child processes, which are stopped when the program ends |
 | postgres | temporary PostgreSQL servers |
+| mysql | temporary MariaDB and MySQL servers |
 | programs | the command `pactum` as a coordinator, a gateway, a relay, or an operator's tool |
 | proxy | a TCP proxy that delays, cuts or silences connections |
 | web | an HTTP client and an HTTP server |

@@ -47,7 +47,15 @@ public class Driver {
     }
 
     static HikariDataSource pool(String database) {
-        return pool(System.getenv("GATEWAY_PORT"), database);
+        var pool = pool(System.getenv("GATEWAY_PORT"), database);
+        var port = System.getenv("MYSQL_PORT_" + database);
+        if (port != null) {
+            var scheme = System.getenv().getOrDefault("MYSQL_DRIVER", System.getenv("MYSQL"));
+            var tls = System.getenv("MYSQL_TLS") == null ? "" : scheme.equals("mysql") ? "REQUIRED" : "trust";
+            var options = tls.isEmpty() ? "allowPublicKeyRetrieval=true" : "sslMode=" + tls;
+            pool.setJdbcUrl("jdbc:" + scheme + "://127.0.0.1:" + port + "/" + database + "?" + options);
+        }
+        return pool;
     }
 
     private static HikariDataSource pool(String port, String database) {

@@ -54,6 +54,7 @@ class Hazards {
             case "requires_new" -> methods.requiresNew(inner);
             case "not_supported" -> methods.notSupported(inner);
             case "read_only" -> methods.readOnly(inner);
+            case "declared" -> methods.declared(inner);
             case "without_waiting_rule" -> methods.withoutWaitingRule(inner);
             case "serializable" -> methods.serializable(inner);
             case "query" -> notes.addAll(databases.jdbc(step.db()).queryForList(step.text(), String.class));

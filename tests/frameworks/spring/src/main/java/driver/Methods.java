@@ -53,6 +53,11 @@ class Methods {
         work.run();
     }
 
+    @Transactional(label = PactumTransactionManager.GLOBAL)
+    public void declared(Runnable work) {
+        work.run();
+    }
+
     @Transactional(isolation = Isolation.SERIALIZABLE, timeout = 600)
     public void serializable(Runnable work) {
         work.run();
