@@ -18,12 +18,36 @@ pub async fn start(
     databases: &[Database],
     observer: Observer,
 ) -> anyhow::Result<(Gateway, SocketAddr)> {
-    let (mut options, listener) = (Options::default(), TcpListener::bind("127.0.0.1:0").await?);
-    options.observer = observer;
-    let (gateway, address) =
-        (Gateway::start(pactum.clone(), databases.to_vec(), options).await?, listener.local_addr()?);
+    let (gateway, listener) = start_unheard(pactum, databases, observer).await?;
+    let address = listener.local_addr()?;
     gateway.listen(Listener::Tcp(listener));
     Ok((gateway, address))
+}
+
+/// The same for one database of either kind.
+pub(crate) async fn start_for(
+    pactum: &Pactum,
+    (name, url): (&str, &str),
+    observer: Observer,
+) -> anyhow::Result<(Gateway, SocketAddr)> {
+    let databases = [Database::new(name, url)?];
+    if !Database::is_mysql(url) {
+        return start(pactum, &databases, observer).await;
+    }
+    let (gateway, listener) = start_unheard(pactum, &databases, observer).await?;
+    let address = listener.local_addr()?;
+    gateway.listen_for(name, Listener::Tcp(listener), None);
+    Ok((gateway, address))
+}
+
+async fn start_unheard(
+    pactum: &Pactum,
+    databases: &[Database],
+    observer: Observer,
+) -> anyhow::Result<(Gateway, TcpListener)> {
+    let (mut options, listener) = (Options::default(), TcpListener::bind("127.0.0.1:0").await?);
+    options.observer = observer;
+    Ok((Gateway::start(pactum.clone(), databases.to_vec(), options).await?, listener))
 }
 
 /// How a client reaches a database through the gateway, with the login of `url`.

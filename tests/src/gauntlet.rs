@@ -58,7 +58,7 @@ use self::report::{Report, say, tell_evidence};
 use self::stage::{IN_BANK, ONE, Stage, THREE};
 use self::targets::Targets;
 
-/// The mode in which the banks in PostgreSQL are reached only through gateways.
+/// The mode in which the banks are reached only through gateways.
 const WITH_GATEWAYS: &str = "gateway-gauntlet";
 /// How often the counters are compared with their targets.
 const LOOK: Duration = Duration::from_millis(250);

@@ -1,4 +1,4 @@
-//! The gauntlet with gateways in front of the banks in PostgreSQL, whose branches are open, yet prepared (C12).
+//! The gauntlet with gateways in front of the banks in PostgreSQL and MariaDB, whose branches are open, yet prepared (C12).
 
 use pactum_tests::gauntlet::Outcome;
 

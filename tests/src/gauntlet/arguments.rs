@@ -49,7 +49,7 @@ pub(crate) enum Mode {
     /// The same faults with the log in the first bank's database. The services' branches there commit together with the
     /// decision.
     LastBranch(Run),
-    /// The same faults with a gateway in each process that reaches a bank in PostgreSQL. The services' transactions begin and
+    /// The same faults with a gateway in each process that reaches a bank. The services' transactions begin and
     /// commit there.
     Gateway(Run),
     /// Makes transfers with the log and the first bank in empty databases of the caller, who also makes the faults. Ends when
@@ -123,7 +123,7 @@ pub(crate) struct RoleArguments {
     /// The seed of an application's transfers.
     #[arg(long, default_value_t = 0)]
     pub(crate) seed: u64,
-    /// The banks in PostgreSQL are reached through gateways.
+    /// The banks are reached through gateways.
     #[arg(long)]
     pub(crate) gateways: bool,
     /// Set if the log and the first bank have standbys: the coordinators' `log_standbys_min`.

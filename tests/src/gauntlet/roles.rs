@@ -12,6 +12,7 @@
 
 mod application;
 mod bank;
+mod client;
 mod coordinator;
 mod service;
 mod teller;

@@ -9,9 +9,9 @@ pub(crate) enum Way {
     Connection,
     /// With statements that run at the commit.
     AtCommit,
-    /// On a connection to MariaDB.
+    /// On a connection to MariaDB. In a run with gateways, it leads through one.
     Mariadb,
-    /// In an ordinary transaction through a gateway.
+    /// In an ordinary transaction of PostgreSQL through a gateway.
     Gateway,
 }
 

@@ -9,14 +9,14 @@ use pactum::application::Standing;
 use pactum::error::Certainty;
 use pactum::{Branch, CommitError, Context, Outcome, Pactum, TransactionId};
 use pactum_proto::headers::{EnlistedHeader, format_enlisted, parse_enlisted};
-use sqlx::PgPool;
 use tokio::task::JoinSet;
 
-use super::teller::{Teller, at_postgres};
+use super::client::Pool;
+use super::teller::{Teller, at_gateway};
 use super::throttle::Throttle;
 use super::{Shared, ready};
 use crate::dice::Dice;
-use crate::gateway::{BEGIN, INCLUDE, call, is_unknown};
+use crate::gateway::is_unknown;
 use crate::gauntlet::arguments::RoleArguments;
 use crate::gauntlet::journal::{Journal, Shape, Told, Transfer};
 use crate::gauntlet::ledger::{ACCOUNTS, BANKS, Leg, POPULAR};
@@ -222,20 +222,20 @@ impl Application {
     }
 
     /// The first leg's local transaction is the root.
-    async fn at_gateway(&self, order: &Order, pool: &PgPool, dice: &mut Dice) -> Told {
+    async fn at_gateway(&self, order: &Order, pool: &Pool, dice: &mut Dice) -> Told {
         let [(_, first), (bank, second)] = &order.work[..] else { unreachable!("a transfer has two legs") };
-        let seconds = dice.time(TIMEOUT_MILLISECONDS).as_secs().to_string();
+        let seconds = dice.time(TIMEOUT_MILLISECONDS).as_secs();
         self.journal.begun(&order.transfer);
         let working = async {
-            let mut root = pool.begin().await?;
-            let context = Context::parse(&call(&mut root, BEGIN, &seconds).await?)?;
-            at_postgres(&mut root, first).await?;
+            let mut root = pool.local().await?;
+            let context = Context::parse(&root.begin(seconds).await?)?;
+            at_gateway(&mut root, first).await?;
             self.banks.work(*bank, &context, second, dice).await.map_err(anyhow::Error::msg)?;
             let enlisted = format_enlisted(&EnlistedHeader {
                 branches: context.enlisted(),
                 ..EnlistedHeader::default()
             });
-            let receipt = call(&mut root, INCLUDE, &enlisted.unwrap_or_default()).await?;
+            let receipt = root.finish(&enlisted.unwrap_or_default()).await?;
             let branches = parse_enlisted(receipt.split_once('/').unwrap_or_default().1)?.branches;
             anyhow::Ok((root, context.id(), branches))
         };

@@ -24,7 +24,7 @@ const REPORT: Duration = Duration::from_millis(100);
 
 pub(super) async fn run(arguments: RoleArguments, shared: Arc<Shared>) -> anyhow::Result<()> {
     let observer = observer(&shared);
-    let (bank, participant) = if arguments.gateways && arguments.database.starts_with("postgres") {
+    let (bank, participant) = if arguments.gateways {
         let pactum = Pactum::builder_strict(arguments.coordinators.clone()).connect_lazy()?;
         let database = (&*arguments.name, &*arguments.database);
         (Teller::start_gateway(&pactum, database, CONNECTIONS_MAX, &observer).await?, None)

@@ -8,11 +8,11 @@ use pactum::observe::Observer;
 use pactum::participant::ParticipantBuilder;
 use pactum::resource::{MysqlResource, NoVote, PostgresResource};
 use pactum::{Context, Lease, Pactum, Statement};
-use pactum_gateway::{Database, Gateway};
+use pactum_gateway::Gateway;
 use pactum_proto::headers::{format_context, parse_enlisted};
-use sqlx::postgres::PgPoolOptions;
 use sqlx::{MySqlConnection, PgConnection, PgPool};
 
+use super::client::{Local, Pool};
 use crate::gateway;
 use crate::gauntlet::arguments::RoleArguments;
 use crate::gauntlet::ledger::{self, mariadb};
@@ -29,7 +29,7 @@ pub(super) enum Teller {
     Postgres(PostgresResource, LostLease),
     Mariadb(MysqlResource),
     /// A pool whose connections lead through the gateway, which is a participant of its own.
-    Gateway(PgPool, Arc<Gateway>),
+    Gateway(Pool, Arc<Gateway>),
 }
 
 impl Teller {
@@ -63,7 +63,7 @@ impl Teller {
         Ok(Self::Postgres(if has_standbys { resource.witnessed() } else { resource }, lease))
     }
 
-    /// Starts a gateway for a bank in PostgreSQL, as soon as that answers.
+    /// Starts a gateway for a bank, as soon as that answers.
     pub(super) async fn start_gateway(
         pactum: &Pactum,
         (name, url): (&str, &str),
@@ -71,15 +71,10 @@ impl Teller {
         observer: &Observer,
     ) -> anyhow::Result<Self> {
         loop {
-            match gateway::start(pactum, &[Database::new(name, url)?], observer.clone()).await {
+            match gateway::start_for(pactum, (name, url), observer.clone()).await {
                 Ok((gateway, address)) => {
-                    let pool = PgPoolOptions::new()
-                        .max_connections(connections_max)
-                        .acquire_timeout(Duration::from_secs(5));
-                    return Ok(Self::Gateway(
-                        pool.connect_lazy_with(gateway::through(address, name, url)?),
-                        Arc::new(gateway),
-                    ));
+                    let pool = Pool::new(address, name, url, connections_max)?;
+                    return Ok(Self::Gateway(pool, Arc::new(gateway)));
                 }
                 Err(error) => tracing::warn!(%error, "the gateway cannot start yet"),
             }
@@ -125,11 +120,17 @@ impl Teller {
                 Ok(branch.enlist().await?)
             }
             Self::Gateway(pool, _) => {
-                let (mut local, header) =
-                    (pool.begin().await?, format_context(&context.id(), context.time_left()));
-                let enlisted = parse_enlisted(&gateway::call(&mut local, gateway::JOIN, &header).await?)?;
-                enlisted.branches.into_iter().for_each(|branch| context.record_enlisted(branch));
-                at_postgres(&mut local, work).await?;
+                let mut local = pool.local().await?;
+                let joined = local.join(&format_context(&context.id(), context.time_left())).await?;
+                let record = |enlisted: &str| {
+                    parse_enlisted(enlisted)
+                        .map(|it| it.branches.into_iter().for_each(|it| context.record_enlisted(it)))
+                };
+                joined.as_deref().map(record).transpose()?;
+                at_gateway(&mut local, work).await?;
+                if joined.is_none() {
+                    record(&local.finish("").await?)?;
+                }
                 let committed = local.commit().await;
                 // As above.
                 if work.flaw.is_some() { Ok(()) } else { Ok(committed?) }
@@ -151,7 +152,14 @@ fn not_on_its_way<T>(work: &Work) -> anyhow::Result<T> {
     anyhow::bail!("this way cannot do {}", work.text())
 }
 
-pub(super) async fn at_postgres(connection: &mut PgConnection, work: &Work) -> anyhow::Result<()> {
+pub(super) async fn at_gateway(local: &mut Local, work: &Work) -> anyhow::Result<()> {
+    match local {
+        Local::Postgres(local) => at_postgres(local, work).await,
+        Local::Mariadb(xa) => at_mariadb(&mut xa.connection, work).await,
+    }
+}
+
+async fn at_postgres(connection: &mut PgConnection, work: &Work) -> anyhow::Result<()> {
     ledger::apply(connection, &work.leg).await?;
     match work.flaw {
         None => {}
