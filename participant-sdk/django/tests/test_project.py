@@ -56,6 +56,14 @@ def test_checks_name_a_wrong_setting(more, found):
     assert status == ("E" in found) and all(f"pactum.{each}" in output for each in found.split()), output
 
 
+def test_mysql_is_refused():
+    more = "import pymysql; pymysql.install_as_MySQLdb()\n"
+    more += "DATABASES['plain'] = {'ENGINE': 'django.db.backends.mysql', 'NAME': 'stock'}"
+    block = "import pactum_django\nwith pactum_django.atomic('default', 'plain'): pass"
+    for command in ["check"], ["shell", "--command", block]:
+        assert "MySQL and MariaDB cannot take part" in python("manage.py", *command, MORE=more)[1]
+
+
 def test_a_query_cache_is_refused(monkeypatch):
     monkeypatch.setattr(settings, "INSTALLED_APPS", ["cachalot"])
     for named, found in [("supported_only", []), (["log"], []), (["stock"], ["pactum.E007"])]:

@@ -1,7 +1,7 @@
 import type { Pool } from "pg";
 import { BlockClient } from "./block-client";
 import { type Database, databases, listenForErrors } from "./database";
-import { ignore } from "./errors";
+import { ignore, UsageError } from "./errors";
 import { overlay } from "./overlay";
 import { currentBlock, refuseInBlock } from "./scope";
 import { shared } from "./shared";
@@ -13,6 +13,8 @@ import { SPARE } from "./spares";
  */
 const wrappers = shared("wrappers", new WeakMap<Pool, Pool>());
 
+const NO_MYSQL = "pactum-pg works only with PostgreSQL: MySQL and MariaDB take part from Spring, SQLAlchemy, Go or Rust";
+
 /**
  * Wraps a pool, so that its statements inside `atomic()` or `join()` run in that transaction. Other statements run as
  * before.
@@ -20,6 +22,7 @@ const wrappers = shared("wrappers", new WeakMap<Pool, Pool>());
 export function wrapPool(pool: Pool): Pool {
   const known = wrappers.get(pool);
   if (known) return known;
+  if ("getConnection" in pool && !("connect" in pool)) throw new UsageError(NO_MYSQL);
 
   let spare: Pool | undefined;
   const lease = (from: Pool) => from.connect().then((client) => ({ client, release: client.release }));
@@ -77,6 +80,7 @@ function newSpare(pool: Pool): Pool {
 
 /** Wraps the module `pg`, for a library such as TypeORM that makes its pools itself. Each new pool is then wrapped. */
 export function wrapDriver<D extends { Pool: typeof Pool }>(driver: D): D {
+  if ("createPool" in driver) throw new UsageError(NO_MYSQL);
   const wrapping = new Proxy(driver.Pool, { construct: (type, [config]) => wrapPool(new type(config)) });
   return { ...driver, Pool: wrapping };
 }

@@ -14,7 +14,8 @@ import { TransactionRollbackError } from "drizzle-orm";
 import { drizzle } from "drizzle-orm/node-postgres";
 import express from "express";
 import knex from "knex";
-import { atomic, callService, fetchInTransaction, joinCaller, outside, wrapDrizzle, wrapPool } from "pactum-pg";
+import mysql from "mysql2";
+import { atomic, callService, fetchInTransaction, joinCaller, outside, wrapDriver, wrapDrizzle, wrapPool } from "pactum-pg";
 import { PactumClient } from "pactum-pg/knex";
 import pg from "pg";
 import { notes, settings } from "./variants.mjs";
@@ -268,4 +269,10 @@ test("a redirect is not followed", async () => {
     callWithOrder((_, response) => response.writeHead(307, { location: "/" }).end()),
     /307/,
   );
+});
+
+test("MySQL is refused", () => {
+  const other = mysql.createPool({});
+  for (const each of [other, other.promise()]) assert.throws(() => wrapPool(each as never), /only with PostgreSQL/);
+  assert.throws(() => wrapDriver(mysql as never), /only with PostgreSQL/);
 });

@@ -18,6 +18,7 @@ from django.utils.asyncio import async_unsafe
 from .backend import PactumMixin, current, in_snapshot
 from .config import independent
 from .errors import may_pass
+from .foreign import NO_MYSQL
 from .gateway import TIMEOUT_MAX
 from .shared import SharedTransaction
 
@@ -31,7 +32,8 @@ _entered = Local(thread_critical=True)
 def member(alias: str) -> PactumMixin:
     database, shared = connections[alias], current()
     if not isinstance(database, PactumMixin):
-        raise ImproperlyConfigured(f"Database {alias!r} needs the ENGINE 'pactum_django'.")
+        needs = f"is refused. {NO_MYSQL}" if database.vendor == "mysql" else "needs the ENGINE 'pactum_django'."
+        raise ImproperlyConfigured(f"Database {alias!r} {needs}")
     if alias in independent() or shared and database not in shared.members:
         raise ImproperlyConfigured(f"Database {alias!r} is left out by PACTUM_INDEPENDENT or non_atomic_requests.")
     return database

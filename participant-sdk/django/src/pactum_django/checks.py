@@ -9,7 +9,7 @@ from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, Error, NotSupportedError, connections
 
-from . import gateway, middleware
+from . import foreign, gateway, middleware
 from .backend import PactumMixin
 from .blocks import member
 from .config import independent, job_queue
@@ -32,7 +32,7 @@ def _databases() -> Iterator[checks.CheckMessage]:
         alias, given = database.alias, database.settings_dict
         if not isinstance(database, PactumMixin):
             if alias not in independent() and not given["TEST"]["MIRROR"] and given["NAME"]:
-                hint = "Give it the ENGINE 'pactum_django', or list it in PACTUM_INDEPENDENT."
+                hint = foreign.cure(database)
                 yield checks.Warning(
                     f"Writes to {alias!r} are refused in Pactum's transactions.", hint, id="pactum.W001"
                 )

@@ -11,6 +11,14 @@ from django.db.transaction import TransactionManagementError, atomic
 from . import gateway
 from .statements import UNWRAPPED, may_write, text
 
+NO_MYSQL = "In Django, MySQL and MariaDB cannot take part."
+
+
+def cure(database: BaseDatabaseWrapper) -> str:
+    if database.vendor == "mysql":
+        return f"{NO_MYSQL} List it in PACTUM_INDEPENDENT."
+    return "Give it the ENGINE 'pactum_django', or list it in PACTUM_INDEPENDENT."
+
 
 @contextmanager
 def replaced(database: BaseDatabaseWrapper, attributes: Mapping[str, object]) -> Iterator[None]:
@@ -32,10 +40,7 @@ def only_reads(database: BaseDatabaseWrapper, root: BaseDatabaseWrapper) -> Iter
 
     def refuse_if(has_written: bool) -> None:
         if has_written:
-            raise TransactionManagementError(
-                f"A write to {database.alias!r} would commit alone. Give it the ENGINE 'pactum_django', "
-                "or list it in PACTUM_INDEPENDENT."
-            )
+            raise TransactionManagementError(f"A write to {database.alias!r} would commit alone. {cure(database)}")
 
     def guard(execute: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         if guard in database.execute_wrappers:
