@@ -16,7 +16,7 @@ use sqlx::MySqlConnection;
 use super::finish::see_fate;
 use super::marker::{self, Anchor, Key, evidence, is_locked};
 use super::server::{Kind, Server};
-use super::sessions::{Listed, after_renewal, anchor, is_denied, list};
+use super::sessions::{Listed, OPEN, after_renewal, anchor, is_denied, list};
 use super::sql::{Sql, column, count, send};
 use super::state::Inner;
 use crate::resource::ending::{Fate, Phase2 as _};
@@ -26,9 +26,6 @@ use crate::session::examine::{
     OtherCluster, PreparedFindings,
 };
 use crate::session::resource::HookError;
-
-/// The connection of each transaction (0 if it has none), the number of its locked rows.
-const LOCKS: &str = "SELECT trx_mysql_thread_id, trx_rows_locked FROM information_schema.innodb_trx";
 
 /// Who waits for whom: the connection that holds the lock, the one that waits, its user, for how many seconds.
 const WAITS: &str = "SELECT holds.trx_mysql_thread_id, waits.trx_mysql_thread_id, session.user, \
@@ -173,11 +170,14 @@ async fn findings(
         };
         // Without a session, a branch is known by its locks only if there is no other.
         let is_connected = server.kind == Kind::MariaDb
-            && locks.rows.iter().any(|(connection, _)| *connection == listed.owner);
+            && locks
+                .rows
+                .iter()
+                .any(|(connection, age, _)| *connection == listed.owner && listed.has_age(*age));
         let connection = if is_connected { listed.owner } else { 0 };
-        let mut held = locks.rows.iter().filter(|(holder, _)| *holder == connection);
+        let mut held = locks.rows.iter().filter(|(holder, ..)| *holder == connection);
         let (first, more) = (held.next(), held.next());
-        if let (Some((_, rows)), None) = (first, more) {
+        if let (Some((.., rows)), None) = (first, more) {
             finding.locks = u32::try_from(*rows).unwrap_or(u32::MAX);
             let blocked = locks.waits.iter().filter(|(holder, _)| *holder == connection);
             finding.blocked =
@@ -195,13 +195,14 @@ async fn findings(
 
 /// Locked rows and waiting sessions, each by the connection that holds the lock.
 struct Locks {
-    rows: Vec<(u64, u64)>,
+    /// As [`OPEN`] has them.
+    rows: Vec<(u64, u64, u64)>,
     waits: Vec<(u64, BlockedSession)>,
 }
 
 async fn locks(session: &mut MySqlConnection, kind: Kind) -> Result<Locks, sqlx::Error> {
-    let rows = send(session, after_renewal().text(LOCKS)).await?;
-    let rows = rows.iter().map(|row| Ok((count(row, 0)?, count(row, 1)?)));
+    let rows = send(session, after_renewal().text(OPEN)).await?;
+    let rows = rows.iter().map(|row| Ok((count(row, 0)?, count(row, 1)?, count(row, 2)?)));
     let rows = rows.collect::<Result<_, sqlx::Error>>()?;
     let waits = send(session, pairs(Sql::default().text(WAITS), kind).text(WAITS_END)).await?;
     let waits = waits.iter().map(|row| {

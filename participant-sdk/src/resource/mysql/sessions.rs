@@ -31,10 +31,10 @@ pub(super) const RENEWED_AFTER: Duration = Duration::from_millis(150);
 /// a branch, or wait for its rows, would keep it from being ended. After a second they go on without the lock.
 const RENEWING: &str = "DO GET_LOCK('pactum:innodb_trx', 1)";
 
-/// The connections with open transactions, and for how many seconds these have been open. The owner of a prepared branch
-/// waits for no lock.
-const OPEN: &str = "SELECT trx_mysql_thread_id, \
-     GREATEST(TIMESTAMPDIFF(SECOND, trx_started, CONVERT_TZ(NOW(), @@SESSION.time_zone, 'SYSTEM')), 0) \
+/// The connection of each transaction (0 if it has none), its age in seconds, and the number of its locked rows. The owner of a
+/// prepared branch waits for no lock.
+pub(super) const OPEN: &str = "SELECT trx_mysql_thread_id, \
+     GREATEST(TIMESTAMPDIFF(SECOND, trx_started, CONVERT_TZ(NOW(), @@SESSION.time_zone, 'SYSTEM')), 0), trx_rows_locked \
      FROM information_schema.innodb_trx WHERE trx_state <> 'LOCK WAIT'";
 
 /// Both ages are in whole seconds, and are read one after the other.
@@ -50,6 +50,14 @@ pub(super) struct Listed {
     /// The connection that prepared it. Numbers begin again when the server restarts.
     pub(super) owner: u64,
     pub(super) prepared_for: Duration,
+}
+
+impl Listed {
+    /// Whether the owner's transaction of this age can be the branch. A younger one is the next work of a lent session, or that of
+    /// a connection with the same number after the server's restart.
+    pub(super) fn has_age(&self, seconds: u64) -> bool {
+        seconds + CLOCK_SLACK >= self.prepared_for.as_secs()
+    }
 }
 
 /// The branches that this process has prepared at MariaDB, and that their sessions are known to have let go of.
@@ -122,11 +130,8 @@ impl Inner {
             });
             let open = control.conclude(read, "reading innodb_trx")?;
             if open.contains_key(&own) {
-                // After the server's restart another connection may have the same number. Its transaction is younger.
-                let is_open = |branch: &Listed| {
-                    let seconds = open.get(&branch.owner);
-                    seconds.is_some_and(|seconds| seconds + CLOCK_SLACK >= branch.prepared_for.as_secs())
-                };
+                let is_open =
+                    |branch: &Listed| open.get(&branch.owner).is_some_and(|age| branch.has_age(*age));
                 return Ok(branches.iter().map(is_open).collect());
             }
             // Some more, since another process may read it at the same pace.
