@@ -35,6 +35,8 @@ TABLES = [
         INSERT INTO notes (n) VALUES (@n);
     END""",
 ]
+#: The table `conflicts` must survive a rollback, and GTIDs forbid such a table in a transaction.
+SETTINGS = {"mariadb": {}, "mysql": {"gtid_mode": "OFF", "enforce_gtid_consistency": "OFF"}}
 IDS = {"mariadb": "CREATE SEQUENCE notes_id_seq", "mysql": "CREATE TABLE notes_id_seq AS SELECT 1 AS next_val"}
 
 
@@ -110,7 +112,7 @@ class MysqlStage(Stage):
     balancer_class = Balancer
 
     def __init__(self, on_disk, kind, databases):
-        self.mysql = Mysql(kind, *databases, on_disk=on_disk, with_tls=True)
+        self.mysql = Mysql(kind, *databases, on_disk=on_disk, with_tls=True, **SETTINGS[kind])
         self.in_mysql = databases
         #: For each port of PostgreSQL's protocol, the ports at which MySQL's databases are reached in the same way.
         self.mysql_ports_at = {}

@@ -9,7 +9,7 @@ from uuid import uuid4
 
 import pytest
 from clients import Driver
-from kit import until
+from kit import try_pactum, until
 from kit.sql import value
 from mysql_stage import Connection
 from steps import RAISE, atomic, both, both_now, call, caught, fails, insert, lock, must, note, once, sql, write
@@ -131,3 +131,10 @@ def test_tls_works_with_each_driver(variant, stage):
             app.run(once(*both_now(1)), caught(once(*both_now(2), RAISE)))
         stage.expect([1], [1])
     stage.stop_gateway(port)
+
+
+def test_a_certificate_for_clients_needs_tls_to_the_server(stage):
+    keys = [f"--listen-{name}={stage.folder}/{name}.pem" for name in ("cert", "key")]
+    database = f"--database=stock={stage.mysql.url('stock')}?listen=0"
+    answer = try_pactum("gateway", "--listen=127.0.0.1:0", f"--log={stage.url('log')}", database, *keys)
+    assert answer.code == 2 and "ssl-mode=required" in answer.text

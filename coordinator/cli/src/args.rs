@@ -34,7 +34,7 @@ pub(crate) enum Command {
     Dev(command::dev::Dev),
     /// Run a coordinator
     Serve(command::serve::Serve),
-    /// Let any PostgreSQL client take part in transactions, without an SDK
+    /// Let clients of PostgreSQL and MySQL take part in transactions, without an SDK
     Gateway(command::gateway::GatewayCommand),
     /// Send the messages that transactions have published to NATS, Kafka or a webhook
     #[cfg(feature = "relay")]

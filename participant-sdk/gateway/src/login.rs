@@ -31,7 +31,7 @@ use crate::socket::Socket;
 #[derive(Clone)]
 pub struct ClientTls {
     config: Arc<dyn Fn() -> ServerConfig + Send + Sync>,
-    is_required: bool,
+    pub(crate) is_required: bool,
 }
 
 impl ClientTls {

@@ -1,5 +1,6 @@
 //! A MySQL or MariaDB database behind the gateway, and the connections that its clients get.
 
+use std::borrow::Cow;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -61,6 +62,10 @@ impl Address {
         let malformed = "write it like mysql://user:password@host/database?listen=7604, and in a user name or password @ as \
                          %40, : as %3A, / as %2F, ? as %3F, # as %23 and % as %25";
         let mut url = Url::parse(text).map_err(|_secret| malformed)?;
+        let is_mode = |(key, _): &(Cow<'_, str>, _)| matches!(&**key, "ssl-mode" | "sslmode");
+        if url.query_pairs().filter(is_mode).any(|(_, mode)| mode.parse::<MySqlSslMode>().is_err()) {
+            return Err("ssl-mode must be disabled, preferred, required, verify_ca or verify_identity".into());
+        }
         let options = MySqlConnectOptions::from_url(&url).map_err(|_secret| malformed)?;
         if !url.has_host()
             || url.fragment().is_some()

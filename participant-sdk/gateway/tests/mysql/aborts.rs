@@ -4,7 +4,7 @@ use pactum_test_kit::Sql as _;
 use pactum_test_kit::mysql::MysqlKind;
 use pactum_test_kit::wait::until;
 
-use super::{COMMITTED, commit, on_each};
+use super::{COMMITTED, MysqlServer, Options, Stand, commit, on_each};
 use crate::stand::NONE;
 
 #[tokio::test]
@@ -127,4 +127,23 @@ async fn a_session_that_would_keep_its_prepared_branch_votes_no() {
         }
     })
     .await;
+}
+
+/// A read-only MariaDB also refuses the rollback, and the marker by which the gateway would make sure of the abort.
+#[tokio::test]
+async fn a_server_that_has_become_read_only_is_the_reason_of_the_abort() {
+    for kind in MysqlKind::under_test() {
+        let server = MysqlServer::start(kind).unwrap();
+        let stand = Stand::on(&server, Options::default()).await;
+        let ((mut orders, enter), mut stock) = (stand.root(1).await, stand.stock().await);
+        stock.call(&enter).await;
+        stock.insert(1).await;
+        let branch = stock.call("finish('')").await;
+        stand.direct.run("SET GLOBAL read_only = ON").await;
+
+        stock.fails("SELECT pactum.commit()", &["1402", "1290"]).await;
+        assert_ne!(commit(&mut orders, &branch).await, COMMITTED);
+        stand.direct.run("SET GLOBAL read_only = OFF").await;
+        assert_eq!(stand.items().await, NONE);
+    }
 }

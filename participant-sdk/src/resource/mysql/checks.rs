@@ -70,6 +70,9 @@ async fn probe(
     if let Err(refusal) = apply_rules(inner, session, server.kind).await? {
         return Ok(Ok(Some(refusal)));
     }
+    if is_new(session).await? {
+        return Ok(Ok(Some(String::from(marker::MISSING))));
+    }
     if send(session, Sql::default().text(LOCK_TRIAL)).await?.is_empty() {
         return Ok(Err(HookError::new(
             "an earlier trial commit has not ended: check the disk and the replicas",
@@ -215,7 +218,7 @@ async fn check_for_clients(
         tracing::warn!(
             resource = %inner.name,
             "if clients log in as other users than the gateway, their aborted statements and deadlocks keep their locks until \
-             a time limit: run {cure}"
+             a time limit: run {cure}. Do that only if no client has the gateway's login, which can then write despite read_only"
         );
     }
     Ok(None)

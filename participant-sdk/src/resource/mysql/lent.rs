@@ -8,6 +8,7 @@
 //! ```
 //! Each line is one message, and the server stops at its first error. The savepoint is a guard: if the server has rolled the
 //! work back, the marker must not commit alone. The SDK's own guard would tell JDBC drivers that the session is read-only.
+//! Results are binary, since the client chooses the session's character set.
 //!
 //! The session goes back to its client at once, so MariaDB must let go of the prepared branch, as MySQL does. It does that for
 //! a session that replays a binary log, which `pseudo_slave_mode` pretends.
@@ -139,8 +140,8 @@ impl XaSession {
         let sql = Sql::default().text("XA START ").splice(&self.xid).text("; SAVEPOINT pactum_guard; SET ");
         let sql = waits::take_name(save_limits(sql, kind).text(", @pactum_named = "), &self.name);
         let sql = limit(sql.text("; SET SESSION "), kind, BeginOptions::new(), left);
-        let sql = waits::session_of(sql.text("; SELECT "), &SessionName::new(&self.name));
-        let sql = self.sole_lock(sql.text(", GET_LOCK(")).text(", 0) LIMIT 1");
+        let sql = waits::session_of(sql.text("; SELECT CAST("), &SessionName::new(&self.name));
+        let sql = self.sole_lock(sql.text(" AS BINARY), CAST(GET_LOCK(")).text(", 0) AS BINARY) LIMIT 1");
 
         let not_begun = |message: String| JoinError::from(BranchError::NotBegun { message: message.into() });
         let answer = bounded(session.send(sql.as_str())).await.map_err(|error| match number(&error) {
@@ -206,11 +207,13 @@ impl XaSession {
                 }
             };
             let voted = bounded(self.vote(session)).await;
-            if voted.is_ok() {
-                self.inner.cancelling.over().await;
-            } else if !self.roll_back(session).await && !self.is_read_only {
-                let branch = &enlistment.branch;
-                ending::undo_lost_prepare(branch, || prepare::undo(&self.inner, branch)).await;
+            match &voted {
+                Ok(_) => self.inner.cancelling.over().await,
+                Err(error) if !self.roll_back(session).await && self.may_be_prepared(error).await => {
+                    let branch = &enlistment.branch;
+                    ending::undo_lost_prepare(branch, || prepare::undo(&self.inner, branch)).await;
+                }
+                Err(_) => {}
             }
             let voted = voted.map_err(|error| match number(&error) {
                 Some(TABLE_DENIED) => abort_reason(NO_RIGHT, &error),
@@ -219,6 +222,11 @@ impl XaSession {
             enlistment.end_vote(vote, voted.as_ref());
             voted.map(drop)
         })
+    }
+
+    /// After a vote that has failed. If the server has answered it, no PREPARE is still on its way.
+    async fn may_be_prepared(&self, error: &sqlx::Error) -> bool {
+        !self.is_read_only && (is_lost(error) || !matches!(self.inner.listed(&self.name).await, Ok(None)))
     }
 
     async fn vote(&self, session: &mut dyn ClientSession) -> Result<Prepared, sqlx::Error> {
@@ -230,7 +238,7 @@ impl XaSession {
         }
 
         let execution = prepare::new_execution();
-        let sql = marker::anchor(sql.text("SELECT "), server).text(" LIMIT 1; ");
+        let sql = marker::anchor(sql.text("SELECT CAST("), server).text(" AS BINARY) LIMIT 1; ");
         let sql = marker::insert_for(sql, server, &self.name, execution, &self.id);
         let sql = prepare_and_detach(sql.text("; XA END ").splice(xid).text("; "), server.kind).splice(xid);
         let answer = session.send(self.restore(sql.text("; ")).as_str()).await?;

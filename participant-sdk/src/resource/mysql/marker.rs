@@ -351,6 +351,9 @@ pub(super) fn anchor(sql: Sql, server: &Server) -> Sql {
     floor_table(sql.text(") FROM "), server).text(")")
 }
 
+pub(super) const MISSING: &str = "the tables pactum_marker and pactum_marker_floor are missing or empty, perhaps through a tool for \
+     migrations: restore them with their rows, or restart to create new ones, which cannot prove how earlier branches have ended";
+
 impl Anchor {
     /// Reads the text of [`anchor`].
     pub(super) fn read(row: &MySqlRow, index: usize) -> Result<Self, sqlx::Error> {
@@ -358,9 +361,7 @@ impl Anchor {
     }
 
     pub(super) fn required(text: Option<&str>) -> Result<Self, sqlx::Error> {
-        let missing =
-            "the row of pactum_marker_floor is missing: restore it with a floor no lower than before";
-        text.and_then(Self::parse).ok_or_else(|| sqlx::Error::Protocol(String::from(missing)))
+        text.and_then(Self::parse).ok_or_else(|| sqlx::Error::Protocol(String::from(MISSING)))
     }
 
     pub(super) fn parse(text: &str) -> Option<Self> {

@@ -10,7 +10,7 @@ use sqlx::MySqlConnection;
 use super::marker::{self, Anchor, Key, evidence};
 use super::names;
 use super::server::{Kind, Server};
-use super::sql::{DENIED, Sql, column, count, number, send};
+use super::sql::{DENIED, NO_SUCH_TABLE, Sql, column, count, number, send};
 use super::state::Inner;
 use crate::resource::limits::{bounded, prompt};
 use crate::resource::lookup;
@@ -150,8 +150,11 @@ pub(super) fn after_renewal() -> Sql {
 
 /// Reads which database a session leads to.
 pub(super) async fn anchor(session: &mut MySqlConnection, server: &Server) -> Result<Anchor, sqlx::Error> {
-    let rows = send(session, marker::anchor(Sql::default().text("SELECT "), server)).await?;
-    Anchor::read(rows.last().ok_or(sqlx::Error::RowNotFound)?, 0)
+    let rows = send(session, marker::anchor(Sql::default().text("SELECT "), server)).await;
+    match rows {
+        Err(error) if number(&error) == Some(NO_SUCH_TABLE) => Anchor::required(None),
+        rows => Anchor::read(rows?.last().ok_or(sqlx::Error::RowNotFound)?, 0),
+    }
 }
 
 /// The names of the prepared branches of this database.

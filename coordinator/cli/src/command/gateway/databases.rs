@@ -35,6 +35,9 @@ pub(super) struct Ports {
 impl Ports {
     async fn bind(&self, database: &Database) -> Result<Option<TcpListener>, Failure> {
         let Some(port) = database.client_port() else { return Ok(None) };
+        if let Some(conflict) = database.tls_conflict(self.tls.as_ref()) {
+            return Err(Failure::usage(format!("database {} cannot be used: {conflict}", database.name())));
+        }
         let option = format!("listen= in the URL of database {}", database.name());
         bind_tcp(&option, (self.address, port).into()).await.map(Some)
     }
