@@ -33,6 +33,9 @@ final class Load {
 
         void begin() throws Exception;
 
+        /** Is called before the first statement in the second bank. */
+        default void turnToSecondBank() throws Exception {}
+
         void commit() throws Exception;
 
         void rollback() throws Exception;
@@ -173,8 +176,13 @@ final class Load {
         long[] accounts = {account(place), account(place)};
         try (Connection first = pools[0].source().getConnection();
                 Connection second = pools[1].source().getConnection()) {
+            boolean hasTurned = false;
             for (Step step : script) {
                 boolean isFirst = step.bank() == 0;
+                if (!isFirst && !hasTurned) {
+                    manager.turnToSecondBank();
+                    hasTurned = true;
+                }
                 execute(step, isFirst ? first : second, accounts[step.bank()], isFirst ? -amount : amount);
             }
         } catch (Exception error) {

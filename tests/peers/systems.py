@@ -142,10 +142,14 @@ class System:
 class Java(System):
     """A JVM with a transaction manager."""
 
-    def __init__(self, name, command, banks, directory, shape="AB"):
-        jdbc = "jdbc:postgresql://{0.hostname}:{0.port}{0.path}?user={0.username}&password={0.password}"
-        urls = [jdbc.format(urllib.parse.urlsplit(bank)) for bank in banks]
-        script = ";".join(f"{bank}{sql}" for step in SHAPES[shape] for bank, sql in enumerate(step) if sql)
+    def __init__(self, name, command, banks, directory, shape="AB", steps=()):
+        def jdbc(url):
+            bank, is_mysql = urllib.parse.urlsplit(url), url.startswith("mysql")
+            start = f"jdbc:{'mariadb' if is_mysql else 'postgresql'}://{bank.hostname}:{bank.port}{bank.path}"
+            return f"{start}?user={bank.username}&password={bank.password}" + "&allowPublicKeyRetrieval=true" * is_mysql
+
+        urls = map(jdbc, banks)
+        script = ";".join(f"{bank}{sql}" for step in steps or SHAPES[shape] for bank, sql in enumerate(step) if sql)
         self.load = Child(name, command, "\n".join([*urls, script]), directory)
         self.children = [self.load]
 

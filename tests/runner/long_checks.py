@@ -94,6 +94,7 @@ WHOLE = {
     "django_speed": Layer("Django's views beside those of the last release", "tests/checks/django_speed"),
     "tenants": Layer("a gateway with 5, 50 and 500 databases of one server", "tests/checks/tenants"),
     "gateway_pgx": Layer("a driver's own tests through the gateway", "tests/checks/gateway_pgx"),
+    "gateway_mysql_driver": Layer("the same for a driver of MySQL", "tests/checks/gateway_mysql_driver"),
     "gateway_speed": Layer("the gateway beside PgBouncer and hand-written code", "tests/checks/gateway_speed"),
     "instructions": Layer(
         "the instructions of one transfer, in the service and in the gateway", f"{RELEASE} tests/peers/instructions"
@@ -178,7 +179,7 @@ SOAK = {
     **{"health": 15, "traffic": 45, "incidents": 35, "proxies": 5, "tenants": 20, "provider": 5},
     # Other people's programs
     **{"brokers": 20, "relay_receivers": 10, "traces": 10, "server_versions": 60, "mysql": 10},
-    **{"gateway_clients": 30, "mysql_clients": 60, "gateway_django": 10, "gateway_pgx": 5, "django_packages": 20},
+    **{"gateway_clients": 30, "mysql_clients": 60, "gateway_django": 10, "gateway_pgx": 5, "gateway_mysql_driver": 5, "django_packages": 20},
     # Other builds of the same code
     **{"cargo_test": 20, "queries": 10, "lean": 10},
     # All older releases
@@ -206,7 +207,7 @@ OCCASIONS = {
     "how a way of taking part votes or commits": "cuts",
     "recovery, takeover or the log": "gauntlet last_branch_gauntlet majority_gauntlet patroni",
     "the SQL of the log or the SDK": "sql_mutants",
-    "the gateway": "gateway gateway_gauntlet gateway_django gateway_pgx mysql tenants traffic",
+    "the gateway": "gateway gateway_gauntlet gateway_django gateway_pgx gateway_mysql_driver mysql tenants traffic",
     "a package for a framework": "gateway_clients mysql_clients released_clients",
     "problems or alerts": "health incidents",
     "the relay's scheduler": "relay_simulation relay_receivers",

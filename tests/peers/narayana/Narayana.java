@@ -11,6 +11,7 @@ import jakarta.transaction.TransactionManager;
 import java.sql.Connection;
 import java.time.Duration;
 import org.apache.activemq.artemis.nativo.jlibaio.LibaioContext;
+import org.mariadb.jdbc.MariaDbDataSource;
 import org.postgresql.xa.PGXADataSource;
 
 /** Narayana with its journal store, and the pool of Agroal. */
@@ -42,6 +43,7 @@ final class Narayana implements Load.Manager {
     public Load.Pool open(String name, String url, int connections) throws Exception {
         var integration = new NarayanaTransactionIntegration(
                 manager, new TransactionSynchronizationRegistryImple(), name);
+        var driver = url.startsWith("jdbc:mariadb:") ? MariaDbDataSource.class : PGXADataSource.class;
         var pool = AgroalDataSource.from(new AgroalDataSourceConfigurationSupplier()
                 .connectionPoolConfiguration(settings -> settings.initialSize(connections)
                         .minSize(connections)
@@ -49,7 +51,7 @@ final class Narayana implements Load.Manager {
                         .acquisitionTimeout(Duration.ofSeconds(10))
                         .transactionIntegration(integration)
                         .connectionFactoryConfiguration(factory -> factory.jdbcUrl(url)
-                                .connectionProviderClass(PGXADataSource.class))));
+                                .connectionProviderClass(driver))));
         var opened = new Connection[connections];
         for (int i = 0; i < connections; i++) {
             opened[i] = pool.getConnection();

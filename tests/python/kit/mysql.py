@@ -43,6 +43,7 @@ class Mysql(Process):
     ) -> None:
         self.kind, self.port = kind, free_port()
         home, server = give_to_server(temporary_directory(not on_disk)), program(kind)
+        self.home = home
         (data := home / "data").mkdir()
         as_server: dict[str, Any] = {**server_account(), "env": ENVIRONMENT, "cwd": "/"}
         if with_tls:
