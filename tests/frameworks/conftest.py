@@ -62,8 +62,8 @@ def pytest_generate_tests(metafunc):
 
 def fits_databases(item):
     """Whether the test's databases are of the kinds that it needs."""
-    if item.get_closest_marker("mysql"):
-        return bool(IN_MYSQL)
+    if item.get_closest_marker("mysql") and not IN_MYSQL:
+        return False
     given = getattr(item, "callspec", None)
     usual = [given.params["db"]] if given and "db" in given.params else DATABASES
     return not any(db in IN_MYSQL for mark in item.iter_markers("postgres") for db in mark.args or usual)

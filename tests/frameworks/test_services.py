@@ -42,7 +42,7 @@ def service(stage, n, status=200, db="third"):
                 branch = value(connection, "SELECT pactum.join(%s)", headers["pactum-context"])
             except pymysql.Error as error:
                 connection.rollback()
-                return 500, {"pactum-aborted": f"failed; {error}"}
+                return 500, {"pactum-aborted": f"failed; {error.args[1].partition(',')[0]}"}
             connection.execute(insert(db, n)["text"])
             if status == 409:
                 connection.rollback()

@@ -63,6 +63,7 @@ def test_an_annotated_method_skips_closed_connections(app, stage):
     stage.expect([1, 2], [1, 2])
 
 
+@pytest.mark.postgres("orders")
 def test_a_rollback_by_hand_before_the_second_database_is_noticed(app):
     with fails("by hand"):
         app.run(atomic(insert("orders", 1), sql("orders", "ROLLBACK"), *both_now(2)))
@@ -198,6 +199,7 @@ def test_the_template_does_not_repeat_with_the_entities_of_a_request(app, stage)
     stage.expect(stock=[1])
 
 
+@pytest.mark.postgres("orders")
 def test_a_database_without_the_gateway_can_be_read_but_written_only_alone(app, stage):
     read = sql("direct", "SELECT 1")
     app.run(atomic(read, *both_now(1), read), atomic(insert("orders", 2), read, insert("orders", 3)))
@@ -320,6 +322,7 @@ def test_a_post_commit_listener_runs_only_after_the_global_commit(app, stage, db
 
 
 @with_jpa
+@pytest.mark.postgres("orders")
 def test_the_second_level_cache_gets_only_committed_rows(variant, stage, context):
     stage.direct["stock"].execute("INSERT INTO notes VALUES (0, 1)")
     find = atomic(step("find", db="stock"))

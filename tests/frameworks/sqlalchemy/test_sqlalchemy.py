@@ -127,7 +127,7 @@ def test_a_returned_object_has_its_computed_columns(app, stage):
 
 
 def test_the_error_names_a_missing_gateway(variant, stage):
-    with Driver(variant, stage, stage.server.port) as app, fails("PostgreSQL itself"):
+    with Driver(variant, stage, stage.server.port) as app, fails("PostgreSQL itself|bypasses the gateway"):
         app.run(atomic(*both(1)))
 
 

@@ -1,9 +1,10 @@
 """A branch in MySQL or MariaDB. There `pactum.enter` begins the local transaction, and another call ends it."""
 
+import re
 from contextlib import suppress
 from typing import Any
 
-from sqlalchemy import Connection, Engine, text
+from sqlalchemy import Connection, Engine, TextClause, text
 
 from .branches import Branch
 from .errors import STATE, Aborted, Refused, sqlstate
@@ -15,7 +16,11 @@ PROBE = text("SELECT pactum.catch_up('')")
 COMMIT = text("SELECT pactum.commit()")
 READ_ONLY = text("SET TRANSACTION READ ONLY")
 
-#: The key in a connection's `info` under which its branch is kept while the gateway may have it.
+#: Printable ASCII without quotes and backslashes.
+ARGUMENT = re.compile(r"[ !#-&(-\[\]-~]*")
+
+#: The key in a connection's `info` for the `id` of its branch, while the gateway may have that. A reference would keep
+#: a session that was never closed from being collected.
 ENTERED = "pactum_branch"
 
 #: These drivers tell only the number of an error. 1020 is MariaDB's conflict of two writers.
@@ -53,6 +58,12 @@ class MysqlBranch(Branch):
     #: A conflict, after which the server has rolled back the work so far. The next statement would begin anew.
     conflict: BaseException | None = None
 
+    def ask(self, call: TextClause, **values: object) -> Any:
+        """The gateway knows no escapes. An argument may come from another service, and a valid one needs none."""
+        if not all(ARGUMENT.fullmatch(str(value)) for value in values.values()):
+            raise Aborted("the transaction has aborted: a service's pactum-enlisted is invalid")
+        return super().ask(call, **values)
+
     def begin(self) -> None:
         self.ask(PROBE)
 
@@ -65,7 +76,7 @@ class MysqlBranch(Branch):
         if self.connection.get_execution_options().get("postgresql_readonly") and not self.connection.in_transaction():
             self.connection.execute(READ_ONLY)
 
-        self.connection.info[ENTERED] = self
+        self.connection.info[ENTERED] = id(self)
         try:
             return super().enter(options)
         except Exception as error:
@@ -85,4 +96,4 @@ class MysqlBranch(Branch):
     def is_open(self) -> bool:
         """Whether the connection is in its branch. The server refuses every end by hand."""
         connection = self.connection
-        return not (connection.closed or connection.invalidated) and connection.info.get(ENTERED) is self
+        return not (connection.closed or connection.invalidated) and connection.info.get(ENTERED) == id(self)
