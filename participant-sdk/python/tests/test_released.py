@@ -11,6 +11,7 @@ from support import Coordinator, Database, connected, eventually
 
 import pactum
 from pactum._store_ids import Contents
+from pactum.v1 import types_pb2 as types
 
 SAMPLES = Path(__file__).parents[3] / "tests/compat"
 LABEL = "pactum_store_01a2d36ffad7702f8f55e2075e322175"
@@ -36,6 +37,18 @@ def test_a_store_keeps_its_label_and_finishes_its_commits(tmp_path: Path) -> Non
         # One of the two branches is gone. Its hook runs only if the evidence in the log names the store's label.
         eventually(lambda: len(committed) == 2)
     assert (shelf.read("lamp"), sorted(shelf.recover())) == (2, [LABEL, "pactum_store_shelf_owner"])
+
+
+def test_a_store_keeps_its_name_and_an_operators_rollback(tmp_path: Path) -> None:
+    shelf = Folder(tmp_path)
+    for id in (SAMPLES / "0.5.0/store-ids.txt").read_text().split():
+        shelf.prepare(id, [])
+    assert Contents.of(shelf.recover()).owners() == {"shelf"}
+
+    store = pactum.Store("shelf", shelf)._new_resource()
+    vote = types.Evidence(execution="store", anchor="pactum_store_01a2e5c7a2dc72a09d604d546bb03ada")
+    assert store.registration().identity == vote.anchor
+    assert store.commit(LAMP, vote, False) == types.BRANCH_OUTCOME_HEURISTIC_HAZARD
 
 
 def test_the_markers_of_the_first_version_are_read(coordinator: Coordinator) -> None:

@@ -1,14 +1,18 @@
-//! Finishes the commits that version 0.4.0 left in a store and its log. `tests/compat/README.md` describes the sample,
-//! which the Python SDK reads too.
+//! Opens what versions 0.4.0 and 0.5.0 left in a store and its log. `tests/compat/README.md` describes the samples, which the
+//! Python SDK reads too.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use pactum::resource::Evidence;
+use pactum::testing::branch_context;
 use pactum::{Pactum, Resource as _, StoreResource, TransactionId};
 
 use super::is_finished;
 use super::memory::{Fault, Memory};
+use crate::common::HAZARD;
 use crate::postgres_resource::bank::until;
 
 const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compat/0.4.0/store");
@@ -59,4 +63,21 @@ async fn a_store_keeps_its_label_and_finishes_its_commits() {
 
     pactum.shutdown().await;
     fs::remove_dir_all(folder).unwrap();
+}
+
+#[tokio::test]
+async fn a_store_of_0_5_0_keeps_its_name_and_an_operators_rollback() {
+    let (ids, disk) = (include_str!("../../../tests/compat/0.5.0/store-ids.txt"), Arc::default());
+    let open = |name| StoreResource::new(name, Memory::open(&disk, Fault::None)).unwrap();
+    let shelf = open("shelf");
+    shelf.store().disk().saved.extend(ids.lines().map(|id| (id.to_owned(), Vec::new())));
+
+    let refused = open("archive").check().await.unwrap_err().to_string();
+    assert!(refused.contains("the same place as the store shelf"), "{refused}");
+    let vote = Evidence::new("store", "pactum_store_01a2e5c7a2dc72a09d604d546bb03ada");
+    assert_eq!(shelf.check().await.unwrap().identity, *vote.anchor);
+
+    let mut branch = branch_context(&"0e3529e33cff".parse().unwrap(), Duration::ZERO);
+    (branch.name.id.gid, branch.name.branch) = (LAMP.parse().unwrap(), "b23e83373e1ffb2a".parse().unwrap());
+    assert_eq!(shelf.commit(&branch, &vote, None).await, HAZARD);
 }
