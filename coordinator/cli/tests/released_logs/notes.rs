@@ -1,4 +1,4 @@
-//! The notes that version 0.4.0 stored in its logs. `tests/compat/README.md` describes the samples.
+//! The notes that versions 0.4.0 and 0.6.0 stored in their logs. `tests/compat/README.md` describes the samples.
 //!
 //! A vanished process is listed only for a day, so each test first changes the times of the notes in its copy.
 
@@ -23,18 +23,25 @@ const RENEW_POSTGRES: &str = "UPDATE pactum.notes \
 const RENEW_SQLITE: &str = "UPDATE notes \
     SET written_at = written_at - (SELECT max(written_at) FROM notes) + (unixepoch() - 60) * 1000";
 
-/// Replaces the incarnation in the old coordinator's note with the one that runs now. Only the note of a running
-/// coordinator is shown.
-const REVIVE: &str = "UPDATE pactum.notes \
-    SET content = overlay(content PLACING uuid_send(running.id) FROM position(ended IN content)) \
-    FROM pactum.incarnations AS running, uuid_send('01a2d370-0666-746c-a28b-561470bd8670') AS ended \
-    WHERE running.ended_at IS NULL AND name = 'node/01a2d3700662753e86837177f89679c7'";
-
 fn restore() -> (PostgresServer, String) {
     let (server, log) = server_with("log");
     server.run_script("log", &fixture("0.4.0/notes-postgres.sql")).unwrap();
     server.sql("log", RENEW_POSTGRES);
     (server, log)
+}
+
+/// Starts two coordinators, and gives the note of the `ended` incarnation to the first. Only the note of a running coordinator is shown.
+fn serve_with_revived(server: &PostgresServer, log: &str, ended: &str) -> [Running; 2] {
+    let stand_in = serve(log);
+    let running = format!("pactum.incarnations WHERE ended_at IS NULL AND id <> '{ended}'");
+    until("the coordinator has registered", || server.count("log", &running) == 1);
+    let revive = format!(
+        "UPDATE pactum.notes SET content = overlay(content PLACING uuid_send(running.id) FROM position(ended IN content)) \
+         FROM (SELECT id FROM {running}) AS running, uuid_send('{ended}') AS ended \
+         WHERE name LIKE 'node/%' AND position(ended IN content) > 0"
+    );
+    server.sql("log", &revive);
+    [stand_in, serve(log)]
 }
 
 /// Waits until the coordinator lists this problem, and returns the output of `pactum status`.
@@ -92,12 +99,7 @@ fn the_notes_of_a_postgresql_log_are_read() {
 #[test]
 fn the_note_of_a_running_coordinator_is_read() {
     let (server, log) = restore();
-    let _stand_in = serve(&log);
-    let running =
-        "pactum.incarnations WHERE ended_at IS NULL AND id <> '01a2d370-0666-746c-a28b-561470bd8670'";
-    until("the coordinator has registered", || server.count("log", running) == 1);
-    server.sql("log", REVIVE);
-    let reader = serve(&log);
+    let [_stand_in, reader] = serve_with_revived(&server, &log, "01a2d370-0666-746c-a28b-561470bd8670");
 
     let status = status_with(&reader, "branches_failing:shelf");
     assert_eq!(find(&status["nodes"], "name", "web-1/19733")["version"], "0.4.0");
@@ -119,4 +121,17 @@ fn the_note_of_a_running_coordinator_is_read() {
         client.get_overview(GetOverviewRequest::default()).await.unwrap().into_inner().aborts
     });
     assert!(aborts.iter().any(|group| group.resource == "archive" && group.count == 1), "{aborts:?}");
+}
+
+#[test]
+fn the_log_of_0_6_0_has_a_vote_without_writes_and_a_drained_participant() {
+    let (server, log) = server_with("log");
+    server.run_script("log", &fixture("0.6.0/log-postgres.sql")).unwrap();
+    server.sql("log", RENEW_POSTGRES);
+    let [_stand_in, reader] = serve_with_revived(&server, &log, "01a2e5e9-a7b8-7649-acca-98b900ae60a3");
+
+    status_with(&reader, "drained:reports");
+    let report = reader.document(&["tx", "show", "01a2e5e9-a8ce-77fa-9553-894443d26991"]);
+    assert_eq!((&report["name"], &report["state"]), (&json!("report"), &json!("committed")));
+    assert_eq!(column(&report["branches"], "resource").len(), 3);
 }
