@@ -41,7 +41,9 @@ def check(kind: str, folder: Path, sources: Path) -> int:
         direct = run_tests(f"{kind}.direct", folder, sources, server.port)
         port, keys = free_port(), [f"--listen-{name}={server.home}/{name}.pem" for name in ("cert", "key")]
         database = f"--database=gotest={server.url('gotest')}?listen={port}"
-        with Gateway(folder / f"{kind}.log").start(f"--log=sqlite:{temporary_directory()}/log.db", database, *keys, "--unsafe-plaintext"):
+        with Gateway(folder / f"{kind}.log").start(
+            f"--log=sqlite:{temporary_directory()}/log.db", database, *keys, "--unsafe-plaintext"
+        ):
             through = run_tests(f"{kind}.gateway", folder, sources, port)
 
     problems = [

@@ -153,9 +153,12 @@ class MysqlStage(Stage):
         return port
 
     def driver_settings(self, port):
-        ports = {f"MYSQL_PORT_{name}": str(at) for name, at in self.mysql_ports_at[port].items()}
+        settings = {f"MYSQL_PORT_{name}": str(at) for name, at in self.mysql_ports_at[port].items()}
+        if self.mysql.kind == "mysql":
+            # Without sequences, Hibernate draws ids outside of the transaction. So the pool must check its connections.
+            settings["JAVA_TOOL_OPTIONS"] = "-Dcom.zaxxer.hikari.aliveBypassWindowMs=-1"
         # Most tests may use MySQL first. test_mysql.py has those for transactions that are not declared.
-        return {"MYSQL": self.mysql.kind, "ALWAYS_GLOBAL": "true", **ports}
+        return {"MYSQL": self.mysql.kind, "ALWAYS_GLOBAL": "true", **settings}
 
     def mysql_url(self, database, port):
         """Returns SQLAlchemy's URL for a database, by the way that leads to PostgreSQL at this port."""

@@ -98,7 +98,7 @@ def test_a_header_of_a_service_stays_text(app, stage, text):
 
 @pytest.mark.only("sqlalchemy:sync", "go", "spring")
 def test_the_mode_of_a_transaction_reaches_the_server_and_ends_with_it(app, stage):
-    with fails("READ ONLY"):
+    with fails("READ ONLY|is read-only"):
         app.run(atomic(insert("stock", 1), readOnly=True))
 
     def is_locked():

@@ -179,7 +179,14 @@ SOAK = {
     **{"health": 15, "traffic": 45, "incidents": 35, "proxies": 5, "tenants": 20, "provider": 5},
     # Other people's programs
     **{"brokers": 20, "relay_receivers": 10, "traces": 10, "server_versions": 60, "mysql": 10},
-    **{"gateway_clients": 30, "mysql_clients": 60, "gateway_django": 10, "gateway_pgx": 5, "gateway_mysql_driver": 5, "django_packages": 20},
+    **{
+        "gateway_clients": 30,
+        "mysql_clients": 60,
+        "gateway_django": 10,
+        "gateway_pgx": 5,
+        "gateway_mysql_driver": 5,
+        "django_packages": 20,
+    },
     # Other builds of the same code
     **{"cargo_test": 20, "queries": 10, "lean": 10},
     # All older releases

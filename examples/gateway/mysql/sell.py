@@ -6,8 +6,8 @@ from pactum_sqlalchemy import commit_together
 from sqlalchemy import MetaData, Table, create_engine
 from sqlalchemy.orm import sessionmaker
 
-orders_engine = create_engine(sys.argv[1].replace("postgres:", "postgresql+psycopg:"))
-stock_engine = create_engine(sys.argv[2].replace("mysql:", "mysql+pymysql:"))
+orders_engine = create_engine(sys.argv[1].replace("postgres:", "postgresql+psycopg:", 1))
+stock_engine = create_engine(sys.argv[2].replace("mysql:", "mysql+pymysql:", 1))
 orders = Table("orders", MetaData(), autoload_with=orders_engine)
 items = Table("items", MetaData(), autoload_with=stock_engine)
 

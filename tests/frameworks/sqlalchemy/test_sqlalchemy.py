@@ -156,6 +156,7 @@ def test_a_task_cannot_work_after_its_block(app):
 
 
 @with_asyncio
+@pytest.mark.postgres("stock")
 def test_a_running_statement_prevents_the_commit(app, stage):
     sleep = step("spawn", caught(sql("stock", "SELECT 1 FROM pg_sleep(25)")))
     with fails("still running"):
