@@ -46,8 +46,8 @@ def test_a_prepared_branch_is_shown_with_its_own_locks(stage, gateway):
         # The session goes on with other work, whose locks are not those of the branch.
         stage.direct["stock"].execute("DO SLEEP(4)")
         stock.execute("BEGIN")
-        stock.execute("INSERT INTO notes (n) VALUES (2), (3), (4)")
-        stock.execute("SELECT * FROM notes WHERE n IN (2, 3, 4) FOR UPDATE")
+        stock.execute("INSERT INTO locks VALUES (1), (2), (3)")
+        stock.execute("UPDATE locks SET n = 4")
         assert json.loads(pactum(*listed))["branches"][0]["locks"] == branch["locks"]
         stock.execute("ROLLBACK")
 
