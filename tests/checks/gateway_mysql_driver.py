@@ -36,8 +36,9 @@ def is_known(kind: str, test: str) -> bool:
 
 
 def check(kind: str, folder: Path, sources: Path) -> int:
-    settings = {"local_infile": "ON", "max_allowed_packet": "48M", "performance_schema": "ON", "sync_binlog": 1}
-    with Mysql(kind, "gotest", with_tls=True, **settings) as server:
+    with Mysql(
+        kind, "gotest", with_tls=True, local_infile="ON", max_allowed_packet="48M", performance_schema="ON"
+    ) as server:
         direct = run_tests(f"{kind}.direct", folder, sources, server.port)
         port, keys = free_port(), [f"--listen-{name}={server.home}/{name}.pem" for name in ("cert", "key")]
         database = f"--database=gotest={server.url('gotest')}?listen={port}"

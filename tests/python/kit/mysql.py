@@ -75,7 +75,7 @@ class Mysql(Process):
     def sql(self, database: str, *statements: str) -> str:
         """Runs the statements, and returns the first value of the last one's result."""
 
-        login = {"user": "me", "password": "secret", "database": database, "autocommit": True}
+        login: dict[str, Any] = {"user": "me", "password": "secret", "database": database, "autocommit": True}
         with pymysql.connect(host="127.0.0.1", port=self.port, **login) as connection, connection.cursor() as cursor:
             for statement in statements:
                 cursor.execute(statement)

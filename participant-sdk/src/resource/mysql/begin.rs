@@ -21,12 +21,11 @@ use sqlx::{Connection as _, MySql, MySqlConnection, MySqlPool, SqlSafeStr as _};
 use sqlx_core::transaction::TransactionManager as _;
 
 use super::marker;
-use super::names::Xid;
+use super::names::{Xid, take_name};
 use super::server::{Kind, Server};
 use super::server_wait::SentWaits;
 use super::sql::{NO_SUCH_XID, Sql, abort_reason, column, count, is_lost, is_on, number, send};
 use super::state::Inner;
-use super::waits;
 use crate::context::Context;
 use crate::resource::ages::Age;
 use crate::resource::database::Local;
@@ -110,7 +109,7 @@ pub(super) fn restore_limits(sql: Sql, kind: Kind) -> Sql {
 fn statement(options: BeginOptions, name: &PreparedName, xid: &Xid, server: &Server, left: Duration) -> Sql {
     let sql = settings(Sql::default().text("SET @pactum_settings = "), server.kind);
     let sql = save_limits(sql.text(", "), server.kind);
-    let sql = waits::take_name(sql.text(", @pactum_named = "), name);
+    let sql = take_name(sql.text(", @pactum_named = "), name);
     // Without autocommit this query would begin a transaction, inside of which no branch can begin.
     let sql = sql.text(", @pactum_autocommit = @@SESSION.autocommit, SESSION autocommit = 1");
     let sql = marker::anchor(sql.text("; SET @pactum_database = "), server);

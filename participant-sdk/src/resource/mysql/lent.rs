@@ -25,7 +25,7 @@ use sqlx::MySqlPool;
 
 use super::begin::{limit, restore_limits, save_limits};
 use super::marker::{self, Anchor, evidence};
-use super::names::Xid;
+use super::names::{Xid, session_of, take_name};
 use super::server::Server;
 use super::sql::{IN_TRANSACTION, Sql, TABLE_DENIED, abort_reason, is_lost, number, prepare_and_detach};
 use super::state::Inner;
@@ -138,9 +138,9 @@ impl XaSession {
     async fn begin(&mut self, session: &mut dyn ClientSession, context: &Context) -> Result<(), JoinError> {
         let (kind, left) = (self.server.kind, context.deadline().saturating_duration_since(Instant::now()));
         let sql = Sql::default().text("XA START ").splice(&self.xid).text("; SAVEPOINT pactum_guard; SET ");
-        let sql = waits::take_name(save_limits(sql, kind).text(", @pactum_named = "), &self.name);
+        let sql = take_name(save_limits(sql, kind).text(", @pactum_named = "), &self.name);
         let sql = limit(sql.text("; SET SESSION "), kind, BeginOptions::new(), left);
-        let sql = waits::session_of(sql.text("; SELECT CAST("), &SessionName::new(&self.name));
+        let sql = session_of(sql.text("; SELECT CAST("), &SessionName::new(&self.name));
         let sql = self.sole_lock(sql.text(" AS BINARY), CAST(GET_LOCK(")).text(", 0) AS BINARY) LIMIT 1");
 
         let not_begun = |message: String| JoinError::from(BranchError::NotBegun { message: message.into() });

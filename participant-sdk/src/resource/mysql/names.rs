@@ -16,6 +16,8 @@ use pactum_core::id::{Cluster, PreparedName};
 
 use super::server::Server;
 use super::sql::Splice;
+use super::sql::Sql;
+use crate::resource::waits::SessionName;
 
 /// The format number of all names. MariaDB takes only 31 bits.
 pub(super) const FORMAT: i64 = 1;
@@ -54,6 +56,16 @@ pub(super) fn read(joined: &[u8], gtrid_length: usize, tag: &str) -> Option<Prep
     let cluster: Cluster = cluster.parse().ok()?;
     let prefix = PreparedName::prefix_of(&cluster);
     format!("{prefix}{incarnation}:{gid}:{branch}").parse().ok()
+}
+
+/// An expression that takes the lock by which a branch's session is found.
+pub(super) fn take_name(sql: Sql, name: &PreparedName) -> Sql {
+    sql.text("GET_LOCK('").splice(&SessionName::new(name)).text("', 0)")
+}
+
+/// An expression for the session of a branch. NULL if it has none.
+pub(super) fn session_of(sql: Sql, name: &SessionName) -> Sql {
+    sql.text("IS_USED_LOCK('").splice(name).text("')")
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use sqlx::mysql::MySqlRow;
 use tokio::time::sleep;
 
 use super::marker::{self, Key};
+use super::names::session_of;
 use super::server::{Kind, Server};
 use super::sessions::{MARKERS_MAX, RENEWED_AFTER, after_renewal, is_denied, list};
 use super::sql::{Sql, column, count, send};
@@ -39,16 +40,6 @@ const ANY_WAITS: &str = "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'
 const OTHERS: &str = "SELECT threads.processlist_id, locks.object_name FROM performance_schema.metadata_locks AS locks \
      JOIN performance_schema.threads AS threads ON threads.thread_id = locks.owner_thread_id \
      WHERE locks.object_type = 'USER LEVEL LOCK' AND locks.lock_status = 'GRANTED' AND locks.object_name LIKE 'pactum %'";
-
-/// An expression that takes the lock by which a branch's session is found.
-pub(super) fn take_name(sql: Sql, name: &PreparedName) -> Sql {
-    sql.text("GET_LOCK('").splice(&SessionName::new(name)).text("', 0)")
-}
-
-/// An expression for the session of a branch. NULL if it has none.
-pub(super) fn session_of(sql: Sql, name: &SessionName) -> Sql {
-    sql.text("IS_USED_LOCK('").splice(name).text("')")
-}
 
 /// The hook `lock_waits`.
 pub(super) async fn lock_waits(inner: &Inner) -> Result<Vec<LockWait>, HookError> {
