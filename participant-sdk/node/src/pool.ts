@@ -13,7 +13,8 @@ import { SPARE } from "./spares";
  */
 const wrappers = shared("wrappers", new WeakMap<Pool, Pool>());
 
-const NO_MYSQL = "pactum-pg works only with PostgreSQL: MySQL and MariaDB take part from Spring, SQLAlchemy, Go or Rust";
+const NO_MYSQL =
+  "pactum-pg works only with PostgreSQL: MySQL and MariaDB take part from Spring, SQLAlchemy, Go or Rust";
 
 /**
  * Wraps a pool, so that its statements inside `atomic()` or `join()` run in that transaction. Other statements run as

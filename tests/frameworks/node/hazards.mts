@@ -15,7 +15,16 @@ import { drizzle } from "drizzle-orm/node-postgres";
 import express from "express";
 import knex from "knex";
 import mysql from "mysql2";
-import { atomic, callService, fetchInTransaction, joinCaller, outside, wrapDriver, wrapDrizzle, wrapPool } from "pactum-pg";
+import {
+  atomic,
+  callService,
+  fetchInTransaction,
+  joinCaller,
+  outside,
+  wrapDriver,
+  wrapDrizzle,
+  wrapPool,
+} from "pactum-pg";
 import { PactumClient } from "pactum-pg/knex";
 import pg from "pg";
 import { notes, settings } from "./variants.mjs";
