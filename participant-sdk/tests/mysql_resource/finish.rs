@@ -180,6 +180,25 @@ async fn a_branch_that_another_session_is_ending_has_no_outcome_yet() {
     }
 }
 
+/// A locked marker after an OK calls for a restart of MariaDB. An order that waits for a backup has the same error number.
+#[tokio::test]
+async fn an_order_that_waits_for_a_backup_raises_no_alarm() {
+    let (_server, bank) = Bank::on_own_server(MysqlKind::MariaDb, &[]).await;
+    let (branch, evidence) = bank.abandoned(1).await;
+    let mut backup = bank.outside.acquire().await.unwrap();
+    backup.run("FLUSH TABLES WITH READ LOCK").await;
+    let next = bank.restarted();
+    let sent = async || {
+        let refused = next.commit(&branch, &evidence, None).await.unwrap_err().to_string();
+        (!refused.contains("still belongs")).then_some(refused)
+    };
+    let refused = until("the order is sent", sent).await;
+    assert!(refused.contains("Lock wait timeout"), "{refused}");
+
+    backup.run("UNLOCK TABLES").await;
+    assert_eq!(next.commit(&branch, &evidence, None).await, COMMITTED);
+}
+
 /// [D3, H6] Two databases under one name, or an address that leads to the old primary.
 #[tokio::test]
 async fn an_order_at_another_database_than_the_branchs_is_never_acknowledged() {

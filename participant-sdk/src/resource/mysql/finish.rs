@@ -10,7 +10,8 @@
 //! 3. XA COMMIT                                      1397 ─▶ missing: the marker decides
 //! 4. Is the marker committed, and not locked?       no ─▶ alarm, never an acknowledgement
 //! ```
-//! The first two are not needed for a lent session of this process, which has let go of its branch (`lent.rs`).
+//! The first two are not needed for a lent session of this process, which has let go of its branch (`lent.rs`). The last two are
+//! one message.
 //!
 //! At MySQL any session may end any branch at once, and only step 3 is needed. A second order would wait for the first, which
 //! may wait for a replica, and hold one more session each time. So the order takes a lock of the branch's name first.
@@ -19,12 +20,12 @@ use pactum_core::id::PreparedName;
 use pactum_core::vote::Evidence;
 use sqlx::MySqlConnection;
 
-use super::marker::{self, Anchor, is_locked};
+use super::marker::{self, Anchor, Marker, is_locked};
 use super::names::Xid;
 use super::prepare::{HELD_TIME_MAX, verb_text};
 use super::server::{Kind, Server};
 use super::sessions;
-use super::sql::{NO_SUCH_XID, OUT_OF_RANGE, ROLLED_BACK, Sql, is_lost, is_on, number, send};
+use super::sql::{Answers, NO_SUCH_XID, OUT_OF_RANGE, ROLLED_BACK, Sql, is_lost, is_on, number, send};
 use super::state::Inner;
 use crate::resource::ending::{Ended, Failed, Fate, Phase2, Verb};
 use crate::resource::errors::describe;
@@ -188,18 +189,21 @@ async fn end_at_mariadb(
     let _turn = inner.turns.acquire().await;
     let mut control = inner.control().await.map_err(Failed::Refused)?;
     let sql = verb_text(Sql::default(), verb, &Xid::new(name, server));
-    match bounded(send(control.session(), sql)).await {
+    let (sql, mut answers) = (Marker::select(sql.text("; "), server, name), Answers::default());
+    let sent = bounded(answers.gather(control.session(), sql)).await;
+    let is_accepted = answers.statements > 0;
+    let stands = match sent {
         Err(error) if matches!(number(&error), Some(NO_SUCH_XID | ROLLED_BACK)) => {
             control.answered();
             return Ok(Ended::Missing);
         }
-        ended => control.conclude(ended, &format!("ending {name}"))?,
+        // XA COMMIT itself can wait for the lock of a backup.
+        Err(error) if is_accepted && is_locked(&error) => Ok(None),
+        sent => sent.and_then(|()| Marker::read(&answers.rows)).map(Some),
     };
-    let stands = match bounded(marker::stands(control.session(), server, name)).await {
-        Err(error) if is_locked(&error) => Ok(None),
-        stands => stands.map(Some),
-    };
-    let stands = control.conclude(stands, &format!("checking that {name} has ended"))?;
+    let doing =
+        if is_accepted { format!("checking that {name} has ended") } else { format!("ending {name}") };
+    let stands = control.conclude(stands, &doing)?;
     let as_ordered = match verb {
         Verb::Commit => stands.is_some_and(|marker| marker.is_some_and(|marker| marker.committed)),
         // Whoever asks for the outcome may have written *aborted* already.

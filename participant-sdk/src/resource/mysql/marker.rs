@@ -192,6 +192,18 @@ pub(super) struct Marker {
     pub(super) execution: u64,
 }
 
+impl Marker {
+    /// The statement of [`stands`].
+    pub(super) fn select(sql: Sql, server: &Server, name: &PreparedName) -> Sql {
+        let sql = table(sql.text("SELECT committed, execution FROM "), server).text(" WHERE ");
+        Key::from(name).condition(sql).text(" LOCK IN SHARE MODE")
+    }
+
+    pub(super) fn read(rows: &[MySqlRow]) -> Result<Option<Self>, sqlx::Error> {
+        rows.last().map(|row| Ok(Self { committed: is_on(row, 0)?, execution: count(row, 1)? })).transpose()
+    }
+}
+
 /// The branch's row, if there is one.
 ///
 /// # Errors
@@ -201,10 +213,7 @@ pub(super) async fn stands(
     server: &Server,
     name: &PreparedName,
 ) -> Result<Option<Marker>, sqlx::Error> {
-    let sql = table(Sql::default().text("SELECT committed, execution FROM "), server).text(" WHERE ");
-    let rows = send(session, Key::from(name).condition(sql).text(" LOCK IN SHARE MODE")).await?;
-    let marker = |row| Ok(Marker { committed: is_on(row, 0)?, execution: count(row, 1)? });
-    rows.last().map(marker).transpose()
+    Marker::read(&send(session, Marker::select(Sql::default(), server, name)).await?)
 }
 
 /// Whether the error means that the branch's row is locked.

@@ -46,19 +46,35 @@ pub(super) struct Answers {
     pub(super) rows: Vec<MySqlRow>,
     /// How many rows were changed.
     pub(super) changed: u64,
+    /// How many statements have succeeded.
+    pub(super) statements: usize,
 }
 
-/// The same, with the number of changed rows.
+impl Answers {
+    /// Sends a message, and keeps the answers that come before an error.
+    pub(super) async fn gather(
+        &mut self,
+        connection: &mut MySqlConnection,
+        sql: Sql,
+    ) -> Result<(), sqlx::Error> {
+        let mut stream = sqlx::raw_sql(sql.trusted()).fetch_many(connection);
+        while let Some(answer) = stream.try_next().await? {
+            match answer {
+                Either::Left(done) => {
+                    self.changed += done.rows_affected();
+                    self.statements += 1;
+                }
+                Either::Right(row) => self.rows.push(row),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Like [`send`], with the number of changed rows.
 pub(super) async fn answers(connection: &mut MySqlConnection, sql: Sql) -> Result<Answers, sqlx::Error> {
     let mut answers = Answers::default();
-    let mut stream = sqlx::raw_sql(sql.trusted()).fetch_many(connection);
-    while let Some(answer) = stream.try_next().await? {
-        match answer {
-            Either::Left(done) => answers.changed += done.rows_affected(),
-            Either::Right(row) => answers.rows.push(row),
-        }
-    }
-    drop(stream);
+    answers.gather(connection, sql).await?;
     Ok(answers)
 }
 
