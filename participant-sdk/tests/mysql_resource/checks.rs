@@ -4,7 +4,7 @@ use pactum::resource::{MysqlResource, Resource as _};
 use pactum_core::coordinator::Operation;
 use pactum_core::vote::AbortCause;
 use pactum_postgres_server::MysqlKind;
-use pactum_test_kit::Sql as _;
+use pactum_test_kit::{Sql as _, assert_fails};
 use tracing::instrument::WithSubscriber as _;
 
 use crate::logged::log;
@@ -98,6 +98,9 @@ async fn a_missing_right_is_named_with_its_grant() {
         let (_, url) = bank.user("ALL").await;
         let refused = resource(&url).check().await.unwrap_err().to_string();
         let grant = refused.split_once("run ").expect("the message names a cure").1.to_owned();
+        if kind == MysqlKind::MySql {
+            assert_fails(resource(&url).recover(&bank.cluster).await, "XA_RECOVER_ADMIN");
+        }
         assert!(grant.starts_with("GRANT "), "{kind}: {refused}");
         bank.run(&grant).await;
         resource(&url).check().await.unwrap_or_else(|error| panic!("{kind}: {error}"));

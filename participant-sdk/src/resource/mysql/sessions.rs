@@ -10,7 +10,7 @@ use sqlx::MySqlConnection;
 use super::marker::{self, Anchor, Key, evidence};
 use super::names;
 use super::server::{Kind, Server};
-use super::sql::{DENIED, NO_SUCH_TABLE, Sql, column, count, number, send};
+use super::sql::{DENIED, NO_SUCH_TABLE, ServerError, Sql, XA_FAILED, column, count, number, send};
 use super::state::Inner;
 use crate::resource::limits::{bounded, prompt};
 use crate::resource::lookup;
@@ -163,12 +163,19 @@ pub(super) async fn prepared(
     server: &Server,
 ) -> Result<Vec<PreparedName>, sqlx::Error> {
     let mut found = Vec::new();
-    for row in &send(session, Sql::default().text("XA RECOVER")).await? {
+    for row in &send(session, Sql::default().text("XA RECOVER")).await.map_err(name_missing_right)? {
         let joined: Vec<u8> = sqlx::Row::try_get_unchecked(row, 3)?;
         let length = usize::try_from(count(row, 1)?).unwrap_or(usize::MAX);
         found.extend(names::read(&joined, length, &server.tag.0));
     }
     Ok(found)
+}
+
+/// MySQL's own text for that right speaks of a fatal error, and of checking the data.
+fn name_missing_right(error: sqlx::Error) -> sqlx::Error {
+    let Some(number @ XA_FAILED) = number(&error) else { return error };
+    ServerError { number, message: String::from("XA RECOVER has failed: the login needs XA_RECOVER_ADMIN") }
+        .into()
 }
 
 /// The prepared branches of this database that are `wanted`, in the order of their keys.

@@ -111,7 +111,7 @@ pub(in crate::resource) fn message(error: &sqlx::Error) -> &str {
     error.as_database_error().map_or("", DatabaseError::message)
 }
 
-/// An error that a lent session has got. sqlx lets nobody else make its own type.
+/// An error of the server, such as one that a lent session has got. sqlx lets nobody else make its own type.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct ServerError {
@@ -169,7 +169,7 @@ pub(super) const DEADLOCK: u16 = 1213;
 /// `ER_TABLEACCESS_DENIED_ERROR`
 pub(super) const TABLE_DENIED: u16 = 1142;
 /// Missing rights: on a table, in general, on `XA RECOVER`.
-pub(super) const DENIED: [u16; 3] = [TABLE_DENIED, 1227, 1401];
+pub(super) const DENIED: [u16; 3] = [TABLE_DENIED, 1227, XA_FAILED];
 /// `ER_OPTION_PREVENTS_STATEMENT`: `read_only`
 pub(super) const READ_ONLY: u16 = 1290;
 /// `XAER_NOTA`
@@ -178,6 +178,8 @@ pub(super) const NO_SUCH_XID: u16 = 1397;
 const WRONG_STATE: u16 = 1399;
 /// `ER_XAER_OUTSIDE`
 pub(super) const IN_TRANSACTION: u16 = 1400;
+/// `ER_XAER_RMERR`
+pub(super) const XA_FAILED: u16 = 1401;
 /// `ER_XA_RBROLLBACK`
 pub(super) const ROLLED_BACK: u16 = 1402;
 /// `ER_DATA_OUT_OF_RANGE`
