@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 import psycopg
 import pymysql
 import pytest
-from kit import Gateway, free_port, pactum, temporary_directory, until
+from kit import Gateway, free_port, pactum, temporary_directory, try_pactum, until
 from kit.sql import value
 from mysql_stage import Connection, Service
 
@@ -125,3 +125,11 @@ def test_the_binary_log_has_the_rows_of_an_aborted_branch(stage, gateway):
     file = direct.execute("SHOW BINARY LOGS").fetchall()[-1][0]
     events = " ".join(f"{row[2]} {row[5]}" for row in direct.execute(f"SHOW BINLOG EVENTS IN '{file}'"))
     assert events.index("stock.notes") < events.index("XA PREPARE") < events.index("XA ROLLBACK")
+
+
+def test_backups_and_the_outbox_need_postgresql(stage):
+    stock = stage.mysql.url("stock")
+    backup = ["backup", "dump", f"--log={stage.url('log')}", f"--to={stage.folder}/backup"]
+    for command in [*backup, f"--database=stock={stock}"], ["outbox", "install", f"--database={stock}"]:
+        answer = try_pactum(*command)
+        assert answer.code == 2 and "PostgreSQL" in answer.text

@@ -61,6 +61,15 @@ impl Address {
     fn parse(text: &str) -> Result<Self, String> {
         let malformed = "write it like mysql://user:password@host/database?listen=7604, and in a user name or password @ as \
                          %40, : as %3A, / as %2F, ? as %3F, # as %23 and % as %25";
+        let before_query = text.split('?').next().unwrap_or_default();
+        if before_query
+            .rsplit('@')
+            .next()
+            .and_then(|rest| rest.split('/').next())
+            .is_some_and(|host| host.contains(','))
+        {
+            return Err("several hosts need PostgreSQL. Give one address that leads to the primary".into());
+        }
         let mut url = Url::parse(text).map_err(|_secret| malformed)?;
         let is_mode = |(key, _): &(Cow<'_, str>, _)| matches!(&**key, "ssl-mode" | "sslmode");
         if url.query_pairs().filter(is_mode).any(|(_, mode)| mode.parse::<MySqlSslMode>().is_err()) {

@@ -3,7 +3,7 @@
 use pactum_gateway::Options;
 use pactum_test_kit::mysql::{self, MysqlKind};
 use pactum_test_kit::wait::until;
-use pactum_test_kit::{Cut, Proxy, Sql as _};
+use pactum_test_kit::{Cut, Proxy, Sql as _, assert_fails};
 use sqlx::{Connection as _, MySqlConnection};
 
 use super::{COMMITTED, Session, Stand, commit, on_each, start};
@@ -219,6 +219,9 @@ async fn what_mysql_does_not_have_is_refused_clearly() {
         for call in ["begin()", "join('x')", "include('x')", "snapshot('stock')"] {
             stock.fails(&format!("SELECT pactum.{call}"), &["0A000", "Their calls are"]).await;
         }
+        stock.fails("SELECT pactum_participant.publish('a', 'b', 'c')", &["pactum_participant"]).await;
+        let strict = format!("{}_strict", stand.url_at(stand.port));
+        assert_fails(MySqlConnection::connect(&strict).await, "_strict");
         let refusal = Client::log_in(stand.postgres_port, "app", "stock").await.err().unwrap();
         assert!(refusal.contains("stock is MySQL"), "{refusal}");
 
