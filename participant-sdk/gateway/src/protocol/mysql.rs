@@ -218,13 +218,14 @@ impl Proxy {
             (error, _) if is_login => return Some(Event::LoggedIn(error.map_or(Ok(()), Err))),
             (None, Owner::Savepoint(verb, name)) => self.block.note_savepoint(verb, Some(name)),
             (None, Owner::SetOption(option)) => self.statements_option = option,
-            // The gateway may have cancelled the statement.
-            (Some(_), Owner::Client | Owner::Savepoint(..)) if let Some(doom) = &self.block.doom => {
-                self.down.rest.is_hidden = true;
-                packet::put_error(&mut self.to_client, head.sequence, doom);
-            }
-            (Some(error), Owner::Client) if self.block.role.is_some() => {
-                self.server_failure.get_or_insert(error);
+            (Some(error), owner @ (Owner::Client | Owner::Savepoint(..))) => {
+                // The gateway may have cancelled the statement.
+                if let Some(doom) = &self.block.doom {
+                    self.down.rest.is_hidden = true;
+                    packet::put_error(&mut self.to_client, head.sequence, doom);
+                } else if owner == Owner::Client && self.block.role.is_some() {
+                    self.server_failure.get_or_insert(error);
+                }
             }
             _ => {}
         }
