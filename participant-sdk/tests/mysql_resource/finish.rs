@@ -3,6 +3,7 @@
 use pactum::resource::{BeginOptions, MysqlResource, Resource as _};
 use pactum_core::outcome::BranchOutcome;
 use pactum_postgres_server::MysqlKind;
+use pactum_test_kit::proxy::Direction;
 use pactum_test_kit::{Cut, Proxy, Sql as _, assert_fails};
 
 use crate::mysql_resource::bank::{
@@ -177,6 +178,45 @@ async fn a_branch_that_another_session_is_ending_has_no_outcome_yet() {
         };
         futures::join!(by_hand, ending);
         assert!(bank.sees(1).await, "{kind}");
+    }
+}
+
+/// [M2] No test can make MariaDB give its false OK, so a proxy replaces the order with a statement that does nothing.
+#[tokio::test]
+async fn an_ok_that_has_ended_nothing_raises_the_alarm() {
+    let replace_order = |direction, chunk: &mut Vec<u8>| {
+        let is_order = |text: &[u8]| text.starts_with(b"XA COMMIT") || text.starts_with(b"XA ROLLBACK");
+        if direction == Direction::Up
+            && let Some(start) = (0..chunk.len()).find(|&start| is_order(&chunk[start..]))
+        {
+            let order = chunk[start..].split_mut(|&byte| byte == b';').next().unwrap();
+            order.fill(b' ');
+            order[..4].copy_from_slice(b"DO 0");
+        }
+    };
+    let proxy = Proxy::inspecting(server(MARIADB).port(), move || replace_order).await;
+    let bank = Bank::open(MARIADB).await;
+    let deceived = resource(&format!("{}?ssl-mode=DISABLED", proxy.url(&bank.url)));
+    for (entry, commits, outcome) in [(1, true, COMMITTED), (2, false, ABORTED)] {
+        let (branch, evidence) = bank.abandoned(entry).await;
+        let end = async |process: &MysqlResource| {
+            if commits {
+                process.commit(&branch, &evidence, None).await
+            } else {
+                process.abort(&branch, None).await
+            }
+        };
+        let sent = async || {
+            let refused = end(&deceived).await.unwrap_err().to_string();
+            (!refused.contains("still belongs")).then_some(refused)
+        };
+        let refused = until("the order is sent", sent).await;
+        assert!(refused.contains("MariaDB answered OK and did not end"), "{refused}");
+        assert!(!bank.sees(entry).await);
+
+        let next = bank.restarted();
+        assert_eq!(Ok(until("the branch ends", async || end(&next).await.ok()).await), outcome);
+        assert_eq!(bank.sees(entry).await, commits);
     }
 }
 
