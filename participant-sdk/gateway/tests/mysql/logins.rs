@@ -110,6 +110,7 @@ async fn the_start_names_the_cure_for_a_wrong_url_and_for_a_missing_right() {
     for (url, cure) in [
         ("mysql://me:hunter2@host", "write it like"),
         ("mysql://me:hunter2/x@host/stock", "write it like"),
+        ("mysql://me:hunter2,x?y@host/stock", "write it like"),
         ("mysql://me:hunter2@a,b/stock", "several hosts"),
         ("mysql://me:hunter2@a:3306,b:3306/stock", "several hosts"),
         ("mysql://me:hunter2@host/stock?listen=70000", "must be a port"),
