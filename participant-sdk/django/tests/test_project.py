@@ -58,9 +58,11 @@ def test_checks_name_a_wrong_setting(more, found):
 
 def test_mysql_is_refused():
     more = "import pymysql; pymysql.install_as_MySQLdb()\n"
-    more += "DATABASES['plain'] = {'ENGINE': 'django.db.backends.mysql', 'NAME': 'stock'}"
+    absent = {"ENGINE": "django.db.backends.mysql", "NAME": "stock", "HOST": "127.0.0.1", "PORT": free_port()}
+    more += f"DATABASES['plain'] = {absent}"
     block = "import pactum_django\nwith pactum_django.atomic('default', 'plain'): pass"
-    for command in ["check"], ["shell", "--command", block]:
+    # Without `--database`, Django 6.1 connects to every database for its own checks.
+    for command in ["check", "--database=default"], ["shell", "--command", block]:
         assert "MySQL and MariaDB cannot take part" in python("manage.py", *command, MORE=more)[1]
 
 
