@@ -13,8 +13,10 @@ from kit import ENVIRONMENT, PACTUM, Coordinator, Postgres, Program, attempt, ru
 from kit.sql import Connection, value
 
 SESSIONS_MAX = 10
-IDLE_SECONDS = 20
 PROBE_SECONDS = 0.1
+
+#: Probes come in a burst every 15 s. The count covers four whole periods, so it does not matter when it begins.
+IDLE_SECONDS = 60
 
 #: An idle gateway's statements per second may grow by this factor with the tenants, since the count is noisy.
 GROWTH_MAX = 1.5
