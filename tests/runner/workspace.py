@@ -58,13 +58,20 @@ def clippy() -> list[str]:
 
 
 def build(only: Sequence[str] = ()) -> list[Program]:
-    """Builds these test programs or all, and the programs that they start."""
+    """Builds these test programs or all, and the programs that they start.
+
+    The tests find each of those in `CARGO_BIN_EXE_NAME`, as they do under `cargo test`.
+    """
     command = ["cargo", "test", *TESTED, "--no-run", "--quiet", "--message-format=json-render-diagnostics"]
     command += [f"--test={name}" for name in only]
     programs = []
     for message in map(json.loads, subprocess.check_output(command).splitlines()):
-        if message.get("executable") and message["profile"]["test"]:
-            target, directory = message["target"], Path(message["manifest_path"]).parent
+        if not message.get("executable"):
+            continue
+        target, directory = message["target"], Path(message["manifest_path"]).parent
+        if not message["profile"]["test"]:
+            os.environ[f"CARGO_BIN_EXE_{target['name']}"] = message["executable"]
+        else:
             name = target["name"] if target["kind"] == ["test"] else "unit"
             if Path(target["src_path"]) != directory / "tests/main.rs":
                 name = f"{directory.name}/{name}"

@@ -196,11 +196,10 @@ fn first_program(role: &str) -> PathBuf {
     std::env::var_os(format!("PACTUM_TESTS_{}", role.to_uppercase())).map_or_else(program, PathBuf::from)
 }
 
-/// `target/debug/deps/TEST-HASH` → `target/debug/pactum-tests-role`.
+/// The program that plays the roles. Cargo names it to each test that it runs, and so does `tests/run`.
 pub(crate) fn program() -> PathBuf {
-    let test = std::env::current_exe().expect("a test knows its own path");
-    let directory = test.ancestors().nth(2).expect("a test lies in target/PROFILE/deps");
-    directory.join("pactum-tests-role")
+    let program = std::env::var_os("CARGO_BIN_EXE_pactum-tests-role");
+    program.expect("this test must be started by `cargo test` or tests/run").into()
 }
 
 /// A coordinator in a separate process, on the log at this URL.
