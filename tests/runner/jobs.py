@@ -15,8 +15,12 @@ from pathlib import Path
 
 CORES = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 
-#: After so many seconds a job counts as hanging. One that only computes may be starved, and gets four times as long.
-HANGS_AFTER = 900
+#: A job hangs if it has printed nothing for so many seconds. A test program prints a line whenever a test ends.
+#: A job that only computes may be starved, and gets ten times as long.
+HANGS_AFTER = 360
+
+#: A job that keeps printing is stopped after so many times that limit.
+LONGEST = 3
 
 REAPER = [sys.executable, "-I", "-S", str(Path(__file__).resolve().with_name("reaper.py"))]
 
@@ -133,17 +137,27 @@ class _Running:
         # A process's time is counted at the moment when it is waited for.
         before = processor_seconds()
         if self.process.poll() is None:
-            if seconds < HANGS_AFTER * (4 if self.job.lane is Lane.COMPUTES else 1):
+            limit = HANGS_AFTER * (10 if self.job.lane is Lane.COMPUTES else 1)
+            if time.time() - self.log.stat().st_mtime < limit and seconds < LONGEST * limit:
                 return None
+            remark = "".join(f"\n{name} has not ended" for name in self.unfinished())
+            remark += f"\nkilled, since it had not ended after {seconds:.0f} s\n"
             self.kill()
-            remark = f"\nkilled, since it had not ended after {seconds:.0f} s\n"
         output = self.log.read_text(errors="replace") + remark
         return Result(self.job, self.process.returncode, output, seconds, processor_seconds() - before)
 
+    def unfinished(self) -> list[str]:
+        """The tests for which Rust's harness has printed no verdict yet."""
+        verdict = r"^test (\S+) .*\.\.\. (?:ok|FAILED|ignored)"
+        ended = re.findall(verdict, self.log.read_text(errors="replace"), re.MULTILINE)
+        return [name for name in self.job.names if name not in ended]
+
     def kill(self) -> None:
+        """The reaper ends all that the job has started. Where it cannot list that, the job's group is killed."""
+        self.process.terminate()
+        self.process.wait()
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self.process.pid, signal.SIGKILL)
-        self.process.wait()
 
 
 def _next_to_end(running: Sequence[_Running]) -> tuple[_Running, Result]:

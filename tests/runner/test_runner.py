@@ -55,6 +55,16 @@ class Runner(unittest.TestCase):
         with mock.patch("jobs.HANGS_AFTER", 0.1):
             self.assertEqual([bool(result.problem) for result in jobs.run(bad, Path(), os.environ)], [True, True])
 
+    @unittest.skipUnless(sys.platform == "linux", "only Linux hands orphans to the job")
+    def test_a_hung_test_is_named_and_leaves_no_server(self):
+        server = "trap '' TERM; sleep 600 & echo $$ $! >pids; wait"
+        test = 'setsid sh -c "$0" & echo "test a::quick ... ok"; sleep 600'
+        job = jobs.Job("a", ["sh", "-c", test, server], jobs.Lane.WAITS, names=["a::quick", "a::hangs"])
+        with mock.patch("jobs.HANGS_AFTER", 3):
+            [result] = jobs.run([job], Path(), os.environ)
+        self.assertEqual(re.findall(r"(\S+) has not ended", result.output), ["a::hangs"])
+        self.assertEqual([Path("/proc", pid).exists() for pid in Path("pids").read_text().split()], [False, False])
+
     def test_a_load_takes_three_places_and_runs_beside_no_other_load(self):
         waits, loads, computes = jobs.Lane
         with mock.patch("jobs.PLACES", 6):
