@@ -38,7 +38,7 @@ pub(crate) fn holder(certificate: &[u8]) -> Holder {
     };
     let certificate = certificate.tbs_certificate();
     let names = match certificate.get_extension::<SubjectAltName>() {
-        Ok(names) => names.map(|(_, SubjectAltName(names))| names).unwrap_or_default(),
+        Ok(names) => names.map_or_default(|(_, SubjectAltName(names))| names),
         Err(error) => return unreadable(&error),
     };
     let (mut uris, mut dns_names) = (Vec::new(), Vec::new());

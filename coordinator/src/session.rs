@@ -96,11 +96,7 @@ impl Session {
         self.resources.iter().map(|(resource, registration)| Attached {
             instance: self.instance.as_uuid().as_bytes().to_vec(),
             resource: resource.to_string(),
-            database_host: registration
-                .settings
-                .get(DATABASE_HOST)
-                .map(|host| plain_name(host))
-                .unwrap_or_default(),
+            database_host: registration.settings.get(DATABASE_HOST).map_or_default(|host| plain_name(host)),
             node: self.node(),
             // A process that stops drains too, but not for so long.
             is_drained: self.is_draining()

@@ -77,7 +77,7 @@ async fn an_end_by_hand_that_is_heard_late_is_kept_once() {
     assert_eq!(kept[0].branch.resource.as_str(), "bank-a");
     // It is not a transaction that must be finished.
     assert_eq!(node.coordinator.transactions_open(), 0);
-    assert!(node.log.unrecovered_incarnations().await.unwrap().is_empty());
+    assert_eq!(node.log.unrecovered_incarnations().await.unwrap(), []);
     assert_eq!(node.outcome(&id, &[]).await, v1::OutcomeState::NoRecord);
     node.end().await;
 }

@@ -287,7 +287,7 @@ async fn calls_need_a_token_where_one_is_asked_for_and_an_act_an_operators() {
         assert_eq!(ErrorFacts::from_status(&status).known(), Some(ErrorCode::Unauthenticated), "{token:?}");
     }
     for token in [VIEWER, OPERATOR] {
-        assert!(!info(channel.clone(), Some(token)).await.unwrap().version.is_empty());
+        assert_ne!(info(channel.clone(), Some(token)).await.unwrap().version, "");
     }
     let status = release(channel.clone(), VIEWER).await;
     assert_eq!(ErrorFacts::from_status(&status).known(), Some(ErrorCode::PermissionDenied), "{status:?}");
@@ -362,6 +362,7 @@ async fn under_tls_old_and_new_http_are_spoken_and_cookies_stay_under_it() {
     let config = Config { tls: Some(tls), ..config() };
     let (coordinator, _file) = start_with_tokens(&[("alice", "operator", OPERATOR)], config).await;
     let address = coordinator.admin_addr();
+    #[expect(deprecated, reason = "the other provider of rustls needs more build tools than ring")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     for offered in [vec![], vec![b"http/1.1".to_vec()]] {
         let mut client = rustls::ClientConfig::builder_with_provider(Arc::clone(&provider))

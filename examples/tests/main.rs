@@ -17,7 +17,7 @@ fn assert_quotes(page: &str, source: &str) {
     let plain = |text: &str| text.split_whitespace().collect::<String>();
     let pieces: Vec<_> =
         page.split("```rust\n").skip(1).map(|rest| rest.split_once("```").unwrap().0).collect();
-    assert!(!pieces.is_empty());
+    assert_ne!(pieces, [""; 0]);
     for piece in pieces {
         assert!(plain(source).contains(&plain(piece)), "the page has another program:\n{piece}");
     }

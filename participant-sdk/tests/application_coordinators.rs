@@ -78,7 +78,7 @@ impl World {
     /// Checks that both received only this transaction, with the same branches in each commit.
     fn assert_only(&self, id: TransactionId) {
         let calls = [self.one.calls(), self.two.calls()].concat();
-        assert!(!calls.is_empty());
+        assert_ne!(calls, []);
         for call in &calls {
             assert_eq!(crate::script::id(call), id);
             assert_eq!(branches(call), [branch(1), branch(2)]);

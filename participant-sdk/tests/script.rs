@@ -83,7 +83,7 @@ pub(crate) struct Coordinator {
 pub(crate) fn welcome(incarnation: Option<Incarnation>, floor: Gid) -> Greeting {
     Greeting::Welcome(v1::Welcome {
         cluster: "c0ffee".into(),
-        incarnation: incarnation.map(|it| it.as_uuid().as_bytes().to_vec()).unwrap_or_default(),
+        incarnation: incarnation.map_or_default(|it| it.as_uuid().as_bytes().to_vec()),
         floor: floor.as_uuid().as_bytes().to_vec(),
         ..v1::Welcome::default()
     })

@@ -201,8 +201,7 @@ impl From<AuditEntry> for v1::AuditEntry {
             result: draft.result,
             incarnation: draft
                 .incarnation
-                .map(|incarnation| incarnation.as_uuid().as_bytes().to_vec())
-                .unwrap_or_default(),
+                .map_or_default(|incarnation| incarnation.as_uuid().as_bytes().to_vec()),
             previous: previous.0.to_vec(),
             hash: hash.0.to_vec(),
         }

@@ -188,7 +188,7 @@ impl From<AbortReason> for v1::AbortReason {
         Self {
             kind: v1::AbortKind::from(reason.kind).into(),
             message: reason.message.as_ref().to_owned(),
-            exact_kind: exact.map(|(value, _)| value).unwrap_or_default(),
+            exact_kind: exact.map_or_default(|(value, _)| value),
         }
     }
 }

@@ -300,7 +300,7 @@ impl ErrorFacts {
         Self {
             grpc: status.code(),
             message: status.message().to_owned(),
-            reason: info.map(|info| info.reason.clone()).unwrap_or_default(),
+            reason: info.map_or_default(|info| info.reason.clone()),
             code: info.and_then(|info| info.metadata.get(CODE_KEY).cloned()).unwrap_or_default(),
             retry_after: details.retry_info().and_then(|info| info.retry_delay),
         }

@@ -1,7 +1,6 @@
 //! Work that a service has begun in a transaction and does not finish. The transaction aborts, unless the service has
 //! left it on purpose.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -131,7 +130,7 @@ async fn a_called_service_that_forgets_its_work_aborts_the_transaction() {
                     Ends::Panics => panic!("the service fell over"),
                     Ends::TooLate => pending().await,
                 }
-                Ok::<_, Infallible>(http::Response::builder().status(409).body(()).unwrap())
+                Ok::<_, !>(http::Response::builder().status(409).body(()).unwrap())
             }
         });
         // As over a network: a service that panics closes the connection.

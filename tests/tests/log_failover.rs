@@ -142,7 +142,7 @@ async fn after_a_failover_that_loses_decisions_their_branches_stay_prepared() {
     assert_eq!(a.books.prepared().await.unwrap(), [held], "it is still prepared");
     // An operator's release ends it.
     let log = pactum_coordinator::open_log(&standby.url(database_name(&log_url))).await.unwrap();
-    assert!(!log.doubts().await.unwrap().is_empty());
+    assert_ne!(log.doubts().await.unwrap(), []);
     assert!(log.release(Release::All, "looked at every account").await.unwrap() >= 1);
     banks.until_prepared(0).await;
     assert_eq!(banks.check([first, next]).await, (2, 0));

@@ -124,7 +124,7 @@ async fn a_branch_that_stays_prepared_is_shown_with_its_age_and_what_it_waits_fo
     let shown = until("a listed branch that is a second old", oldest).await;
     assert_eq!(shown.state(), v1::TransactionState::Committing, "{shown:?}");
     assert!(shown.age.is_some_and(|age| age.seconds >= 1), "{shown:?}");
-    assert!(listed(Duration::from_hours(1)).await.is_empty());
+    assert_eq!(listed(Duration::from_hours(1)).await, []);
     let shown = inspect(&admin, &gid).await;
     assert!(shown.waits_for.contains("bank-b"), "{shown:?}");
     let branch = shown.branches.iter().find(|one| one.branch.as_ref().unwrap().resource == "bank-b");

@@ -1,6 +1,5 @@
 //! Snapshots in Rust, without faults. The gauntlets take them under faults, and with MariaDB.
 
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -57,7 +56,7 @@ impl Banks {
     }
 
     async fn under_load<T>(&self, writers: i32, work: impl Future<Output = T>) -> T {
-        let write = async |account| -> Infallible {
+        let write = async |account| -> ! {
             loop {
                 self.transfer(account).await;
             }

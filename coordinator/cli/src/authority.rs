@@ -5,7 +5,7 @@
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use jiff::{ToSpan as _, Zoned};
+use jiff::{ToSpan as _, ZonedDateTime};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, SanType,
@@ -107,12 +107,12 @@ fn params(names: Vec<String>) -> Result<CertificateParams, Failure> {
     for uri in uris {
         params.subject_alt_names.push(SanType::URI(uri.try_into().map_err(|error| not_made(&error))?));
     }
-    let day = |moment: &Zoned| {
+    let day = |moment: &ZonedDateTime| {
         let (year, month, day) = (moment.year(), moment.month(), moment.day());
         rcgen::date_time_ymd(year.into(), month.unsigned_abs(), day.unsigned_abs())
     };
     // A day earlier, because other machines' clocks may be behind.
-    let now = Zoned::now();
+    let now = ZonedDateTime::now();
     params.not_before = day(&now.saturating_sub(1.day()));
     params.not_after = day(&now.saturating_add(VALID_DAYS.days()));
     params.distinguished_name = DistinguishedName::new();

@@ -50,7 +50,7 @@ fn first_page(command: &Command) -> String {
 }
 
 fn without_global_options(command: Command) -> Command {
-    let own = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default();
+    let own = command.get_after_help().map_or_default(|text| format!("{text}\n\n"));
     command
         .after_help(own + GLOBAL_OPTIONS)
         .mut_args(|option| if option.is_global_set() { option.hide(true) } else { option })

@@ -104,6 +104,6 @@ mod tests {
     fn ids_from_stdin_stand_where_the_dash_stood_and_once() {
         let ids = ["a", "-", "b", "-"].map(str::to_owned).to_vec();
         assert_eq!(spliced(ids, " c \n\nd\n"), ["a", "c", "d", "b"]);
-        assert!(spliced(vec!["-".into()], "\n").is_empty());
+        assert_eq!(spliced(vec!["-".into()], "\n"), [""; 0]);
     }
 }

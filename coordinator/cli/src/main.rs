@@ -72,6 +72,7 @@ fn main() -> ExitCode {
     output.set_global_color();
     // Several crates use TLS. If two providers are linked, rustls panics unless one is chosen here. An error means that
     // a provider is installed already.
+    #[expect(deprecated, reason = "the other provider of rustls needs more build tools than ring")]
     drop(rustls::crypto::ring::default_provider().install_default());
     if cli.command.serves() {
         streams::become_service();

@@ -2,7 +2,6 @@
 //! a status text, and signs of life for the watchdog. The socket is named by `NOTIFY_SOCKET`; without this variable
 //! nothing is sent.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use sd_notify::NotifyState;
@@ -23,9 +22,9 @@ pub(crate) fn stopping() {
 
 /// Sends a sign of life each time that `status` has returned a text, together with this text. If `status` hangs, the
 /// watchdog restarts the process.
-pub(crate) async fn keep_reporting(status: impl AsyncFn() -> String) -> Infallible {
+pub(crate) async fn keep_reporting(status: impl AsyncFn() -> String) -> ! {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
     // Three times within the watchdog's limit, so that one late answer does not matter.
     let watchdog = sd_notify::watchdog_enabled().map(|limit| limit / 3).filter(|period| !period.is_zero());

@@ -83,7 +83,7 @@ fn every_act_fails_instead_of_asking_where_nobody_can_answer() {
             }
             for output in outputs {
                 let output = output.exits(2).says("PACTUM-0040");
-                assert!(output.stdout.is_empty());
+                assert_eq!(output.stdout, "");
             }
         }
     }
@@ -116,7 +116,7 @@ fn a_dry_run_needs_no_reason_does_nothing_and_ends_with_6_if_it_would_be_refused
     assert_eq!((plan["act"].as_str(), plan["hash"].as_str().map(str::len)), (Some("resolve"), Some(64)));
     let error: serde_json::Value = serde_json::from_str(&json.stderr).unwrap();
     assert_eq!(error["reason"], "ALREADY_COMMITTED");
-    assert!(server.seen().performed.is_empty());
+    assert_eq!(server.seen().performed, []);
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_refused_plan_is_never_sent_to_be_done() {
     let server = Server::start();
     let output = server.ask(&["tx", "resolve", "8888", "--reason", "test", "--yes"]);
     output.exits(6).says("REFUSED: commit is decided (PACTUM-0007");
-    assert!(server.seen().performed.is_empty());
+    assert_eq!(server.seen().performed, []);
 }
 
 /// If two operators act at the same time, the second one is refused and sees what changed.

@@ -52,7 +52,7 @@ fn a_branch_is_ended_as_the_log_says_and_the_audit_tells_it() {
     assert!(first.before.contains(&committed.to_string()) && first.incarnation.is_none());
     assert_eq!(scene.audit()[1].draft.begun, Some(1));
     assert!(scene.heuristics(&committed).is_empty() && scene.heuristics(&aborted).is_empty());
-    assert!(scene.list().is_empty());
+    assert_eq!(scene.list(), Vec::<serde_json::Value>::new());
 
     // A repeated command succeeds if the branch has ended as decided.
     for name in [&committed, &aborted] {
@@ -80,7 +80,7 @@ fn where_the_log_says_nothing_it_is_closed_before_the_branch_is_rolled_back() {
     // The transaction of the other branch is now aborted.
     assert_eq!(scene.says(&two), ("abort".into(), "roll-back".into()));
     scene.finish(&["--all"]).exits(0);
-    assert!(scene.list().is_empty());
+    assert_eq!(scene.list(), Vec::<serde_json::Value>::new());
     assert_eq!((scene.balance(1), scene.balance(2)), (100, 100));
 }
 
@@ -169,7 +169,7 @@ fn a_dry_run_and_a_list_change_nothing() {
 
     assert!(scene.is_prepared(&committed) && scene.is_prepared(&undecided));
     assert!(scene.decision(&undecided).is_none());
-    assert!(scene.audit().is_empty());
+    assert_eq!(scene.audit(), []);
     // Without a terminal it cannot ask, so it does nothing without --yes.
     scene.pactum(&["finish", "--all", "--reason", "r"]).exits(2).says("PACTUM-0040");
 }
@@ -193,7 +193,7 @@ fn two_that_finish_at_once_both_find_it_ended_as_decided() {
     for (name, account) in names.iter().zip(1..) {
         assert!(!scene.is_prepared(name));
         assert_eq!(scene.balance(account), if account % 2 == 0 { 90 } else { 100 });
-        assert!(scene.heuristics(name).is_empty());
+        assert_eq!(scene.heuristics(name), []);
     }
     let begun = scene.audit().iter().filter(|entry| entry.draft.kind == AuditKind::Begun).count();
     assert_eq!(scene.audit().len(), begun * 2, "each act has an entry for its end: {:?}", scene.audited());

@@ -50,7 +50,7 @@ fn a_server_that_is_not_there_cannot_be_connected_to() {
     let free = pactum_process::free_address();
     let output = run(&["tx", "list", "--server", &format!("http://{free}")]);
     let output = output.exits(4).says("CANNOT_CONNECT (PACTUM-0037)");
-    assert!(output.stdout.is_empty());
+    assert_eq!(output.stdout, "");
 }
 
 #[test]

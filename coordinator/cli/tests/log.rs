@@ -59,7 +59,7 @@ fn what_is_not_meant_is_refused_before_the_log_is_touched() {
         (&["log", "status", "--log", nowhere], 4),
     ] {
         let refused = run(args).exits(exit);
-        assert!(!refused.stderr.is_empty());
+        assert_ne!(refused.stderr, "");
     }
 }
 

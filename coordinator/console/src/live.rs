@@ -5,7 +5,6 @@
 //! is missed, and nothing has to be stored. The page then reloads itself.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::extract::{Query, State};
@@ -289,7 +288,7 @@ pub(super) async fn events(
                 if now != had {
                     // Browsers ignore events without data.
                     let event = Event::default().event("changed").id(now.clone()).data("changed");
-                    return Some((Ok::<_, Infallible>(event), (now, pause, permit)));
+                    return Some((Ok::<_, !>(event), (now, pause, permit)));
                 }
             }
         }

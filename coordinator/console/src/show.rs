@@ -144,7 +144,7 @@ pub(super) fn labels(details: Option<&v1::Details>) -> Vec<(String, String)> {
 
 /// The full gid of a transaction.
 pub(super) fn gid(id: Option<&v1::TransactionId>) -> String {
-    id.map(|id| text::id(&id.gid)).unwrap_or_default()
+    id.map_or_default(|id| text::id(&id.gid))
 }
 
 pub(super) fn row(transaction: &v1::Transaction) -> Row {
@@ -152,7 +152,7 @@ pub(super) fn row(transaction: &v1::Transaction) -> Row {
     Row {
         short: text::short(&gid),
         gid,
-        name: transaction.details.as_ref().map(|details| details.name.clone()).unwrap_or_default(),
+        name: transaction.details.as_ref().map_or_default(|details| details.name.clone()),
         labels: labels(transaction.details.as_ref()),
         state: state(transaction.state()),
         heuristic: outcome(transaction.heuristic()),
@@ -279,7 +279,7 @@ fn finding(found: &v1::BranchFinding, problem: &str) -> Finding {
     Finding {
         presence: presence(found.presence()),
         problem: problem.to_owned(),
-        evidence: found.evidence.as_ref().map(|evidence| evidence.execution.clone()).unwrap_or_default(),
+        evidence: found.evidence.as_ref().map_or_default(|evidence| evidence.execution.clone()),
         prepared_for: text::age(found.prepared_for),
         locks: found.locks,
         blocked: found
@@ -322,7 +322,7 @@ pub(super) fn prepared(prepared: &v1::PreparedBranch) -> Prepared {
         short: text::short(&gid),
         act_query: act_query(&gid, &prepared.resource, found.branch),
         gid,
-        incarnation: found.id.as_ref().map(|id| text::id(&id.incarnation)).unwrap_or_default(),
+        incarnation: found.id.as_ref().map_or_default(|id| text::id(&id.incarnation)),
         branch: text::branch(found.branch),
         resource: prepared.resource.clone(),
         verdict: verdict(prepared.verdict()),

@@ -19,7 +19,7 @@ pub(super) fn duration(length: Duration) -> String {
 
 /// The same for a duration of a message. A missing or negative one gives an empty text.
 pub(super) fn age(length: Option<prost_types::Duration>) -> String {
-    length.and_then(|length| Duration::try_from(length).ok()).map(duration).unwrap_or_default()
+    length.and_then(|length| Duration::try_from(length).ok()).map_or_default(duration)
 }
 
 /// A short duration, to fractions of a millisecond.
@@ -36,11 +36,10 @@ pub(super) fn latency(length: Option<prost_types::Duration>) -> String {
 
 /// A point in time, to the millisecond, in UTC.
 pub(super) fn time(at: Option<prost_types::Timestamp>) -> String {
-    at.map(|mut at| {
+    at.map_or_default(|mut at| {
         at.nanos -= at.nanos % 1_000_000;
         at.to_string().replace('T', " ").replace('Z', " UTC")
     })
-    .unwrap_or_default()
 }
 
 /// A point in time, to the second, in UTC.

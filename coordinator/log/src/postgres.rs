@@ -294,7 +294,7 @@ impl DecisionLog for PostgresLog {
     }
 
     async fn record_finished(&self, update: &FinishUpdate) -> Result<(), DecisionLogError> {
-        let (marked, mark) = update.mark.map_or((Incarnation::NIL, 0), |mark| mark);
+        let (marked, mark) = update.mark.unwrap_or((Incarnation::NIL, 0));
         let mark = i64::try_from(mark).unwrap_or(i64::MAX);
         // A straggler that is removed in the same update has finished.
         let removed: BTreeSet<Gid> = update.remove_stragglers.iter().copied().collect();

@@ -339,7 +339,7 @@ impl DecisionLog for SqliteLog {
     }
 
     async fn record_finished(&self, update: &FinishUpdate) -> Result<(), DecisionLogError> {
-        let (marked, mark) = update.mark.map_or((Incarnation::NIL, 0), |mark| mark);
+        let (marked, mark) = update.mark.unwrap_or((Incarnation::NIL, 0));
         let mark = i64::try_from(mark).unwrap_or(i64::MAX);
         let added: Vec<(String, String)> =
             update.add_stragglers.iter().map(|id| (id.gid.to_string(), id.incarnation.to_string())).collect();

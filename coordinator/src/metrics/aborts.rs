@@ -55,7 +55,7 @@ impl Aborts {
         }
 
         let (now, last_at, message) = (Instant::now(), SystemTime::now(), Arc::clone(&reason.message));
-        let mut periods = groups.remove(&key).map(|group| group.periods).unwrap_or_default();
+        let mut periods = groups.remove(&key).map_or_default(|group| group.periods);
         match periods.back_mut() {
             Some((start, count)) if now - *start < PERIOD => *count += 1,
             Some(_) | None => periods.push_back((now, 1)),

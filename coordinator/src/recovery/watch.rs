@@ -105,14 +105,14 @@ mod tests {
         let (mut watch, start) = (Watch::new(3 * SECOND, SECOND), Instant::now());
         for second in 0..20 {
             let view = view(u64::from(second / 2));
-            assert!(watch.observe(incarnation(1), &view, start + second * SECOND).is_empty());
+            assert_eq!(watch.observe(incarnation(1), &view, start + second * SECOND), []);
         }
     }
 
     #[test]
     fn our_own_pause_counts_for_little() {
         let (mut watch, start) = (Watch::new(3 * SECOND, SECOND), Instant::now());
-        assert!(watch.observe(incarnation(1), &view(7), start).is_empty());
-        assert!(watch.observe(incarnation(1), &view(7), start + 3600 * SECOND).is_empty());
+        assert_eq!(watch.observe(incarnation(1), &view(7), start), []);
+        assert_eq!(watch.observe(incarnation(1), &view(7), start + 3600 * SECOND), []);
     }
 }

@@ -124,7 +124,7 @@ mod tests {
             incidents.reported(&ResourceName::new("stock").unwrap(), incident);
             incidents.current().into_iter().map(|one| one.text).collect::<Vec<_>>()
         };
-        assert!(report("a", 60).is_empty());
+        assert_eq!(report("a", 60), [""; 0]);
         assert_eq!(report("b", 20), ["within the last hour, b"]);
         assert_eq!(report("c", 40), ["within the last hour, b"]);
         assert_eq!(report("d", 0), ["within the last hour, d"]);

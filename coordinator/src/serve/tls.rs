@@ -299,10 +299,7 @@ fn server(
             },
         )
     })?;
-    #[allow(
-        deprecated,
-        reason = "newer versions of rustls deprecate ring, and the other provider needs more build tools"
-    )]
+    #[expect(deprecated, reason = "the other provider of rustls needs more build tools than ring")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()

@@ -81,7 +81,7 @@ impl AdminService for Admin {
         let (found, next) = self.list(&listing).await?;
         Ok(Response::new(v1::ListTransactionsResponse {
             transactions: self.shown(&found).await,
-            next_page_token: next.map(|gid| gid.as_uuid().simple().to_string()).unwrap_or_default(),
+            next_page_token: next.map_or_default(|gid| gid.as_uuid().simple().to_string()),
         }))
     }
 

@@ -106,7 +106,7 @@ impl Pipeline {
 
     /// Sends a Welcome. Returns whether the outbox took it.
     fn welcome(&self, standing: &Standing) -> bool {
-        let mark = self.caller.as_ref().map(|caller| caller.mark().to_vec()).unwrap_or_default();
+        let mark = self.caller.as_ref().map_or_default(|caller| caller.mark().to_vec());
         let welcome = v1::Welcome { gid_mark: mark, ..wire::welcome(standing) };
         self.outbox.push(ToApplication::Welcome(Box::new(welcome))).is_ok()
     }

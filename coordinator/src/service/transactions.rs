@@ -108,7 +108,7 @@ impl Transactions {
         let drawn = self.draw(caller.as_ref())?;
         let fresh = || drawn;
         // Applications do not know each other's request ids, and may choose the same.
-        let owner = caller.as_ref().map(Caller::name).unwrap_or_default();
+        let owner = caller.as_ref().map_or_default(Caller::name);
         let request_id = begin.request_id.map(|request_id| format!("{request_id}\0{owner}"));
         let remembered = request_id.map(|request_id| self.begins.name(&request_id, fresh));
         let id = remembered.unwrap_or_else(fresh);

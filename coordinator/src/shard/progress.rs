@@ -81,7 +81,7 @@ struct Progress {
     counted: bool,
     /// The second since the origin at which it became in doubt.
     in_doubt: Option<u64>,
-    branches: SmallVec<[Asked; 2]>,
+    branches: SmallVec<Asked, 2>,
     /// Whether no vote has shown a write. `None` before the first one, as for a commit that was read from the log.
     only_reads: Option<bool>,
     /// The resource of the branch that has voted no, or that could not be asked for its vote.

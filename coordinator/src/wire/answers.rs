@@ -129,8 +129,7 @@ pub(crate) fn welcome(standing: &Standing) -> v1::Welcome {
         cluster: standing.cluster.as_str().to_owned(),
         incarnation: standing
             .incarnation
-            .map(|incarnation| incarnation.as_uuid().as_bytes().to_vec())
-            .unwrap_or_default(),
+            .map_or_default(|incarnation| incarnation.as_uuid().as_bytes().to_vec()),
         floor: standing.told_floor().as_uuid().as_bytes().to_vec(),
         coordinators: standing
             .coordinators

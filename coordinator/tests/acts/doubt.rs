@@ -12,7 +12,7 @@ use super::Scene;
 use crate::common::acts::{self, digits, refusal};
 
 fn release(incarnation: Option<Incarnation>) -> Act {
-    let incarnation = incarnation.map(|one| one.as_uuid().as_bytes().to_vec()).unwrap_or_default();
+    let incarnation = incarnation.map_or_default(|one| one.as_uuid().as_bytes().to_vec());
     Act::Release(v1::ReleaseAct { incarnation })
 }
 

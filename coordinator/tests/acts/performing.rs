@@ -32,7 +32,7 @@ async fn the_audit_tells_who_did_what_why_and_how_it_was_before_and_after() {
         assert_eq!(entry.incarnation, id.incarnation);
     }
     assert!(begun.plan.contains(&plan.title) && begun.plan.contains(&plan.hash), "{}", begun.plan);
-    assert!((&*begun.after, &*begun.result, &*end.plan) == ("", "", ""));
+    assert_eq!((&*begun.after, &*begun.result, &*end.plan), ("", "", ""));
     assert!(begun.before.contains(r#""state":"undecided","decision":null"#), "{}", begun.before);
     assert_eq!(end.before, begun.before);
     assert!(end.after.contains(r#""state":"aborted","decision":"abort""#), "{}", end.after);

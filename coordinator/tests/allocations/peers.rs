@@ -2,7 +2,6 @@
 //!
 //! Encoding and decoding of the peers' messages is not counted, so the counts are the coordinator's alone.
 
-use std::convert::Infallible;
 use std::fmt::Debug;
 
 use allocation_counter::opt_out;
@@ -65,7 +64,7 @@ impl Stream {
         if let Some(first) = first {
             requests.send(first).unwrap();
         }
-        let body = UnboundedReceiverStream::new(body).map(Ok::<_, Infallible>);
+        let body = UnboundedReceiverStream::new(body).map(Ok::<_, !>);
         let answers = accepted(service.oneshot(request(path, Body::from_stream(body))).await.unwrap());
         Self { requests, answers, heard: BytesMut::new() }
     }

@@ -147,7 +147,7 @@ async fn heartbeats_do_not_wait_for_listings() {
     assert!(fixture.log.heartbeat(own).await.unwrap().live);
     slow.run("ROLLBACK").await;
     for listing in listings {
-        assert!(listing.await.unwrap().unwrap().is_empty());
+        assert_eq!(listing.await.unwrap().unwrap(), []);
     }
 }
 

@@ -16,7 +16,7 @@ async fn settings_that_could_lose_a_commit_are_refused_by_name() {
     let refused_setting =
         async |url: &str| match PostgresLog::open(PostgresLogOptions::from_url(url).unwrap()).await {
             Err(DecisionLogError::Refused { setting, found, remedy }) => {
-                assert!(!remedy.is_empty());
+                assert_ne!(remedy, "");
                 (setting, found)
             }
             other => panic!("{other:?}"),

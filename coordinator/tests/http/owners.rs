@@ -152,6 +152,7 @@ fn secured(directory: &Path) -> (Config, [Arc<rustls::ClientConfig>; 2]) {
     let client = || {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(authority.der().clone()).unwrap();
+        #[expect(deprecated, reason = "the other provider of rustls needs more build tools than ring")]
         let builder =
             rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots)

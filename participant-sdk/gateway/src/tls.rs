@@ -31,10 +31,7 @@ impl Tls {
             PgSslMode::Prefer | PgSslMode::Require => None,
             PgSslMode::VerifyCa | PgSslMode::VerifyFull => Some(roots(protection.authorities.as_deref())?),
         };
-        #[allow(
-            deprecated,
-            reason = "newer versions of rustls deprecate ring, and the other provider needs more build tools"
-        )]
+        #[expect(deprecated, reason = "the other provider of rustls needs more build tools than ring")]
         let provider = Arc::new(ring::default_provider());
         let algorithms = provider.signature_verification_algorithms;
         let verifier = Verifier { roots, algorithms };

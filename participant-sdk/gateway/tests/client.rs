@@ -92,7 +92,7 @@ impl Client {
 
     /// Sends a cancel request on a new connection, and checks that the gateway closes it without an answer.
     pub(crate) async fn cancel(port: u16, key: &[u8]) {
-        assert!(Self::open(port).await.exchange(&[cancel_request(key)]).await.is_empty());
+        assert_eq!(Self::open(port).await.exchange(&[cancel_request(key)]).await, [""; 0]);
     }
 
     pub(crate) async fn send(&mut self, bytes: &[u8]) {
@@ -110,7 +110,7 @@ impl Client {
             b'E' | b'N' => {
                 let field =
                     |code| body.split(|byte| *byte == 0).find_map(|it| it.strip_prefix(&[code])).map(text);
-                self.report = [b'M', b'H'].map(|code| field(code).unwrap_or_default()).join(" ");
+                self.report = b"MH".map(|code| field(code).unwrap_or_default()).join(" ");
                 let kind = if field(b'V').unwrap() == "FATAL" { 'F' } else { kind.into() };
                 format!("{kind} {}", field(b'C').unwrap())
             }

@@ -168,7 +168,7 @@ async fn a_cancel_request_ends_the_wait_of_a_call_and_no_later_one() {
 }
 
 /// Adds a listener with TLS. Returns its port, and the settings of a client that trusts it.
-#[allow(deprecated, reason = "newer versions of rustls deprecate ring")]
+#[expect(deprecated, reason = "the other provider of rustls needs more build tools than ring")]
 async fn listen_with_tls(stand: &Stand) -> (u16, ClientConfig) {
     let made = rcgen::generate_simple_self_signed([String::from("localhost")]).unwrap();
     let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());

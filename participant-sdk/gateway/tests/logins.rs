@@ -34,7 +34,7 @@ async fn a_login_that_the_database_only_trusts_is_refused_and_runs_nothing() {
         ["F 28000"]
     );
     assert!(client.report.contains("--unsafe-trust"));
-    assert!(stand.items().await[0].is_empty());
+    assert_eq!(stand.items().await[0], [0; 0]);
     let trusting = Stand::with_options(|options| options.unsafe_trust = true).await;
     assert_eq!(
         Client::log_in(trusting.port, "trusted", "a").await.unwrap().run("SELECT current_user").await,

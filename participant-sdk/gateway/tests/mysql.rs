@@ -142,7 +142,7 @@ impl Session {
     /// Returns the first value, or the error as `NUMBER SQLSTATE MESSAGE`.
     async fn ask(&mut self, sql: &str) -> Result<String, String> {
         match soon(sql, sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(&mut self.0)).await {
-            Ok(rows) => Ok(rows.first().map(|row| row.get_unchecked(0)).unwrap_or_default()),
+            Ok(rows) => Ok(rows.first().map_or_default(|row| row.get_unchecked(0))),
             Err(sqlx::Error::Database(error)) => {
                 let error: &MySqlDatabaseError = error.downcast_ref();
                 Err(format!("{} {} {}", error.number(), error.code().unwrap_or_default(), error.message()))

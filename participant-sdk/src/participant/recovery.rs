@@ -69,7 +69,7 @@ impl Recovery {
     /// The branches of another log keep their locks too, and no coordinator of ours ends them.
     async fn warn_of_others(&self, resource: &dyn DynResource) {
         let Some(cluster) = self.shared.cluster() else { return };
-        let others = resource.examine_all(&cluster, 1).await.map(|found| found.others).unwrap_or_default();
+        let others = resource.examine_all(&cluster, 1).await.map_or_default(|found| found.others);
         for other in others {
             tracing::warn!(
                 resource = %resource.name(), cluster = %other.cluster, count = other.count,

@@ -63,7 +63,7 @@ pub(super) trait Database: Listing + Sized + 'static {
 
     /// Without a participant nothing pings the database, and it never counts as down.
     fn availability(&self) -> Arc<Availability> {
-        self.enlister().map(|enlister| enlister.availability(self.name())).unwrap_or_default()
+        self.enlister().map_or_default(|enlister| enlister.availability(self.name()))
     }
 
     /// The branches that have not been asked to vote.

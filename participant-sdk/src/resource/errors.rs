@@ -129,8 +129,7 @@ pub(crate) fn blame(error: &(dyn Error + 'static)) -> Option<Blame> {
 pub(super) fn describe(error: &sqlx::Error) -> String {
     #[cfg(feature = "mysql")]
     if let Some(number) = super::mysql::number(error) {
-        let code =
-            super::mysql::sqlstate(number).map(|code| format!(" (SQLSTATE {code})")).unwrap_or_default();
+        let code = super::mysql::sqlstate(number).map_or_default(|code| format!(" (SQLSTATE {code})"));
         return format!("{} (error {number}){code}", super::mysql::message(error));
     }
     // That of another driver, which has its own words.

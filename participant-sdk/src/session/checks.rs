@@ -47,7 +47,7 @@ pub(super) struct Checked {
 /// The text names the host, since a coordinator has no registration of a resource that cannot attach.
 pub(super) fn cannot_take_part(resource: &dyn DynResource, problem: &str) -> v1::Waiting {
     let name = resource.name();
-    let at = resource.database_host().map(|host| format!(" at {host}")).unwrap_or_default();
+    let at = resource.database_host().map_or_default(|host| format!(" at {host}"));
     let problem = problem.strip_prefix(&format!("resource {name}: ")).unwrap_or(problem);
 
     let next = "remove the cause that the error names: the service or gateway then goes on by itself";

@@ -4,7 +4,6 @@
 //! An outage begins when pings have failed for the *patience*, the time for which requests wait out a short
 //! interruption.
 
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +95,7 @@ impl Pinger<'_> {
     }
 
     /// Waits until the patience is over. Then declares the outage, and repeats the report until this future is dropped.
-    async fn declare_outage(&self, problem: &watch::Sender<String>) -> Infallible {
+    async fn declare_outage(&self, problem: &watch::Sender<String>) -> ! {
         let resource = self.resource.name();
         self.shared.availabilities.patience.run_out().await;
         tracing::warn!(%resource, problem = *problem.borrow(), "a resource is down: requests that need it fail at once. The setting `patience` lets them wait longer");

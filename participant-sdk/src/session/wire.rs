@@ -305,7 +305,7 @@ pub(crate) fn hello<'a>(
         version: concat!("pactum-rust/", env!("CARGO_PKG_VERSION")).into(),
         features: features::known(),
         committed: committed.into_iter().map(Into::into).collect(),
-        cluster: cluster.map(|cluster| cluster.to_string()).unwrap_or_default(),
+        cluster: cluster.map_or_default(|cluster| cluster.to_string()),
     }))
 }
 

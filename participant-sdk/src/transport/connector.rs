@@ -68,7 +68,7 @@ impl tower_service::Service<http::Uri> for Service {
     }
 
     fn call(&mut self, uri: http::Uri) -> Self::Future {
-        let authority = uri.authority().map(ToString::to_string).unwrap_or_default();
+        let authority = uri.authority().map_or_default(ToString::to_string);
         let (dialling, heard) = ((self.0.dial)(authority), self.1.clone());
         Box::pin(async move { Ok(TokioIo::new(Checked::new(dialling.await?, &uri, heard))) })
     }

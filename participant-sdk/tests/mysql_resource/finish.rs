@@ -131,7 +131,7 @@ async fn a_prepare_whose_answer_was_lost_votes_no_and_is_rolled_back() {
     proxy.arm(Cut::Answer, "XA PREPARE");
     let vote = process.prepare(&branch, None).await;
     assert!(proxy.has_lost_an_answer() && vote.is_err(), "{vote:?}");
-    assert!(bank.restarted().recover(&bank.cluster).await.unwrap().is_empty());
+    assert_eq!(bank.restarted().recover(&bank.cluster).await.unwrap(), []);
     // Its locks are gone.
     bank.run("INSERT INTO ledger (entry) VALUES (1)").await;
 }

@@ -119,7 +119,7 @@ async fn a_read_only_branch_ends_at_its_vote_and_can_write_nothing() {
         sqlx::query("INSERT INTO ledger (entry) VALUES (1)").execute(&mut *work).await.unwrap_err();
         work.enlist().await.unwrap();
         assert_eq!(bank.resource.prepare(&branch, None).await, Ok(Prepared::ReadOnly), "{kind}");
-        assert!(bank.resource.recover(&bank.cluster).await.unwrap().is_empty());
+        assert_eq!(bank.resource.recover(&bank.cluster).await.unwrap(), []);
         bank.worked(1).await;
     }
 }
@@ -277,7 +277,7 @@ async fn a_prepare_that_a_backup_holds_up_votes_no_and_leaves_nothing() {
     let reason = no(bank.resource.prepare(&branch, None).await);
     assert_eq!(reason.kind, AbortKind::LockTimeout, "{reason}");
     backup.run("UNLOCK TABLES").await;
-    assert!(bank.resource.recover(&bank.cluster).await.unwrap().is_empty());
+    assert_eq!(bank.resource.recover(&bank.cluster).await.unwrap(), []);
     bank.run("INSERT INTO ledger (entry) VALUES (1)").await;
 }
 

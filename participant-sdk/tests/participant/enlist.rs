@@ -84,7 +84,7 @@ async fn a_refused_enlistment_ends_the_branch() {
     assert!(refusal.code().starts_with("PACTUM-"));
     world.bank.until(|calls| calls == ["abort"]).await;
     assert_eq!(world.bank.held(BRANCH), Some(Held::Aborted));
-    assert!(context.enlisted().is_empty());
+    assert_eq!(context.enlisted(), []);
 }
 
 #[tokio::test]

@@ -216,7 +216,7 @@ async fn while_draining_nothing_new_is_taken_and_what_was_begun_goes_on() {
     let (context, enlister) = (context(OWNER), world.bank.enlister());
     let refused = enlister.enlist(&context, world.bank.resource_name(), BranchId::new(5)).await;
     assert_eq!(refused, Err(EnlistError::Draining));
-    assert!(context.enlisted().is_empty());
+    assert_eq!(context.enlisted(), []);
     let one_shot = id(OWNER).into();
     let reason =
         world.stream.ask(prepare_operation(&one_shot, &world.branch("bank-a", 6), "debit")).vote_no().await;

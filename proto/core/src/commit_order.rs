@@ -78,7 +78,7 @@ impl FromStr for CommitOrder {
 pub struct Nesting {
     pub(crate) order: CommitOrder,
     /// From the outermost on.
-    pub(crate) branches: SmallVec<[BranchId; 4]>,
+    pub(crate) branches: SmallVec<BranchId, 4>,
 }
 
 impl Nesting {

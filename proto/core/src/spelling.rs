@@ -119,7 +119,7 @@ pub(crate) fn write_reason(
     text: &str,
     bytes_max: usize,
 ) -> AbortReason {
-    let (before, after) = cause.map(words_around).unwrap_or_default();
+    let (before, after) = cause.map_or_default(words_around);
     // The wire would remove zero bytes and the log would widen them. Either could change what the message spells.
     if text.contains('\0') {
         return write_reason(kind, cause, &text.replace('\0', "\u{fffd}"), bytes_max);

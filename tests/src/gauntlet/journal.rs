@@ -231,7 +231,7 @@ fn parse(text: &str) -> anyhow::Result<Vec<Transfer>> {
                 .map(str::parse)
                 .collect::<Result<_, _>>()
                 .map_err(|_bad| malformed())?;
-            let legs = numbers.chunks_exact(3).map(|leg| {
+            let legs = numbers.as_chunks::<3>().0.iter().map(|leg| {
                 let (bank, account) = (usize::try_from(leg[0])?, i32::try_from(leg[1])?);
                 Ok((bank, Leg { key: key.to_owned(), account, amount: leg[2] }))
             });

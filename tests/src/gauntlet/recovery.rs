@@ -113,7 +113,7 @@ impl Clock {
                     .into_iter()
                     .flatten()
                     .find(|name| watched.death.incarnations.contains(&name.id.incarnation));
-                watched.sample = its.map(ToString::to_string).unwrap_or_default();
+                watched.sample = its.map_or_default(ToString::to_string);
             } else if watched.last_seen.is_some() && watched.gone.is_none() {
                 watched.gone = Some(now);
             }

@@ -113,7 +113,7 @@ pub(super) fn read(path: &Path) -> Result<Arc<[Arc<Identity>]>, IdentitiesError>
     let file: File = toml::from_str(&text).map_err(|error: toml::de::Error| IdentitiesError::Malformed {
         path: shown(),
         line: line_at(&text, error.span().map_or(0, |span| span.start)),
-        problem: unknown_key(error.message()).map(|key| format!(" ({key})")).unwrap_or_default(),
+        problem: unknown_key(error.message()).map_or_default(|key| format!(" ({key})")),
     })?;
     let mut all: Vec<Arc<Identity>> = Vec::new();
     for entry in file.identity.into_iter().chain(file.token) {

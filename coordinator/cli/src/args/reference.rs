@@ -67,7 +67,7 @@ fn add(table: &mut String, path: &str, command: &Command) {
         .filter(|arg| arg.get_id() != "otlp_endpoint")
         .filter_map(|arg| arg.get_long().map(|long| format!("`--{long}`")))
         .collect();
-    let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+    let about = command.get_about().map_or_default(ToString::to_string);
     writeln!(table, "| `{path}{places}` | {} | {about} |", options.join(" ")).unwrap();
 }
 
@@ -83,9 +83,9 @@ fn place(arg: &Arg) -> String {
 fn options() -> String {
     let mut table = "| Option | Variable | |\n|---|---|---|\n".to_owned();
     for arg in Cli::command().get_arguments().filter(|arg| arg.is_global_set()) {
-        let short = arg.get_short().map(|short| format!("`-{short}` ")).unwrap_or_default();
-        let variable = arg.get_env().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-        let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+        let short = arg.get_short().map_or_default(|short| format!("`-{short}` "));
+        let variable = arg.get_env().map_or_default(|name| name.to_string_lossy().into_owned());
+        let help = arg.get_help().map_or_default(ToString::to_string);
         writeln!(table, "| {short}`--{}` | `{variable}` | {help} |", arg.get_long().unwrap_or_default())
             .unwrap();
     }

@@ -250,7 +250,7 @@ fn show_to_operators(config: &mut Config, settings: &Settings, named: &[Named], 
     for (key, value, origin) in [
         (
             "listen",
-            addresses.clients.map(|it| it.to_string()).unwrap_or_default(),
+            addresses.clients.map_or_default(|it| it.to_string()),
             config.origins.get("listen").map_or(DEFAULT_ORIGIN, String::as_str),
         ),
         ("gateway.databases", shown(named), "gateway.database_file"),
@@ -419,7 +419,7 @@ pub(super) fn connect(global: &Global, coordinators: &[String]) -> Result<Pactum
     #[expect(deprecated, reason = "each client of the gateway chooses its own mode")]
     let mut builder = Pactum::builder(coordinators);
     if global.tls_ca.is_some() || global.tls_cert.is_some() || global.token_file.is_some() {
-        let mut tls = global.tls_ca.as_ref().map(Tls::file).unwrap_or_default();
+        let mut tls = global.tls_ca.as_ref().map_or_default(Tls::file);
         if let (Some(certificate), Some(key)) = (&global.tls_cert, &global.tls_key) {
             tls = tls.identity_files(certificate, key);
         }

@@ -71,7 +71,7 @@ async fn add_problems(
 
     for participant in participants {
         let state = resources.iter().find(|state| state.resource == participant.resource);
-        participant.problems = Some(state.map(|state| state.problems.clone()).unwrap_or_default());
+        participant.problems = Some(state.map_or_default(|state| state.problems.clone()));
     }
     resources
 }

@@ -66,8 +66,7 @@ impl Quarantine {
             Self::List(list) => list.run(&Admin::connect(global).await?, output).await,
             Self::Release(release) => {
                 let terms = release.doing.terms(output)?;
-                let incarnation =
-                    release.incarnation.map(|one| one.as_uuid().as_bytes().to_vec()).unwrap_or_default();
+                let incarnation = release.incarnation.map_or_default(|one| one.as_uuid().as_bytes().to_vec());
                 let admin = Admin::connect(global).await?;
                 let release = v1::ReleaseAct { incarnation };
                 act(&admin, output, &terms, Act::Release(release)).await.map(|()| Exit::Ok)

@@ -151,7 +151,7 @@ fn setting(key: &str, comment: &str, value: &str) -> String {
     let meaning = format!("{before}{after}");
     let meaning = linked(meaning.trim());
     let form = type_of(key).trim_start_matches("a ").trim_start_matches("an ").trim_start_matches("the ");
-    let range = allowed(key).map(|range| format!(", {range}")).unwrap_or_default();
+    let range = allowed(key).map_or_default(|range| format!(", {range}"));
     format!("| `{key}`<br>`{variable}`{option} | {form}{range} | {default} | {meaning} |\n")
 }
 

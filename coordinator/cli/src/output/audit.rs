@@ -13,7 +13,7 @@ const TEXT: usize = 48;
 pub(crate) fn list(entries: &[AuditEntryView], times: Times) -> String {
     let mut table = table(["NO", "WHEN", "WHO", "ACT", "TARGET", "ENTRY", "REASON OR RESULT"]);
     for entry in entries {
-        let begun = entry.begun.map(|begun| format!(" of {begun}")).unwrap_or_default();
+        let begun = entry.begun.map_or_default(|begun| format!(" of {begun}"));
         table.add_row([
             entry.number.to_string(),
             entry.at.map_or_else(|| entry.at_microseconds.to_string(), |at| times.moment(at)),

@@ -102,7 +102,7 @@ fn list(view: &WaitingView, problems: &[ProblemView]) -> Option<String> {
             |gid| format!("{} {}", one.kind.replace('_', " "), end_of(gid)),
         );
         list.add_row([
-            one.age_ms.map(|age_ms| age(Duration::from_millis(age_ms))).unwrap_or_default(),
+            one.age_ms.map_or_default(|age_ms| age(Duration::from_millis(age_ms))),
             what,
             one.resources.join(", "),
             one.text.clone(),
@@ -257,7 +257,7 @@ mod tests {
             LogServerView::from(v1::LogServer {
                 address: address.into(),
                 down_for: down_for.map(|seconds| prost_types::Duration { seconds, nanos: 0 }),
-                problem: down_for.map(|_| "connection refused".to_owned()).unwrap_or_default(),
+                problem: down_for.map_or_default(|_| "connection refused".to_owned()),
                 without_vote,
             })
         };

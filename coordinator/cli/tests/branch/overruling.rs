@@ -64,7 +64,7 @@ fn overruling_asks_the_log_first_and_is_kept_next_to_the_decision() {
     assert!(scene.is_prepared(ahead) && scene.decision(ahead).is_none());
     overrule("rollback", undecided).exits(0);
     assert_eq!(scene.decision(undecided).unwrap().decision, Decision::Abort);
-    assert!(scene.heuristics(undecided).is_empty());
+    assert_eq!(scene.heuristics(undecided), []);
 
     let done = scene.audit().into_iter().filter(|entry| entry.draft.kind == AuditKind::Done);
     let acts: Vec<String> = done.map(|entry| entry.draft.act).collect();

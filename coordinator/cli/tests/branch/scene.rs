@@ -86,7 +86,7 @@ impl Scene {
     fn in_bank(&self, sql: String) -> String {
         let mut bank = self.bank.lock().unwrap();
         let rows = self.wait(sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(&mut *bank)).unwrap();
-        rows.first().map(|row| row.get(0)).unwrap_or_default()
+        rows.first().map_or_default(|row| row.get(0))
     }
 
     /// Runs statements in the bank's database, in a new session. Returns their rows as `psql` prints them.

@@ -49,7 +49,7 @@ impl Kept {
             let parent = spans.iter().find(|it| it.span_context.span_id() == span.parent_span_id);
             let keys = ["pactum.resource", "pactum.outcome"];
             let fact = span.attributes.iter().find(|it| keys.contains(&it.key.as_str()));
-            let fact = fact.map(|it| format!(": {}", it.value)).unwrap_or_default();
+            let fact = fact.map_or_default(|it| format!(": {}", it.value));
             let error = if span.status == Status::Unset { "" } else { " (error)" };
             format!("{} > {}{fact}{error}", parent.map_or("?", |it| &it.name), span.name)
         };

@@ -96,7 +96,7 @@ fn a_part_names_a_problem_only_if_it_has_no_other() {
     server.ask(&["problem", "show", "bank-b"]).exits(3);
 
     server.ask(&["problem", "retry", "bank-a"]).exits(6).says("database_down:bank-a, heuristic:bank-a");
-    assert!(server.seen().problem_acts.is_empty());
+    assert_eq!(server.seen().problem_acts, []);
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn an_action_is_planned_and_only_the_option_confirms_it() {
         pactum(&args).env("PACTUM_YES", "true").run().exits(2);
         assert_eq!(document_at(&server.url, &["problem", action, "bank-c", "--dry-run"])["act"], action);
     }
-    assert!(server.seen().problem_acts.is_empty());
+    assert_eq!(server.seen().problem_acts, []);
 
     server.ask(&["problem", "retry", "bank-c"]).exits(0);
     let done = document_at(&server.url, &["problem", "unblock", "bank-c", "--reason", "test", "--yes"]);

@@ -38,7 +38,7 @@ pub(super) async fn page(
         return Redirect::to(own_path(&query.next)).into_response();
     }
     let refused = console.gate.refused_certificate(request.extensions());
-    let problem = refused.map(|why| format!("Your certificate was refused: {why}.")).unwrap_or_default();
+    let problem = refused.map_or_default(|why| format!("Your certificate was refused: {why}."));
     show(&console, &visitor, query.next, &problem)
 }
 

@@ -86,7 +86,7 @@ pub(super) async fn page(State(console): State<Console>, Extension(visitor): Ext
         frame,
         overview: overview.as_ref().map(Overview::new).map_err(Problem::new),
         summary: waiting.unwrap_or_default().summary,
-        charts: history.map(|history| charts::draw(&history.into_inner())).unwrap_or_default(),
+        charts: history.map_or_default(|history| charts::draw(&history.into_inner())),
         ticks: charts::ticks(SystemTime::now()),
     })
 }

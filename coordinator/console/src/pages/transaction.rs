@@ -216,7 +216,7 @@ impl Page {
         frame.title = format!("Transaction {}", text::short(&gid));
         Self {
             frame,
-            incarnation: transaction.id.as_ref().map(|id| text::id(&id.incarnation)).unwrap_or_default(),
+            incarnation: transaction.id.as_ref().map_or_default(|id| text::id(&id.incarnation)),
             name: details.name,
             labels: show::labels(transaction.details.as_ref()),
             state: show::state(transaction.state()),
@@ -226,7 +226,7 @@ impl Page {
             time_left: text::age(transaction.time_left),
             next_try: text::age(transaction.next_attempt_in),
             driven_by: transaction.driven_by.clone(),
-            reason: transaction.reason.as_ref().map(|reason| reason.message.clone()).unwrap_or_default(),
+            reason: transaction.reason.as_ref().map_or_default(|reason| reason.message.clone()),
             waits_for: transaction.waits_for.clone(),
             traceparent: details.traceparent,
             locks: transaction

@@ -115,7 +115,7 @@ impl Health {
         ServerState {
             address,
             down_since: problems().map(|(since, _)| *since).min(),
-            problem: problems().next().map(|(_, why)| why.clone()).unwrap_or_default(),
+            problem: problems().next().map_or_default(|(_, why)| why.clone()),
             without_vote,
         }
     }

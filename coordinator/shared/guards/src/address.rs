@@ -139,10 +139,7 @@ impl Address {
         let user = self.options.get_username();
         let mut variables = vec![
             (String::from("PGHOST"), host.name.clone()),
-            (
-                String::from("PGHOSTADDR"),
-                host.hostaddr.map(|address| address.to_string()).unwrap_or_default(),
-            ),
+            (String::from("PGHOSTADDR"), host.hostaddr.map_or_default(|address| address.to_string())),
             (String::from("PGPORT"), host.port.to_string()),
             (String::from("PGUSER"), user.to_owned()),
             (String::from("PGDATABASE"), self.options.get_database().unwrap_or(user).to_owned()),

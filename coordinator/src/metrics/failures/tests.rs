@@ -74,7 +74,7 @@ async fn a_burst_is_no_problem_and_neither_are_two_failures_that_are_also_report
     for _ in 0..100 {
         shop.roll_back();
     }
-    assert!(shop.listed().is_empty());
+    assert_eq!(shop.listed(), [""; 0]);
 
     let shop = Shop::new();
     for _ in 0..2 {
@@ -82,7 +82,7 @@ async fn a_burst_is_no_problem_and_neither_are_two_failures_that_are_also_report
         shop.failures.reported(FailureKind::Application, &full, &shop.meters[1]);
         advance(FAILURES_SPAN.get()).await;
     }
-    assert!(shop.listed().is_empty());
+    assert_eq!(shop.listed(), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -107,7 +107,7 @@ async fn reads_that_commit_excuse_plain_rollbacks_but_no_failed_statement() {
         shop.roll_back();
         shop.commit(false);
     };
-    assert!(shop.after(browse).await.is_empty());
+    assert_eq!(shop.after(browse).await, [""; 0]);
 
     let sell = || {
         shop.failures.reported(
@@ -136,6 +136,6 @@ async fn a_job_that_fails_every_five_minutes_is_listed_until_it_succeeds_or_stop
 
     assert!(is_listed_after(5).await);
     shop.commit(true);
-    assert!(shop.listed().is_empty());
+    assert_eq!(shop.listed(), [""; 0]);
     assert!(!is_listed_after(5).await);
 }

@@ -34,10 +34,7 @@ impl Admin {
         };
         Ok(v1::ListHeuristicsResponse {
             heuristics: page.into_iter().map(shown).collect(),
-            next_page_token: last
-                .filter(|_| more)
-                .map(|gid| gid.as_uuid().simple().to_string())
-                .unwrap_or_default(),
+            next_page_token: last.filter(|_| more).map_or_default(|gid| gid.as_uuid().simple().to_string()),
         })
     }
 }

@@ -13,7 +13,7 @@ impl Admin {
         v1::GetServerInfoResponse {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster: standing.cluster.as_str().to_owned(),
-            incarnation: own.map(|own| own.as_uuid().as_bytes().to_vec()).unwrap_or_default(),
+            incarnation: own.map_or_default(|own| own.as_uuid().as_bytes().to_vec()),
             log: self.log.kind().to_owned(),
             log_available: self.lifecycle.is_log_available(),
             transactions_open: self.shards.open() as u64,

@@ -186,7 +186,7 @@ impl Admin {
     /// Returns the new content of this coordinator's note, or `None` if there is nothing to write.
     fn change_of(&self, own: &NodeNote) -> Option<Vec<u8>> {
         let board = &self.notes.board;
-        let stored = board.notes().remove(&board.own_name).map(|note| note.content).unwrap_or_default();
+        let stored = board.notes().remove(&board.own_name).map_or_default(|note| note.content);
         let content = if self.lifecycle.is_draining() {
             Vec::new()
         } else {

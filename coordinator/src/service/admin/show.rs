@@ -216,7 +216,7 @@ fn driven_by(found: &Found, around: &Surroundings) -> String {
     if found.open.is_some() || is_over || around.own == Some(owner) {
         return String::new();
     }
-    around.member(owner).map(|member| member.address.as_ref().to_owned()).unwrap_or_default()
+    around.member(owner).map_or_default(|member| member.address.as_ref().to_owned())
 }
 
 /// Details, abort reason and branches, from the source that has them.

@@ -60,7 +60,7 @@ pub(crate) fn table<const N: usize>(rows: impl Iterator<Item = [(&'static str, S
         let table = rendered.get_or_insert_with(|| table::table(row.each_ref().map(|(heading, _)| *heading)));
         table.add_row(row.map(|(_, text)| text));
     }
-    rendered.as_ref().map(render).unwrap_or_default()
+    rendered.as_ref().map_or_default(render)
 }
 
 /// A figure with this many decimal places, or `-` if it was not measured.

@@ -121,7 +121,7 @@ pub(crate) enum LogKind {
 
 /// The name of a value on the command line.
 pub(crate) fn typed(value: &impl ValueEnum) -> String {
-    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    value.to_possible_value().map_or_default(|value| value.get_name().to_owned())
 }
 
 fn log_delay(text: &str) -> Result<Duration, String> {

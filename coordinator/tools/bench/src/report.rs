@@ -178,7 +178,7 @@ impl Row {
             log_syncs_per_tx: (!syncs.is_empty()).then(|| round(Spread::of(syncs).median)),
             cpu_seconds_per_1000_tx: medians(cpu),
             peak_memory_mib: medians(memory),
-            resident_mib: samples.last().map(|sample| sample.resident.clone()).unwrap_or_default(),
+            resident_mib: samples.last().map_or_default(|sample| sample.resident.clone()),
             errors: samples.iter().map(|sample| sample.measured.errors).sum(),
             first_error: samples.iter().find_map(|sample| sample.measured.first_error.clone()),
             ..Self::default()

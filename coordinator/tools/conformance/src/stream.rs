@@ -44,7 +44,7 @@ async fn serve(
     mut requests: Streaming<v1::AttachRequest>,
     to: mpsc::Sender<Result<v1::AttachResponse, Status>>,
 ) {
-    let first = requests.message().await.ok().flatten().map(|batch| batch.messages).unwrap_or_default();
+    let first = requests.message().await.ok().flatten().map_or_default(|batch| batch.messages);
     let mut first = first.into_iter().map(|message| message.message);
     let Some(Some(Message::Hello(hello))) = first.next() else {
         let seen = "the first message was another one".to_owned();

@@ -245,7 +245,7 @@ mod tests {
         ];
         for summary in faulty {
             assert_eq!(summary.verdict().unwrap_err().exit(), Exit::Failed, "{summary:?}");
-            assert!(!summary.page().is_empty());
+            assert_ne!(summary.page(), "");
         }
     }
 }

@@ -36,7 +36,7 @@ async fn the_server_checks_the_password_and_a_login_without_one_is_refused() {
     .await;
 }
 
-#[allow(deprecated, reason = "newer versions of rustls deprecate ring")]
+#[expect(deprecated, reason = "the other provider of rustls needs more build tools than ring")]
 #[tokio::test]
 async fn tls_is_on_both_sides_or_on_neither_and_works_with_an_empty_password_cache() {
     let folder = tempfile::tempdir().unwrap();

@@ -79,10 +79,7 @@ impl Webhook {
         };
         let url: Uri = url.parse().ok().filter(is_usable).ok_or(WebhookError::Url)?;
         // Not the process's default provider, which is the service's to choose.
-        #[allow(
-            deprecated,
-            reason = "newer versions of rustls deprecate ring, and the other provider needs more build tools"
-        )]
+        #[expect(deprecated, reason = "the other provider of rustls needs more build tools than ring")]
         let (builder, provider) = (HttpsConnectorBuilder::new(), rustls::crypto::ring::default_provider());
         let builder = if url.scheme_str() == Some("https") {
             builder

@@ -3,7 +3,6 @@
 //! Beginning a transaction sends no request, so the coordinator may not know of these transactions. Each transaction
 //! therefore keeps a *hold*, and the process tells the coordinator when the last hold is dropped.
 
-use std::convert::Infallible;
 use std::future::pending;
 
 use tokio::sync::mpsc;
@@ -11,12 +10,12 @@ use tokio::sync::mpsc;
 /// A hold is a sender that never sends, so its receiver learns when all clones are dropped. Each transaction has a
 /// clone. The stream to the coordinator (the pipeline) keeps one too, for as long as the coordinator takes new
 /// transactions.
-pub(in crate::application) type Hold = mpsc::Sender<Infallible>;
+pub(in crate::application) type Hold = mpsc::Sender<!>;
 
 /// The holds for one coordinator. They stay valid if the stream breaks and is opened again.
 #[derive(Debug, Default)]
 pub(super) struct Holds {
-    given: Option<(mpsc::WeakSender<Infallible>, mpsc::Receiver<Infallible>)>,
+    given: Option<(mpsc::WeakSender<!>, mpsc::Receiver<!>)>,
     /// Whether the coordinator waits to hear that no hold is left.
     is_awaited: bool,
 }

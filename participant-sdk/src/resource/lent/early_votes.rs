@@ -124,7 +124,7 @@ impl Slot {
             Some(vote) => vote,
             None => Arc::clone(&self.entry.vote).lock_owned().await,
         };
-        Some(vote).filter(|_| !self.entry.taken.is_cancelled())
+        (!self.entry.taken.is_cancelled()).then_some(vote)
     }
 }
 

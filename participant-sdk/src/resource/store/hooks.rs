@@ -283,7 +283,7 @@ impl<S: Store> Listing for Inner<S> {
     }
 
     fn reachability(&self) -> Arc<Availability> {
-        self.state().enlister.as_ref().map(|enlister| enlister.availability(&self.name)).unwrap_or_default()
+        self.state().enlister.as_ref().map_or_default(|enlister| enlister.availability(&self.name))
     }
 
     fn prepared(&self) -> BoxFuture<'_, Result<Vec<PreparedName>, HookError>> {

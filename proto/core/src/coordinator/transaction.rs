@@ -178,7 +178,7 @@ pub(super) struct Transaction {
     state: State,
     branches: Branches,
     /// Mostly one.
-    waiters: SmallVec<[Waiter; 1]>,
+    waiters: SmallVec<Waiter, 1>,
     /// Mostly none.
     inquirers: Box<[Inquirer]>,
     /// Attempts in the present phase, for the retry delay.

@@ -113,7 +113,7 @@ fn failed(seed: u64, arguments: &Arguments, broken: &[String]) -> ExitCode {
         eprintln!("seed {seed}: {line}");
     }
     let flaw = arguments.flaw.and_then(|flaw| flaw.to_possible_value());
-    let flaw = flaw.map(|flaw| format!(" --flaw {}", flaw.get_name())).unwrap_or_default();
+    let flaw = flaw.map_or_default(|flaw| format!(" --flaw {}", flaw.get_name()));
     eprintln!(
         "replay: cargo run -p pactum-simulation --bin pactum-full-stack -- --seed {seed}{flaw} --trace"
     );

@@ -185,7 +185,7 @@ impl Display for Program {
 
 impl Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let turn = |rival: Option<u64>| rival.map(|row| format!("; rival({row})")).unwrap_or_default();
+        let turn = |rival: Option<u64>| rival.map_or_default(|row| format!("; rival({row})"));
         match self {
             Self::Begin { database, read_only, steps } => {
                 write!(f, "db{database}.{} {}", if *read_only { "read_only" } else { "begin" }, block(steps))

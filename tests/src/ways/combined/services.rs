@@ -2,7 +2,6 @@
 //!
 //! Each service has its own `Pactum`. A handler runs in a task of its own, and learns of the transaction only by headers.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -183,7 +182,7 @@ impl Code {
     async fn call_through_layer(self, steps: Vec<Step>) -> anyhow::Result<bool> {
         let server = ContextLayer::server().layer(service_fn(move |request: Request<Vec<Step>>| {
             let handling = self.clone().handle(request.into_body());
-            async move { Ok::<_, Infallible>(Response::new(handling.await)) }
+            async move { Ok::<_, !>(Response::new(handling.await)) }
         }));
         // As in a channel of tonic, the request is under way before its future is polled.
         let channel = service_fn(move |request: Request<Vec<Step>>| {

@@ -283,7 +283,7 @@ impl Site {
     /// Turns a failure to write the last audit entry into a failure of the command.
     fn told(&self, written: Result<u64, String>) -> Result<(), Failure> {
         written.map(drop).map_err(|error| {
-            let log = self.log_url.as_ref().map(LogUrl::to_string).unwrap_or_default();
+            let log = self.log_url.as_ref().map_or_default(LogUrl::to_string);
             Failure::new(Exit::Unknown, format!("the result could not be written to the audit of {log}"))
                 .cause(error)
                 .next("it is safe to run the same command again")

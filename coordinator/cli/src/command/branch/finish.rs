@@ -343,9 +343,9 @@ fn tell(output: &Output, done: &Done) -> Result<(), Failure> {
         Format::Jsonl => output.line(done),
         Format::Table => {
             let closed = if done.closed { ", after its transaction was closed in the log" } else { "" };
-            let audit = done.audit_number.map(|number| format!(" (audit {number})")).unwrap_or_default();
+            let audit = done.audit_number.map_or_default(|number| format!(" (audit {number})"));
             let heuristic =
-                done.heuristic.map(|outcome| format!("; a heuristic outcome: {outcome}")).unwrap_or_default();
+                done.heuristic.map_or_default(|outcome| format!("; a heuristic outcome: {outcome}"));
             output.text(format_args!("{}  {}{closed}{heuristic}{audit}", done.name, done.did))?;
             for note in &done.notes {
                 output.note(note);

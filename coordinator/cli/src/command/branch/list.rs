@@ -45,8 +45,7 @@ impl List {
         };
         match output.format {
             Format::Table if rows.is_empty() => {
-                let of =
-                    site.cluster.as_ref().map(|cluster| format!(" of cluster {cluster}")).unwrap_or_default();
+                let of = site.cluster.as_ref().map_or_default(|cluster| format!(" of cluster {cluster}"));
                 output.text(format_args!("no branch{of} is prepared in {}", site.shown()))?;
                 others::lines(&others).iter().try_for_each(|line| output.text(line))?;
             }

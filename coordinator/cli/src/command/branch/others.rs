@@ -38,7 +38,7 @@ impl Site {
     pub(super) fn of_other_cluster(&self, meant: &Meant, others: &[Other]) -> Option<Failure> {
         let other = others.iter().find(|other| meant.fits(&other.name))?;
         let (name, theirs) = (&other.name, &other.name.cluster);
-        let ours = self.cluster.as_ref().map(Cluster::to_string).unwrap_or_default();
+        let ours = self.cluster.as_ref().map_or_default(Cluster::to_string);
         let failure = Failure::new(Exit::Refused, format!("{name} stays prepared"))
             .cause(format!("it belongs to cluster {theirs}, and the given log to cluster {ours}"))
             .code(ErrorCode::TransactionNotFound);

@@ -168,7 +168,7 @@ pub(super) fn page(rows: &[&(Prepared, Known, Plan)], several_clusters: bool) ->
                 waiter.pid.to_string(),
                 waiter.user.clone(),
                 waiter.application.clone(),
-                waiter.waiting.map(age).unwrap_or_default(),
+                waiter.waiting.map_or_default(age),
                 if waiter.directly {
                     waiter.waits_for.clone()
                 } else {

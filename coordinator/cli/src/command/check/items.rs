@@ -309,7 +309,7 @@ fn log_servers(facts: &Facts, waiting: &v1::GetWaitingResponse) -> Option<Item> 
     let problems: Vec<&v1::Waiting> = of_kind.filter(|one| one.concern() > Concern::None).collect();
     let level = problems.iter().map(|one| Level::of(one.concern())).max().unwrap_or(Level::Ok);
     let told = problems.iter().map(|one| {
-        let since = one.age.map(|_| format!("; for {}", age(length(one.age)))).unwrap_or_default();
+        let since = one.age.map_or_default(|_| format!("; for {}", age(length(one.age))));
         format!("{}{since}. Next: {}", one_line(&one.text), one.next)
     });
     let text =

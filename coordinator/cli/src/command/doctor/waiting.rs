@@ -73,7 +73,7 @@ fn of_kind(
 
 fn finding(about: &str, what: &str, one: &v1::Waiting) -> Finding {
     let waits = one.age.and_then(|age| Duration::try_from(age).ok());
-    let waits = waits.map(|waits| format!("for {}: ", age(waits))).unwrap_or_default();
+    let waits = waits.map_or_default(|waits| format!("for {}: ", age(waits)));
     let found = format!("{waits}{}", one.text);
     let is_critical = one.concern() == Concern::Critical;
     let finding =

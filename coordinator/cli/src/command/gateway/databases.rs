@@ -4,7 +4,6 @@
 //! it may be the line of any of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
@@ -111,12 +110,12 @@ impl<'a> Databases<'a> {
     }
 
     /// Keeps the gateway in step with the file. A pipe can be read only once.
-    pub(super) async fn follow(mut self, gateway: &Gateway, ports: &Ports) -> Infallible {
+    pub(super) async fn follow(mut self, gateway: &Gateway, ports: &Ports) -> ! {
         let file = self.settings.database_file.as_deref().filter(|file| file.is_file());
         let mut before = Wanted::default();
         loop {
             gateway.set_faults(self.told.iter().cloned().collect());
-            let Some(file) = file else { return std::future::pending().await };
+            let Some(file) = file else { std::future::pending::<!>().await };
             sleep(LOGINS_PERIOD.get()).await;
             let wanted = self.wanted(file);
             let faults = self.apply(gateway, ports, &wanted, &before).await;

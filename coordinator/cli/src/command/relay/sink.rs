@@ -139,7 +139,7 @@ async fn nats(urls: &str, credentials: Option<&str>) -> Result<AnySink, Failure>
     // Also at the other servers of the cluster, whose addresses the client learns without a scheme.
     options = options.require_tls(servers.iter().all(ServerAddr::tls_required));
     let plain = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    options = match servers.first().map(|server| (server.username(), server.password())).unwrap_or_default() {
+    options = match servers.first().map_or_default(|server| (server.username(), server.password())) {
         (Some(user), Some(password)) => options.user_and_password(plain(user), plain(password)),
         (Some(token), None) => options.token(plain(token)),
         (None, _) => options,

@@ -129,7 +129,7 @@ fn details(branch: &BranchView, times: Times) -> Vec<Vec<String>> {
         tell("last error", error.clone());
     }
     if let Some(evidence) = &branch.evidence {
-        let anchor = branch.evidence_anchor.as_ref().map(|anchor| format!(" ({anchor})")).unwrap_or_default();
+        let anchor = branch.evidence_anchor.as_ref().map_or_default(|anchor| format!(" ({anchor})"));
         tell("evidence", format!("{evidence}{anchor}"));
     }
     let Some(report) = &branch.report else { return told };
@@ -152,7 +152,7 @@ fn details(branch: &BranchView, times: Times) -> Vec<Vec<String>> {
 /// The locks that a branch holds in its database, and what they block.
 fn holds(finding: &FindingView, times: Times, tell: &mut impl FnMut(&str, String)) {
     if finding.presence == "prepared" {
-        let since = finding.prepared_for_ms.map(|ms| format!(" for {}", times.age(ms))).unwrap_or_default();
+        let since = finding.prepared_for_ms.map_or_default(|ms| format!(" for {}", times.age(ms)));
         let locks = match finding.locks {
             // Participants that cannot count locks report none.
             0 => "an unknown number of locks".to_owned(),
@@ -189,8 +189,8 @@ fn course(transaction: &TransactionView) -> String {
         vec![
             format!("  {}", length(step.at_ms)),
             step.step.clone(),
-            step.branch.as_deref().map(resource).unwrap_or_default(),
-            step.detail.as_deref().map(one_line).unwrap_or_default(),
+            step.branch.as_deref().map_or_default(resource),
+            step.detail.as_deref().map_or_default(one_line),
         ]
     }))
 }

@@ -50,7 +50,7 @@ pub(crate) fn place(options: &PgConnectOptions) -> String {
 
 /// The options of each host in a URL that can be read.
 pub(crate) fn options_of_each(url: &str) -> Vec<PgConnectOptions> {
-    Address::parse(url).map(|it| it.hosts().iter().map(|host| it.options(host)).collect()).unwrap_or_default()
+    Address::parse(url).map_or_default(|it| it.hosts().iter().map(|host| it.options(host)).collect())
 }
 
 impl Hosts {

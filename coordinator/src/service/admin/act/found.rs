@@ -126,8 +126,7 @@ impl Admin {
             "drain" | "resume" => {
                 let resource = ResourceName::new(gid).ok();
                 let instance = target.split(' ').nth(1).and_then(|word| word.parse::<InstanceId>().ok());
-                let state =
-                    resource.map(|resource| self.draining_of(&resource, instance)).unwrap_or_default();
+                let state = resource.map_or_default(|resource| self.draining_of(&resource, instance));
                 let draining = state.participants.iter().filter(|participant| participant.draining).count();
                 let result = format!("{draining} of {} attached here are draining", state.participants.len());
                 Ok(Now { after: State::Participants(state).json(), result })

@@ -508,7 +508,7 @@ fn seen(status: &v1::BranchStatus) -> Option<Seen> {
     let report = status.report.as_ref();
     let finding = report.and_then(|report| report.finding.clone());
     let presence = finding.as_ref().map_or_else(
-        || Presence::Silent(report.map(|report| report.problem.clone()).unwrap_or_default()),
+        || Presence::Silent(report.map_or_default(|report| report.problem.clone())),
         Presence::of,
     );
     Some(Seen { is_unlisted: false, branch, read_only: status.vote == "read-only", presence, finding })

@@ -164,7 +164,7 @@ impl TryFrom<v1::Act> for Act {
 impl From<Act> for v1::Act {
     fn from(act: Act) -> Self {
         let bytes = |instance: Option<InstanceId>| {
-            instance.map(|instance| instance.as_uuid().as_bytes().to_vec()).unwrap_or_default()
+            instance.map_or_default(|instance| instance.as_uuid().as_bytes().to_vec())
         };
         let act = match act {
             Act::Retry { gid } => Given::Retry(v1::RetryAct { gid }),

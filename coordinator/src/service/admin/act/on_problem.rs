@@ -343,7 +343,7 @@ fn describe(problem: &v1::Problem, action: &str, acts: &[Act], notes: &[String])
         .chain(targets)
         .collect();
 
-    let host = Some(format!("its host is {}", problem.host)).filter(|_| !problem.host.is_empty());
+    let host = (!problem.host.is_empty()).then(|| format!("its host is {}", problem.host));
     v1::Plan {
         title,
         facts: [problem.cause.clone()].into_iter().chain(host).collect(),

@@ -132,8 +132,8 @@ fn branch(subject: &Subject, seen: &Seen) -> BranchState {
         presence: seen.presence.name(),
         prepared: prepared.execution.as_ref().to_owned(),
         anchor: prepared.anchor.as_ref().to_owned(),
-        decided: decided.map(|decided| decided.evidence.execution.as_ref().to_owned()).unwrap_or_default(),
-        heuristic: kept.map(|record| heuristic_name(record.outcome)).unwrap_or_default(),
+        decided: decided.map_or_default(|decided| decided.evidence.execution.as_ref().to_owned()),
+        heuristic: kept.map_or_default(|record| heuristic_name(record.outcome)),
     }
 }
 

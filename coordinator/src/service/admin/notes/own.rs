@@ -43,11 +43,7 @@ impl Admin {
 
         NodeNote {
             node: self.notes.node.clone(),
-            incarnation: self
-                .lifecycle
-                .own()
-                .map(|own| own.as_uuid().as_bytes().to_vec())
-                .unwrap_or_default(),
+            incarnation: self.lifecycle.own().map_or_default(|own| own.as_uuid().as_bytes().to_vec()),
             coordinators: self.lifecycle.members().len() as u64,
             attached,
             observed,

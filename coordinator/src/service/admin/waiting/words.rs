@@ -97,7 +97,7 @@ fn part(total: &v1::WaitingTotal, names: &str) -> String {
         }
     };
     let oldest = total.oldest.and_then(|oldest| Duration::try_from(oldest).ok());
-    let oldest = oldest.map(|oldest| format!(", oldest {}", rough(oldest))).unwrap_or_default();
+    let oldest = oldest.map_or_default(|oldest| format!(", oldest {}", rough(oldest)));
     format!("{}{names}{oldest}", counted(total.count, one, several))
 }
 

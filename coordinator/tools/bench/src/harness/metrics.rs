@@ -76,7 +76,6 @@ mod tests {
     use super::*;
 
     #[test]
-    #[expect(clippy::float_cmp, reason = "small whole numbers are exact")]
     fn a_figure_is_the_sum_over_its_labels_and_of_no_other_name() {
         let page = "# HELP a text 7\na{x=\"1 2\"} 3\na{x=\"2\"} 4\nab 100\na_total 5\nb 9\n";
         assert_eq!(

@@ -315,6 +315,6 @@ mod tests {
         let store = Store::open(&path).await.unwrap();
         let found = store.held(&"test".parse().unwrap()).await.unwrap();
         assert_eq!(found, [PreparedBranch { name: name(1), evidence }]);
-        assert!(store.held(&"other".parse().unwrap()).await.unwrap().is_empty());
+        assert_eq!(store.held(&"other".parse().unwrap()).await.unwrap(), []);
     }
 }

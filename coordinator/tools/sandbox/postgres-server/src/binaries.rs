@@ -69,7 +69,7 @@ pub(crate) fn client(bin: &Path, name: &'static str) -> Result<PathBuf, ServerEr
 
 /// The directories of `PATH`.
 pub(crate) fn in_path() -> Vec<PathBuf> {
-    env::var_os("PATH").map(|path| env::split_paths(&path).collect()).unwrap_or_default()
+    env::var_os("PATH").map_or_default(|path| env::split_paths(&path).collect())
 }
 
 fn has_server(directory: &Path) -> bool {
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_pattern_without_a_place_finds_nothing() {
-        assert!(expand("/nowhere-at-all/*/bin").is_empty());
+        assert_eq!(expand("/nowhere-at-all/*/bin"), Vec::<PathBuf>::new());
         assert_eq!(expand("/plain"), [PathBuf::from("/plain")]);
     }
 

@@ -55,7 +55,7 @@ impl Proxy {
         let mut reader = Reader(body);
         let first = reader.text().unwrap_or_default();
         let text = match kind {
-            Frontend::Query => Some(first).filter(|_| is_whole && reader.0.is_empty()),
+            Frontend::Query => (is_whole && reader.0.is_empty()).then_some(first),
             Frontend::Parse => reader.text().filter(|_| is_whole),
             _ => None,
         };

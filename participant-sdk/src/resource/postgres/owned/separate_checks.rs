@@ -20,6 +20,6 @@ impl SeparateChecks {
 
     pub(super) fn note(&self, is_usual: bool) {
         let next = |left: u32| Some(if is_usual { left.saturating_sub(1) } else { USUAL_IN_A_ROW });
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).ok();
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, next).ok();
     }
 }

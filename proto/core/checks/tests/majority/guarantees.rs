@@ -77,7 +77,7 @@ fn is_committed_at_once(state: &State) -> bool {
 /// Whether all servers together cannot tell the outcome.
 fn is_doubted(state: &State) -> bool {
     let answer = |server: &Server| server.disk.answer(Owner::First, Faults::default());
-    let answers: SmallVec<[Answer<Record>; 5]> = state.listed(0).map(answer).collect();
+    let answers: SmallVec<Answer<Record>, 5> = state.listed(0).map(answer).collect();
     read(answers.len(), &answers) == Reading::Doubted
 }
 
@@ -90,10 +90,10 @@ fn reads(state: &State, scope: &Scope, this: fn(&Reading<'_, Record>) -> bool) -
     scope.lists().any(|list| {
         let now = |server: &Server| server.disk.answer(Owner::First, scope.faults);
         let answer = |server: &Server| server.earlier.map_or_else(|| now(server), Answer::from);
-        let answers: SmallVec<[Answer<Record>; 5]> = state.listed(list).map(answer).collect();
+        let answers: SmallVec<Answer<Record>, 5> = state.listed(list).map(answer).collect();
         (0..1 << answers.len()).any(|subset: usize| {
             let heard = answers.iter().enumerate().filter(|(place, _)| subset & (1 << place) != 0);
-            let heard: SmallVec<[Answer<Record>; 5]> = heard.map(|(_, answer)| answer.clone()).collect();
+            let heard: SmallVec<Answer<Record>, 5> = heard.map(|(_, answer)| answer.clone()).collect();
             let by_one =
                 scope.faults.has(Fault::ForgottenByOne) && heard.iter().any(|answer| answer.forgotten);
             this(&if by_one { Reading::Forgotten } else { read(answers.len(), &heard) })

@@ -58,12 +58,12 @@ impl State {
     }
 
     /// The servers of a list that vote together, if they are enough to give another one a vote.
-    fn voters(&self, list: List, scope: &Scope) -> Option<SmallVec<[Server; 5]>> {
+    fn voters(&self, list: List, scope: &Scope) -> Option<SmallVec<Server, 5>> {
         let has_vote = |place: &usize| {
             let server = &self.servers[*place];
             server.listed[list] && server.disk.votes(Owner::First, scope.faults)
         };
-        let all: SmallVec<[usize; 5]> = (0..self.servers.len()).filter(has_vote).collect();
+        let all: SmallVec<usize, 5> = (0..self.servers.len()).filter(has_vote).collect();
         let knows = |one: usize, other: usize| {
             let other = &self.servers[other];
             self.servers[one].disk.voters().is_none_or(|voters| voters.contain(other, other.identity))

@@ -90,9 +90,9 @@ impl State {
         let read = (0..self.servers.len()).filter(|place| Some(*place) != unread);
         let disks = || read.clone().map(|place| &self.servers[place].disk);
         let votes = || disks().filter_map(Disk::holds);
-        let held: SmallVec<[_; 5]> = disks().map(|disk| disk.holds().map(wide)).collect();
+        let held: SmallVec<_, 5> = disks().map(|disk| disk.holds().map(wide)).collect();
         let commit = votes().find(|(_, record)| *record != Record::Abort);
-        let vote = match choose(self.servers.len(), &held.iter().collect::<SmallVec<[_; 5]>>()) {
+        let vote = match choose(self.servers.len(), &held.iter().collect::<SmallVec<_, 5>>()) {
             _ if commit.is_none() && scope.faults.has(Fault::ReleaseSkipsAborts) => None,
             _ if scope.faults.has(Fault::ReleaseCopiesNothing) => None,
             _ if scope.faults.has(Fault::ReleaseIgnoresBallots) && commit.is_some() => commit,

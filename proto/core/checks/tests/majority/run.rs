@@ -4,7 +4,6 @@ use std::io::Write;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use smallvec::SmallVec;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use crate::guarantees::{self, ABORTED, COMMITTED, FORGOTTEN, RELEASED};
@@ -54,7 +53,7 @@ impl Model for Scope {
     }
 
     fn next_state(&self, last: &State, step: Step) -> Option<State> {
-        let mut next = State { servers: SmallVec::from_slice(&last.servers), ..*last };
+        let mut next = State { servers: last.servers.clone(), ..*last };
         next.take(step, self);
         (next != *last).then_some(next)
     }

@@ -38,7 +38,7 @@ pub struct Server {
 /// One state of the protocol.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct State {
-    pub servers: SmallVec<[Server; 3]>,
+    pub servers: SmallVec<Server, 3>,
     /// What each closing writes.
     pub chosen: [Option<Record>; CLOSINGS_MAX],
     /// The decision that somebody may have been told.
@@ -115,7 +115,7 @@ impl State {
                     server.accepted
                 })
             };
-            let votes: SmallVec<[Votes; 5]> = self.servers.iter().enumerate().filter_map(votes).collect();
+            let votes: SmallVec<Votes, 5> = self.servers.iter().enumerate().filter_map(votes).collect();
             self.read_all(&votes, &mut Vec::with_capacity(votes.len()), scope);
         }
     }

@@ -246,8 +246,8 @@ impl State {
         let list = scope.closings[closing].list;
         let servers = self.listed(list).count();
         let heard = self.listed(list).filter_map(|server| server.promises[closing]);
-        let heard: SmallVec<[_; 5]> = heard.map(|(Promise(held), _)| held.map(wide)).collect();
-        let promises: SmallVec<[_; 5]> = heard.iter().collect();
+        let heard: SmallVec<_, 5> = heard.map(|(Promise(held), _)| held.map(wide)).collect();
+        let promises: SmallVec<_, 5> = heard.iter().collect();
         let impatient = scope.faults.has(Fault::TieNotAwaited) && promises.len() >= majority(servers);
         let chosen = match choose(servers, &promises) {
             Choice::Adopt(record) => *record,

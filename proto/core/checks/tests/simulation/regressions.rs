@@ -117,7 +117,7 @@ fn a_branch_prepared_after_its_transaction_was_forgotten_waits_for_an_operator()
     );
     assert_eq!(world.participants[0].quarantined.len(), 1);
     assert!(matches!(held(&world, 0), Some(Held::Prepared(_))), "{:?}", held(&world, 0));
-    assert!(world.participants[0].hooks.is_empty());
+    assert_eq!(world.participants[0].hooks, []);
     assert_invariants(&world);
 }
 

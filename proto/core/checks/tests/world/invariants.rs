@@ -39,7 +39,7 @@ pub fn broken(world: &World) -> Option<String> {
 type Stored<'a> = (BranchKey, &'a Database, Option<&'a Held>);
 
 /// Looks up a transaction's branches once for all invariants.
-fn stored(world: &World, number: usize) -> SmallVec<[Stored<'_>; 4]> {
+fn stored(world: &World, number: usize) -> SmallVec<Stored<'_>, 4> {
     let transaction = &world.transactions[number];
     let found = transaction.branches.iter().filter_map(|branch| {
         let node = world.participants.iter().find(|node| node.resource() == &branch.resource)?;

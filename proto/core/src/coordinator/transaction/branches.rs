@@ -108,7 +108,7 @@ impl BranchState {
 /// The branches of one transaction, sorted by id.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Branches {
-    work: SmallVec<[BranchState; 2]>,
+    work: SmallVec<BranchState, 2>,
     #[expect(clippy::box_collection, reason = "most transactions have none, and pay only for the pointer")]
     calls: Option<Box<BTreeMap<BranchId, BranchState>>>,
 }
@@ -191,6 +191,6 @@ impl Branches {
     }
 
     pub(super) fn calls(&self) -> impl ExactSizeIterator<Item = &BranchState> {
-        self.calls.as_deref().map(BTreeMap::values).unwrap_or_default()
+        self.calls.as_deref().map_or_default(BTreeMap::values)
     }
 }

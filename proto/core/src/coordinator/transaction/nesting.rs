@@ -59,14 +59,14 @@ impl Transaction {
     /// The list therefore only places the branches that have not enlisted, such as those of `at_commit`.
     pub(super) fn nest(&mut self, mut nesting: Nesting) {
         nesting.branches.retain(|id| !self.branches.is_call(*id));
-        let listed: SmallVec<[&BranchState; 4]> =
+        let listed: SmallVec<&BranchState, 4> =
             nesting.branches.iter().filter_map(|id| self.branches.get(*id)).collect();
 
         // The enlisted branches keep their places in the list, but fill them in the order of their enlistment.
         let mut enlisted = listed.clone();
         enlisted.retain(|state| state.rank.is_some());
         enlisted.sort_by_key(|state| Reverse(state.rank));
-        let begun: SmallVec<[&BranchState; 4]> = listed
+        let begun: SmallVec<&BranchState, 4> = listed
             .iter()
             .filter_map(|state| if state.rank.is_some() { enlisted.pop() } else { Some(*state) })
             .collect();

@@ -32,7 +32,7 @@ impl Transaction {
     /// Orders the resources of branches that work at their vote, and those that are named.
     pub(super) fn order_branches(&mut self, named: &BTreeSet<ResourceName>) {
         let at_vote = self.branches.work().filter(|state| state.branch.id.works_at_vote());
-        let at_vote: smallvec::SmallVec<[ResourceName; 2]> =
+        let at_vote: smallvec::SmallVec<ResourceName, 2> =
             at_vote.map(|state| state.branch.resource.clone()).collect();
         for state in self.branches.work_mut() {
             state.is_ordered =

@@ -348,7 +348,7 @@ impl Transaction {
 
     /// The branches for the commit record: those that voted commit, each with its evidence.
     fn decided_branches(&self) -> Arc<[DecidedBranch]> {
-        let decided: SmallVec<[DecidedBranch; 2]> = self
+        let decided: SmallVec<DecidedBranch, 2> = self
             .branches
             .iter()
             .filter_map(|state| {
