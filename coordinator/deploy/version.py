@@ -4,6 +4,7 @@ import json
 import re
 import subprocess
 import sys
+import tomllib
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,9 +17,7 @@ def packages() -> Iterator[tuple[str, str]]:
     for crate in json.loads(metadata)["packages"]:
         yield crate["name"], crate["version"]
     for project in [*Path().glob("participant-sdk/*/pyproject.toml"), Path("coordinator/deploy/wheel/pyproject.toml")]:
-        # Python 3.10 has no parser for TOML.
-        found = re.search(r'^version = "(.+)"$', project.read_text(encoding="utf-8"), re.MULTILINE)
-        yield str(project), found[1] if found else "no version"
+        yield str(project), tomllib.loads(project.read_text())["project"]["version"]
     go = Path("participant-sdk/go/client.go")
     found = re.search(r'^const Version = "(.+)"$', go.read_text(encoding="utf-8"), re.MULTILINE)
     yield str(go), found[1] if found else "no version"

@@ -30,7 +30,7 @@ application = get_wsgi_application()
 
 
 class Item(models.Model):
-    sold: "models.IntegerField[int, int]" = models.IntegerField()
+    sold: models.IntegerField[int, int] = models.IntegerField()
 
     class Meta:
         app_label = "shop"

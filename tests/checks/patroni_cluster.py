@@ -31,7 +31,7 @@ def psql(port: int, database: str, sql: str) -> list[str] | None:
     """The rows, or None if the statement fails."""
     try:
         return postgres.psql(postgres.url(port, database=database), sql, timeout=60).splitlines()
-    except (Failure, subprocess.TimeoutExpired):
+    except Failure, subprocess.TimeoutExpired:
         return None
 
 

@@ -23,7 +23,7 @@ def draw(seed: int, pairs: int) -> Iterator[str]:
         # A frozen server cannot crash.
         parts = dice.sample(PARTS, 2) if "frozen" in faults else dice.choices(PARTS, k=2)
         habits = dice.choice(["usual", "rare-checks"])
-        yield f"{dice.choice(SITES)}.{habits}." + "+".join(map("{}@{}".format, faults, parts))
+        yield f"{dice.choice(SITES)}.{habits}." + "+".join(map("{}@{}".format, faults, parts, strict=False))
     for site in SITES:
         yield f"{site}.rare-checks.distant@stock"
         yield f"{site}.pages.missing-partition@stock"

@@ -105,7 +105,7 @@ def _descendant(pid: int, command: list[str]) -> int:
         children = [
             child for file in Path(f"/proc/{pid}/task").glob("*/children") for child in file.read_text().split()
         ]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return 0
     return max((_descendant(int(child), command) for child in children), default=0)
 

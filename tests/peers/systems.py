@@ -40,15 +40,15 @@ QUIET = {"PACTUM_LOG_LEVEL": "error"}
 # As in coordinator/tools/bench/src/participant/bank.rs: more connections do not make PostgreSQL faster.
 CONNECTIONS_MAX = 64
 # A fixed version, so that Maven needs the network only once.
-CLASS_PATH = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath"
+CLASS_PATH = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath"
 
 
 def check(names, pactum, delayed):
     """Fails if a program or library that these systems need is missing, and says what to install."""
     java = [name for name in names if name in JAVA]
     packages = {}
-    if java and jdk_version() < 17:
-        packages["a JDK, version 17 or later"] = "openjdk-17-jdk-headless"
+    if java and jdk_version() < 25:
+        packages["a JDK, version 25 or later"] = "openjdk-25-jdk-headless"
     if java and shutil.which("mvn") is None:
         packages["Maven"] = "maven"
     if java and shutil.which("strace") is None:

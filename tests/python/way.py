@@ -71,7 +71,7 @@ def answer_for(error: BaseException | None) -> object:
     return "Committed" if error is None else {"Failed": repr(error)}
 
 
-def answer(run: "asyncio.Task[None]") -> None:
+def answer(run: asyncio.Task[None]) -> None:
     print(json.dumps(answer_for(asyncio.CancelledError() if run.cancelled() else run.exception())), flush=True)
 
 

@@ -1,6 +1,5 @@
 """Small file systems that a test can fill. Only this process and its children see them, so none is ever left behind."""
 
-import ctypes
 import errno
 import os
 import sys
@@ -8,8 +7,6 @@ import unittest
 from pathlib import Path
 
 from kit import Failure, cleanup, run, temporary_directory
-
-CLONE_NEWNS = 0x20000
 
 MEBIBYTES = 96
 
@@ -52,9 +49,7 @@ class Disk:
 def _mount(path: Path) -> None:
     if sys.platform != "linux":
         raise OSError(f"this is {sys.platform}")
-    # Python has os.unshare only from version 3.12 on.
-    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS) != 0:
-        raise OSError(os.strerror(ctypes.get_errno()))
+    os.unshare(os.CLONE_NEWNS)
     # Otherwise the new namespace would pass its mounts on to the old one.
     run(["mount", "--make-rprivate", "/"])
     run(["mount", "-t", "tmpfs", "-o", f"size={MEBIBYTES}m,mode=711", "pactum-test", path])

@@ -12,7 +12,7 @@ def connect(port: int, database: str = "postgres", user: str = "postgres") -> Co
     return open_connection(postgres.url(port, database=database, user=user))
 
 
-def url(*servers: "Server", database: str = "postgres") -> str:
+def url(*servers: Server, database: str = "postgres") -> str:
     """The URL for Pactum. Its login is not a superuser."""
     return postgres.url(*(server.port for server in servers), database=database, user="shop")
 
@@ -48,13 +48,13 @@ class Server(Postgres):
     def let_in(self) -> None:
         self.sql("ALTER ROLE shop LOGIN")
 
-    def copy(self, *options: str) -> "Server":
+    def copy(self, *options: str) -> Server:
         """Makes a base backup. Returns it as a server that has its own port, and has not been started."""
         copy = Server()
         copy.copy_from(self.url, *options)
         return copy
 
-    def restore_files(self, backup: "Server") -> None:
+    def restore_files(self, backup: Server) -> None:
         self.crash()
         shutil.rmtree(self.data)
         backup.data.rename(self.data)
@@ -70,7 +70,7 @@ class Server(Postgres):
         part = self.home / "part"
         self.restart(archive_mode="on", archive_command=f"cp %p {part} && mv {part} {self.archive}/%f")
 
-    def recover(self, backup: "Server", point: str) -> None:
+    def recover(self, backup: Server, point: str) -> None:
         """Goes back to a restore point, from a backup of the files and the archive."""
         backup.set(restore_command=f"cp {self.archive}/%f %p")
         backup.set(recovery_target_name=point, recovery_target_action="promote")
@@ -96,7 +96,7 @@ class Server(Postgres):
         self.sql("DROP SCHEMA IF EXISTS pactum CASCADE")
         self.tool("pg_restore", f"--dbname={self.url}", "--single-transaction", dump)
 
-    def standby(self, is_synchronous: bool = True) -> "Server":
+    def standby(self, is_synchronous: bool = True) -> Server:
         standby = self.copy("--write-recovery-conf").start()
         if is_synchronous:
             self.configure("synchronous_standby_names", "*")
@@ -104,7 +104,7 @@ class Server(Postgres):
         until("the standby streams", lambda: self.sql(state) == ["sync" if is_synchronous else "async"])
         return standby
 
-    def catch_up_with(self, primary: "Server") -> None:
+    def catch_up_with(self, primary: Server) -> None:
         [position] = primary.sql("SELECT pg_current_wal_flush_lsn()")
         until("the standby has caught up", lambda: self.sql(f"SELECT pg_last_wal_replay_lsn() >= '{position}'")[0])
 

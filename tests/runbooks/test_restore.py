@@ -1,14 +1,11 @@
 """The sections "Restore the log" and "Copy a system for tests" of docs/databases/backup.md."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from kit import until
 
 from .servers import Server, url
 from .stage import Stage, repetition
-
-Backup = TypeVar("Backup")
 
 
 class Restore(Stage):
@@ -37,7 +34,9 @@ class Restore(Stage):
         self.assertEqual(self.orders.rows() | self.stock.rows(), set())
         self.expect([sale], "forgotten")
 
-    def restore(self, back_up: Callable[[], Backup], restore: Callable[[Backup], None], is_restarted: bool) -> None:
+    def restore[Backup](
+        self, back_up: Callable[[], Backup], restore: Callable[[Backup], None], is_restarted: bool
+    ) -> None:
         self.start()
         self.trade()
         self.ask_again()

@@ -94,7 +94,7 @@ class Snapshots(Stage):
         self.start_gateways("--set=finished_bound=100ms")
         orders, stock, sale = self.one.connect("orders"), self.one.connect("stock"), self.begin()
         # An undecided branch is no obstacle.
-        self.assertEqual(list(map(read, (orders, stock), value(orders, CALL).split(","))), [[], []])
+        self.assertEqual(list(map(read, (orders, stock), value(orders, CALL).split(","), strict=False)), [[], []])
         holds = self.one.metric("pactum_hold_duration_seconds_count")
 
         # The gateways can read `stock`, but may not end its branch.
@@ -109,7 +109,9 @@ class Snapshots(Stage):
 
         self.stock.sql("ALTER ROLE gateway SUPERUSER")
         until("the commit has ended", lambda: not self.orders.prepared() + self.stock.prepared())
-        self.assertEqual(list(map(read, (orders, stock), value(orders, CALL).split(","))), [[sale.number]] * 2)
+        self.assertEqual(
+            list(map(read, (orders, stock), value(orders, CALL).split(","), strict=False)), [[sale.number]] * 2
+        )
 
     def refusal(self, sqlstate: str, connection: Connection, statement: str, *arguments: object) -> str:
         with self.assertRaises(psycopg.Error) as caught:

@@ -37,7 +37,7 @@ def earlier_pass(name: str, layer: Layer, reports: Path) -> Result | None:
     """The result of `run`, if this layer has passed on this very commit, at this size."""
     try:
         facts = json.loads((reports / f"{name}.json").read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     commit, command = current_commit(), layer.command.replace("$SEED", str(facts.get("seed")))
     if (

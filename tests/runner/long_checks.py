@@ -129,7 +129,6 @@ WHOLE = {
         "RUSTDOCFLAGS='-D warnings' cargo doc --workspace --all-features --locked --no-deps "
         + shlex.join(workspace.without_c_libraries()),
     ),
-    "oldest_rust": Layer("the oldest supported compiler", "tests/checks/oldest_rust"),
     "dependencies": Layer("licences, and unused dependencies", "tests/checks/dependencies"),
     "fuzz": Layer("Pactum's own parsers", "tests/checks/fuzz"),
     "versions": Layer("released programs together with this version", "tests/checks/versions"),
@@ -194,7 +193,7 @@ SOAK = {
 }
 
 #: These layers do little but compile. In a release run, they work in the background while others wait for timers.
-COMPILING = ("features", "interface.short", "rustdoc", "oldest_rust", "dependencies")
+COMPILING = ("features", "interface.short", "rustdoc", "dependencies")
 
 #: What needs a finished version: its packages, tutorials and interfaces, the upgrade to it, and its list of servers.
 RELEASE_RUN = (

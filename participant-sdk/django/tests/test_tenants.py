@@ -5,7 +5,7 @@ import uuid
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from contextvars import ContextVar, copy_context
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from importlib import import_module, reload
 from types import SimpleNamespace
 
@@ -271,9 +271,7 @@ def test_a_refreshed_token_counts_by_its_tenant():
 
 def test_users_with_the_same_number_are_told_apart():
     def prepare(request, name):
-        request.user = User.from_db(
-            "default", ["id", "date_joined"], [1, datetime.fromtimestamp(ord(name), timezone.utc)]
-        )
+        request.user = User.from_db("default", ["id", "date_joined"], [1, datetime.fromtimestamp(ord(name), UTC)])
 
     assert_apart(prepare, idempotent(new_order))
 

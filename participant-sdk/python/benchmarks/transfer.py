@@ -4,8 +4,6 @@ It compares the SDK with two-phase commit by hand, with threads and with asyncio
 coordinator, whose time is not counted. It needs psycopg_pool, PostgreSQL's server programs, and the command `pactum`.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

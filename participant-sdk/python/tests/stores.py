@@ -4,8 +4,6 @@ A *store* is a user's own storage that takes part in transactions through four m
 `commit`, `abort` and `recover`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -3,8 +3,6 @@
 `cargo test -p pactum-tests --test system python_sdk` starts PostgreSQL, and sets the variables that are read here.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

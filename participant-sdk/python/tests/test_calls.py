@@ -1,7 +1,5 @@
 """What a call to a service means for the order, the limits and the outcome of its transaction."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

@@ -1,7 +1,5 @@
 """Addresses that lead to an old coordinator, or to none."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Promoted standbys, former primaries that still run, and replaced databases."""
 
-from __future__ import annotations
-
 import copy
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Texts that other languages read, and the generated code."""
 
-from __future__ import annotations
-
 import pickle
 import subprocess
 import sys

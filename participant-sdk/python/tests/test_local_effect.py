@@ -1,7 +1,5 @@
 """A program has the effect that it would have in one local transaction, or it gets an error."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

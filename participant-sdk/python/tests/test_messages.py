@@ -1,7 +1,5 @@
 """What a participant answers to messages that come twice, late, or for work that it does not remember."""
 
-from __future__ import annotations
-
 import contextlib
 import queue
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Such a branch inserts a *marker* just before its COMMIT: a row that later proves whether the branch has committed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 If a request waited instead, its test would time out.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

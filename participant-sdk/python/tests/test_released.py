@@ -1,7 +1,5 @@
 """Reads what released versions have stored. tests/compat/README.md describes the samples, which Rust reads too."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

@@ -4,8 +4,6 @@ That includes the hosts of the process and of its database, the notice that the 
 reasons why a database cannot take part in transactions.
 """
 
-from __future__ import annotations
-
 import contextlib
 import queue
 import signal

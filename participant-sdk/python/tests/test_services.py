@@ -1,7 +1,5 @@
 """Transactions over several services, in Python and in Rust."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Reads of several databases at one moment."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

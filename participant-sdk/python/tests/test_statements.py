@@ -1,7 +1,5 @@
 """The guard refuses the statements that would commit, and changes nothing about the others."""
 
-from __future__ import annotations
-
 import random
 
 import psycopg

@@ -1,7 +1,5 @@
 """The SDK beside `pg_stat_statements`."""
 
-from __future__ import annotations
-
 import pytest
 from psycopg.conninfo import make_conninfo
 from psycopg_pool import ConnectionPool

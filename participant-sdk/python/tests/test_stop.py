@@ -1,7 +1,5 @@
 """Tests graceful shutdown: a service process waits for its open branches, so its callers' transactions still commit."""
 
-from __future__ import annotations
-
 import signal
 import sys
 import time

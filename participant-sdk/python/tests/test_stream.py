@@ -1,7 +1,5 @@
 """The pauses between a participant's streams, on a clock of the test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from types import SimpleNamespace
 from unittest.mock import MagicMock

@@ -1,7 +1,5 @@
 """Strict mode, and the commit order."""
 
-from __future__ import annotations
-
 import pytest
 from conftest import Shop
 from kit import IS_FULL, side_by_side

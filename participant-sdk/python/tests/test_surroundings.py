@@ -1,7 +1,5 @@
 """Pools, poolers, switchovers, firewalls, logins, and kinds of process."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

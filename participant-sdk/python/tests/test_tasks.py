@@ -1,7 +1,5 @@
 """Tasks that wait for each other, are not awaited, or are cancelled."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

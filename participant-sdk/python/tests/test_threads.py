@@ -1,7 +1,5 @@
 """Logging handlers that raise, and threads that fail."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Iterator

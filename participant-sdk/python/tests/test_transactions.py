@@ -1,7 +1,5 @@
 """Transactions over two databases of one process."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import signal

@@ -4,8 +4,6 @@ Most tests hold back the commit of another transaction, the *sale*, in one datab
 begun to wait for that commit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -1,10 +1,7 @@
-import django
 from ledger.settings import *  # noqa: F403
 
 ROOT_URLCONF = "queues.urls"
 INSTALLED_APPS = ["queues", "ledger", "procrastinate.contrib.django", "django_tasks_db"]
-if django.VERSION < (6, 0):
-    INSTALLED_APPS.append("django_tasks")
 MIDDLEWARE = ["pactum_django.AtomicRequests"]
 TASKS = {"default": {"BACKEND": "django_tasks_db.DatabaseBackend"}}
 PACTUM_JOB_QUEUE = "default"

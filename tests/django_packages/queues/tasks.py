@@ -1,11 +1,6 @@
-import django
+from django.tasks import task
 from ledger.models import Entry, enter
 from procrastinate.contrib.django import app
-
-if django.VERSION < (6, 0):
-    from django_tasks import task
-else:
-    from django.tasks import task
 
 
 def look(kind, name):

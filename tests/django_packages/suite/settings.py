@@ -1,8 +1,5 @@
-import django
 from ledger.settings import PASSWORD_HASHERS, SECRET_KEY, database  # noqa: F401
 
 DATABASES = {"default": database("orders"), "other": database("stock")}
 TEST_RUNNER = "suite.runner.Runner"
 USE_TZ = False
-if django.VERSION < (6, 0):
-    DEFAULT_AUTO_FIELD = "django.db.models.AutoField"

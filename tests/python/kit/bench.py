@@ -5,15 +5,13 @@ A *side* is one of the systems that are compared. In each short *round*, every s
 
 import statistics
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from .processes import say
-from .waiting import T
-
-Side = TypeVar("Side")
 
 
-def in_turns(measure: Callable[[Side], T], sides: Sequence[Side], rounds: int, warm_up: int = 0) -> list[list[T]]:
+def in_turns[Side, T](
+    measure: Callable[[Side], T], sides: Sequence[Side], rounds: int, warm_up: int = 0
+) -> list[list[T]]:
     """Measures each side once in each round. Returns a list of results for each side, without the `warm_up` rounds.
 
     Every second round measures the sides in reverse order, so that a gradual change in the machine's speed affects all

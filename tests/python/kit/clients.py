@@ -5,10 +5,10 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from .waiting import T, until
+from .waiting import until
 
 
-def side_by_side(threads: int, work: Callable[..., T], *arguments: Iterable[Any]) -> list[T]:
+def side_by_side[T](threads: int, work: Callable[..., T], *arguments: Iterable[Any]) -> list[T]:
     """Works like `map`, but makes up to `threads` calls at the same time. Returns when all calls have ended."""
     with ThreadPoolExecutor(threads) as pool:
         return list(pool.map(work, *arguments))
@@ -23,7 +23,7 @@ class Clients:
     def __init__(self, *clients: Callable[[], object], pause: float = 0) -> None:
         self._clients, self._pause, self._is_over = clients, pause, threading.Event()
 
-    def __enter__(self) -> "Clients":
+    def __enter__(self) -> Clients:
         self._threads = ThreadPoolExecutor(len(self._clients))
         self._running = [self._threads.submit(self._repeat, client) for client in self._clients]
         return self

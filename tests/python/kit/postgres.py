@@ -15,13 +15,11 @@ import signal
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Self
 
 from .processes import ENVIRONMENT, Command, Process, run
 from .resources import free_port, give_to_server, server_account, temporary_directory
 from .waiting import Failure, is_empty, until
-
-Self = TypeVar("Self", bound="Postgres")
 
 #: The folders in which Linux packages install PostgreSQL's programs. The Rust code has such a list in
 #: coordinator/tools/sandbox/postgres-server/src/binaries.rs.
@@ -137,7 +135,7 @@ class Postgres(Process):
         super().__init__(command, output or self.home / "postgres.log", last_signal=signal.SIGQUIT, **self.as_server)
 
     @classmethod
-    def empty(cls: type[Self], template: str, output: Path | None = None, **settings: object) -> Self:
+    def empty(cls, template: str, output: Path | None = None, **settings: object) -> Self:
         """Starts a small server whose files are in memory, by copying the ready data folder with the name `template`.
 
         That folder is created on first use. Servers from different templates have different PostgreSQL system
@@ -152,7 +150,7 @@ class Postgres(Process):
         return server.start()
 
     @classmethod
-    def on_disk(cls: type[Self], wrapper: Command = (), **settings: object) -> Self:
+    def on_disk(cls, wrapper: Command = (), **settings: object) -> Self:
         """Starts a server on disk with a fresh `initdb`, for benchmarks and for the test suites of other projects.
 
         `wrapper` is a command that is put in front of the server's command line.

@@ -9,13 +9,12 @@ import sys
 import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, Self
 
 from .resources import cleanup, uninterrupted
-from .waiting import LIMIT, Failure, T, until
+from .waiting import LIMIT, Failure, until
 
 Command = Sequence[str | Path]
-Self = TypeVar("Self", bound="Process")
 
 #: The top of the repository.
 ROOT = Path(__file__).resolve().parents[3]
@@ -106,7 +105,7 @@ class Process:
         if talks:
             self.options |= {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
 
-    def start(self: Self, *arguments: str) -> Self:
+    def start(self, *arguments: str) -> Self:
         """Starts the process, and waits until it has started. Without arguments, those of the last start are used."""
         self.spawn(*(arguments or self.arguments))
         self.wait_started()
@@ -131,7 +130,7 @@ class Process:
         elif ready:
             self.until(f"{self.name} says {ready!r}", lambda: ready in self.printed(), within=self._ready_within)
 
-    def until(self, what: str, look: Callable[[], T], is_right: Callable[[T], object] = bool, **options: Any) -> T:
+    def until[T](self, what: str, look: Callable[[], T], is_right: Callable[[T], object] = bool, **options: Any) -> T:
         """Waits until `is_right` accepts the result of `look`, but fails at once if this process has ended."""
 
         def look_while_it_runs() -> T:
@@ -190,7 +189,7 @@ class Process:
         # Wait until the process has really stopped, because its threads may run for a moment after the signal.
         os.waitpid(self.process.pid, os.WUNTRACED)
 
-    def __enter__(self: Self) -> Self:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -202,7 +201,7 @@ def start(command: Command, output: Path | None = None, **options: Any) -> Proce
     return Process(command, output, **options).start()
 
 
-def _end(process: "subprocess.Popen[str]", how: int) -> None:
+def _end(process: subprocess.Popen[str], how: int) -> None:
     for number in (how, signal.SIGKILL):
         if process.poll() is None:
             os.killpg(process.pid, number)

@@ -86,7 +86,7 @@ class Proxy:
         self._listener.close()
         self.cut()
 
-    def __enter__(self) -> "Proxy":
+    def __enter__(self) -> Proxy:
         return self
 
     def __exit__(self, *_: object) -> None:

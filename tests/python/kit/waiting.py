@@ -3,9 +3,6 @@
 import os
 import time
 from collections.abc import Callable, Iterator
-from typing import TypeVar
-
-T = TypeVar("T")
 
 #: The seconds that a test waits for anything that must happen. The limit is long, because a busy machine is slow.
 LIMIT = int(os.environ.get("WAIT_LIMIT", "60"))
@@ -15,7 +12,7 @@ class Failure(AssertionError):
     """A test or a check has failed. The text says what happened, or what the user must install."""
 
 
-def until(
+def until[T](
     what: str,
     look: Callable[[], T | None],
     is_right: Callable[[T], object] = bool,

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import wraps
 from types import TracebackType
-from typing import Any, ParamSpec, TypeVar, overload
+from typing import Any, overload
 
 from asgiref.local import Local
 from django.core.exceptions import ImproperlyConfigured
@@ -21,9 +21,6 @@ from .errors import may_pass
 from .foreign import NO_MYSQL
 from .gateway import TIMEOUT_MAX
 from .shared import SharedTransaction
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 # The blocks that `with` has entered. One `Atomic` may be in use several times.
 _entered = Local(thread_critical=True)
@@ -107,7 +104,7 @@ class Atomic:
     ) -> None:
         _entered.blocks.pop().__exit__(kind, error, trace)
 
-    def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
+    def __call__[**P, R](self, function: Callable[P, R]) -> Callable[P, R]:
         kinds = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
         if any(runs_later(function) for runs_later in kinds):
             raise TypeError("A coroutine or generator would run after the transaction. Decorate a plain function.")
@@ -130,7 +127,7 @@ class Atomic:
 
 
 @overload
-def atomic(function: Callable[P, R], /) -> Callable[P, R]: ...
+def atomic[**P, R](function: Callable[P, R], /) -> Callable[P, R]: ...
 @overload
 def atomic(
     *aliases: str,

@@ -72,7 +72,7 @@ def digests_of(request: Any, rewind: Callable[[], Any]) -> list[str]:
     if not digests or request.method != "POST" and not hasattr(request, "accepted_renderer"):
         try:
             add(rewind().body)
-        except (RequestDataTooBig, RawPostDataException):
+        except RequestDataTooBig, RawPostDataException:
             add(File(rewind()._stream, "body"), request.headers.get("Content-Length"))
     return digests
 

@@ -2,7 +2,7 @@
 
 import inspect
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from django.db.transaction import TransactionManagementError
 
@@ -17,10 +17,8 @@ MUST_ABORT = "too-many"
 #: In both directions: the databases whose transactions the other side may have seen.
 USED = "pactum-used"
 
-R = TypeVar("R")
 
-
-def call(send: Callable[..., R], /, *args: Any, **kwargs: Any) -> R:
+def call[R](send: Callable[..., R], /, *args: Any, **kwargs: Any) -> R:
     """Sends a request whose work joins this transaction: `call(requests.post, url, json=order)`.
 
     `send` is a function or method of requests or httpx, and gets the other arguments.

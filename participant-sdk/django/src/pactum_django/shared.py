@@ -3,8 +3,6 @@
 Nothing reconnects inside a request, since a new session would lack the settings and locks of the old one.
 """
 
-from __future__ import annotations
-
 import itertools
 import logging
 import sys

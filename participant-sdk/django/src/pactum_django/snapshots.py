@@ -6,7 +6,6 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import wraps
 from types import TracebackType
-from typing import ParamSpec, TypeVar
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
@@ -20,9 +19,6 @@ from . import foreign, gateway
 from .backend import PactumMixin, current, in_snapshot, thread, tick_of
 from .config import independent
 from .reading import ADVICE, Reading, check_can_pause
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 def _database(alias: str) -> PactumMixin:
@@ -130,7 +126,7 @@ class Snapshot:
     ) -> None:
         thread.snapshots.pop().__exit__(kind, error, trace)
 
-    def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
+    def __call__[**P, R](self, function: Callable[P, R]) -> Callable[P, R]:
         kinds = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
         if any(runs_later(function) for runs_later in kinds):
             raise TypeError("A coroutine or generator would run after the snapshot. Decorate a plain function.")

@@ -4,8 +4,6 @@
 fail, but never affects data.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -13,7 +13,7 @@ import asyncio
 import time
 from collections.abc import Iterable
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
 import psycopg
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from ._postgres import Postgres
     from ._work import Work
 
-T = TypeVar("T")
 
 #: How many seconds a catch-up waits before it fails. If the coordinators' setting for waiting out outages (the
 #: patience) is longer, that applies instead. A known outage ends the wait earlier.
@@ -86,7 +85,7 @@ class CatchUp:
                     raise self._unlisted(error) from error
             await self._pause()
 
-    async def _result(self, coming: Future[T]) -> T:
+    async def _result[T](self, coming: Future[T]) -> T:
         while True:
             await self._check()
             if await is_done_within(coming, _PAUSE_MAX, in_loop=self._in_loop):

@@ -1,13 +1,11 @@
 """Connections to coordinators."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 from urllib.parse import SplitResult, urlsplit
 
 import grpc
@@ -115,10 +113,6 @@ class Message(Protocol):
     def SerializeToString(self) -> bytes: ...
 
 
-Q = TypeVar("Q", bound=Message)
-A = TypeVar("A", bound=Message)
-
-
 def _split(address: str) -> tuple[SplitResult, int | None]:
     """The error does not repeat the address, because it may have a password."""
     with contextlib.suppress(ValueError):
@@ -173,7 +167,7 @@ class Target:
             return ()
         return (("authorization", f"Bearer {_read(self._token_file).decode().strip()}"),)
 
-    def call(
+    def call[A: Message](
         self, rpc: str, request: Message, answer: type[A], timeout: float, service: str = "TransactionsService"
     ) -> A:
         """Calls a unary rpc. Raises `CallFailed`."""
@@ -238,7 +232,9 @@ class Target:
         except ValueError as error:  # Another thread has closed the channel.
             raise CallFailed(f"{self.address}: {type(error).__name__}: the call was not sent") from None
 
-    def attach(self, channel: grpc.Channel, requests: Iterator[Q], answer: type[A]) -> Iterator[A]:
+    def attach[Q: Message, A: Message](
+        self, channel: grpc.Channel, requests: Iterator[Q], answer: type[A]
+    ) -> Iterator[A]:
         """Opens the stream of the ParticipantsService."""
         method: Any = channel.stream_stream(
             "/pactum.v1.ParticipantsService/Attach",

@@ -1,7 +1,5 @@
 """The application's side: begins transactions, and commits or aborts them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, LiteralString, cast
 from weakref import WeakKeyDictionary
 
 import psycopg
@@ -32,8 +32,6 @@ from ._survey import Primary, Survey, host_lists
 from .errors import Refused
 
 if TYPE_CHECKING:
-    from typing_extensions import LiteralString
-
     from ._session import Connection, Query, Row
 
 

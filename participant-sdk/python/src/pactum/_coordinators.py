@@ -1,7 +1,5 @@
 """The coordinators that an application knows, and the choice of one for each transaction."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import threading

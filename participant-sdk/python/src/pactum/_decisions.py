@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from ._channel import A, CallFailed, Message, Target
 from .v1 import decisions_pb2 as d
@@ -17,7 +17,6 @@ from .v1.types_pb2 import Branch, TransactionId
 if TYPE_CHECKING:
     from ._participant import Participant
 
-T = TypeVar("T")
 
 #: How many seconds to wait for one coordinator's answer.
 ANSWER_WAIT = 2.0
@@ -36,7 +35,7 @@ class Decided(NamedTuple):
     may_be_lost: bool = False
 
 
-def _batches(items: Sequence[T]) -> Iterator[Sequence[T]]:
+def _batches[T](items: Sequence[T]) -> Iterator[Sequence[T]]:
     return (items[start : start + _IDS_MAX] for start in range(0, len(items), _IDS_MAX))
 
 

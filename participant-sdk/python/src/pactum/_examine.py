@@ -1,8 +1,6 @@
 """What operators see of prepared branches: their age, their locks, and the sessions that wait for them."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any, LiteralString
 
 import psycopg
 
@@ -12,9 +10,6 @@ from ._postgres import Postgres, Prepared, branch_name, branch_of
 from ._store_resource import StoreResource
 from .errors import PactumError
 from .v1 import participants_pb2 as p
-
-if TYPE_CHECKING:
-    from typing_extensions import LiteralString
 
 #: The most sessions that one finding names.
 _BLOCKED_MAX = 16

@@ -1,7 +1,5 @@
 """The statements that each branch needs. They go to libpq as one message, which costs much less than a cursor."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Generator
 from typing import Any

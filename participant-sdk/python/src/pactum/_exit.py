@@ -3,8 +3,6 @@
 This covers the usual ways in which a worker stops: a normal exit, SIGTERM, and the end of a `multiprocessing` worker.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import os

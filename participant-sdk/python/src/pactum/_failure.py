@@ -1,7 +1,5 @@
 """Why work cannot be committed."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 

@@ -1,7 +1,5 @@
 """Keeps failures of work at one database until the next report. The coordinators count them."""
 
-from __future__ import annotations
-
 import psycopg
 
 from ._channel import short

@@ -1,13 +1,11 @@
 """Passes transactions along with HTTP calls."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Iterator, MutableMapping
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from . import _exit
 from ._context import Context, active
@@ -16,7 +14,6 @@ from ._spelling import ABORTED_HEADER, CONTEXT_HEADER, ENLISTED_HEADER
 from ._threads import complete
 from ._turn import current_runner
 
-C = TypeVar("C")
 Scope = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[MutableMapping[str, Any]]]
 Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
@@ -25,7 +22,7 @@ Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
 _RECORDED = (ENLISTED_HEADER, ABORTED_HEADER)
 
 
-def carry(client: C) -> C:
+def carry[C](client: C) -> C:
     """Makes a client carry the current transaction with each call, and returns it.
 
     ``client`` is a ``requests.Session``, an ``httpx.Client`` or an ``httpx.AsyncClient``. The services that it calls

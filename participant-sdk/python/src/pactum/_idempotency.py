@@ -4,8 +4,6 @@ A call waits for its turn, looks the key up outside of its transaction, and clai
 chooses the commit order, the isolation level and the time of each snapshot, as it would without a key.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time
@@ -69,7 +67,7 @@ class _Call:
             return await self._look_up(min(self._working._deadline, time.monotonic() + _ANSWER_WAIT))
         except KeyReused:
             raise
-        except (PactumError, psycopg.Error):
+        except PactumError, psycopg.Error:
             return None
 
     async def _take_turn(self, context: Context) -> None:
@@ -149,7 +147,7 @@ def _write(result: object) -> str:
     """The work commits as it would without a key, also if no repetition can get its result."""
     try:
         return json.dumps(result, separators=(",", ":"))
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         return ""
 
 

@@ -4,8 +4,6 @@ A worker of a pool outlives its jobs, so we cannot tell from the worker's end wh
 whether the job's frame is still on the worker's stack.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import sys

@@ -4,8 +4,6 @@ A lock only spares a repetition the work, and decides nothing. So a call goes on
 No statement here waits, and one serves all calls that have come or gone since the last.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

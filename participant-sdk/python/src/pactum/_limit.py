@@ -1,7 +1,5 @@
 """A time limit for the answer of a database. psycopg has none, and a firewall may drop a connection without a sign."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

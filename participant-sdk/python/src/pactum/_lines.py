@@ -1,7 +1,5 @@
 """Lets the threads of a process, or the tasks of an event loop, pass one after the other."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading
@@ -23,7 +21,7 @@ class Line:
             return self._lock.acquire(timeout=seconds)
         try:
             return await asyncio.wait_for(self._lock.acquire(), seconds)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             return False
 
     def leave(self) -> None:

@@ -4,8 +4,6 @@
 finish a prepared branch, or make a committed transaction look failed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 

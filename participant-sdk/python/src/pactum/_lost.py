@@ -1,7 +1,5 @@
 """Remembers the last commits at a database, to notice if a failover has lost them (docs/evidence/failures.md, D19)."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Collection

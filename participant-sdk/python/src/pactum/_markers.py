@@ -9,11 +9,9 @@ floor waits for them. Taking that lock counts as a write, so even a transaction 
 for the synchronous standby at its COMMIT. docs/reference/protocol.md has the rules.
 """
 
-from __future__ import annotations
-
 import time
 from importlib.resources import files
-from typing import TYPE_CHECKING, Any
+from typing import Any, LiteralString
 
 import psycopg
 
@@ -24,9 +22,6 @@ from ._session import Session
 from .errors import PactumError, Refused
 from .v1.participants_pb2 import RegisterAnswer
 from .v1.types_pb2 import AbortReason
-
-if TYPE_CHECKING:
-    from typing_extensions import LiteralString
 
 TABLES = """\
 CREATE TABLE IF NOT EXISTS pactum_participant.marker (

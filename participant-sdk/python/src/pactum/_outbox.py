@@ -6,7 +6,7 @@ Rust SDK reports by the same rules.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, LiteralString
 
 import psycopg
 
@@ -19,8 +19,6 @@ from .v1.admin_pb2 import CONCERN_CRITICAL, CONCERN_NONE, CONCERN_WARNING, Waiti
 from .v1.reports_pb2 import REPORT_KIND_MESSAGES
 
 if TYPE_CHECKING:
-    from typing_extensions import LiteralString
-
     from ._session import Row
 
 #: Waiting messages become a critical problem when their destination has had no relay for this many seconds. That is

@@ -4,8 +4,6 @@ Each message may come twice or late. The branch's lock lets one message at a tim
 remembered answer. Only a decision ends a prepared branch: docs/reference/protocol.md has the rules.
 """
 
-from __future__ import annotations
-
 import logging
 import secrets
 import threading

@@ -10,7 +10,7 @@ import contextlib
 import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, LiteralString, NamedTuple
 
 import psycopg
 from psycopg import sql
@@ -41,8 +41,6 @@ from .v1.types_pb2 import (
 )
 
 if TYPE_CHECKING:
-    from typing_extensions import LiteralString
-
     from ._participant import Participant
 
 
@@ -130,7 +128,7 @@ def read_evidence(evidence: Evidence) -> tuple[int, Anchor]:
     """Reads the xid and the anchor."""
     try:
         return int(evidence.execution), Anchor.of(*evidence.anchor.split("/", 2))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise HookError(f"the evidence {evidence.execution!r} was not written for PostgreSQL") from None
 
 

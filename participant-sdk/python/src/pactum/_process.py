@@ -1,7 +1,5 @@
 """This process: its name, and the kinds of process in which gRPC would hang or lose answers."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

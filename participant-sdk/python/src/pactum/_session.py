@@ -12,7 +12,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Coroutine
 from concurrent.futures import CancelledError, Future
 from concurrent.futures import TimeoutError as FutureTimeout
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, LiteralString, NamedTuple, Protocol
 
 import psycopg
 from psycopg import pq, sql
@@ -27,14 +27,11 @@ from ._limit import limited
 from ._log import log
 
 if TYPE_CHECKING:
-    from typing_extensions import LiteralString
-
     Query = LiteralString | sql.Composed
     Connection = psycopg.Connection[Any] | psycopg.AsyncConnection[Any]
 
 
 Row = tuple[Any, ...]
-T = TypeVar("T")
 
 _STOPPED = (
     "the event loop of its connection has stopped. If each request has a loop of its own, as in Flask, use `with` "
@@ -294,7 +291,7 @@ class LoopSession(Session):
         super().__init__(pooled=pool is not None)
         self.connection, self._pool, self.loop = connection, pool, asyncio.get_running_loop()
 
-    def _start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+    def _start[T](self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Runs it in the event loop, if that still runs."""
         if not self.loop.is_running():
             work.close()
@@ -305,7 +302,7 @@ class LoopSession(Session):
         """Whether the program has ended with its event loop, so that no task can use the connection any more."""
         return has_ended() and not self.loop.is_running()
 
-    def _wait(self, work: Coroutine[Any, Any, T]) -> T:
+    def _wait[T](self, work: Coroutine[Any, Any, T]) -> T:
         if self.blocks_its_loop():
             work.close()
             raise psycopg.OperationalError("an event loop cannot wait for itself")
@@ -313,7 +310,7 @@ class LoopSession(Session):
         while True:
             try:
                 future.exception(1)
-            except (FutureTimeout, CancelledError):
+            except FutureTimeout, CancelledError:
                 if future.cancelled() or not self.loop.is_running():
                     future.cancel()
                     raise psycopg.OperationalError(_STOPPED) from None

@@ -1,7 +1,5 @@
 """How the protocol spells its facts in headers, numbers, labels and messages: see docs/reference/protocol.md."""
 
-from __future__ import annotations
-
 import re
 import secrets
 from enum import Enum

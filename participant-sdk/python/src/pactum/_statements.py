@@ -1,7 +1,5 @@
 """Finds the statements in a text that end a transaction. It reads strings, names and comments as PostgreSQL does."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

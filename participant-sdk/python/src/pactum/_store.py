@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Generic
+from typing import TYPE_CHECKING
 
 from ._context import Context, current, required
 from ._failure import Failure
 from ._postgres import _REPLACES_MAX, NAME
-from ._store_hooks import Change, HookCaller, StoreHooks, are_async, running_loop
+from ._store_hooks import HookCaller, StoreHooks, are_async, running_loop
 from ._store_ids import LABEL
 from ._store_resource import StoreResource
 from ._threads import complete
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from ._participant import Participant
 
 
-class Store(Generic[Change]):
+class Store[Change]:
     """A store of your own that takes part in transactions. Pass it to :func:`connect` among the ``databases``.
 
     ``name`` is the resource's name, which must be the same in all processes that use this storage.

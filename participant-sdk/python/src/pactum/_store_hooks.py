@@ -1,20 +1,16 @@
 """The four hooks of a store, and how the SDK's threads call them."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import math
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import Future, wait
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from ._control import ANSWER_WAIT, HookError
 from ._threads import Threads
 from .errors import Refused
-
-Change = TypeVar("Change")
 
 _HOOKS = ("prepare", "commit", "abort", "recover")
 #: The maximum number of threads that run hooks. It is more than the SDK uses to prepare, commit and abort branches, so
@@ -23,7 +19,7 @@ _THREADS_MAX = 64
 _LOOK_AGAIN = 0.05
 
 
-class StoreHooks(Protocol[Change]):
+class StoreHooks[Change](Protocol):
     """The hooks that a :class:`Store` needs. Write all four with ``def``, or all with ``async def``.
 
     An id has at most 128 characters of ``a-z 0-9 - _ .``, so it can be a file name or a key. Hooks for different ids

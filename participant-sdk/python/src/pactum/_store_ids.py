@@ -6,8 +6,6 @@ back. Each has a fixed ending, so that the name of a temporary file is never tak
 Their format is persistent and shared with the Rust SDK, so it must not change.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import time

@@ -5,8 +5,6 @@ regularly, and only the latest timeline that was ever seen counts. coordinator/s
 rule.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

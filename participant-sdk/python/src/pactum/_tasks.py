@@ -1,7 +1,5 @@
 """The tasks and threads that have worked in a transaction. Strict mode commits no half of one."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

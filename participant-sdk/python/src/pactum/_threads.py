@@ -1,7 +1,5 @@
 """Threads that work for others. No exception ends one, since nobody would notice that its work is left undone."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading
@@ -9,12 +7,10 @@ import time
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, wait
 from queue import SimpleQueue
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from ._log import log
 from .errors import PactumError
-
-T = TypeVar("T")
 
 #: Keeps an exception that comes at each start from taking a processor.
 _START_AGAIN = 0.25
@@ -38,7 +34,7 @@ def keep_running(name: str, work: Callable[[], None]) -> threading.Thread:
     return thread
 
 
-async def result_of(work: Future[T]) -> T:
+async def result_of[T](work: Future[T]) -> T:
     """Waits in an event loop. If the task is cancelled, the work goes on."""
     loop = asyncio.get_running_loop()
     done: asyncio.Future[None] = loop.create_future()
@@ -66,7 +62,7 @@ async def is_done_within(work: Future[Any], seconds: float | None, *, in_loop: b
     return work.done()
 
 
-async def uninterrupted(step: Callable[..., Coroutine[Any, Any, T]], /, **options: Any) -> T:
+async def uninterrupted[T](step: Callable[..., Coroutine[Any, Any, T]], /, **options: Any) -> T:
     """Runs a short step to its end. If the task is cancelled meanwhile, that is raised afterwards."""
     running = asyncio.ensure_future(step(**options))
     cancelled = None
@@ -80,7 +76,7 @@ async def uninterrupted(step: Callable[..., Coroutine[Any, Any, T]], /, **option
     return running.result()
 
 
-def complete(work: Coroutine[Any, Any, T]) -> T:
+def complete[T](work: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine that blocks instead of waiting. So threads and event loops can share its code."""
     try:
         work.send(None)
@@ -105,7 +101,7 @@ class Threads:
         self._closed = False
 
     def keep_one(self) -> None:
-        """Starts a thread now. Python 3.12 starts none while the program exits."""
+        """Starts a thread now. Python starts none while the program exits."""
         self.start(lambda: None)
 
     def submit(self, work: Callable[..., Any], *args: Any) -> Future[Any]:

@@ -3,8 +3,6 @@
 The SDK never imports OpenTelemetry itself. If the program has not imported it, there is no trace to join.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ To *catch up* is to wait until a database shows the commits that the transaction
 must catch up in a database if it has used another database or a service since it last caught up there.
 """
 
-from __future__ import annotations
-
 import threading
 from typing import NamedTuple
 

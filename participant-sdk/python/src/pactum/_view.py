@@ -105,7 +105,7 @@ class View:
                     self._use = self.database._availability.use(self._connection)
                     await self._begin(self._connection, wait)
                     return True
-                except (psycopg.OperationalError, NoSnapshot):
+                except psycopg.OperationalError, NoSnapshot:
                     if not spare:
                         raise
                 await self.close()

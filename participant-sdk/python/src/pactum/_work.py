@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from abc import ABC, abstractmethod
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 from weakref import ref
 
 from ._context import Context
@@ -18,13 +18,12 @@ if TYPE_CHECKING:
     from ._participant import Resource
 
 #: The type of the data that a resource needs to prepare its work, such as a store's list of changes.
-T = TypeVar("T")
 
 #: The part of the time left that a lock wait may take. So it ends before the deadline, and is reported as such.
 LOCK_SHARE = 0.9
 
 
-class Work(ABC, Generic[T]):
+class Work[T](ABC):
     """The work of one transaction in one resource, from all of its requests in this process."""
 
     def __init__(self, database: Resource, context: Context) -> None:

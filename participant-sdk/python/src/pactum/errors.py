@@ -1,7 +1,5 @@
 """The errors of this package."""
 
-from __future__ import annotations
-
 __all__ = ["Aborted", "DatabaseBehind", "HeuristicOutcome", "NoSnapshot", "OutcomeUnknown", "PactumError", "Refused"]
 
 

@@ -8,13 +8,12 @@ import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, MutableMapping
 from contextlib import asynccontextmanager
 from functools import partial, wraps
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, ParamSpec, TypeVar, Unpack, cast
 
 from greenlet import getcurrent  # type: ignore[import-untyped, unused-ignore]
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker
 from sqlalchemy.orm import sessionmaker
 from sqlalchemy.util import await_only, greenlet_spawn
-from typing_extensions import Unpack
 
 from . import blocks, keys, statements
 from .calls import Call
@@ -109,7 +108,7 @@ class AsyncPactum:
         return await greenlet_spawn(lambda: blocks.join(transaction, blocking(work), reply))
 
 
-def blocking(work: Callable[[], Awaitable[T]]) -> Callable[[], T]:
+def blocking[T](work: Callable[[], Awaitable[T]]) -> Callable[[], T]:
     return lambda: await_only(work())
 
 

@@ -6,10 +6,9 @@ import logging
 import random
 from collections.abc import Callable, Iterable, MutableMapping
 from functools import partial, wraps
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, ParamSpec, TypeVar, Unpack, cast
 
 from sqlalchemy.orm import Session, sessionmaker
-from typing_extensions import Unpack
 
 from . import ending, keys, statements
 from .calls import Call
@@ -107,7 +106,7 @@ def check_blocking(function: object) -> None:
         raise Refused(UNFINISHED)
 
 
-def completed(work: Callable[[], T]) -> T:
+def completed[T](work: Callable[[], T]) -> T:
     result = work()
     if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
         raise Refused(UNFINISHED)
@@ -133,7 +132,7 @@ def on_commit(hook: Callable[[], object]) -> None:
     transaction.hooks.append(hook)
 
 
-def run(databases: Databases, work: Callable[[], T], options: Options, key: Key | None) -> T:
+def run[T](databases: Databases, work: Callable[[], T], options: Options, key: Key | None) -> T:
     if outer := current.get():
         if key:
             outer.refuse("only the outermost block can have an idempotency key")
@@ -175,7 +174,7 @@ def run(databases: Databases, work: Callable[[], T], options: Options, key: Key 
         retries, pause_max = retries - 1, min(2 * pause_max, 1)
 
 
-def run_once(transaction: Transaction, work: Callable[[], T], key: Key | None) -> T:
+def run_once[T](transaction: Transaction, work: Callable[[], T], key: Key | None) -> T:
     if key and (stored := keys.claim(transaction, key)) is not None:
         ending.roll_back(transaction)
         return cast(T, json.loads(stored))
@@ -190,7 +189,7 @@ def run_once(transaction: Transaction, work: Callable[[], T], key: Key | None) -
     return result
 
 
-def join(transaction: Transaction, work: Callable[[], T], reply: MutableMapping[str, str]) -> T:
+def join[T](transaction: Transaction, work: Callable[[], T], reply: MutableMapping[str, str]) -> T:
     if not (transaction.context or transaction.may_bypass):
         raise Refused("the caller's pactum-context is empty")
     try:

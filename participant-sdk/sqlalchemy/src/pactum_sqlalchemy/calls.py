@@ -1,7 +1,5 @@
 """The caller's side of a call to another service, for any transport."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from .errors import Aborted

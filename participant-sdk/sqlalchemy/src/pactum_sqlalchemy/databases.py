@@ -8,7 +8,7 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import AbstractContextManager, suppress
 from contextvars import copy_context
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from sqlalchemy import Connection, Engine
@@ -24,7 +24,6 @@ Maker = Any
 #: Work that runs in the background: the `Future` of a thread, or a task of asyncio.
 Job = Any
 
-T = TypeVar("T")
 
 OUTCOME_SECONDS = 10
 
@@ -146,7 +145,7 @@ class Databases:
     def can_wait(self) -> bool:
         return True
 
-    async def offload(self, function: Callable[..., T], *arguments: object) -> T:
+    async def offload[T](self, function: Callable[..., T], *arguments: object) -> T:
         """Runs blocking code in a thread, so that a coroutine can await it."""
         running = asyncio.wrap_future(threads.submit(copy_context().run, lambda: function(*arguments)))
         try:

@@ -21,7 +21,7 @@ ExecutionOptions = Mapping[str, Any]
 class PoolQueue:
     """The queue in which a full pool's callers wait for an *entry*, which holds a connection."""
 
-    def __init__(self, pool: QueuePool, take: Callable[["PoolQueue", float | None], Any]) -> None:
+    def __init__(self, pool: QueuePool, take: Callable[[PoolQueue, float | None], Any]) -> None:
         """Makes the pool call `take` where it would wait."""
         self.get, self.give_back, self.spare = pool._pool.get, pool._return_conn, pool.recreate()
         vars(pool._pool)["get"] = lambda block, timeout=None: take(self, timeout) if block else self.get(False)

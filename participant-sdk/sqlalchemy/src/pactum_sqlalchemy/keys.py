@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from sqlalchemy import Connection, Engine, text
 from sqlalchemy.exc import DBAPIError
@@ -15,8 +15,6 @@ from .errors import KeyReused, Refused, sqlstate
 from .mysql import is_mysql
 from .own_sessions import shared_transaction
 from .transactions import Transaction, current
-
-T = TypeVar("T")
 
 CLAIM = text("SELECT pactum_participant.claim_key(:scope, :key, :request, :keep)")
 STORE = text("SELECT pactum_participant.store_result(:scope, :key, :result)")
@@ -72,7 +70,7 @@ def store(connection: Connection, key: Key, result: object) -> None:
         connection.scalar(STORE, values)
 
 
-def once(databases: Databases, session: Session, key: Key, work: Callable[[], T]) -> T:
+def once[T](databases: Databases, session: Session, key: Key, work: Callable[[], T]) -> T:
     """Runs the work and commits the session, unless the key has a result already."""
     if current.get() or "commit" in vars(session) or session.in_nested_transaction():
         raise Refused("only the outermost transaction can have an idempotency key")

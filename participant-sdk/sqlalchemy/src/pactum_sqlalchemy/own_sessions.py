@@ -1,7 +1,5 @@
 """Links the transactions of the application's own sessions to Pactum's, so that `session.commit()` covers all binds."""
 
-from __future__ import annotations
-
 from asyncio import CancelledError
 from typing import Any, cast
 

@@ -3,8 +3,6 @@
 Each such *copy* has its own threads and event loop, so that it can hang without blocking the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc
@@ -79,7 +77,7 @@ class Copy:
         try:
             self.store = result(self.run(open), "`open`", _MUST_OPEN)
             self._is_async = are_async(self.store)
-        except (StoreFault, Refused):
+        except StoreFault, Refused:
             self.__exit__()
             raise
 

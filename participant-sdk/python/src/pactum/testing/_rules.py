@@ -4,13 +4,11 @@ The test does not know what a change means. So it first commits some changes wit
 returns after each commit. Each scenario with faults then uses fresh keys, and must produce the same values.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from .._postgres import branch_name
 from .._store_hooks import StoreHooks
@@ -18,8 +16,6 @@ from .._store_ids import id_of
 from ..v1.types_pb2 import TransactionId
 from ._copy import CALL_WAIT, Copy, StoreFault, ensure_ends, fault, result
 from ._steps import Interruption
-
-S = TypeVar("S", bound=StoreHooks[Any])
 
 #: The test interrupts a commit at each of its steps in turn, up to this many. A step is a line or a call in the store's
 #: code; see `_steps.py`.
@@ -38,13 +34,13 @@ _MUST_BE_ATOMIC = (
 
 
 @overload
-def check_store(
+def check_store[S: StoreHooks[Any]](
     open: Callable[[], Awaitable[S]], change: Callable[[str, int], object], read: Callable[[S, str], object]
 ) -> None: ...
 
 
 @overload
-def check_store(
+def check_store[S: StoreHooks[Any]](
     open: Callable[[], S], change: Callable[[str, int], object], read: Callable[[S, str], object]
 ) -> None: ...
 

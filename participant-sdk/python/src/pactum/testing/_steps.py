@@ -3,8 +3,6 @@
 A step is a line of the user's code, or a call that this code makes. What a library does in one call counts as atomic.
 """
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import site
