@@ -14,7 +14,7 @@ jobs:
   check:
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --shm-size 6g
     timeout-minutes: 240
     steps:
@@ -25,12 +25,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # For the other versions of the servers.
       - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: tests/frameworks/go/go.mod
-      - uses: actions/setup-node@v4
-        with:
-          node-version: 22
+      - uses: ./.github/actions/toolchains
       - run: tests/full --for-release
       - if: always()
         uses: actions/upload-artifact@v4
@@ -42,12 +37,13 @@ jobs:
     needs: check
     runs-on: ubuntu-24.04
     # The C library of this image decides on which systems the command runs: see docs/operations/install.md.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: apt-get update && apt-get install -y --no-install-recommends dpkg-dev python3-venv npm maven default-jdk-headless
+      - run: apt-get update && apt-get install -y --no-install-recommends dpkg-dev
+      - uses: ./.github/actions/toolchains
       - name: The tag names the version of the packages
         if: github.ref_type == 'tag'
         run: test "$GITHUB_REF_NAME" = "v$(python3 coordinator/deploy/version.py)"

@@ -17,18 +17,13 @@ jobs:
     runs-on: ubuntu-24.04
     # Debian, as on the machines where the tests have run.
     container: &debian
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --shm-size 6g
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: tests/frameworks/go/go.mod
-      - uses: actions/setup-node@v4
-        with:
-          node-version: 22
+      - uses: ./.github/actions/toolchains
       - run: .ci/run
       # With the same setting as in .ci/run, nothing is compiled again.
       - run: CARGO_INCREMENTAL=0 tests/run scenarios
@@ -45,6 +40,9 @@ jobs:
       names: ${{ steps.list.outputs.names }}
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       - id: list
         working-directory: tests/runner
         run: python3 -c 'import json, long_checks; print("names=" + json.dumps(list(long_checks.SOAK)))' >>"$GITHUB_OUTPUT"
@@ -67,12 +65,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # For Oracle's MySQL.
       - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: tests/frameworks/go/go.mod
-      - uses: actions/setup-node@v4
-        with:
-          node-version: 22
+      - uses: ./.github/actions/toolchains
       - run: tests/full ${{ matrix.layer }}
       - if: always()
         uses: actions/upload-artifact@v4

@@ -123,19 +123,9 @@ keep_programs() {
 find_kafka() {
     export PACTUM_KAFKA_JARS=${PACTUM_KAFKA_JARS:-$target/kafka/jars}
     [ ! -d "$PACTUM_KAFKA_JARS" ] || return 0
-    command -v mvn >/dev/null || stop "Maven is missing. Install it with Java 17 or newer (Debian: apt-get install maven)."
+    command -v mvn >/dev/null || stop "Maven is missing. Install Maven 3.10 and Java 25."
     run mvn -q -B -f tests/checks/kafka.pom.xml dependency:copy-dependencies "-DoutputDirectory=$PACTUM_KAFKA_JARS.new"
     mv "$PACTUM_KAFKA_JARS.new" "$PACTUM_KAFKA_JARS"
-}
-
-# find_newest_python FOLDER: sets `newest` to a Python for the newest Django, which it installs in the folder if necessary.
-find_newest_python() {
-    newest=${NEWEST_PYTHON:-python3}
-    ! "$newest" -c 'import sys; sys.exit(sys.version_info < (3, 12))' || return 0
-    newest=$1/bin/python
-    [ ! -x "$newest" ] || return 0
-    command -v micromamba >/dev/null || stop "The newest Django needs Python 3.12 or newer. Name one in NEWEST_PYTHON."
-    run micromamba create --quiet --yes --channel conda-forge --prefix "$1" python=3.13
 }
 
 # Installs HAProxy and nginx if they are missing.

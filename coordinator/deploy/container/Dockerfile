@@ -3,7 +3,7 @@
 #     docker build -t pactum:0.6.0 -f coordinator/deploy/container/Dockerfile .
 #
 # The image has no shell. The program runs as an unprivileged user and writes no files if the log is in PostgreSQL.
-FROM rust:1.94-bookworm AS build
+FROM rust:1.100-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends python3
 WORKDIR /source
 COPY . .

@@ -18,6 +18,8 @@ const knex = require("knex");
 const { Kysely, PostgresDialect } = require("kysely");
 const { PrismaClient } = require("../prisma");
 const { PrismaPg } = require("@prisma/adapter-pg");
+const { default: prisma8 } = require("@prisma/orm-postgres/runtime");
+const { defineContract } = require("@prisma/orm-postgres/contract-builder");
 const { DataTypes, Sequelize } = require("sequelize");
 const { DataSource, EntitySchema } = require("typeorm");
 type Untyped = ReturnType<typeof require>;
@@ -77,6 +79,16 @@ const libraries: Record<string, (database: string, isWrapped: boolean) => Promis
       write: (n) => db.$transaction([writer(db)(n), db.notes.count()], options),
       transaction: (work) => db.$transaction((tx: Untyped) => work(writer(tx)), options),
     };
+  },
+
+  async Prisma8(database, isWrapped) {
+    const contract = defineContract({}, ({ field, model, type }: Untyped) => ({
+      models: { notes: model("notes", { fields: { n: field.column(type.Int()).id() } }) },
+    }));
+    const pool = newPool(database);
+    const db = prisma8({ contract, pg: isWrapped ? wrapPool(pool) : pool });
+    const writer = (on: Untyped) => (n: number) => on.orm.public.notes.create({ n });
+    return { write: writer(db), transaction: (work) => db.transaction((tx: Untyped) => work(writer(tx))) };
   },
 
   async Sequelize(database, isWrapped) {

@@ -14,21 +14,12 @@ import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Primary;
 import org.springframework.core.env.Environment;
 
-/**
- * Replaces Spring Boot's transaction manager. The lists name the auto-configurations that run after and before this
- * one: first with their names in Spring Boot 4, and then with those in Spring Boot 3.
- */
+/** Replaces Spring Boot's transaction manager. */
 @AutoConfiguration(beforeName = {
     "org.springframework.boot.hibernate.autoconfigure.HibernateJpaAutoConfiguration",
     "org.springframework.boot.jdbc.autoconfigure.DataSourceTransactionManagerAutoConfiguration",
     "org.springframework.boot.transaction.autoconfigure.TransactionAutoConfiguration",
-    "org.springframework.boot.autoconfigure.orm.jpa.HibernateJpaAutoConfiguration",
-    "org.springframework.boot.autoconfigure.jdbc.DataSourceTransactionManagerAutoConfiguration",
-    "org.springframework.boot.autoconfigure.transaction.TransactionAutoConfiguration",
-}, afterName = {
-    "org.springframework.boot.jdbc.autoconfigure.DataSourceAutoConfiguration",
-    "org.springframework.boot.autoconfigure.jdbc.DataSourceAutoConfiguration",
-})
+}, afterName = "org.springframework.boot.jdbc.autoconfigure.DataSourceAutoConfiguration")
 @Conditional(PactumAutoConfiguration.HasDatabase.class)
 public final class PactumAutoConfiguration {
     /** Without a database, as in a test of the web layer, the package does nothing. */

@@ -1,0 +1,22 @@
+name: toolchains
+description: Installs the toolchains that Pactum needs besides Rust.
+
+runs:
+  using: composite
+  steps:
+    - uses: actions/setup-python@v6
+      with:
+        python-version: "3.15"
+    - uses: actions/setup-go@v6
+      with:
+        go-version-file: tests/frameworks/go/go.mod
+    - uses: actions/setup-node@v6
+      with:
+        node-version: 26
+    - uses: actions/setup-java@v5
+      with:
+        distribution: temurin
+        java-version: 25
+    - uses: stCarolas/setup-maven@v5
+      with:
+        maven-version: 3.10.3
