@@ -19,7 +19,7 @@ type plainTx struct {
 	send   func(ctx context.Context, query string) error
 }
 
-// route returns the block (the call of Atomic or Join, or the Tx inside it) that a statement belongs to. It returns nil
+// route returns the block (the call of Run or Join, or the Tx inside it) that a statement belongs to. It returns nil
 // if the statement may run outside of any block.
 func (bound binding) route(ctx context.Context) (*block, error) {
 	current := blockOf(ctx)
@@ -33,30 +33,18 @@ func (bound binding) route(ctx context.Context) (*block, error) {
 		return cmp.Or(bound.block, current), nil
 	}
 
-	// The context names no block. Run aborts after a refusal, because the application may ignore the error.
-	t, err := checkContext(ctx)
-	switch isStrict := t != nil && t.isStrict; {
-	case bound.plain == nil && isStrict:
-		t.lockAndFail(err)
-	case bound.plain != nil && isStrict && t != bound.plain.around:
-		return nil, t.lockAndFail(errForeignTx)
-	case bound.plain != nil:
+	// The context names no block. If this goroutine runs one, the application has passed the wrong context. The block
+	// then aborts, because the application may ignore the error.
+	if ctx.Value(contextKey{}) == (outside{}) {
 		return nil, nil
 	}
-	return nil, err
-}
-
-// checkContext returns an error if work inside a block uses a context that does not come from that block. It then also
-// returns the transaction of this goroutine, if there is one.
-func checkContext(ctx context.Context) (*transaction, error) {
-	marker, isMarked := ctx.Value(contextKey{}).(*local)
-	if isMarked && marker.isGuarded && marker.openBlocks.Load() > 0 {
-		return transactionOfGoroutine(), errOuterContext
+	switch t := transactionOfGoroutine(); {
+	case t == nil || bound.plain != nil && t == bound.plain.around:
+		return nil, nil
+	case bound.plain != nil:
+		return nil, t.lockAndFail(errForeignTx)
+	default:
+		t.lockAndFail(ErrNoBlock)
+		return nil, ErrNoBlock
 	}
-	if !isMarked {
-		if t := transactionOfGoroutine(); t != nil {
-			return t, ErrNoBlock
-		}
-	}
-	return nil, nil
 }

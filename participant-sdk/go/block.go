@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// block is one level of a transaction: a call of Atomic or Join, or a Tx that the application has begun inside such a
+// block is one level of a transaction: a call of Run or Join, or a Tx that the application has begun inside such a
 // call. A nested block has a savepoint in each database that it has used.
 type block struct {
 	transaction *transaction

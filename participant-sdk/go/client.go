@@ -5,7 +5,6 @@
 package pactum
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -27,16 +26,11 @@ type Client struct {
 	handles []any
 }
 
-// Run runs work once, in one transaction, which commits if work returns nil. Any error other than an
-// [OutcomeUnknownError] means that nothing has committed.
+// Run runs work in one transaction, which commits if work returns nil. Any error other than an
+// [OutcomeUnknownError] means that nothing has committed. The work runs once, unless [WithRetries] allows more.
 //
 // Inside another block, Run sets a savepoint in all databases instead, and the outer block's options apply.
 func (c *Client) Run(ctx context.Context, work func(context.Context) error, options ...Option) error {
-	return c.Atomic(ctx, work, once(options)...)
-}
-
-// Atomic is like [Client.Run], but by default runs work up to 10 more times after a conflict.
-func (c *Client) Atomic(ctx context.Context, work func(context.Context) error, options ...Option) error {
 	settings := c.settings(ctx, options)
 	if outer := blockOf(ctx); outer != nil {
 		inner, err := outer.nest(settings.mode.Isolation)
@@ -46,12 +40,8 @@ func (c *Client) Atomic(ctx context.Context, work func(context.Context) error, o
 		return inner.run(ctx, work)
 	}
 
-	if settings.isStrict {
-		if _, err := (binding{}).route(ctx); err != nil {
-			return err
-		}
-	} else if _, err := checkContext(ctx); err != nil {
-		warnOfSeparateBlock()
+	if _, err := (binding{}).route(ctx); err != nil {
+		return err
 	}
 
 	pauseLimit := 10 * time.Millisecond
@@ -73,9 +63,6 @@ func (c *Client) Atomic(ctx context.Context, work func(context.Context) error, o
 		if attempt >= settings.retries || !t.hadConflict(err) {
 			return err
 		}
-		if !settings.hasRetries {
-			slog.WarnContext(ctx, "pactum: "+cmp.Or(t.name, "a block")+" runs again after a conflict; Run would run once")
-		}
 
 		select {
 		case <-ctx.Done():
@@ -86,21 +73,16 @@ func (c *Client) Atomic(ctx context.Context, work func(context.Context) error, o
 	}
 }
 
-var (
-	warnOfEmptyBlock = sync.OnceFunc(func() {
-		slog.Warn("pactum: a block has seen no statement. Work on a pool commits alone: use the pool's handle")
-	})
-	warnOfSeparateBlock = sync.OnceFunc(func() {
-		slog.Warn("pactum: a block inside another one commits alone: pass that block's context, or pactum.Outside(ctx)")
-	})
-)
+var warnOfEmptyBlock = sync.OnceFunc(func() {
+	slog.Warn("pactum: a block has seen no statement. Work on a pool commits alone: use the pool's handle")
+})
 
 type hook struct {
 	block *block
 	run   func(context.Context) error
 }
 
-// AfterCommit runs a function once the transaction in ctx has committed. The function gets a [Local] context, and its
+// AfterCommit runs a function once the transaction in ctx has committed. The function runs outside of it, and its
 // error or panic is logged with slog. A service that has joined its caller's transaction never learns the outcome, so
 // there AfterCommit aborts the transaction.
 func AfterCommit(ctx context.Context, run func(context.Context) error) error {
@@ -131,7 +113,7 @@ func runHook(ctx context.Context, run func(context.Context) error) {
 	}()
 
 	// The transaction has committed, so the hook must run even if the request was cancelled.
-	if err := run(Local(context.WithoutCancel(ctx))); err != nil {
+	if err := run(context.WithoutCancel(ctx)); err != nil {
 		slog.ErrorContext(ctx, "pactum: a hook failed after the commit", "error", err)
 	}
 }

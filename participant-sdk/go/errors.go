@@ -8,21 +8,20 @@ import (
 )
 
 var (
-	// ErrNoBlock is returned for work inside a block (a call of Run, Atomic or Join) whose context does not come from
+	// ErrNoBlock is returned for work inside a block (a call of Run or Join) whose context does not come from
 	// that block. Such work would commit by itself, probably by mistake. AfterCommit and Call also return it outside.
 	ErrNoBlock = errors.New("pactum: pass the block's context, or pactum.Outside(ctx) to work outside of the block")
-	// ErrBlockEnded is returned for work that starts after its block (a call of Atomic or Join) has ended.
+	// ErrBlockEnded is returned for work that starts after its block (a call of Run or Join) has ended.
 	ErrBlockEnded = errors.New("pactum: the block has ended")
 	// ErrInvalidContext is returned in a called service if the request has no valid pactum-context header.
 	ErrInvalidContext = errors.New("pactum: the header pactum-context is missing or invalid")
 
-	errOuterContext = fmt.Errorf("%w: a running block began with this Local context", ErrNoBlock)
-	errNoPool       = errors.New("pactum: the database must be a handle from this client's SQL or Pool")
-	errAcquire      = errors.New("pactum: a connection from Acquire would commit alone: use the handle, or its Begin")
-	errNestedKey    = errors.New("pactum: only the outermost block can have an idempotency key")
-	errKeyInMySQL   = errors.New("pactum: MySQL stores no idempotency keys: give the key a Database in PostgreSQL")
-	errNestedJoin   = errors.New("pactum: a block cannot join another transaction")
-	errNestedMode   = errors.New("pactum: a transaction in a block cannot change the isolation level or mode")
+	errNoPool     = errors.New("pactum: the database must be a handle from this client's SQL or Pool")
+	errAcquire    = errors.New("pactum: a connection from Acquire would commit alone: use the handle, or its Begin")
+	errNestedKey  = errors.New("pactum: only the outermost block can have an idempotency key")
+	errKeyInMySQL = errors.New("pactum: MySQL stores no idempotency keys: give the key a Database in PostgreSQL")
+	errNestedJoin = errors.New("pactum: a block cannot join another transaction")
+	errNestedMode = errors.New("pactum: a transaction in a block cannot change the isolation level or mode")
 )
 
 // These errors appear as the Cause of an AbortedError.
@@ -44,7 +43,7 @@ var (
 // errRollback is used internally to roll back a block that has no error to report.
 var errRollback = errors.New("pactum: rolled back")
 
-// AbortedError means that the block (a call of Atomic or Join) cannot commit, even if its code ignores this error.
+// AbortedError means that the block (a call of Run or Join) cannot commit, even if its code ignores this error.
 type AbortedError struct {
 	Cause error
 	// Conflict is true after a deadlock or a similar conflict, so that a retry may succeed.

@@ -27,13 +27,6 @@ type Key struct {
 func RunWithKey[T any](
 	ctx context.Context, c *Client, key Key, work func(context.Context) (T, error), options ...Option,
 ) (T, error) {
-	return Idempotent(ctx, c, key, work, once(options)...)
-}
-
-// Idempotent is like [RunWithKey], but repeats work after a conflict as [Client.Atomic] does.
-func Idempotent[T any](
-	ctx context.Context, c *Client, key Key, work func(context.Context) (T, error), options ...Option,
-) (T, error) {
 	var result, zero T
 	if InBlock(ctx) {
 		return zero, errNestedKey
@@ -44,7 +37,7 @@ func Idempotent[T any](
 	}
 
 	var stored string
-	err := c.Atomic(ctx, func(ctx context.Context) (err error) {
+	err := c.Run(ctx, func(ctx context.Context) (err error) {
 		if stored, err = key.claim(ctx, c.pools[index]); err != nil {
 			return err
 		}

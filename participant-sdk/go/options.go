@@ -15,8 +15,6 @@ type settings struct {
 	mode              sql.TxOptions
 	name, traceparent string
 	declinesWait      bool
-	hasRetries        bool // Whether retries was chosen, and is not the default of Atomic.
-	isStrict          bool // Whether all work that would commit alone aborts the block. Atomic tolerates some.
 }
 
 // WithTimeout sets the time limit for each attempt to run the transaction. The default is set by the gateway, and is
@@ -26,16 +24,8 @@ func WithTimeout(timeout time.Duration) Option { return func(s *settings) { s.ti
 // WithName sets the name under which operators see the transaction, such as "checkout".
 func WithName(name string) Option { return func(s *settings) { s.name = name } }
 
-// WithRetries sets how often a block may run again after a conflict, such as a deadlock. The default is 0 for Run, and
-// 10 for Atomic.
-func WithRetries(retries int) Option {
-	return func(s *settings) { s.retries, s.hasRetries = retries, true }
-}
-
-// once puts the defaults of Run before the options.
-func once(options []Option) []Option {
-	return append([]Option{WithRetries(0), func(s *settings) { s.isStrict = true }}, options...)
-}
+// WithRetries sets how often a block may run again after a conflict, such as a deadlock. The default is 0.
+func WithRetries(retries int) Option { return func(s *settings) { s.retries = retries } }
 
 // WithIsolation sets the isolation level in all databases.
 func WithIsolation(level sql.IsolationLevel) Option {
@@ -53,7 +43,7 @@ func WithoutWaitingRule() Option { return func(s *settings) { s.declinesWait = t
 func WithTraceparent(span string) Option { return func(s *settings) { s.traceparent = span } }
 
 func (c *Client) settings(ctx context.Context, options []Option) settings {
-	s := settings{retries: 10}
+	var s settings
 	if c.Traceparent != nil {
 		s.traceparent = c.Traceparent(ctx)
 	}

@@ -22,7 +22,7 @@ func (c *Client) Pool(pool *pgxpool.Pool) *Pool {
 	return handle
 }
 
-// BeginTx is like Begin, with options. Inside Atomic or Join, the Tx is only a savepoint, so BeginTx refuses options
+// BeginTx is like Begin, with options. Inside Run or Join, the Tx is only a savepoint, so BeginTx refuses options
 // that a savepoint cannot provide, such as a stricter isolation level.
 func (p *Pool) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
 	return p.begin(ctx, options, func(ctx context.Context) (pgx.Tx, error) { return p.pool.BeginTx(ctx, options) })

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// pgxRouter routes the statements of a Pool or of its Tx. Inside Atomic or Join, it sends them to the transaction's
+// pgxRouter routes the statements of a Pool or of its Tx. Inside Run or Join, it sends them to the transaction's
 // connection to this database. Other statements go to the field outside.
 type pgxRouter struct {
 	binding
@@ -94,7 +94,7 @@ func (r *pgxRouter) CopyFrom(
 	return count, s.end(err)
 }
 
-// Begin begins a transaction in this database. Inside Atomic or Join, it sets a savepoint instead.
+// Begin begins a transaction in this database. Inside Run or Join, it sets a savepoint instead.
 func (r *pgxRouter) Begin(ctx context.Context) (pgx.Tx, error) {
 	return r.begin(ctx, pgx.TxOptions{}, r.outside.Begin)
 }

@@ -7,7 +7,7 @@ import (
 	"errors"
 )
 
-// sqlRouter is the driver.Conn behind the *sql.DB that Client.SQL returns. Inside Atomic or Join, it sends each
+// sqlRouter is the driver.Conn behind the *sql.DB that Client.SQL returns. Inside Run or Join, it sends each
 // statement to the transaction's connection to this database, and otherwise to the application's pool. Routing in the
 // driver lets the application use a real *sql.DB, as libraries expect, and keeps an sql.Stmt or sql.Tx from bypassing
 // the transaction.
@@ -43,7 +43,7 @@ func (r *sqlRouter) Close() error {
 	return r.borrowed.Close()
 }
 
-// borrow runs use on a connection of the pool, for work outside of Atomic and Join. The router keeps that connection
+// borrow runs use on a connection of the pool, for work outside of Run and Join. The router keeps that connection
 // until it is closed, so that all statements of an sql.Conn run in the same session.
 func (r *sqlRouter) borrow(ctx context.Context, use func() error) (err error) {
 	if r.borrowed != nil {

@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -22,10 +21,7 @@ const firstWait = 30 * time.Second
 // transaction's id and the milliseconds until its deadline.
 var contextForm = regexp.MustCompile(`^([0-9a-f]{32}-[0-9a-f]{32})-([0-9]{1,7})$`)
 
-// hasOldGateway is set once a gateway has refused the option commit, as those of version 0.5 do.
-var hasOldGateway atomic.Bool
-
-// transaction is one attempt to run an outermost call of Atomic or Join. Each retry gets a new transaction.
+// transaction is one attempt to run an outermost call of Run or Join. Each retry gets a new transaction.
 type transaction struct {
 	settings
 	client    *Client
@@ -52,10 +48,6 @@ type transaction struct {
 }
 
 func (t *transaction) run(ctx context.Context, work func(context.Context) error) error {
-	if marker, ok := ctx.Value(contextKey{}).(*local); ok {
-		marker.openBlocks.Add(1)
-		defer marker.openBlocks.Add(-1)
-	}
 	if !t.isJoined && t.timeout != 0 {
 		t.deadline = time.Now().Add(t.timeout)
 	}
@@ -102,12 +94,13 @@ func (t *transaction) contextText() string {
 	return fmt.Sprintf("%s-%d", t.id, max(1, time.Until(t.deadline).Milliseconds()))
 }
 
-func (t *transaction) enterOptions(offersCommit bool) string {
+func (t *transaction) enterOptions() string {
 	options := url.Values{}
 	if t.declinesWait {
 		options.Set("waiting_rule", "off")
 	}
-	if offersCommit {
+	// Beside a root of our own, the branch offers to commit together with it.
+	if t.id != "" && !t.hasCaller {
 		options.Set("commit", "with_root")
 	}
 	if t.id != "" {
@@ -153,7 +146,7 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 		if err := conn.begin(ctx, t.mode, opened.isAtGateway); err != nil || !opened.isAtGateway {
 			return err
 		}
-		text, err := t.enter(ctx, conn)
+		text, err := conn.text(ctx, "SELECT pactum.enter($1)", t.enterOptions())
 		if err != nil || t.id != "" {
 			opened.commitsWithRoot = text == "with_root"
 			return err
@@ -161,7 +154,7 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 		return t.adopt(text)
 	})
 	if hasState(err, "3F000", "42883") {
-		err = fmt.Errorf("the pool leads to PostgreSQL itself or to an old gateway (tests can call WithoutGateway): %w", err)
+		err = fmt.Errorf("the pool leads to PostgreSQL itself, and not to a gateway (tests can call WithoutGateway): %w", err)
 	}
 	if hasState(err, "42000") {
 		err = fmt.Errorf("the pool leads to MySQL itself, and not to a gateway (tests can call WithoutGateway): %w", err)
@@ -175,24 +168,6 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 		return nil, t.fail(errMixed)
 	}
 	return opened, nil
-}
-
-// enter makes the connection's local transaction a branch. Beside a root of our own, it offers to commit both at once.
-func (t *transaction) enter(ctx context.Context, conn connection) (string, error) {
-	offersCommit := t.id != "" && !t.hasCaller && !hasOldGateway.Load()
-	text, err := conn.text(ctx, "SELECT pactum.enter($1)", t.enterOptions(offersCommit))
-	if !offersCommit || !hasState(err, "22023") {
-		return text, err
-	}
-
-	hasOldGateway.Store(true)
-	if err := conn.rollBack(ctx); err != nil {
-		return "", err
-	}
-	if err := conn.begin(ctx, t.mode, true); err != nil {
-		return "", err
-	}
-	return t.enter(ctx, conn)
 }
 
 func (t *transaction) enterFirst(ctx context.Context) error {

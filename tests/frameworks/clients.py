@@ -18,9 +18,9 @@ HERE = Path(__file__).resolve().parent
 
 #: For each installable package, the variants of its driver. conftest.py says which of them CI runs.
 PACKAGES = {
-    "sqlalchemy": ["sync", "async", "session", "async_session"],
+    "sqlalchemy": ["sync", "async"],
     "go": ["gorm", "pgx", "sql"],
-    "node": ["knex", "knex_client", "drizzle", "pg"],
+    "node": ["knex", "drizzle", "pg"],
     "spring": ["jpa", "jdbc"],
 }
 #: The variants that can use MySQL and MariaDB.

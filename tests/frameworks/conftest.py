@@ -18,9 +18,6 @@ from steps import DATABASES, IN_MYSQL, atomic, both_now  # noqa: E402
 MODES = ("readme", "speed")
 FIRST_VARIANTS = [f"{package}:{variants[0]}" for package, variants in PACKAGES.items()]
 
-#: What CI runs. SQLAlchemy's sessions and blocks are two ways of taking part.
-SAMPLE = [*FIRST_VARIANTS, "sqlalchemy:session"]
-
 
 def pytest_addoption(parser):
     parser.addoption("--client", action="append", help="a client such as go, or a variant such as go:gorm")
@@ -45,7 +42,7 @@ def chosen(config):
     words = config.option.client or CLIENTS
     if unknown := set(words) - {*names, *CLIENTS}:
         raise pytest.UsageError(f"There is no client {unknown.pop()}. Choose from {', '.join(names)}.")
-    names = [name for name in (SAMPLE if config.option.first_variants else names) if is_among(name, words)]
+    names = [name for name in (FIRST_VARIANTS if config.option.first_variants else names) if is_among(name, words)]
     return [name for name in names if not IN_MYSQL or is_among(name, WITH_MYSQL)]
 
 

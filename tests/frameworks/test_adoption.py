@@ -5,6 +5,7 @@ The fixture `app` is a *driver*, which runs the steps of steps.py.
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 
 import pytest
 from clients import Driver
@@ -30,25 +31,26 @@ from steps import (
 pytestmark = pytest.mark.packages
 
 
-def test_the_form_of_the_readme_runs_once(app, stage):
-    with fails("staged conflict") as failure:
-        app.run(once(note("run"), *both(1), conflict("stock", 1)))
-    assert failure.value.notes == ["run"]
+def test_a_block_runs_once_unless_it_asks_for_more(app, stage):
+    # In Spring, a block with a name is one of PactumTemplate.
+    for block in once, partial(atomic, name="sale"):
+        with fails("staged conflict") as failure:
+            app.run(block(note("run"), *both(1), conflict("stock", 2)))
+        assert failure.value.notes == ["run"]
     app.run(once(*both(2)))
     stage.expect([2], [2])
-
-
-@pytest.mark.only("sqlalchemy:sync", "sqlalchemy:async", "go", "node", "spring")
-def test_the_released_form_repeats_by_default_and_says_so(app, stage):
-    assert app.run(atomic(note("run"), *both(1), conflict("stock", 1), name="the old sale")) == ["run", "run"]
-    until("the repeat is logged", app.printed, lambda log: "the old sale runs again" in log)
-    stage.expect([1], [1])
 
 
 def test_work_that_would_commit_alone_joins_or_is_refused(app):
     stray = insert("stock", 1) | {"op": "stray"}
     with fails("raised" if app.client == "spring" else "alone|AUTOCOMMIT|pass the block's context"):
         app.run(once(insert("orders", 1), stray, RAISE))
+
+
+def test_a_called_service_refuses_what_a_block_refuses(app):
+    stray = caught(insert("stock", 1) | {"op": "stray"})
+    with fails("raised" if app.client == "spring" else "500"):
+        app.run(once(insert("orders", 1), call(f"{app.url}/join", stray), RAISE))
 
 
 @pytest.mark.postgres

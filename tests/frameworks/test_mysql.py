@@ -17,7 +17,7 @@ from steps import RAISE, atomic, both, both_now, call, caught, fails, insert, lo
 pytestmark = pytest.mark.mysql
 
 #: These learn only at its second database that a transaction is global.
-with_late_transactions = pytest.mark.only("spring", "sqlalchemy:session", "sqlalchemy:async_session")
+with_late_transactions = pytest.mark.only("spring", "sqlalchemy")
 
 
 def declared(*steps):

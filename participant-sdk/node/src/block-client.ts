@@ -11,7 +11,7 @@ type Callback = (error: unknown, result?: QueryResult) => void;
 type Statement = string | (QueryConfig & { callback?: Callback; submit?: unknown });
 
 /**
- * The stand-in for a connection that the application gets inside a block (a call of `atomic` or `join`). A real
+ * The stand-in for a connection that the application gets inside a block (a call of `transaction` or `join`). A real
  * connection is never handed out, because the application could keep it and use it after the block has ended.
  */
 export class BlockClient extends EventEmitter {
@@ -29,7 +29,7 @@ export class BlockClient extends EventEmitter {
   }
 
   /**
-   * The block (call of `atomic` or `join`) that this client's statements belong to. Usually that is the block that took
+   * The block (call of `transaction` or `join`) that this client's statements belong to. Usually that is the block that took
    * the client from the pool. But if the running code is in a block nested inside that one, it is the nested block.
    */
   get block(): Block {

@@ -1,4 +1,4 @@
-// A block is one call of atomic() or join(). This file tracks whether it is still open, and manages the savepoints of
+// A block is one call of transaction() or join(). This file tracks whether it is still open, and manages the savepoints of
 // nested blocks.
 
 import type { QueryConfig, QueryResult } from "pg";
@@ -112,7 +112,7 @@ export class Block {
     }
 
     for (let inner = this.#child; inner; inner = inner.#child) {
-      inner.#irreversible = "an outer block has worked at the same time: put all that work into one nested atomic()";
+      inner.#irreversible = "an outer block has worked at the same time: put all that work into one nested transaction()";
     }
   }
 

@@ -1,4 +1,4 @@
-// Calls other services from inside a block (a call of atomic() or join()), so that their work joins the transaction.
+// Calls other services from inside a block (a call of transaction() or join()), so that their work joins the transaction.
 
 import type { Block } from "./block";
 import { databases, firstDatabase } from "./database";

@@ -23,7 +23,7 @@ export interface Lease {
   release(mustClose: boolean): unknown;
 }
 
-/** A pool of node-postgres, Knex or Sequelize. */
+/** A pool of node-postgres or Sequelize. */
 export interface Database {
   acquire(): Promise<Lease>;
   /** Takes a connection from a second pool with the same settings, which never makes its caller wait. */
@@ -32,13 +32,13 @@ export interface Database {
   limits(): { waitMs: number | undefined };
 }
 
-/** The open pools, in the order of their creation. The key is a wrapped pool, a Knex client or Sequelize. */
+/** The open pools, in the order of their creation. The key is a wrapped pool or Sequelize. */
 export const databases = shared("databases", new Map<unknown, Database>());
 
 /** Finds the database of a wrapped pool, or of an instance of Knex, Drizzle, Sequelize or TypeORM. */
 export function databaseOf(handle: unknown): Database {
   const { client, $client, driver } = Object(handle);
-  const database = databases.get($client ?? client?.config?.connectionPool ?? client ?? driver?.master ?? handle);
+  const database = databases.get($client ?? client?.config?.connectionPool ?? driver?.master ?? handle);
   if (!database)
     throw new UsageError("Pactum needs a database that was set up with wrapPool: for Prisma or Kysely, pass the pool");
   return database;

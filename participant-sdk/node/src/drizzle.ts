@@ -11,7 +11,7 @@ interface Drizzle {
 }
 
 /**
- * Wraps `db`, so that `db.transaction()` inside `atomic()` runs as a nested `atomic()`, with savepoints. `db` must use
+ * Wraps `db`, so that `db.transaction()` inside `transaction()` runs as a nested `transaction()`, with savepoints. `db` must use
  * a pool from `wrapPool`.
  */
 export function wrapDrizzle<D extends Drizzle>(db: D): D {

@@ -1,6 +1,6 @@
 import { shareClass, shared } from "./shared";
 
-/** The transaction or a nested `atomic()` was rolled back. Errors from a database are not wrapped in this class. */
+/** The transaction or a nested `transaction()` was rolled back. Errors from a database are not wrapped in this class. */
 export class TransactionAborted extends Error {
   override readonly name = "TransactionAborted";
   /** Whether the cause was a conflict such as a deadlock, so that a retry may succeed. */

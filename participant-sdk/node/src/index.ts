@@ -1,4 +1,3 @@
-export { type AtomicOptions, afterCommit, atomic, transaction } from "./atomic";
 export { callService, fetchInTransaction, type ServiceResponse } from "./caller";
 export { wrapDrizzle } from "./drizzle";
 export { KeyReused, OutcomeUnknown, TransactionAborted, UsageError } from "./errors";
@@ -8,8 +7,12 @@ export { joinCaller } from "./middleware";
 export { type Outcome, outcome } from "./outcome";
 export { wrapDriver, wrapPool } from "./pool";
 export { wrapPrisma } from "./prisma";
+export { afterCommit, type BlockOptions, transaction } from "./run";
 export { outside } from "./scope";
 export { wrapSequelize } from "./sequelize";
 export { independent } from "./strays";
 export { withoutGateway } from "./testing";
 export type { Isolation } from "./transaction";
+
+/** @internal */
+export { atomic } from "./run";

@@ -17,7 +17,7 @@ const NO_MYSQL =
   "pactum-pg works only with PostgreSQL: MySQL and MariaDB take part from Spring, SQLAlchemy, Go or Rust";
 
 /**
- * Wraps a pool, so that its statements inside `atomic()` or `join()` run in that transaction. Other statements run as
+ * Wraps a pool, so that its statements inside `transaction()` or `join()` run in that transaction. Other statements run as
  * before.
  */
 export function wrapPool(pool: Pool): Pool {

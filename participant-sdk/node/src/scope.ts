@@ -1,4 +1,4 @@
-// The async scope, which tells the running code which block (call of atomic() or join()) it belongs to. The scope
+// The async scope, which tells the running code which block (call of transaction() or join()) it belongs to. The scope
 // follows promises and timers.
 
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -11,11 +11,11 @@ export type Work<T> = () => T | PromiseLike<T>;
 interface Scope {
   block?: Block;
   /**
-   * Set while Knex or Drizzle begins or ends a transaction that we run as a nested block. The framework's own BEGIN,
+   * Set while Drizzle begins or ends a transaction that we run as a nested block. The framework's own BEGIN,
    * COMMIT or ROLLBACK is then not sent.
    */
   isMuted?: boolean;
-  /** Set inside a transaction that Knex or Drizzle has begun outside of any block. Returns whether it is still open. */
+  /** Set inside a transaction that Drizzle has begun outside of any block. Returns whether it is still open. */
   isInLocalTransaction?: () => boolean;
 }
 

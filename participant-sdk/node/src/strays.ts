@@ -3,7 +3,7 @@
 
 import type { Client, Pool } from "pg";
 import * as driver from "pg";
-import { ignore, warnOnce } from "./errors";
+import { ignore, UsageError, warnOnce } from "./errors";
 import { controlOf } from "./library-transaction";
 import { currentBlock, scopes } from "./scope";
 import { shared } from "./shared";
@@ -65,10 +65,10 @@ function refusalOf(client: Client, statement: unknown): unknown {
   const block = currentBlock();
   // The end of a transaction is let through, since a refusal would return an open transaction to its pool.
   if (!block?.isOpen || controlOf(Object(statement).text ?? statement)) return;
-  return block.transaction.objectTo(
+  const problem =
     `a statement in the database "${client.database}" is no part of the block, and would commit alone: ` +
-      "wrap its pool as the README of pactum-pg shows, or use independent(pool) or outside()",
-  );
+      "wrap its pool as the README of pactum-pg shows, or use independent(pool) or outside()";
+  return block.transaction.doom(new UsageError(problem));
 }
 
 /**

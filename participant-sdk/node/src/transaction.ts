@@ -3,7 +3,7 @@
 
 import { type Connection, connect, type Database } from "./database";
 import { waitUntil } from "./deadline";
-import { ignore, isConflict, sqlState, TransactionAborted, UsageError, warnOnce } from "./errors";
+import { ignore, isConflict, sqlState, TransactionAborted, UsageError } from "./errors";
 import { recoverOutcome } from "./outcome";
 import { scopes } from "./scope";
 import { acquireLater } from "./spares";
@@ -17,9 +17,6 @@ const DEFAULT_TIMEOUT_MS = 30_000;
 
 /** The form of the contexts that a gateway makes. Tests may make up others. */
 const REAL_CONTEXT = /^[0-9a-f]{32}-[0-9a-f]{32}-/;
-
-/** Whether a gateway has refused the option `commit`, as those of version 0.5 do. */
-let hasOldGateway = false;
 
 export interface TransactionOptions {
   /** The time limit for each attempt, in milliseconds. The default is set by the gateway, and is usually 30 000. */
@@ -54,8 +51,6 @@ export class Transaction {
   /** Why the transaction cannot commit, even if the application has caught the error. */
   failure: unknown;
   wasAbortedByService = false;
-  /** Whether it refuses work that may commit alone. Programs with `atomic` and `join` only get a warning. */
-  isStrict = false;
   /** Counts its statements, calls, hooks and nested blocks. */
   steps = 0;
   /**
@@ -78,7 +73,7 @@ export class Transaction {
       throw new UsageError(`isolation must be one of: ${ISOLATION_LEVELS.join(", ")}`);
     }
     if (scopes.getStore()?.isInLocalTransaction?.()) {
-      throw new UsageError("a block cannot begin inside a transaction of one database: put atomic() around both");
+      throw new UsageError("a block cannot begin inside a transaction of one database: put transaction() around both");
     }
 
     this.options = options;
@@ -96,11 +91,6 @@ export class Transaction {
   doom(error: unknown): unknown {
     this.failure ??= error;
     return error;
-  }
-
-  /** Reports work that may commit alone. Returns the error with which to refuse it, if the transaction is strict. */
-  objectTo(problem: string): unknown {
-    return this.isStrict ? this.doom(new UsageError(problem)) : warnOnce(problem);
   }
 
   /** Throws if the transaction cannot commit, or if one of these branches is in the failed state. */
@@ -180,7 +170,7 @@ export class Transaction {
       return connection;
     } catch (cause) {
       if (!["3F000", "42883"].includes(sqlState(cause) ?? "")) throw this.doom(cause);
-      const problem = "the pool leads to PostgreSQL itself or to an old gateway: in tests, call withoutGateway()";
+      const problem = "the pool leads to PostgreSQL itself, and not to a gateway: in tests, call withoutGateway()";
       throw this.doom(new UsageError(problem, { cause }));
     }
   }
@@ -192,20 +182,12 @@ export class Transaction {
 
   /** Returns the context. Beside a root of our own, the branch offers to commit together with it. */
   async #callEnter(branch: Connection): Promise<string> {
-    const { context, options } = this;
-    if (!context || !this.#hasRoot || hasOldGateway) return branch.call("enter", this.#enterOptions());
+    const { context } = this;
+    if (!context || !this.#hasRoot) return branch.call("enter", this.#enterOptions());
 
-    try {
-      const answer = await branch.call("enter", `${this.#enterOptions()}&commit=with_root`);
-      if (answer === "with_root") this.#withRoot.add(branch);
-      return context;
-    } catch (error) {
-      if (sqlState(error) !== "22023") throw error;
-      hasOldGateway = true;
-      await branch.query("ROLLBACK");
-      await branch.begin({ isolation: options.isolation, readOnly: options.readOnly }, this.mayBypass);
-      return this.#callEnter(branch);
-    }
+    const answer = await branch.call("enter", `${this.#enterOptions()}&commit=with_root`);
+    if (answer === "with_root") this.#withRoot.add(branch);
+    return context;
   }
 
   #enterOptions(): string {

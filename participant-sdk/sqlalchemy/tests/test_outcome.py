@@ -4,8 +4,7 @@ import asyncio
 import threading
 
 import pytest
-from pactum_sqlalchemy import Pactum, databases
-from pactum_sqlalchemy.asyncio import AsyncPactum
+from pactum_sqlalchemy import commit_together, databases
 from sqlalchemy import NullPool, create_engine, text
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import sessionmaker
@@ -16,7 +15,7 @@ HANG = 20
 
 @pytest.fixture
 def hanging():
-    """A sessionmaker whose connect must still hang at the end of the test."""
+    """An engine whose connect must still hang at the end of the test."""
     released, has_ended = threading.Event(), threading.Event()
 
     def connect():
@@ -24,25 +23,25 @@ def hanging():
         has_ended.set()
         raise TimeoutError
 
-    yield sessionmaker(create_engine("sqlite://", creator=connect, poolclass=NullPool))
+    yield create_engine("sqlite://", creator=connect, poolclass=NullPool)
     assert not has_ended.is_set(), "outcome() has waited for the connect"
     released.set()
 
 
 @pytest.fixture
 def echoing(monkeypatch):
-    """A sessionmaker that gives the receipt as the outcome."""
+    """An engine that gives the receipt as the outcome."""
     monkeypatch.setattr(databases, "OUTCOME", text("SELECT :receipt"))
-    return sessionmaker(create_engine("sqlite://", poolclass=NullPool))
+    return create_engine("sqlite://", poolclass=NullPool)
 
 
 def test_a_hanging_connect_gives_unknown(hanging, monkeypatch):
     monkeypatch.setattr(databases, "OUTCOME_SECONDS", 0.1)
-    assert Pactum(hanging).outcome("receipt") == "unknown"
+    assert commit_together(sessionmaker(hanging)).outcome("receipt") == "unknown"
 
 
 def test_the_next_engine_answers_while_a_connect_hangs(hanging, echoing):
-    assert Pactum(hanging, echoing).outcome("committed") == "committed"
+    assert commit_together(sessionmaker(hanging, binds={object: echoing})).outcome("committed") == "committed"
 
 
 def test_a_hanging_connect_is_cancelled_in_asyncio(monkeypatch):
@@ -51,7 +50,7 @@ def test_a_hanging_connect_is_cancelled_in_asyncio(monkeypatch):
     async def ask():
         connecting = asyncio.Future()
         engine = create_async_engine("postgresql+asyncpg://", async_creator=lambda: connecting)
-        assert await AsyncPactum(async_sessionmaker(engine)).outcome("receipt") == "unknown"
+        assert await commit_together(async_sessionmaker(engine)).outcome("receipt") == "unknown"
         assert connecting.cancelled()
 
     asyncio.run(asyncio.wait_for(ask(), HANG))

@@ -42,7 +42,7 @@ def test_the_switch_is_never_guessed(maker):
         sell(session, 1)
 
 
-def test_sessions_and_blocks_work_with_the_switch(maker, request):
+def test_sessions_keys_and_calls_work_with_the_switch(maker, request):
     pactum = commit_together(maker)
     without_gateway()
     request.addfinalizer(lambda: without_gateway(False))
@@ -52,8 +52,6 @@ def test_sessions_and_blocks_work_with_the_switch(maker, request):
             call.accept(200, {})
         pactum.once(session, Key("test", "key", "lamp"), lambda: sell(session, 1))
 
-    block = pactum.atomic()(lambda n: sell(pactum.session(maker), n))
-    block(2)
-    with pytest.raises(ZeroDivisionError):
-        pactum.run(lambda: (block(3), 1 / 0))
-    assert rows(maker) == [[1, 2], [1, 2]]
+    with pytest.raises(ZeroDivisionError), maker.begin() as session:
+        sell(session, 2), 1 / 0
+    assert rows(maker) == [[1], [1]]

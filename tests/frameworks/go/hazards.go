@@ -36,7 +36,6 @@ func (p program) goStep(ctx context.Context, s step) (err error) {
 			"background": context.Background(),
 			"outer":      p.outer,
 			"kept":       p.kept,
-			"local":      pactum.Local(ctx),
 			"outside":    pactum.Outside(ctx),
 		}
 		return p.run(contexts[s.Text], s.Steps)

@@ -51,10 +51,6 @@ func main() {
 		}
 	})
 	http.Handle("POST /join", client.Middleware()(service))
-	// This middleware calls the next handler as a plain function, as those of Gin do.
-	http.Handle("POST /join/local", client.Middleware()(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		service(w, r.WithContext(pactum.Local(r.Context())))
-	})))
 	log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), nil))
 }
 

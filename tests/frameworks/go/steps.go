@@ -76,7 +76,7 @@ func (p program) step(ctx context.Context, s step) (err error) {
 		// Inside a block, wrap the Tx in a nested block, so that a rollback also undoes the work in other databases. A
 		// Tx alone cannot do that, because it has no context.Context that other statements could use.
 		if pactum.InBlock(ctx) {
-			return client.Atomic(ctx, func(ctx context.Context) error { return p.begin(ctx, s) })
+			return client.Run(ctx, func(ctx context.Context) error { return p.begin(ctx, s) })
 		}
 		return p.begin(ctx, s)
 	case "plain":
@@ -147,12 +147,12 @@ func (p program) atomic(ctx context.Context, s step) error {
 		options = append(options, pactum.WithoutWaitingRule())
 	}
 	if s.Key == nil {
-		return client.Atomic(ctx, func(ctx context.Context) error { return p.run(ctx, s.Steps) }, options...)
+		return client.Run(ctx, func(ctx context.Context) error { return p.run(ctx, s.Steps) }, options...)
 	}
 
 	key := pactum.Key{Scope: "test", Key: *s.Key, Request: s.Request}
 	work := func(ctx context.Context) (string, error) { return s.Text, p.run(ctx, s.Steps) }
-	result, err := pactum.Idempotent(ctx, &client, key, work, options...)
+	result, err := pactum.RunWithKey(ctx, &client, key, work, options...)
 	if err == nil {
 		p.note(result)
 	}

@@ -33,21 +33,14 @@ def test_a_forgotten_context_is_refused(app, context):
             app.run(atomic(write("orders", 1), with_context(context, step)))
 
 
-@pytest.mark.parametrize("context", ["outside", "local"])
-def test_a_context_leaves_the_block_on_purpose(app, stage, context):
+def test_a_context_leaves_the_block_on_purpose(app, stage):
     with fails("raised"):
-        app.run(atomic(*both(1), with_context(context, write("stock", 2)), RAISE))
+        app.run(atomic(*both(1), with_context("outside", write("stock", 2)), RAISE))
     stage.expect(stock=[2])
-    assert context == "outside" or "use pactum.Outside" in app.printed()
 
 
-def test_a_middleware_with_local_stays_in_the_callers_transaction(app):
-    with fails("raised"):
-        app.run(once(write("orders", 1), call(f"{app.url}/join/local", write("stock", 1)), RAISE))
-
-
-def test_local_leaves_the_block_of_a_service_that_has_worked(app, stage):
-    serving = call(f"{app.url}/join", write("stock", 1), with_context("local", write("stock", 2)))
+def test_a_context_leaves_the_block_of_a_service_too(app, stage):
+    serving = call(f"{app.url}/join", write("stock", 1), with_context("outside", write("stock", 2)))
     with fails("raised"):
         app.run(once(write("orders", 1), serving, RAISE))
     stage.expect(stock=[2])
@@ -62,12 +55,6 @@ def test_a_worker_that_a_block_has_started_serves_other_requests(app, stage):
 def test_a_shared_outside_context_is_never_refused(app, stage):
     app.run(with_context("outside", op("keep_context"), once(*both(1), with_context("kept", write("stock", 2)))))
     stage.expect([1], [1, 2])
-
-
-def test_local_finds_the_outer_context_in_a_goroutine(app):
-    stray = op("together", with_context("kept", write("stock", 1)))
-    with fails("pass the block's context"):
-        app.run(with_context("local", op("keep_context"), once(write("orders", 1), stray)))
 
 
 def test_an_ignored_refusal_aborts_the_block(app):

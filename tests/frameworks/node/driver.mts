@@ -4,7 +4,6 @@
 import express from "express";
 import {
   afterCommit,
-  atomic,
   fetchInTransaction,
   joinCaller,
   OutcomeUnknown,
@@ -103,7 +102,7 @@ async function runBlock(step: Step, state: State) {
   const mode = { isolation, readOnly, waitingRule: !step.withoutWaitingRule };
   const options = { timeoutMs: timeout && timeout * 1000, name, retries, traceparent, idempotency, ...mode };
 
-  const result = await atomic(() => run(step.steps, { ...state, isInBlock: true }).then(() => step.text), options);
+  const result = await transaction(() => run(step.steps, { ...state, isInBlock: true }).then(() => step.text), options);
   if (idempotency) state.notes.push(result);
 }
 

@@ -16,22 +16,22 @@ import express from "express";
 import knex from "knex";
 import mysql from "mysql2";
 import {
-  atomic,
   callService,
   fetchInTransaction,
   joinCaller,
   outside,
+  transaction,
   wrapDriver,
   wrapDrizzle,
   wrapPool,
 } from "pactum-pg";
-import { PactumClient } from "pactum-pg/knex";
 import pg from "pg";
 import { notes, settings } from "./variants.mjs";
 
 // Each pool has only one connection. If a test leaks that connection or leaves it in a transaction, the next statement
 // notices.
-const orders = knex({ client: PactumClient, connection: settings("orders"), pool: { min: 0, max: 1 } });
+const ordersPool = wrapPool(new pg.Pool({ ...settings("orders"), max: 1 }));
+const orders = knex({ client: "pg", connectionPool: ordersPool });
 const pool = wrapPool(new pg.Pool({ ...settings("stock"), max: 1 }));
 const stock = wrapDrizzle(drizzle(pool, { schema: { notes } }));
 
@@ -61,7 +61,7 @@ async function callWithOrder(service: RequestListener, afterwards = async () => 
     await afterwards();
     return [response.status, await response.text()];
   };
-  return atomic(sale, { retries: 0 }).finally(() => server.close().closeAllConnections());
+  return transaction(sale).finally(() => server.close().closeAllConnections());
 }
 
 function joined(handler: RequestListener): RequestListener {
@@ -69,16 +69,16 @@ function joined(handler: RequestListener): RequestListener {
 }
 
 afterEach(() => expectRows([], []));
-after(() => Promise.all([orders.destroy(), pool.end()]));
+after(() => Promise.all([ordersPool.end(), pool.end()]));
 
 test("import and require share their blocks", () => {
-  assert.equal(createRequire(import.meta.url)("pactum-pg").atomic, atomic);
+  assert.equal(createRequire(import.meta.url)("pactum-pg").transaction, transaction);
 });
 
 test("a query that is returned without await runs in the block", async () => {
   const show = "SHOW transaction_isolation";
   for (const query of [orders.raw(show), orders.withUserParams({}).raw(show), stock.execute(show)]) {
-    const { rows } = await atomic<pg.QueryResult>(() => query, { isolation: "serializable" });
+    const { rows } = await transaction<pg.QueryResult>(() => query, { isolation: "serializable" });
     assert.deepEqual(rows, [{ transaction_isolation: "serializable" }]);
   }
 });
@@ -89,18 +89,18 @@ test("callbacks stay in their block", async () => {
       pool.connect((_, client) => client?.query("SELECT 1", () => resolve(both(1))));
     });
   await assert.rejects(
-    atomic(() => work().then(raise)),
+    transaction(() => work().then(raise)),
     /raised/,
   );
 });
 
 test("concurrent nested blocks roll back only their own work", async () => {
-  await atomic(() =>
+  await transaction(() =>
     Promise.allSettled([
-      atomic(() => both(1)),
-      orders.transaction(() => both(2).then(raise)),
+      transaction(() => both(1)),
+      stock.transaction(() => both(2).then(raise)),
       stock.transaction(() => both(3)),
-      atomic(() => Promise.all([both(-1), both(4)])),
+      transaction(() => Promise.all([both(-1), both(4)])),
     ]),
   );
   await expectRows([1, 3], [1, 3]);
@@ -113,7 +113,7 @@ test("a nested rollback cannot drop a statement of the outer block", async () =>
     await both(2);
     await trx.rollback();
   };
-  await assert.rejects(atomic(work), /at the same time/);
+  await assert.rejects(transaction(work), /cannot undo/);
 });
 
 test("a nested rollback cannot leave its half in another database", async () => {
@@ -123,21 +123,21 @@ test("a nested rollback cannot leave its half in another database", async () => 
     await pool.query("INSERT INTO notes (n) VALUES (1)");
     await trx.rollback();
   };
-  await assert.rejects(atomic(work), /at the same time/);
+  await assert.rejects(transaction(work), /cannot undo/);
 });
 
 test("a block with a running statement or an open transaction commits nothing", async () => {
   const forget = () => void pool.query("SELECT pg_sleep(0.2)").catch(() => {});
   await assert.rejects(
-    atomic(() => order(1).then(forget)),
+    transaction(() => order(1).then(forget)),
     /was running/,
   );
   await assert.rejects(
-    atomic(() => both(1).then(forget)),
+    transaction(() => both(1).then(forget)),
     /was running/,
   );
   await assert.rejects(
-    atomic(() => both(1).then(() => orders.transaction())),
+    transaction(() => both(1).then(() => orders.transaction())),
     /was running/,
   );
 });
@@ -145,7 +145,7 @@ test("a block with a running statement or an open transaction commits nothing", 
 test("a task that outlives its block is refused, unless it runs outside", async () => {
   const events = new EventTarget();
   const later = (n: number) => once(events, "end").then(() => order(n));
-  const [forgotten, background, client] = await atomic(
+  const [forgotten, background, client] = await transaction(
     async () => [later(1), outside(() => later(2)), await pool.connect()] as const,
   );
 
@@ -157,37 +157,39 @@ test("a task that outlives its block is refused, unless it runs outside", async 
 });
 
 test("a rollback by hand is noticed behind an error", async () => {
-  await assert.rejects(atomic(() => pool.query("ROLLBACK; SELECT 1 / 0").catch(() => reserve(1))));
+  await assert.rejects(transaction(() => pool.query("ROLLBACK; SELECT 1 / 0").catch(() => reserve(1))));
 });
 
 test("a block refuses connections from outside, and stops waiting for a full pool", async () => {
   const [trx, client] = [await orders.transaction(), await pool.connect()];
   await assert.rejects(
-    atomic(() => order(1).transacting(trx)),
+    transaction(() => order(1).transacting(trx)),
     /commit alone/,
   );
   await assert.rejects(
-    atomic(() => client.query("SELECT 1")),
+    transaction(() => client.query("SELECT 1")),
     /commit alone/,
   );
   await assert.rejects(
-    atomic(() => order(1), { timeoutMs: 50 }),
+    transaction(() => order(1), { timeoutMs: 50 }),
     /from the pool/,
   );
   await assert.rejects(
-    atomic(() => pool.query("SELECT 1"), { timeoutMs: 50 }),
+    transaction(() => pool.query("SELECT 1"), { timeoutMs: 50 }),
     /from the pool/,
   );
   await trx.commit();
   client.release();
 });
 
-test("each form of a transaction of Knex is a nested block", async () => {
-  await atomic(async () => {
+test("each form of a transaction of Knex takes part", async () => {
+  await transaction(async () => {
     const manual = await orders.transaction();
     await order(1).transacting(manual);
-    await manual.transaction((trx) => both(2).then(() => trx.rollback()));
-    assert.throws(() => manual.executionPromise, /afterCommit/);
+    await manual.transaction(async (trx) => {
+      await order(2).transacting(trx);
+      await trx.rollback();
+    });
     await manual.commit();
 
     await orders.transaction((trx) => void both(3).then(trx.commit, trx.rollback));
@@ -200,20 +202,9 @@ test("each form of a transaction of Knex is a nested block", async () => {
   await expectRows([1, 3, 4], [3]);
 });
 
-test("a query that Knex cancels commits nothing", async () => {
-  const slow = orders.raw("SELECT pg_sleep(20)").timeout(50, { cancel: true });
-  const work = async () => {
-    await both(1);
-    // The error must name the cancellation even if some work is still running when the block ends.
-    void callService(() => new Promise<Response>(() => {}));
-    await slow.catch(() => {});
-  };
-  await assert.rejects(atomic(work), /cancelled/);
-});
-
 test("a savepoint of Drizzle covers all databases", async () => {
   const prepared = reserve(3).prepare("reserve");
-  await atomic(() =>
+  await transaction(() =>
     stock.transaction(async (tx) => {
       await both(1);
       const undone = tx.transaction((inner) => Promise.all([both(2), prepared.execute()]).then(() => inner.rollback()));
@@ -229,7 +220,7 @@ test("mistakes in the setup are named", async () => {
   assert.throws(() => wrapDrizzle(drizzle(direct)), /wrapPool/);
 
   const swallowing = () => Promise.allSettled([order(1), wrapPool(direct).query("SELECT 1")]);
-  await assert.rejects(atomic(swallowing), /PostgreSQL itself/);
+  await assert.rejects(transaction(swallowing), /PostgreSQL itself/);
   await wrapPool(direct).end();
 });
 
@@ -239,7 +230,7 @@ test("the active span reaches a service", async (t) => {
   context.setGlobalContextManager(manager as ContextManager);
   t.after(() => context.disable());
 
-  const echo = await atomic(() => callService(async (headers) => new Response(null, { status: 409, headers })));
+  const echo = await transaction(() => callService(async (headers) => new Response(null, { status: 409, headers })));
   assert.equal(echo.headers.get("traceparent"), `00-${span.traceId}-${span.spanId}-01`);
 });
 

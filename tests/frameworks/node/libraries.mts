@@ -9,7 +9,7 @@ import * as pactum from "pactum-pg";
 import pg from "pg";
 import { settings } from "./variants.mjs";
 
-const { atomic, independent, outside, transaction, withoutGateway, wrapDriver, wrapPool, wrapPrisma, wrapSequelize } =
+const { independent, outside, transaction, withoutGateway, wrapDriver, wrapPool, wrapPrisma, wrapSequelize } =
   pactum;
 
 // The libraries are loaded without their types, whose check would take longer than these tests.
@@ -258,16 +258,16 @@ test("a library's savepoint cannot undo the work of others, and an unknown spell
   await assert.rejects(transaction(work("COMMIT AND NO CHAIN")));
 });
 
-test("an independent pool commits alone, and atomic() only warns of an unwrapped one", async (t) => {
-  const warn = t.mock.method(console, "warn", ignore);
+test("an independent pool commits alone", async () => {
   const [declared, plain] = [independent(newPool("stock")), newPool("stock")];
   const work = () => Promise.all([insert(declared, 1), outside(() => insert(plain, 2))]).then(raise);
   await assert.rejects(transaction(work), /raised/);
-  assert.equal(warn.mock.callCount(), 0);
+  await expectRows([], [1, 2]);
+});
 
-  await atomic(() => insert(plain, 3));
-  assert.match(warn.mock.calls.map((call) => call.arguments).join(), /commit alone.*seen no statement/);
-  await expectRows([], [1, 2, 3]);
+test("a program with atomic() or PactumClient is told what to use", () => {
+  assert.throws(() => require("pactum-pg").atomic(ignore), /call transaction\(\)/);
+  assert.throws(() => require("pactum-pg/knex"), /connectionPool/);
 });
 
 test("a second copy of the package shares blocks and errors", async () => {

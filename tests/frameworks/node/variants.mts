@@ -6,8 +6,7 @@ import { sql } from "drizzle-orm";
 import { drizzle, type NodePgDatabase } from "drizzle-orm/node-postgres";
 import { integer, pgTable, serial } from "drizzle-orm/pg-core";
 import knex, { type Knex } from "knex";
-import { atomic, wrapDrizzle, wrapPool } from "pactum-pg";
-import { PactumClient } from "pactum-pg/knex";
+import { transaction, wrapDrizzle, wrapPool } from "pactum-pg";
 import pg from "pg";
 
 export interface Store {
@@ -27,30 +26,26 @@ export function settings(database: string) {
 
 export function openStore(variant: string, database: string, max: number, usesPackage: boolean): Store {
   const connection = settings(database);
-  if (variant === "knex_client") {
-    return knexStore(knex({ client: usesPackage ? PactumClient : "pg", connection, pool: { max } }));
-  }
-
   const pool = new pg.Pool({ ...connection, max });
   // Without the package, a closed idle connection would end the process.
   if (!usesPackage) pool.on("error", () => {});
   if (variant === "knex") {
-    return knexStore(knex({ client: "pg", connectionPool: usesPackage ? wrapPool(pool) : pool }), atomic);
+    return knexStore(knex({ client: "pg", connectionPool: usesPackage ? wrapPool(pool) : pool }));
   }
   if (variant === "drizzle") return drizzleStore(usesPackage ? wrapDrizzle(drizzle(wrapPool(pool))) : drizzle(pool));
   return pgStore(usesPackage ? wrapPool(pool) : pool);
 }
 
-/** In a block, `nest` surrounds each transaction of Knex, so that its rollback covers the other databases too. */
-function knexStore(db: Knex, nest: typeof atomic = async (work) => work()): Store {
+/** In a block, a nested block surrounds each transaction of Knex, so that its rollback covers the other databases too. */
+function knexStore(db: Knex): Store {
   return {
     handle: db,
     write: (n) => db("notes").insert({ n }),
     sql: (text) => db.raw(text),
     call: async (name, argument) => (await db.raw(`SELECT pactum.${name}(?) AS a`, [argument])).rows[0].a,
     transaction(work, isInBlock) {
-      const run = () => db.transaction((trx) => work(knexStore(trx, nest)));
-      return isInBlock ? nest(run) : run();
+      const run = () => db.transaction((trx) => work(knexStore(trx)));
+      return isInBlock ? transaction(run) : run();
     },
   };
 }
@@ -75,8 +70,8 @@ function pgStore(pool: pg.Pool, db: pg.Pool | pg.PoolClient = pool): Store {
 
     async transaction(work, isInBlock) {
       const client = await pool.connect();
-      // node-postgres has no nested transactions, so inside a Pactum transaction, nest with Pactum's `atomic`.
-      if (isInBlock) return atomic(() => work(pgStore(pool, client)));
+      // node-postgres has no nested transactions, so inside a Pactum transaction, nest with Pactum's `transaction`.
+      if (isInBlock) return transaction(() => work(pgStore(pool, client)));
 
       try {
         await client.query("BEGIN");

@@ -112,14 +112,14 @@ def test_an_error_after_the_commit_is_passed_on_and_repeats_nothing(app, stage, 
     stage.expect([1], [1])
 
 
-def test_a_connection_of_a_bean_joins_unless_it_begins_its_own_transaction(app, stage):
+def test_without_the_property_a_connection_of_a_bean_joins_and_cannot_commit(app, stage):
     stray, wrapper, own = (
         insert("stock", n) | {"op": op} for n, op in enumerate(["stray", "wrapper", "own_transaction"], 1)
     )
-    app.run(caught(atomic(write("orders", 1), own, stray, wrapper, RAISE)), atomic(write("orders", 2), stray, wrapper))
-    assert "commits alone" in app.printed()
-    assert any("ERROR" in line and "pactum.get-connection=separate" in line for line in app.printed().splitlines())
-    stage.expect([2], [1, 2, 3])
+    with fails("pactum.get-connection"):
+        app.run(once(write("orders", 1), own, RAISE))
+    app.run(caught(once(write("orders", 1), stray, wrapper, RAISE)), once(write("orders", 2), stray, wrapper))
+    stage.expect([2], [1, 2])
 
 
 @with_jpa

@@ -5,23 +5,27 @@ SQLAlchemy's API, and the variable `DBAPI` may name another database library tha
 
 The code for the steps is written once, as blocking code. With asyncio it runs in a greenlet, and the function `wait`
 awaits each asynchronous call.
+
+The package neither repeats work nor has hooks. So this driver does both as an application would: with a loop, and with
+SQLAlchemy's after_commit event.
 """
 
 import asyncio
 import os
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
-from datetime import timedelta
-from functools import partial
+from contextlib import nullcontext, suppress
+from functools import cache, partial
 from urllib.parse import urlencode
 
 import httpx
 import uvicorn
 from fastapi import FastAPI
 from fastapi.concurrency import run_in_threadpool
-from pactum_sqlalchemy import Key, Pactum, without_gateway
+from opentelemetry import propagate, trace
+from pactum_sqlalchemy import Key, commit_together, declare_global, is_conflict, without_gateway
 from pactum_sqlalchemy.asgi import JoinMiddleware
-from pactum_sqlalchemy.asyncio import AsyncPactum
 from pactum_sqlalchemy.httpx import AsyncTransport, Transport
 from sqlalchemy import Column, Integer, create_engine, event, text
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
@@ -55,12 +59,17 @@ new_engine, new_maker = (create_async_engine, async_sessionmaker) if IS_ASYNC el
 pools = [pool.split(":") for pool in os.environ["POOLS"].split()]
 engines = {db: new_engine(url_of(database), pool_size=int(size), max_overflow=0) for db, database, size in pools}
 models = {db: new_model() for db in engines}
-if os.environ.get("BINDS"):
-    makers = dict.fromkeys(models, new_maker(binds={models[db]: engines[db] for db in models}))
-else:
-    makers = {db: new_maker(engines[db]) for db in models}
 
-pactum = (AsyncPactum if IS_ASYNC else Pactum)(*makers.values())
+
+@cache
+def set_up(timeout=None, name=None, waiting_rule=True):
+    maker = new_maker(binds={models[db]: engines[db] for db in models})
+    options = {"always_global": True} if os.environ.get("ALWAYS_GLOBAL") == "true" else {}
+    return maker, commit_together(maker, timeout=timeout, name=name, waiting_rule=waiting_rule, **options)
+
+
+Session, pactum = set_up()
+without_transactions = engines["stock"].execution_options(isolation_level="AUTOCOMMIT")
 new_client = partial(httpx.AsyncClient if IS_ASYNC else httpx.Client, timeout=120, trust_env=False)
 visitor, services = new_client(), new_client(transport=AsyncTransport() if IS_ASYNC else Transport())
 
@@ -88,20 +97,24 @@ def within(manager, function):
         function(entered)
 
 
+def blocking(engine):
+    return engine.sync_engine if IS_ASYNC else engine
+
+
+def in_both(session):
+    return dict.fromkeys(models, session)
+
+
 def describe(error):
     return f"{type(error).__name__}: {error} {describe(error.__cause__)}" if error else ""
 
 
 class Program:
     def __init__(self):
-        self.notes, self.tasks, self.kept = [], [], {}
+        self.notes, self.tasks = [], []
 
     def run(self, steps, sessions, result=None):
-        """Runs the steps, and returns `result`.
-
-        Inside a Pactum transaction, `sessions` is None. Outside of one, it maps the names of databases to plain
-        SQLAlchemy sessions.
-        """
+        """Runs the steps, and returns `result`. `sessions` has the open session for each database."""
         for step in steps:
             self.step(step, sessions)
         return result
@@ -109,28 +122,25 @@ class Program:
     def step(self, step, sessions):
         db, steps = step.get("db"), step.get("steps")
 
-        def session():
-            return pactum.session(makers[db]) if sessions is None else sessions[db]
+        session = sessions.get(db or "orders")
 
         match step["op"]:
-            case "atomic":
-                self.atomic(step)
-            case "once":
-                self.atomic(step | {"retries": 0})
+            case "atomic" if session and "key" in step:
+                within(session.begin_nested(), lambda _: self.with_key(session, step))
+            case "atomic" | "transaction" if session:
+                self.nest(session, steps)
+            case "atomic" | "transaction" | "once" | "declared":
+                self.repeat(step, step.get("retries", 0))
             case "stray":
-                within(engines[db].begin(), lambda connection: wait(connection.execute(text(step["text"]))))
-            case "transaction" if sessions is None:
-                within(session().begin_nested(), lambda _: self.run(steps, None))
-            case "transaction" | "own_session":
-                within(makers[db].begin(), lambda own: self.run(steps, {db: own}))
+                wait(session.execute(text(step["text"]), bind_arguments={"bind": blocking(without_transactions)}))
             case "plain":
                 within(new_maker(engines[db]).begin(), lambda own: self.run(steps, {db: own}))
             case "together":
                 self.together([native(self.step, each, sessions) for each in steps * step.get("n", 1)])
             case "write":
-                session().add(models[db](n=step["n"]))
+                session.add(models[db](n=step["n"]))
             case "sql":
-                wait(session().execute(text(step["text"]), bind_arguments={"mapper": models[db]}))
+                wait(session.execute(text(step["text"]), bind_arguments={"mapper": models[db]}))
             case "note":
                 self.notes.append(step["text"])
             case "raise":
@@ -141,11 +151,14 @@ class Program:
                 except Exception as error:
                     self.notes.append(f"caught {describe(error)}")
             case "hook":
-                pactum.on_commit(native(self.run, steps, {}))
+                self.add_hook(session.sync_session if IS_ASYNC else session, steps)
             case "visit":
                 wait(visitor.get(step["url"]))
             case "call":
-                wait(services.post(step["url"], json=steps, follow_redirects=True)).raise_for_status()
+                caller = {"session": None if step["url"].endswith("/run") else session}
+                wait(
+                    services.post(step["url"], json=steps, extensions=caller, follow_redirects=True)
+                ).raise_for_status()
             case "outcome":
                 self.notes.append(wait(pactum.outcome(step["text"])))
             case "repeat":
@@ -154,29 +167,17 @@ class Program:
                 self.by_hand(steps)
 
             # The steps below are specific to SQLAlchemy. Only test_sqlalchemy.py uses them.
-            case "method":
-                wait(getattr(session(), step["name"])())
             case "connection_method":
-                wait(getattr(wait(session().connection()), step["name"])())
+                wait(getattr(wait(session.connection({"mapper": models[db]})), step["name"])())
             case "listen":
-                target = session().sync_session if IS_ASYNC else session()
-                event.listen(target, step["name"], lambda _: self.run(steps, None))
-            case "add_kept":
-                session().add(self.kept.setdefault(db, models[db](n=step["n"])))
-            case "increment_kept":
-                within(session().begin_nested(), lambda _: setattr(self.kept[db], "n", self.kept[db].n + 1))
-            case "change_kept":
-                self.kept[db].n = step["n"]
-            case "return_computed":
-                self.notes.append(wait(pactum.run(native(self.compute, db))).n)
-            case "delete_kept":
-                wait(session().delete(self.kept[db]))
+                target = session.sync_session if IS_ASYNC else session
+                event.listen(target, step["name"], lambda _: self.run(steps, sessions))
             case "spawn":
                 self.tasks.append(asyncio.create_task(greenlet_spawn(self.run, steps, sessions)))
             case "cancel":
                 self.tasks[-1].cancel()
             case "gather":
-                wait(asyncio.gather(*self.tasks))
+                wait(asyncio.gather(*self.tasks, return_exceptions=True))
             case unknown:
                 raise ValueError(f"unknown step {unknown}")
 
@@ -189,24 +190,55 @@ class Program:
         for error in filter(None, results):
             raise error
 
-    def atomic(self, step):
-        options = {name: step[name] for name in ("timeout", "name", "retries", "traceparent") if name in step}
-        if "isolation" in step:
-            options["isolation"] = step["isolation"].upper()
-        options |= {"read_only": "readOnly" in step, "waiting_rule": "withoutWaitingRule" not in step}
-        key = Key("test", step["key"], step["request"], timedelta(hours=1)) if "key" in step else None
+    def nest(self, session, steps):
+        hooks = list(session.info.get("hooks", []))
+        try:
+            within(session.begin_nested(), lambda _: self.run(steps, in_both(session)))
+        except Exception:
+            session.info["hooks"] = hooks
+            raise
 
-        result = wait(pactum.run(native(self.run, step["steps"], None, step.get("text")), key=key, **options))
-        if key:
-            self.notes.append(result)
+    def add_hook(self, session, steps):
+        def hook(_):
+            if hook in session.info["hooks"] and not session.in_nested_transaction():
+                with suppress(RuntimeError):
+                    self.run(steps, {})
 
-    def compute(self, db):
-        row = wait(pactum.session(makers[db]).merge(self.kept[db]))
-        row.n = models[db].n + 1
-        return row
+        session.info.setdefault("hooks", []).append(hook)
+        event.listen(session, "after_commit", hook)
+
+    def repeat(self, step, retries):
+        maker, _ = set_up(step.get("timeout"), step.get("name"), "withoutWaitingRule" not in step)
+        span = trace.get_current_span(propagate.extract(step))
+        try:
+            with trace.use_span(span) if "traceparent" in step else nullcontext():
+                return within(maker(), lambda session: self.commit(session, step))
+        except Exception as error:
+            if not (retries and is_conflict(error)):
+                raise
+        wait((asyncio if IS_ASYNC else time).sleep(0.02))
+        self.repeat(step, retries - 1)
+
+    def commit(self, session, step):
+        mode = {"isolation_level": step["isolation"].upper()} if "isolation" in step else {}
+        mode |= {"postgresql_readonly": True} if "readOnly" in step else {}
+        if mode:
+            for db, model in models.items():
+                engine = engines[db].execution_options(**mode)
+                (session.sync_session if IS_ASYNC else session).bind_mapper(model, blocking(engine))
+        if step["op"] == "declared":
+            declare_global(session)
+        if "key" in step:
+            return self.with_key(session, step)
+        self.run(step["steps"], in_both(session))
+        wait(session.commit())
+
+    def with_key(self, session, step):
+        work = native(self.run, step["steps"], in_both(session), step["text"])
+        self.notes.append(wait(pactum.once(session, Key("test", step["key"], step["request"]), work)))
 
     def by_hand(self, steps):
-        sessions = {db: maker() for db, maker in makers.items()}
+        sessions = {db: new_maker(engine)() for db, engine in engines.items()}
 
         def ask(db, function, argument):
             return wait(sessions[db].scalar(text(f"SELECT pactum.{function}(:argument)"), {"argument": argument}))
@@ -223,14 +255,14 @@ class Program:
             wait(sessions[db].close())
 
 
-def serve(pactum, new_program):
+def serve():
     app = FastAPI()
     app.add_middleware(JoinMiddleware, pactum=pactum, prefix="/join")
     offload = greenlet_spawn if IS_ASYNC else run_in_threadpool
 
     @app.post("/run")
     async def run(steps: list[dict]):
-        program = new_program()
+        program = Program()
         try:
             await offload(program.run, steps, {})
         except Exception as error:
@@ -239,17 +271,11 @@ def serve(pactum, new_program):
 
     @app.post("/join")
     async def join(steps: list[dict]):
-        return await offload(new_program().run, steps, None, {})
+        await offload(within, Session.begin(), lambda session: Program().run(steps, in_both(session)))
+        return {}
 
-    def route(steps: list[dict]):
-        return new_program().run(steps, None, {})
-
-    async def async_route(steps: list[dict]):
-        return await greenlet_spawn(route, steps)
-
-    app.post("/decorated")(pactum.atomic()(async_route if IS_ASYNC else route))
     uvicorn.run(app, host="127.0.0.1", port=int(os.environ["PORT"]), log_level="warning")
 
 
 if __name__ == "__main__":
-    serve(pactum, Program)
+    serve()

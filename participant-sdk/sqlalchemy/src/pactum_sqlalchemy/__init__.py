@@ -1,10 +1,10 @@
 """One SQLAlchemy transaction for several databases, through Pactum's gateway."""
 
-from .blocks import Pactum
 from .calls import Call
 from .errors import Aborted, KeyReused, OutcomeUnknown, PactumError, Refused, is_conflict
 from .keys import Key
-from .own_sessions import declare_global
+from .pactum import Pactum
+from .sessions import declare_global
 from .testing import without_gateway
 from .together import commit_together
 

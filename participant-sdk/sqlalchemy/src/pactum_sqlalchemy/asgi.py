@@ -13,7 +13,7 @@ from .transactions import Transaction, inside
 
 if TYPE_CHECKING:
     from .asyncio import AsyncPactum
-    from .blocks import Pactum
+    from .pactum import Pactum
 
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]

@@ -4,7 +4,7 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import urlencode
 
-from sqlalchemy import Connection, Engine, TextClause, text
+from sqlalchemy import Connection, TextClause, text
 
 from .errors import OTHER_DATABASES, Refused, sqlstate
 from .internals import ExecutionOptions
@@ -32,8 +32,6 @@ IDLE = 0
 
 
 class Branch:
-    is_at_gateway = True
-
     def __init__(self, connection: Connection) -> None:
         self.connection = connection.execution_options(**UNWATCHED)
         self.driver: Any = self.connection.connection.driver_connection
@@ -58,7 +56,7 @@ class Branch:
         try:
             return str(self.ask(ENTER, options=urlencode(given | {"savepoints": "sa_savepoint_"})))
         except Exception as error:
-            problems = dict.fromkeys(("3F000", "42883"), "leads to PostgreSQL itself, or to a gateway older than 0.4.0")
+            problems = dict.fromkeys(("3F000", "42883"), "leads to PostgreSQL itself")
             if problem := (problems | {"25P01": "uses AUTOCOMMIT"}).get(sqlstate(error)):
                 raise self.unfit(problem) from error
             raise
@@ -97,37 +95,3 @@ class Branch:
             with suppress(Exception), self.connection:
                 if not is_clean:
                     self.connection.invalidate()
-
-
-class BranchWithoutGateway(Branch):
-    """A branch in an application's tests. On the open connection of a fixture, it is a savepoint."""
-
-    is_at_gateway = False
-
-    def __init__(self, bind: Engine | Connection, options: ExecutionOptions) -> None:
-        super().__init__(bind.connect() if isinstance(bind, Engine) else bind)
-        self.owns_connection = isinstance(bind, Engine)
-        is_nested, is_sqlite = self.connection.in_transaction(), bind.dialect.name == "sqlite"
-        of_begin = ("isolation_level", "postgresql_readonly") if is_nested or is_sqlite else ()
-        self.configure({key: value for key, value in options.items() if key not in of_begin})
-
-        outermost = None if is_nested else self.connection.begin()
-        # SQLite's driver sends BEGIN only before a write. The release of an earlier savepoint would then commit.
-        if is_sqlite and not self.driver.in_transaction:
-            self.connection.exec_driver_sql("BEGIN")
-        self.level = outermost or self.connection.begin_nested()
-
-    def is_open(self) -> bool:
-        return self.level.is_active
-
-    def commit(self) -> None:
-        self.connection.execution_options(**UNWATCHED)
-        self.level.commit()
-
-    def close(self) -> None:
-        if not self.connection.closed:
-            self.connection.execution_options(**UNWATCHED)
-            if self.level.is_active:
-                self.level.rollback()
-            if self.owns_connection:
-                self.connection.close()

@@ -6,9 +6,6 @@ from .errors import Aborted
 from .traces import current_traceparent
 from .transactions import Transaction
 
-#: Whether `commit_together` was called. A request that names no session may then have missed its transaction.
-has_own_sessions = False
-
 
 class Call:
     """Wraps one request to a service. Send `headers` with the request, and pass the response to `accept`."""

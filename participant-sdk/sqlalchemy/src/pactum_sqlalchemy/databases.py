@@ -1,9 +1,9 @@
-"""The application's sessionmakers and engines."""
+"""The application's sessionmaker and engines."""
 
 import asyncio
 import threading
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import AbstractContextManager, suppress
 from contextvars import copy_context
@@ -15,7 +15,6 @@ from sqlalchemy import Connection, Engine
 
 from .branches import OUTCOME, OWN_CALL
 from .errors import Refused
-from .sessions import BlockSession, new_session
 
 #: A `sessionmaker` or an `async_sessionmaker`. The type is `Any` because the second cannot be imported unless greenlet
 #: is installed.
@@ -53,28 +52,28 @@ def ask_outcome(engine: Engine, receipt: str) -> str | None:
 
 
 class Databases:
-    """Holds the application's sessionmakers, and the methods with which this package sleeps and takes locks.
+    """Holds the application's sessionmaker, and the methods with which this package sleeps and takes locks.
 
     The package's logic is blocking code. `asyncio.py` runs it in a greenlet, and overrides the methods that wait.
     """
 
-    def __init__(self, makers: Sequence[Maker], independent: Iterable[Any]) -> None:
-        self.makers = makers
+    def __init__(self, maker: Maker, independent: Iterable[Any]) -> None:
+        self.maker = maker
         self.independent: list[Engine] = [blocking_bind(engine) for engine in independent]
         if not all(isinstance(engine, Engine) for engine in self.independent):
             raise TypeError("independent= takes engines")
-        #: The engines that the application's own sessions have used. A session may have binds that its maker lacks.
+        #: The engines that the application's sessions have used. A session may have binds that its maker lacks.
         self.used: WeakKeyDictionary[Engine, None] = WeakKeyDictionary()
 
     def binds(self) -> list[Engine | Connection]:
         """Returns all binds that take part. They are not cached, since `sessionmaker.configure()` may change them."""
-        binds = [bind for maker in self.makers for bind in binds_of(maker)]
+        binds = binds_of(self.maker)
         binds += [engine for reference in self.used.keyrefs() if (engine := reference())]
         return [bind for bind in binds if not self.is_independent(bind.engine)]
 
     def first(self) -> Engine | Connection:
         if not (binds := self.binds()):
-            raise Refused("each sessionmaker needs an engine as bind=, or engines in binds=")
+            raise Refused("the sessionmaker needs an engine as bind=, or engines in binds=")
         return binds[0]
 
     def engines(self) -> list[Engine]:
@@ -131,19 +130,11 @@ class Databases:
     def is_done_within(self, job: Job, seconds: float | None) -> bool:
         return bool(wait([job], seconds).done)
 
-    def new_session(self, maker: Maker) -> tuple[Any, BlockSession]:
-        """Creates a session, and returns it twice: for the application, and for Pactum. Only asyncio needs two."""
-        session = new_session(maker)
-        return session, session
-
     def new_lock(self) -> AbstractContextManager[object]:
         return threading.Lock()
 
     def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
-
-    def can_wait(self) -> bool:
-        return True
 
     async def offload[T](self, function: Callable[..., T], *arguments: object) -> T:
         """Runs blocking code in a thread, so that a coroutine can await it."""

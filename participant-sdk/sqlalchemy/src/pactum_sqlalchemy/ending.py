@@ -1,16 +1,13 @@
 """Commits or rolls back a transaction."""
 
 import time
-from asyncio import CancelledError
-from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 
-from sqlalchemy import event
 from sqlalchemy.orm import Session
 
 from .branches import FINISH, Branch
-from .errors import Aborted, OutcomeUnknown, is_conflict, logger, sqlstate
-from .transactions import Transaction, current
+from .errors import Aborted, OutcomeUnknown, is_conflict, sqlstate
+from .transactions import Transaction
 
 #: How many seconds a rollback waits for a running statement before it discards that statement's connection.
 STATEMENT_SECONDS = 5
@@ -18,73 +15,14 @@ STATEMENT_SECONDS = 5
 NO_OUTCOME = "a called service never learns the outcome: use sessions without after_commit listeners"
 
 
-class Commit:
-    """Commits a transaction that was begun in this process, as opposed to one that was joined."""
-
-    def __init__(self, transaction: Transaction) -> None:
-        self.transaction = transaction
-        self.committing: list[Session] = []
-        self.has_committed = False
-
-    def run(self) -> None:
-        try:
-            self._commit_sessions()
-            close_sessions(self.transaction)
-            for hook in self.transaction.hooks:
-                self._call(hook)
-        except CancelledError as error:
-            # The transaction may have committed, so raise OutcomeUnknown instead of the cancellation. `asyncio.timeout`
-            # would turn the cancellation into a TimeoutError, which looks like a rollback.
-            if self.transaction.receipt:
-                raise OutcomeUnknown(self.transaction.receipt) from error
-            raise
-
-    def _commit_sessions(self) -> None:
-        """Commits all sessions, with the databases' commit in the middle.
-
-        The databases must commit after all before_commit listeners and before any after_commit listener, but
-        `Session.commit()` calls both kinds. So this method registers itself as a session's last before_commit listener,
-        and does the remaining steps from inside that session's commit.
-        """
-        remaining = [session for session in self.transaction.sessions if session not in self.committing]
-        for session in remaining:
-            if session.dispatch.before_commit:
-                check_end(self.transaction)
-                self.committing.append(session)
-                event.listen(session, "before_commit", lambda _: self._commit_sessions())
-                return self._call(Session.commit, session)
-
-        # Flushing can open further sessions, whose before_commit listeners must run too.
-        count = len(self.transaction.sessions)
-        self.transaction.flush()
-        if len(self.transaction.sessions) > count:
-            return self._commit_sessions()
-
-        commit_branches(self.transaction)
-        self.has_committed = True
-        current.set(None)
-        for session in remaining:
-            self._call(Session.commit, session)
-
-    def _call(self, function: Callable[..., object], *arguments: object) -> None:
-        try:
-            function(*arguments)
-        except Exception:
-            if not self.has_committed:
-                raise
-            logger.exception("the transaction has committed, but a hook or a listener has failed")
-
-
 def commit_branches(transaction: Transaction) -> None:
     branches = seal(transaction)
-    together = [branch for branch in branches if transaction.is_global and branch.is_at_gateway]
-    for branch in reversed(branches):
-        if branch not in together:
+    if not (transaction.is_global and branches):
+        for branch in branches:
             branch.commit()
-    if not together:
         return close_branches(transaction)
 
-    root, *others = together
+    root, *others = branches
     transaction.receipt = root.ask(FINISH, branches=prepare(others, transaction.enlisted))
 
     try:
@@ -104,18 +42,12 @@ def commit_branches(transaction: Transaction) -> None:
     close_branches(transaction)
 
 
-def check_end(transaction: Transaction) -> None:
-    transaction.check_idle()
-    if transaction.savepoints:
-        transaction.refuse("a nested block is still open: use begin_nested() in a `with` statement")
-
-
 def seal(transaction: Transaction) -> list[Branch]:
     """Closes the transaction to further work, and returns its branches."""
-    check_end(transaction)
+    transaction.check()
     transaction.is_over = True
     if transaction.is_busy():
-        transaction.refuse("another thread is still working in the block: wait for it before the block ends")
+        transaction.refuse("a statement or a call is still running: wait for it before the transaction ends")
 
     branches = list(transaction.branches.values())
     if transaction.is_watched() and not all(branch.is_open() for branch in branches):
@@ -138,11 +70,7 @@ def needs_outcome(session: Session) -> bool:
 
 def prepare_service(transaction: Transaction) -> dict[str, str]:
     """Prepares a called service's work for the caller's commit, and returns the headers for its response."""
-    for session in transaction.sessions:
-        session.dispatch.before_commit(session)
-    transaction.flush()
-    if any(map(needs_outcome, transaction.sessions)):
-        transaction.refuse(NO_OUTCOME)
+    transaction.check()
     for link in list(transaction.links):
         link.refuse_open_work()
 
@@ -154,37 +82,21 @@ def prepare_service(transaction: Transaction) -> dict[str, str]:
             transaction.branch(transaction.databases.first())
         enlisted = prepare(seal(transaction), transaction.enlisted)
     close_branches(transaction)
-    close_sessions(transaction)
     return {"pactum-enlisted": enlisted}
 
 
 def roll_back_service(transaction: Transaction) -> dict[str, str]:
     """Rolls back the work of a called service, and returns the headers for its response."""
-    roll_back(transaction)
+    transaction.is_over = True
+    try:
+        stop_statements(transaction)
+    finally:
+        close_branches(transaction)
+
     reason = transaction.service_abort
     if reason is None and transaction.failure and is_conflict(transaction.failure):
         reason = "conflict; a called service has met a conflict"
     return {} if reason is None else {"pactum-aborted": reason, "pactum-enlisted": "too-many"}
-
-
-def roll_back(transaction: Transaction) -> None:
-    transaction.is_over = True
-    try:
-        stop_statements(transaction)
-        # Roll each session back, so that it forgets its inserts and a retry can add the same objects again.
-        for session in transaction.sessions:
-            while session.pactum.stack:
-                with suppress(Exception):
-                    session.pactum.roll_back()
-    finally:
-        close_branches(transaction)
-        close_sessions(transaction)
-
-
-def close_sessions(transaction: Transaction) -> None:
-    while transaction.sessions:
-        with suppress(Exception):
-            Session.close(transaction.sessions.pop())
 
 
 def close_branches(transaction: Transaction) -> None:

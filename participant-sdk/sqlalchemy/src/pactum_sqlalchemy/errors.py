@@ -1,7 +1,6 @@
 """The package's exceptions, and functions that classify the errors of drivers."""
 
 import logging
-from functools import lru_cache
 
 logger = logging.getLogger("pactum_sqlalchemy")
 
@@ -16,11 +15,6 @@ OTHER_DATABASES = (
 )
 
 
-@lru_cache(maxsize=256)
-def warn_once(text: str) -> None:
-    logger.warning(text)
-
-
 class PactumError(Exception):
     """The base of this package's errors."""
 
@@ -30,7 +24,7 @@ class Refused(PactumError):
 
 
 class Aborted(PactumError):
-    """The transaction or nested block was rolled back. If `is_conflict` is true, a retry can succeed."""
+    """The transaction was rolled back. If `is_conflict` is true, a retry can succeed."""
 
     def __init__(self, reason: str, is_conflict: bool = False) -> None:
         super().__init__(reason)

@@ -2,17 +2,16 @@
 
 import httpx
 
-from . import calls
 from .calls import Call
 from .errors import Refused
-from .own_sessions import blocking_session, shared_transaction
+from .sessions import blocking_session, shared_transaction
 from .transactions import current
 
 
 def begin_call(request: httpx.Request) -> Call:
     if (session := request.extensions.get("session")) is not None:
         return Call(shared_transaction(blocking_session(session)))
-    if calls.has_own_sessions and not current.get() and "session" not in request.extensions:
+    if not current.get() and "session" not in request.extensions:
         raise Refused('the service would commit alone: pass extensions={"session": session}, or None as the session')
     return Call(current.get())
 

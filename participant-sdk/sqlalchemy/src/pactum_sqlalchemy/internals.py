@@ -2,7 +2,7 @@
 
 No public event comes before a session takes a connection, between its last flush and its COMMIT, or before a wait in a
 pool. If a later version renames one of these parts, an AttributeError comes before anything commits. If it bypasses a
-replaced method of a session, the listeners in own_sessions.py raise `Refused`.
+replaced method of a session, the listeners in sessions.py raise `Refused`.
 """
 
 from collections.abc import Callable, Mapping

@@ -6,15 +6,15 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, cast
 
-from sqlalchemy import Connection, Engine, text
+from sqlalchemy import Connection, text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.orm import Session
 
-from .databases import Databases, Maker, binds_of, blocking_bind
+from .databases import Databases, binds_of, blocking_bind
 from .errors import KeyReused, Refused, sqlstate
 from .mysql import is_mysql
-from .own_sessions import shared_transaction
-from .transactions import Transaction, current
+from .sessions import shared_transaction
+from .transactions import current
 
 CLAIM = text("SELECT pactum_participant.claim_key(:scope, :key, :request, :keep)")
 STORE = text("SELECT pactum_participant.store_result(:scope, :key, :result)")
@@ -31,19 +31,8 @@ class Key:
     key: str
     request: object
     keep: timedelta | None = None
-    #: The engine that stores the keys, or a sessionmaker with that engine first. The default is the first engine.
-    database: Maker = None
-
-
-def bind_of(key: Key, databases: Databases) -> Engine | Connection:
-    bind = blocking_bind(key.database or databases.first())
-    return bind if isinstance(bind, Engine | Connection) else binds_of(bind)[0]
-
-
-def claim(transaction: Transaction, key: Key) -> str | None:
-    """Claims the idempotency key in its database. Returns the stored result if an earlier call has committed."""
-    root = transaction.branch(bind_of(key, transaction.databases))
-    return claim_with(root.ask, key) if has_keys(root.connection) else None
+    #: The engine that stores the keys. The default is the first engine.
+    database: Any = None
 
 
 def has_keys(connection: Connection) -> bool:
@@ -53,10 +42,12 @@ def has_keys(connection: Connection) -> bool:
     return connection.dialect.name != "sqlite"
 
 
-def claim_with(ask: Callable[..., Any], key: Key) -> str | None:
+def claim(connection: Connection, key: Key) -> str | None:
+    """Claims the key. Returns the stored result if an earlier call has committed."""
     request = key.request if isinstance(key.request, str) else json.dumps(key.request, sort_keys=True)
+    values = {"scope": key.scope, "key": key.key, "request": request, "keep": key.keep}
     try:
-        stored: str | None = ask(CLAIM, scope=key.scope, key=key.key, request=request, keep=key.keep)
+        stored: str | None = connection.scalar(CLAIM, values)
     except DBAPIError as error:
         if sqlstate(error) == "23505":
             raise KeyReused(f"the key {key.key!r} was already used for another request") from error
@@ -74,8 +65,8 @@ def once[T](databases: Databases, session: Session, key: Key, work: Callable[[],
     """Runs the work and commits the session, unless the key has a result already."""
     if current.get() or "commit" in vars(session) or session.in_nested_transaction():
         raise Refused("only the outermost transaction can have an idempotency key")
-    is_configured = key.database or (not session.bind and binds_of(databases.makers[0]))
-    bind = bind_of(key, databases) if is_configured else session.bind or session.get_bind()
+    is_configured = key.database or (not session.bind and binds_of(databases.maker))
+    bind = blocking_bind(key.database or databases.first()) if is_configured else session.bind or session.get_bind()
     if databases.is_independent(bind.engine):
         raise Refused("an independent engine cannot store idempotency keys, since it commits alone")
 
@@ -88,7 +79,7 @@ def once[T](databases: Databases, session: Session, key: Key, work: Callable[[],
     native = session.get_transaction()
     try:
         connection = session.connection({"bind": bind})
-        stored = has_keys(connection) and claim_with(lambda call, **values: connection.scalar(call, values), key)
+        stored = has_keys(connection) and claim(connection, key)
         if stored:
             session.rollback()
             return cast(T, json.loads(stored))

@@ -1,189 +1,252 @@
-"""The sessions of a *block*, which is a function that runs in one transaction.
+"""Links the transactions of the application's sessions to Pactum's, so that `session.commit()` covers all binds."""
 
-The sessions use the transaction's connection to each database, and cannot commit or roll back by themselves.
-"""
-
-from __future__ import annotations
-
-from dataclasses import dataclass, field
-from functools import cache
-from typing import TYPE_CHECKING, Any, cast
+from asyncio import CancelledError
+from typing import Any, cast
 
 from sqlalchemy import Connection, Engine, event
-from sqlalchemy.orm import Session, SessionTransaction, make_transient, make_transient_to_detached, sessionmaker
+from sqlalchemy.orm import Session, SessionTransaction
 
-from .errors import Aborted
-from .savepoints import Savepoint
+from . import ending, internals, testing
+from .branches import OWNER, Branch
+from .databases import Databases
+from .engines import can_take_part, why_outside
+from .errors import OTHER_DATABASES, Aborted, OutcomeUnknown, Refused, logger
+from .internals import ExecutionOptions
+from .options import Options
+from .transactions import Transaction, current
 
-if TYPE_CHECKING:
-    from .transactions import Transaction
+#: The attribute of a session's outermost `SessionTransaction` that holds its `Link`.
+LINK = "pactum_link"
 
-# `expire_on_commit` is off because the session closes with its block, so expired objects could never be reloaded.
-SETTINGS: dict[str, Any] = {"join_transaction_mode": "rollback_only", "expire_on_commit": False, "twophase": False}
-
-
-@dataclass
-class Level:
-    """A session's transaction or savepoint, and the objects that were flushed in it."""
-
-    native: SessionTransaction
-    inserted: list[object] = field(default_factory=list)
-    deleted: list[object] = field(default_factory=list)
-    needs_restoring: bool = False
+BYPASSED = "this version of SQLAlchemy has bypassed Pactum: use a version that the README names"
 
 
-class Levels:
-    """Keeps a session's stack of savepoints in step with the transaction's nested blocks."""
+class Link:
+    """Gives one transaction of a session its connections, and ends with it."""
 
-    def __init__(self, session: Session, transaction: Transaction) -> None:
-        self.session, self.transaction = session, transaction
-        self.connections: list[Connection] = []
-        self.is_setting_savepoint = self.is_restoring = False
-        self.stack = [Level(Session.begin(session))]
-        for _ in transaction.savepoints:
-            self.push()
+    #: How the session joins the transactions of those connections, as SQLAlchemy's `join_transaction_mode`.
+    mode = "rollback_only"
 
-    def push(self) -> None:
-        self.stack.append(Level(Session.begin(self.session, nested=True)))
-        for connection in self.connections:
-            self.set_savepoints(connection)
+    def __init__(self, native: SessionTransaction, transaction: Transaction) -> None:
+        self.native, self.transaction = native, transaction
+        #: A bind that cannot take part. The session may use it only while it uses nothing else.
+        self.outsider: Engine | Connection | None = None
+        #: What has gone through the replaced methods of `native`: requests for these engines, and the commit.
+        self.engines: set[Engine] = set()
+        self.has_seen_commit = False
+        #: For each open savepoint, the number of services that had joined before it.
+        self.enlisted_before: dict[SessionTransaction, int] = {}
+        internals.supply_connections(native, self.supply, self.mode)
+        internals.after_last_flush(native, self.commit)
 
-    def set_savepoints(self, connection: Connection) -> None:
-        """Sets the session's savepoints on this connection now.
+    def supply(self, bind: Engine | Connection, options: ExecutionOptions) -> Connection | None:
+        transaction = self.transaction
+        self.engines.add(bind.engine)
+        if transaction.databases.is_independent(bind.engine) or transaction.bypasses(bind):
+            return None
 
-        SQLAlchemy would set them only at the session's next statement, so they would not cover statements that use the
-        connection directly.
-        """
-        self.is_setting_savepoint = True
+        if self.native.session.twophase:
+            transaction.refuse("the gateway prepares the databases: remove twophase=True from the session")
+        if bind is not self.outsider:
+            self.refuse_outsider()
+        if isinstance(bind, Engine) and can_take_part(bind):
+            transaction.databases.used[bind] = None
+            return self.branch(bind, options).connection
+
+        self.outsider = bind
+        if transaction.branches or transaction.is_global:
+            self.refuse_outsider()
+        return None
+
+    def refuse_outsider(self) -> None:
+        if bind := self.outsider:
+            why = "is bound as an open connection" if isinstance(bind, Connection) else why_outside(bind)
+            self.transaction.refuse(f"{bind.engine.url} would commit alone, since it {why}. {OTHER_DATABASES}")
+
+    def branch(self, engine: Engine, options: ExecutionOptions) -> Branch:
+        transaction = self.transaction
+        transaction.check()
         try:
-            self.session.connection(bind_arguments={"bind": connection})
-        finally:
-            self.is_setting_savepoint = False
+            return transaction.branch(engine, options)
+        except Exception:
+            # A session that has got no connection yet may try again, as it may without Pactum.
+            if not transaction.branches:
+                transaction.failure = None
+            raise
 
-    def release(self) -> None:
-        """Releases the innermost savepoint.
+    def share(self) -> Transaction:
+        """Returns the transaction for use with a service or a key, which need the gateway even with one database."""
+        self.refuse_outsider()
+        self.transaction.make_global()
+        if not self.transaction.branches and isinstance(bind := self.native.session.bind, Engine):
+            self.transaction.databases.used[bind] = None
+        return self.transaction
 
-        This avoids `SessionTransaction.commit()`, which calls the after_commit listeners even for a savepoint.
-        """
-        for connection in self.connections:
-            if savepoint := connection.get_nested_transaction():
-                savepoint.commit()
+    def watch(self, level: SessionTransaction) -> None:
+        self.enlisted_before[level] = len(self.transaction.enlisted)
+        if level.nested:
+            internals.after_last_flush(level, lambda: self.enlisted_before.pop(level))
 
-        self.stack[-1].native.close()
-        level, parent = self.stack.pop(), self.stack[-1]
-        parent.inserted += level.inserted
-        parent.deleted += level.deleted
-        parent.needs_restoring = True
+    def end(self, level: SessionTransaction) -> None:
+        enlisted = len(self.transaction.enlisted)
+        if self.enlisted_before.pop(level, enlisted) < enlisted:
+            self.transaction.doom(Aborted("no rollback to a savepoint can undo a call to a service"))
+        if level is self.native:
+            self.close()
 
-    def roll_back(self) -> None:
-        level = self.stack[-1]
-        # Do not call SQLAlchemy's rollback if one of the connections is no longer in its transaction, because
-        # SQLAlchemy would then emit a warning.
-        has_ended = level.native.is_active and not all(each.in_transaction() for each in self.connections)
-        level.needs_restoring |= has_ended
-
+    def commit(self) -> bool:
+        """Returns whether a database has committed."""
+        self.has_seen_commit = True
         try:
-            self.restore_objects()
-            if has_ended:
-                self.transaction.doom(Aborted("one of the transaction's connections was rolled back"))
-                level.native.close()
-                self.session.dispatch.after_rollback(self.session)
-                self.session.dispatch.after_soft_rollback(self.session, level.native)
-            else:
-                level.native.rollback()
+            ending.commit_branches(self.transaction)
+            return bool(self.transaction.branches)
+        except CancelledError:
+            # The task must end, as it would without Pactum. So the receipt goes to the log.
+            if self.transaction.receipt:
+                logger.warning("a task was cancelled in its commit, and %s", OutcomeUnknown(self.transaction.receipt))
+            raise
         finally:
-            self.stack.pop()
+            self.close()
 
-    def note_attached(self, instance: object) -> None:
-        if not self.is_restoring and self.session.is_modified(instance):
-            self.transaction.has_outside_changes = True
-
-    def restore_objects(self) -> None:
-        """Resets the inserted and deleted objects of the innermost savepoint or transaction, as a rollback does.
-
-        SQLAlchemy cannot do this itself for objects of a savepoint that we ended with `close()`, since it forgets them.
-        """
-        level = self.stack[-1]
-        if not level.needs_restoring:
-            return
-        level.needs_restoring = False
-
-        for instance in level.inserted + level.deleted:
-            make_transient(instance)
-        inserted = set(map(id, level.inserted))
-        restored = [instance for instance in level.deleted if id(instance) not in inserted]
-        for instance in restored:
-            make_transient_to_detached(instance)
-
-        self.is_restoring = True
-        try:
-            self.session.add_all(restored)
-        finally:
-            self.is_restoring = False
-        self.session.expire_all()
-
-
-class BlockSession(Session):
-    """A mixin for the application's session class, so that the class's own methods and listeners stay in effect."""
-
-    pactum: Levels
-
-    def get_bind(self, *arguments: Any, **options: Any) -> Engine | Connection:
-        bind = super().get_bind(*arguments, **options)
-        transaction = self.pactum.transaction
-        if not transaction.databases.can_wait() or transaction.databases.is_independent(bind.engine):
-            return bind
-
-        connection = transaction.branch(bind).connection
-        if connection not in self.pactum.connections:
-            if any(connection in other.pactum.connections for other in transaction.sessions):
-                transaction.refuse("two sessionmakers share an engine: use only one of them in a block")
-            self.pactum.connections.append(connection)
-            with transaction.essential():
-                self.pactum.set_savepoints(connection)
-        return connection
-
-    def connection(self, bind_arguments: Any = None, execution_options: Any = None) -> Connection:
-        """Applies the options to the branch. SQLAlchemy would ignore them, since `get_bind` has connected already."""
-        if execution_options:
-            bind = (bind_arguments or {}).get("bind") or super().get_bind(**bind_arguments or {})
-            if not self.pactum.transaction.databases.is_independent(bind.engine):
-                self.pactum.transaction.branch(bind, execution_options)
-                execution_options = None
-        return super().connection(bind_arguments, execution_options)
-
-    def begin(self, nested: bool = False) -> SessionTransaction:
-        """Begins a nested block, which covers all databases."""
-        return cast(SessionTransaction, Savepoint(self.pactum.transaction))
-
-    def commit(self) -> None:
-        self.pactum.transaction.refuse(
-            "the block commits when its function returns: remove session.commit(), or call session.flush() instead"
-        )
-
-    def rollback(self) -> None:
-        self.pactum.transaction.refuse(
-            "session.rollback() cannot end a block: raise an exception, or use session.begin_nested() to undo a part"
-        )
+    def detach(self) -> None:
+        for branch in self.transaction.branches.values():
+            internals.take_back(self.native, branch.connection)
 
     def close(self) -> None:
-        """Leaves the session open until the block ends, so that a helper's `with` statement loses no work."""
+        self.transaction.is_over = True
+        self.detach()
+        ending.close_branches(self.transaction)
 
 
-@cache
-def block_class(base: type[Session]) -> type[BlockSession]:
-    mixed = type(base.__name__, (BlockSession, base), {})
-    event.listen(mixed, "pending_to_persistent", lambda session, row: session.pactum.stack[-1].inserted.append(row))
-    event.listen(mixed, "persistent_to_deleted", lambda session, row: session.pactum.stack[-1].deleted.append(row))
-    event.listen(mixed, "detached_to_persistent", lambda session, row: session.pactum.note_attached(row))
-    # After a failed flush, SQLAlchemy rolls back by itself, without calling `Levels.roll_back`. So restore the
-    # session's objects from this event too.
-    event.listen(mixed, "after_rollback", lambda session: session.pactum.restore_objects())
-    return mixed
+class ServiceLink(Link):
+    """In a called service, each transaction of a session is a savepoint in the caller's transaction."""
+
+    mode = "create_savepoint"
+
+    def __init__(self, native: SessionTransaction, transaction: Transaction) -> None:
+        super().__init__(native, transaction)
+        #: The branches in which this session has its savepoint.
+        self.branches: set[Branch] = set()
+        self.options: dict[Engine, ExecutionOptions] = {}
+        transaction.links.append(self)
+
+    def branch(self, engine: Engine, options: ExecutionOptions) -> Branch:
+        options = self.options[engine] = {**self.options.get(engine, {}), **options}
+        branch = self.transaction.branch(engine, options)
+
+        # Reset the options of the connection's previous session, such as the schema of another tenant.
+        stale = branch.connection.get_execution_options().keys() - {*options, OWNER, "isolation_level"}
+        branch.configure({name: engine.get_execution_options().get(name) for name in stale})
+        for other in list(self.transaction.links):
+            other.hand_over(branch)
+        self.branches.add(branch)
+        branch.may_have_written = False
+        return branch
+
+    def hand_over(self, branch: Branch) -> None:
+        """Releases this session's savepoint, since a rollback to it would also undo the work of another session."""
+        if branch not in self.branches:
+            return
+        if branch.may_have_written or self.native.session.in_nested_transaction():
+            self.transaction.refuse("a called service has one connection to a database: end one session's work first")
+
+        self.branches.remove(branch)
+        internals.take_back(self.native, branch.connection)
+        if savepoint := branch.connection.get_nested_transaction():
+            savepoint.commit()
+
+    def share(self) -> Transaction:
+        if self.native not in self.enlisted_before:
+            self.watch(self.native)
+        return self.transaction
+
+    def commit(self) -> bool:
+        self.has_seen_commit = True
+        if ending.needs_outcome(self.native.session):
+            self.transaction.refuse(ending.NO_OUTCOME)
+        self.enlisted_before.pop(self.native, None)
+        return False
+
+    def refuse_open_work(self) -> None:
+        """Raises `Refused` if the session has work of which nobody knows yet whether it should commit."""
+        session = self.native.session
+        has_changes = session.new or session.deleted or any(map(session.is_modified, session.dirty))
+        if has_changes or self.enlisted_before or any(branch.may_have_written for branch in self.branches):
+            self.transaction.refuse(
+                "a called service must commit or roll back its session before it responds: "
+                'give a FastAPI dependency that does this scope="function"'
+            )
+
+    def close(self) -> None:
+        self.transaction.links.remove(self)
 
 
-def new_session(factory: Any, **options: Any) -> BlockSession:
-    """Creates a session for a block. `factory` is a sessionmaker or a session class."""
-    if isinstance(factory, sessionmaker):
-        return new_session(factory.class_, **(factory.kw | options))
-    return block_class(factory)(**(options | SETTINGS))
+def listen(sessions: Any, databases: Databases, options: Options) -> None:
+    """Gives each transaction of these sessions a `Link`."""
+
+    def begin(session: Session, level: SessionTransaction) -> None:
+        link = link_of(session)
+        if link and level.nested:
+            link.watch(level)
+        elif not (link or level.parent):
+            vars(level)[LINK] = (
+                ServiceLink(level, outer) if (outer := current.get()) else Link(level, Transaction(databases, options))
+            )
+
+    def end(session: Session, level: SessionTransaction) -> None:
+        if link := vars(level).pop(LINK, None) or link_of(session):
+            link.end(level)
+
+    def note_savepoint(session: Session, level: SessionTransaction, connection: Connection) -> None:
+        """The connection's newest savepoint is that of the session, which sets one in each database that it uses."""
+        link = link_of(session)
+        if link and connection.engine not in link.engines:
+            link.transaction.refuse(BYPASSED)
+        branch = link.transaction.branches.get(connection.engine) if link else None
+        if branch and branch.lone_savepoints and (level.nested or isinstance(link, ServiceLink)):
+            branch.lone_savepoints.popitem()
+
+    def check_commit(session: Session) -> None:
+        if (link := link_of(session)) and not (link.has_seen_commit or session.in_nested_transaction()):
+            link.transaction.refuse(BYPASSED)
+
+    vars(check_commit)["is_of_pactum"] = True
+    event.listen(sessions, "after_commit", check_commit, insert=True)
+    event.listen(sessions, "after_begin", note_savepoint, insert=True)
+    event.listen(sessions, "after_transaction_create", begin, insert=True)
+    event.listen(sessions, "after_transaction_end", end, insert=True)
+
+
+def blocking_session(session: Any) -> Session:
+    """Returns the `Session` behind a scoped session or one for asyncio."""
+    session = session() if callable(session) else session
+    return cast(Session, getattr(session, "sync_session", session))
+
+
+def link_of(session: Session) -> Link | None:
+    return getattr(session.get_transaction(), LINK, None)
+
+
+def declare_global(session: Any) -> None:
+    """Says that the session's present transaction may go on from MySQL or MariaDB to another database or a service.
+
+    Call this before its first statement. If that runs in PostgreSQL, nothing changes.
+    """
+    if link := begun_link(blocking_session(session)):
+        link.transaction.is_declared = True
+
+
+def shared_transaction(session: Session) -> Transaction | None:
+    """Returns the session's transaction for use with a service or a key. In tests, it may have none."""
+    link = begun_link(session)
+    return link.share() if link else None
+
+
+def begun_link(session: Session) -> Link | None:
+    if not session.in_transaction():
+        session.begin()
+    if link := link_of(session):
+        return link
+    if not testing.is_without_gateway:
+        raise Refused("this session commits alone: pass its sessionmaker or its class to commit_together()")
+    return None

@@ -17,10 +17,8 @@ from sqlalchemy.sql.expression import ReleaseSavepointClause, RollbackToSavepoin
 from . import mysql
 from .branches import OWNER, TURN
 from .engines import gateways
-from .errors import Aborted, Refused, is_conflict, warn_once
-from .outside_objects import note_mapper
-from .own_sessions import ServiceLink, link_of
-from .sessions import BlockSession
+from .errors import Aborted, Refused, is_conflict
+from .sessions import ServiceLink, link_of
 from .transactions import Transaction, current
 
 LONE_SAVEPOINT = "connection.begin_nested() covers only one database: use session.begin_nested()"
@@ -35,33 +33,27 @@ def listen() -> None:
     event.listen(Engine, "handle_error", after_error)
     event.listen(Engine, "rollback", mysql.before_rollback)
     event.listen(Session, "before_attach", before_attach)
-    event.listen(Session, "do_orm_execute", lambda state: note_mapper(state.bind_mapper))
 
 
-def refuse_bypass(engine: Engine) -> None:
+def refuse_bypass(engine: Engine, *, may_write: bool) -> None:
+    """Refuses work that a called service does outside of its caller's transaction."""
     transaction = current.get()
-    if transaction and transaction.databases.covers(engine):
+    if not transaction or transaction.databases.is_independent(engine):
+        return
+    if transaction.databases.covers(engine):
         transaction.check()
-        transaction.refuse("another session or connection would commit alone: in a block, use pactum.session(maker)")
-
-
-def warn_of_other_database(engine: Engine, context: Any) -> None:
-    transaction = current.get()
-    if transaction and not (transaction.is_over or is_select(context) or transaction.databases.is_independent(engine)):
-        warn_once(
-            f"a statement in {engine.url} is no part of the surrounding transaction, so it commits alone, once for "
-            "each run: move it to pactum.on_commit(), or list its engine in independent="
+        transaction.refuse("another session or connection would commit alone: use a new session of commit_together()")
+    if may_write and not transaction.is_over:
+        transaction.refuse(
+            f"a statement in {engine.url} would commit alone: add that engine to the binds of your session, "
+            "or list it in independent="
         )
 
 
 def before_attach(session: Session, instance: object) -> None:
-    note_mapper(object_mapper(instance))
-    if isinstance(session, BlockSession):
-        if not session.pactum.is_restoring:
-            session.pactum.transaction.check()
-    elif current.get() and not isinstance(link_of(session), ServiceLink):
+    if current.get() and not isinstance(link_of(session), ServiceLink):
         with suppress(UnboundExecutionError):
-            refuse_bypass(session.get_bind(object_mapper(instance)).engine)
+            refuse_bypass(session.get_bind(object_mapper(instance)).engine, may_write=False)
 
 
 def clause_of(context: Any) -> object:
@@ -74,23 +66,18 @@ def is_select(context: Any) -> bool:
 
 def before_statement(connection: Connection, _cursor: Any, _sql: str, _values: Any, context: Any, _many: bool) -> None:
     if context is None or OWNER not in context.execution_options:
-        refuse_bypass(connection.engine)
-        return warn_of_other_database(connection.engine, context)
+        return refuse_bypass(connection.engine, may_write=not is_select(context))
     transaction: Transaction | None = context.execution_options[OWNER]
     if transaction is None:
         return
-    if transaction.is_of_session:
-        refuse_bypass(connection.engine)
-        warn_of_other_database(connection.engine, context)
+    if not transaction.is_joined:
+        refuse_bypass(connection.engine, may_write=not is_select(context))
     if not transaction.is_watched():
         return
 
     branch, clause = transaction.branches[connection.engine], clause_of(context)
     if branch.running:
         transaction.refuse("a session runs one statement at a time: wait for each before you send the next")
-    if isinstance(clause, SavepointClause) and transaction.sessions:
-        if not any(session.pactum.is_setting_savepoint for session in transaction.sessions):
-            transaction.refuse(LONE_SAVEPOINT)
 
     # Set `branch.running` before checking the transaction. Another thread that ends the transaction at the same time
     # then either sees the running statement, or makes the check fail.
@@ -100,7 +87,7 @@ def before_statement(connection: Connection, _cursor: Any, _sql: str, _values: A
             transaction.check()
         if not branch.is_open():
             raise Aborted("the transaction has aborted: one of its connections was rolled back or lost")
-        is_due = branch.is_at_gateway and (branch.needs_turn or transaction.has_cursor)
+        is_due = branch.needs_turn or transaction.has_cursor
         if is_due and not isinstance(clause, SAVEPOINT_CLAUSES):
             branch.needs_turn = False
             branch.ask(TURN)
@@ -137,7 +124,7 @@ def note_end(connection: Connection, context: Any) -> None:
     if context.execution_options.get("stream_results"):
         transaction.has_cursor = True
     clause = clause_of(context)
-    if isinstance(clause, SavepointClause) and not transaction.sessions:
+    if isinstance(clause, SavepointClause):
         branch.lone_savepoints[clause.ident] = False
     elif isinstance(clause, ReleaseSavepointClause | RollbackToSavepointClause):
         if branch.lone_savepoints.pop(clause.ident, False) and isinstance(clause, RollbackToSavepointClause):

@@ -7,9 +7,11 @@ from typing import TYPE_CHECKING, Any, overload
 
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
-from . import calls, own_sessions
-from .blocks import Pactum
+from . import statements
+from .databases import Databases
 from .options import Options
+from .pactum import Pactum
+from .sessions import listen
 
 if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import async_scoped_session, async_sessionmaker
@@ -60,20 +62,22 @@ def commit_together(
     sessions = getattr(sessions, "session_factory", sessions)
     pactum: Pactum | AsyncPactum
     if isinstance(sessions, sessionmaker):
-        pactum = Pactum(sessions, independent=independent)
+        if hasattr(sessions.class_, "sync_session_class"):
+            raise TypeError("replace sessionmaker(class_=AsyncSession) with async_sessionmaker")
+        pactum = Pactum(Databases(sessions, independent))
     elif isinstance(sessions, type) and issubclass(sessions, Session):
-        pactum = Pactum(sessionmaker(class_=sessions), independent=independent)
+        pactum = Pactum(Databases(sessionmaker(class_=sessions), independent))
     elif hasattr(getattr(sessions, "class_", None), "sync_session_class"):
         # This import needs greenlet, which only users of asyncio have.
-        from .asyncio import AsyncPactum, own_session_class
+        from .asyncio import AsyncDatabases, AsyncPactum, own_session_class
 
-        pactum, sessions = AsyncPactum(sessions, independent=independent), own_session_class(sessions)
+        pactum, sessions = AsyncPactum(AsyncDatabases(sessions, independent)), own_session_class(sessions)
     else:
         raise TypeError(
             "commit_together takes a sessionmaker, an async_sessionmaker, a scoped session or a Session class"
         )
 
     options = Options(timeout=timeout, name=name, waiting_rule=waiting_rule, always_global=always_global)
-    own_sessions.listen(sessions, pactum.databases, options)
-    calls.has_own_sessions = True
+    statements.listen()
+    listen(sessions, pactum.databases, options)
     return pactum

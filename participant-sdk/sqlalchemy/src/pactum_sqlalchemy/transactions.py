@@ -1,59 +1,50 @@
-"""The state of a transaction, which belongs to a session or to one run of a block (a function of the application)."""
+"""The state of a transaction, which belongs to a session or to one request of a called service."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from sqlalchemy import Connection, Engine
-from sqlalchemy.orm import InstanceState
 
 from . import spares, testing
-from .branches import OWNER, Branch, BranchWithoutGateway
-from .databases import Databases, Maker
+from .branches import OWNER, Branch
+from .databases import Databases
 from .engines import connect, leads_to_gateway
 from .errors import OTHER_DATABASES, Aborted, Refused, is_conflict
 from .internals import ExecutionOptions
 from .mysql import is_mysql
 from .options import Options
-from .savepoints import Savepoint, innermost
-from .sessions import BlockSession, Levels
 from .traces import current_traceparent
 
 if TYPE_CHECKING:
-    from .own_sessions import ServiceLink
+    from .sessions import ServiceLink
 
-#: The maximum number of flushes in a row while listeners keep adding objects. SQLAlchemy has the same limit.
-FLUSHES_MAX = 100
-
+#: In a called service, the caller's transaction.
 current: ContextVar[Transaction | None] = ContextVar("pactum_transaction", default=None)
 
 
 @contextmanager
 def inside(transaction: Transaction | None) -> Iterator[None]:
-    outer, outer_savepoint = current.set(transaction), innermost.set(None)
+    outer = current.set(transaction)
     try:
         yield
     finally:
         current.reset(outer)
-        innermost.reset(outer_savepoint)
 
 
 class Transaction:
-    def __init__(
-        self, databases: Databases, options: Options, context: str | None = None, *, is_of_session: bool = False
-    ) -> None:
+    def __init__(self, databases: Databases, options: Options, context: str | None = None) -> None:
         #: Whether the switch for tests lets it use databases that are not behind a gateway.
         self.may_bypass = testing.is_without_gateway and not testing.REAL_CONTEXT.match(context or "")
         #: In tests, where its binds have led: to a "fixture", a "server" or a "gateway".
         self.places: set[str] = set()
         self.databases, self.options, self.context = databases, options, None if self.may_bypass else context
         self.is_joined = context is not None
-        self.is_of_session = is_of_session
         #: Whether the gateway commits it. That of a session is an ordinary one until it uses a second database.
-        self.is_global = not (is_of_session or self.may_bypass)
+        self.is_global = self.is_joined and not self.may_bypass
         #: Whether it becomes global at its first statement, if that runs in MySQL.
         self.is_declared = options.always_global
         #: What `pactum.outcome` needs. It is set just before the COMMIT that decides.
@@ -64,12 +55,8 @@ class Transaction:
         #: this service has joined its caller's transaction, the root is in the caller.
         self.branches: dict[Engine, Branch] = {}
         self.opening = databases.new_lock()
-        self.sessions: list[BlockSession] = []
-        self.sessions_by_maker: dict[Maker, Any] = {}
-        #: In a called service, the open transactions of the application's own sessions.
+        #: In a called service, the open transactions of the application's sessions.
         self.links: list[ServiceLink] = []
-        self.savepoints: list[Savepoint] = []
-        self.hooks: list[Callable[[], object]] = []
 
         #: `enlisted` has the branches that called services have reported. `service_abort` is the first `pactum-aborted`
         #: header that a called service has sent.
@@ -82,11 +69,6 @@ class Transaction:
         #: Whether a server-side cursor was opened. Its later fetches can take locks without any event, so from then on
         #: every statement first waits for commits that the transaction may have seen in another database.
         self.has_cursor = False
-        #: Whether a detached object with unsaved changes was added to a session. A rollback erases those changes, so
-        #: the block cannot be retried.
-        self.has_outside_changes = False
-        #: The objects that a block has changed, although they belonged to none of its sessions.
-        self.outside_objects: set[InstanceState[Any]] = set()
 
         #: Why the transaction cannot commit, even if the application has caught the error.
         self.failure: BaseException | None = None
@@ -112,39 +94,16 @@ class Transaction:
     def check(self) -> None:
         """Raises an error unless this task may work in the transaction now."""
         if self.is_over:
-            raise Refused("the block has ended: wait for its tasks inside of it, or start them with on_commit()")
+            raise Refused("the transaction has ended: wait for its tasks before the commit or the response")
         if self.failure is not None:
             raise Aborted(f"the transaction has aborted: {self.failure}", is_conflict(self.failure)) from self.failure
-        if innermost.get() is not (self.savepoints[-1] if self.savepoints else None):
-            self.refuse("a nested block cannot run beside other work of its transaction: run them one after the other")
 
     def is_watched(self) -> bool:
         """Whether Pactum checks its statements. A session's transaction in one database runs as without Pactum."""
-        return self.is_global or not self.is_of_session
+        return self.is_global or self.is_joined
 
     def is_busy(self) -> bool:
         return bool(self.operations) or any(branch.running for branch in self.branches.values())
-
-    def check_idle(self) -> None:
-        self.check()
-        if self.is_busy():
-            self.refuse("a statement or a call is still running: wait for it before a block begins or ends")
-
-    def session(self, maker: Maker) -> Any:
-        self.check()
-        if maker not in self.sessions_by_maker:
-            if maker not in self.databases.makers:
-                self.refuse("this sessionmaker was not passed to the Pactum object of the block")
-            public, session = self.databases.new_session(maker)
-            session.pactum = Levels(session, self)
-            self.sessions.append(session)
-            self.sessions_by_maker.setdefault(maker, public)
-            self.refuse_mixed_forms()
-        return self.sessions_by_maker[maker]
-
-    def refuse_mixed_forms(self) -> None:
-        if self.links and (self.sessions or self.savepoints):
-            self.refuse("a called service uses either its own sessions, or blocks with pactum.session(maker)")
 
     def branch(self, bind: Engine | Connection, options: ExecutionOptions | None = None) -> Branch:
         """Returns the branch in a database, with these execution options of SQLAlchemy. The first use opens it."""
@@ -169,8 +128,7 @@ class Transaction:
         if not self.is_global:
             with self.essential():
                 for root in self.branches.values():
-                    if root.is_at_gateway:
-                        self._enter(root)
+                    self._enter(root)
             self.is_global = True
 
     def _enter(self, branch: Branch) -> None:
@@ -193,24 +151,18 @@ class Transaction:
         return place != "gateway"
 
     def _connect(self, bind: Engine | Connection, options: ExecutionOptions) -> Branch:
-        if self.bypasses(bind):
-            return BranchWithoutGateway(bind, options)
-        if isinstance(bind, Connection) and bind in self.databases.binds():
+        if isinstance(bind, Connection):
             self.refuse(f"a sessionmaker is bound to an open connection. {OTHER_DATABASES}")
 
-        if self.branches or not self.is_of_session or (self.is_declared and is_mysql(bind.engine)):
+        if self.branches or self.is_joined or (self.is_declared and is_mysql(bind.engine)):
             self.make_global()
         with spares.later({engine.pool for engine in self.branches}, bind.engine.pool, self.databases):
             return connect(bind.engine, options, self._enter if self.is_global else lambda branch: branch.begin())
 
     def _open(self, bind: Engine | Connection, options: ExecutionOptions) -> None:
         engine = bind.engine
-        if not self.databases.covers(engine):
-            self.refuse(f"{engine.url} is not in the bind= or binds= of the block's sessionmakers")
         if self.options.isolation:
             options = {"isolation_level": self.options.isolation, **options}
-        if self.options.read_only:
-            options = {"postgresql_readonly": True, **options}
 
         ended_before = self.ended
         branch = self._connect(bind, options)
@@ -234,16 +186,3 @@ class Transaction:
             if branch is not place:
                 branch.needs_turn = True
                 branch.lone_savepoints = dict.fromkeys(branch.lone_savepoints, True)
-
-    def flush(self) -> None:
-        for _ in range(FLUSHES_MAX):
-            self.check_idle()
-            if not all(session.pactum.stack[-1].native.is_active for session in self.sessions):
-                raise Aborted("a flush has failed: to go on after such an error, put the flush in begin_nested()")
-
-            changed = [session for session in self.sessions if session.new or session.dirty or session.deleted]
-            if not changed:
-                return
-            for session in changed:
-                session.flush()
-        self.refuse("a listener changes objects at every flush")

@@ -6,23 +6,16 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Savepoint;
 import java.sql.Statement;
-import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
 import javax.sql.DataSource;
-import org.apache.commons.logging.Log;
-import org.apache.commons.logging.LogFactory;
 import org.jspecify.annotations.Nullable;
 import pactum.spring.Settings.Meaning;
 
 /**
  * What a DataSource bean's getConnection returns during a transaction. Its statements belong to that transaction.
  *
- * <p>A transaction that the code begins on it becomes a savepoint. If the application has not said what getConnection
- * means, such a transaction may get a real connection instead: see {@link #nests}.
+ * <p>A transaction that the code begins on it becomes a savepoint, if the application has chosen that.
  */
 final class JoiningConnection implements InvocationHandler {
-    private static final Log LOG = LogFactory.getLog(JoiningConnection.class);
-    private static final Set<String> WARNINGS = ConcurrentHashMap.newKeySet();
 
     private final Resources resources;
     private final Branch branch;
@@ -46,33 +39,21 @@ final class JoiningConnection implements InvocationHandler {
     }
 
     static Connection of(Resources resources, Branch branch, DataSource pool) throws SQLException {
-        var meaning = resources.transaction.settings.meaning();
-        if (meaning == Meaning.UNSET && WARNINGS.add(Settings.GET_CONNECTION)) {
-            LOG.error("A transaction has called getConnection() of " + pool + ", which may or may not commit alone. "
-                    + "Set pactum.get-connection=join, or =savepoint if code such as jOOQ or Jdbi begins transactions "
-                    + "on it. Set pactum.get-connection=separate if it must commit alone, as in plain Spring.");
-        }
-
         var route = Routes.current(pool);
         if (route != null) {
             resources.transaction.open(branch);
             if (route != branch.route) {
-                var problem = pool + " has changed its target in a transaction. A target that is no bean commits alone";
-                if (meaning != Meaning.UNSET && !(route instanceof JoiningDataSources.Wrapper)) {
-                    throw resources.transaction.fail(problem);
+                // A target that is a bean joins by itself.
+                if (!(route instanceof JoiningDataSources.Wrapper)) {
+                    throw resources.transaction.fail(
+                            pool + " has changed its target in a transaction. A target that is no bean commits alone");
                 }
-                warnOnce(problem);
                 return pool.getConnection();
             }
         }
-        return meaning == Meaning.JOIN ? BranchConnection.of(resources, branch)
+        branch.isShared = true;
+        return resources.transaction.settings.meaning() == Meaning.JOIN ? BranchConnection.of(resources, branch)
                 : BranchConnection.proxy(Connection.class, new JoiningConnection(resources, branch, pool));
-    }
-
-    private static void warnOnce(String warning) {
-        if (WARNINGS.add(warning)) {
-            LOG.warn(warning);
-        }
     }
 
     @Override
@@ -95,37 +76,15 @@ final class JoiningConnection implements InvocationHandler {
             throw new SQLException("The connection is closed", "08003");
         }
 
-        if (own == null && needsOwn(name, arguments)) {
+        if (own == null && needsOwn()) {
             JoiningDataSources.with(DataSource::getConnection, () -> own = pool.getConnection());
         }
         return own == null ? join(method, arguments) : BranchConnection.forward(own, method, arguments);
     }
 
-    private boolean needsOwn(String method, Object[] arguments) {
-        if (Resources.current() != resources) {
-            return !hasJoined || isAutoCommit && resources.transaction.isOver;
-        }
-
-        var mayBeginOwn = !hasJoined && resources.transaction.settings.meaning() == Meaning.UNSET;
-        var beginsOwn = mayBeginOwn && (method.equals("setTransactionIsolation")
-                || method.equals("setAutoCommit") && arguments[0].equals(false) && !nests());
-        if (beginsOwn) {
-            warnOnce("A connection of " + pool + " has begun its own transaction inside Pactum's, so it commits alone. "
-                    + "To make its work take part, leave the transaction to @Transactional.");
-        }
-        return beginsOwn;
-    }
-
-    /**
-     * Whether a transaction that begins now becomes a savepoint, if the application has not said so. This is a guess
-     * from the call stack. It must stay as it is, so that programs for Pactum 0.5.0 keep their rows.
-     */
-    private boolean nests() {
-        return !isCalledBy("org.hibernate.") && (branch.isShared || isCalledBy("org.jooq.") || isCalledBy("org.jdbi."));
-    }
-
-    private static boolean isCalledBy(String prefix) {
-        return StackWalker.getInstance().walk(frames -> frames.anyMatch(it -> it.getClassName().startsWith(prefix)));
+    /** Whether the connection is used outside of its transaction, and so needs a real one of the pool. */
+    private boolean needsOwn() {
+        return Resources.current() != resources && (!hasJoined || isAutoCommit && resources.transaction.isOver);
     }
 
     /** Keeps the work so far, and begins the next transaction unless auto-commit is on. */
@@ -180,7 +139,6 @@ final class JoiningConnection implements InvocationHandler {
             default -> {
                 var result = BranchConnection.forward(shared, method, arguments);
                 hasJoined |= result instanceof Statement;
-                branch.isShared |= hasJoined;
                 yield result;
             }
         };

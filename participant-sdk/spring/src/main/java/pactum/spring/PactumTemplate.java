@@ -1,14 +1,11 @@
 package pactum.spring;
 
-import java.util.Objects;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
-import org.apache.commons.logging.Log;
-import org.apache.commons.logging.LogFactory;
 import org.jspecify.annotations.Nullable;
 import org.springframework.dao.ConcurrencyFailureException;
 import org.springframework.transaction.TransactionDefinition;
@@ -19,29 +16,26 @@ import org.springframework.util.Assert;
 import tools.jackson.databind.json.JsonMapper;
 
 /**
- * Runs a block of code in one transaction across all databases, and runs it again after a conflict such as a deadlock.
+ * Runs a block of code in one transaction across all databases. It runs once, unless {@link #withRetries} allows more.
  * Inside another transaction, the block gets a savepoint instead. A template never changes, so each {@code with} method
  * returns a new one.
  */
 public final class PactumTemplate {
-    private static final Log LOG = LogFactory.getLog(PactumTemplate.class);
-    private static final int DEFAULT_RETRIES = 10;
     private static final long FIRST_PAUSE_MS = 10;
     private static final long LONGEST_PAUSE_MS = 1000;
 
     private final PactumTransactionManager manager;
     private final TransactionTemplate template;
-    /** Null if the application has not chosen a number. */
-    private final @Nullable Integer retries;
+    private final int retries;
     private final @Nullable String traceparent;
     private final boolean declinesWait;
 
     public PactumTemplate(PactumTransactionManager manager) {
-        this(manager, new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_NESTED), null, null, false);
+        this(manager, new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_NESTED), 0, null, false);
     }
 
     private PactumTemplate(PactumTransactionManager manager, TransactionDefinition definition,
-            @Nullable Integer retries, @Nullable String traceparent, boolean declinesWait) {
+            int retries, @Nullable String traceparent, boolean declinesWait) {
         this.manager = manager;
         this.template = new TransactionTemplate(manager, definition);
         this.retries = retries;
@@ -74,7 +68,7 @@ public final class PactumTemplate {
         return new PactumTemplate(manager, template, retries, traceparent, true);
     }
 
-    /** Sets how often the block is retried after a conflict. */
+    /** Sets how often the block is retried after a conflict, such as a deadlock. The default is 0. */
     public PactumTemplate withRetries(int count) {
         return new PactumTemplate(manager, template, count, traceparent, declinesWait);
     }
@@ -118,7 +112,7 @@ public final class PactumTemplate {
         });
     }
 
-    /** Runs the block, retries it after a conflict, and returns the result of the attempt that has committed. */
+    /** Runs the block, and returns the result of the attempt that has committed. */
     public <T extends @Nullable Object> T execute(Supplier<T> block) {
         var outer = Resources.current();
         if (outer != null) {
@@ -128,7 +122,7 @@ public final class PactumTemplate {
             return (canNest ? template : new TransactionTemplate(manager)).execute(status -> block.get());
         }
 
-        var limit = new AtomicInteger(Objects.requireNonNullElse(retries, DEFAULT_RETRIES));
+        var limit = new AtomicInteger(retries);
         var pauseLimit = FIRST_PAUSE_MS;
         for (int run = 0; true; run++) {
             try {
@@ -144,16 +138,15 @@ public final class PactumTemplate {
                 if (!Errors.isConflict(error)) {
                     throw error;
                 }
+                if (retries == 0) {
+                    error.addSuppressed(new Exception("The block has run once. withRetries(n) would repeat it."));
+                }
                 if (run >= limit.get() || Thread.currentThread().isInterrupted()) {
                     throw error instanceof ConcurrencyFailureException
                             ? error : new ConcurrencyFailureException(error.getMessage(), error);
                 }
             }
 
-            if (retries == null) {
-                LOG.warn(Objects.requireNonNullElse(template.getName(), "A block")
-                        + " runs again after a conflict. With withRetries(0) it would run once.");
-            }
             LockSupport.parkNanos(ThreadLocalRandom.current().nextLong(TimeUnit.MILLISECONDS.toNanos(pauseLimit)));
             pauseLimit = Math.min(2 * pauseLimit, LONGEST_PAUSE_MS);
         }

@@ -22,11 +22,11 @@ record Settings(boolean isWithoutGateway, boolean isAlwaysGlobal, Meaning meanin
 
     /** The values of that property. The README describes them. */
     enum Meaning {
-        UNSET, JOIN, SAVEPOINT, SEPARATE;
+        JOIN, SAVEPOINT, SEPARATE;
 
         static Meaning of(Environment environment) {
-            var text = environment.getProperty(GET_CONNECTION);
-            return text == null ? UNSET : Stream.of(JOIN, SAVEPOINT, SEPARATE)
+            var text = environment.getProperty(GET_CONNECTION, "join");
+            return Stream.of(values())
                     .filter(value -> value.name().equalsIgnoreCase(text.strip())).findAny().orElseThrow(
                             () -> new IllegalStateException(GET_CONNECTION + " must be join, savepoint or separate"));
         }

@@ -4,7 +4,7 @@ import gc
 import itertools
 import threading
 import time
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from types import SimpleNamespace
 from uuid import uuid4
 
@@ -12,13 +12,13 @@ import httpx
 import pytest
 from kit import LIMIT, side_by_side
 from kit.sql import value
-from pactum_sqlalchemy import Aborted, Key, Pactum, Refused, commit_together, is_conflict, without_gateway
+from pactum_sqlalchemy import Aborted, Key, Refused, commit_together, is_conflict, without_gateway
 from pactum_sqlalchemy.httpx import Transport
-from sqlalchemy import Column, Integer, create_engine, event, exc, select, text
+from sqlalchemy import Column, Integer, create_engine, event, exc, insert, select, text
 from sqlalchemy.orm import Session, SessionTransaction, declarative_base, scoped_session, sessionmaker
 from steps import IN_MYSQL
 
-pytestmark = [pytest.mark.only("sqlalchemy:session"), pytest.mark.filterwarnings("error::sqlalchemy.exc.SAWarning")]
+pytestmark = [pytest.mark.only("sqlalchemy:sync"), pytest.mark.filterwarnings("error::sqlalchemy.exc.SAWarning")]
 
 
 def new_model():
@@ -89,7 +89,7 @@ def test_a_class_and_a_scoped_session_commit_together(shop, failing):
 
 
 @pytest.mark.postgres("orders")
-def test_execution_options_apply_in_both_forms(shop, stage):
+def test_execution_options_apply(shop, stage):
     stage.direct["orders"].execute("CREATE SCHEMA tenant CREATE TABLE notes (id serial, n int)")
 
     def sell(session):
@@ -100,8 +100,7 @@ def test_execution_options_apply_in_both_forms(shop, stage):
 
     with shop.Session.begin() as session:
         sell(session)
-    shop.pactum.run(lambda: sell(shop.pactum.session(shop.Session)))
-    assert value(stage.direct["orders"], "SELECT count(*) FROM tenant.notes") == 2
+    assert value(stage.direct["orders"], "SELECT count(*) FROM tenant.notes") == 1
 
 
 @pytest.mark.parametrize("order", [(Order, Item), (Item, Order)])
@@ -122,41 +121,6 @@ def test_another_database_is_refused_unless_it_is_independent(shop, stage, order
             assert connection.execute(text("DELETE FROM notes")).rowcount == 1
         other.dispose()
         stage.expect([1])
-
-
-def test_a_block_warns_of_work_that_it_does_not_commit(shop, stage, caplog):
-    other = create_engine("sqlite://")
-    with shop.Session(expire_on_commit=False) as session:
-        session.add(user := Order(n=10))
-        session.commit()
-
-    def sell(user, price):
-        if price:
-            user.n -= price
-        with other.begin() as connection:
-            connection.execute(text("CREATE TABLE IF NOT EXISTS visits (n)"))
-
-    Pactum(shop.Session, independent=[other]).atomic()(sell)(user, 0)
-    assert not caplog.text
-    shop.pactum.atomic()(sell)(user, 5)
-    assert "commits alone" in caplog.text and "does not commit the changes" in caplog.text
-    stage.expect([10])
-
-
-def test_a_block_warns_of_a_change_to_the_object_of_an_open_session(shop, stage, caplog):
-    class Customer(Item):
-        """The warning comes once for each class."""
-
-    with shop.Session() as session:
-        session.add(Customer(n=10))
-        session.commit()
-        request = SimpleNamespace(user=session.scalar(select(Customer)))
-
-        shop.pactum.run(lambda: request.user.n)
-        assert not caplog.text
-        shop.pactum.run(lambda: setattr(request.user, "n", 5))
-        assert "does not commit the changes of a Customer" in caplog.text
-    stage.expect(stock=[10])
 
 
 @pytest.mark.parametrize("method", ["commit", "_connection_for_bind"])
@@ -242,6 +206,46 @@ def test_the_sessions_of_a_service_commit_and_roll_back_as_usual(shop, stage):
     with shop.Session() as session:
         serve(shop, stage, work)
     stage.expect([1, 3], [1, 3])
+
+
+def test_a_service_writes_through_another_engine_only_if_that_is_independent(shop, stage):
+    other = create_engine("sqlite://")
+    Third.metadata.create_all(other)
+
+    def work():
+        with shop.Session.begin() as session:
+            session.add(Order(n=1))
+        # The transaction aborts even if the service goes on after the refusal.
+        with suppress(Refused), other.begin() as connection:
+            connection.scalar(select(Third))
+            connection.execute(insert(Third).values(n=1))
+
+    with pytest.raises(Aborted, match="independent="):
+        serve(shop, stage, work)
+    stage.expect()
+
+    shop.Session = sessionmaker(binds=shop.binds)
+    shop.pactum = commit_together(shop.Session, independent=[other])
+    serve(shop, stage, work)
+    with other.connect() as connection:
+        assert connection.scalars(select(Third.n)).all() == [1]
+    stage.expect([1])
+
+
+def test_a_service_cannot_work_beside_its_sessions(shop, stage):
+    with pytest.raises(Refused, match="would commit alone"), shop.binds[Order].begin() as connection:
+        serve(shop, stage, lambda: connection.execute(insert(Order).values(n=1)))
+
+
+@pytest.mark.postgres("orders")
+def test_a_change_to_the_object_of_the_requests_session_is_saved(shop, stage):
+    with shop.Session() as session:
+        session.add(user := Order(n=10))
+        session.commit()
+        shop.pactum.once(
+            session, Key("test", str(uuid4()), "lamp"), lambda: setattr(user, "n", 5) or session.add(Item(n=1))
+        )
+    stage.expect([5], [1])
 
 
 @pytest.mark.parametrize("then", ["get_bind", "flush"])

@@ -7,8 +7,8 @@ import { watchDriver } from "./strays";
 import { activeTraceparent } from "./trace";
 import { Transaction, type TransactionOptions } from "./transaction";
 
-export interface AtomicOptions extends TransactionOptions {
-  /** How often the work runs again after a conflict. The default is 0 for `transaction`, and 10 for `atomic`. */
+export interface BlockOptions extends TransactionOptions {
+  /** How often the work runs again after a conflict. The default is 0. */
   retries?: number | undefined;
   /**
    * An idempotency key. A repeated request with the same key does not run the work again. It gets the first request's
@@ -21,18 +21,9 @@ export interface AtomicOptions extends TransactionOptions {
  * Runs the work, called a block, in one transaction across all databases. Inside another block, it sets a savepoint
  * instead, and the options of the outermost block apply.
  */
-export function transaction<T>(work: Work<T>, options: AtomicOptions = {}): Promise<T> {
-  return runBlock(work, { ...options, retries: options.retries ?? 0 }, true);
-}
-
-/** Like `transaction`, but by default repeats the work after a conflict, and only warns of an unwrapped pool. */
-export function atomic<T>(work: Work<T>, options: AtomicOptions = {}): Promise<T> {
-  return runBlock(work, options, false);
-}
-
-async function runBlock<T>(work: Work<T>, options: AtomicOptions, isStrict: boolean): Promise<T> {
+export async function transaction<T>(work: Work<T>, options: BlockOptions = {}): Promise<T> {
   watchDriver();
-  const { retries = 10, idempotency, traceparent = activeTraceparent() } = options;
+  const { retries = 0, idempotency, traceparent = activeTraceparent() } = options;
 
   const outer = currentBlock();
   if (outer && idempotency) throw new UsageError("only the outermost block can have an idempotency key");
@@ -40,7 +31,6 @@ async function runBlock<T>(work: Work<T>, options: AtomicOptions, isStrict: bool
 
   for (let run = 0; ; run++) {
     const transaction = new Transaction({ ...options, traceparent });
-    transaction.isStrict = isStrict;
     const block = new Block(transaction);
 
     let result: T;
@@ -54,9 +44,6 @@ async function runBlock<T>(work: Work<T>, options: AtomicOptions, isStrict: bool
       await transaction.close();
       if (!mayRepeat) throw error;
 
-      if (options.retries === undefined) {
-        console.warn(`pactum: ${options.name ?? "a block"} runs again after a conflict; transaction() would run once`);
-      }
       await sleep(Math.random() * Math.min(10 * 2 ** run, 1000));
       continue;
     }
@@ -74,10 +61,10 @@ async function runBlock<T>(work: Work<T>, options: AtomicOptions, isStrict: bool
   }
 }
 
-/** Registers a function that runs once, after the transaction of the surrounding `atomic()` has committed. */
+/** Registers a function that runs once, after the transaction of the surrounding block has committed. */
 export function afterCommit(hook: Work<unknown>): void {
   const block = currentBlock();
-  if (!block) throw new UsageError("afterCommit() needs a block of atomic()");
+  if (!block) throw new UsageError("afterCommit() needs a block of transaction()");
   if (block.transaction.isJoined) {
     throw new UsageError("a called service never learns the outcome, so it cannot have hooks: use the outbox");
   }
@@ -85,4 +72,9 @@ export function afterCommit(hook: Work<unknown>): void {
   block.check();
   block.transaction.steps++;
   block.hooks.push(hook);
+}
+
+/** @internal TypeScript does not see this name. It tells a program in JavaScript what to call instead. */
+export function atomic(): never {
+  throw new UsageError("pactum-pg has no atomic(): call transaction(), with { retries: 10 } if the work may run again");
 }
