@@ -14,7 +14,7 @@ accepts HTTP requests on the listening socket that it gets as its standard input
 A request is `{"steps": […], "values": […]}`, where the values are the numbers that the program has read so far. The
 answer is that list with the new values appended, or an error's text with the status 500.
 
-In a service's environment, DATABASES is a JSON list of `[name, database library, URL]`, and STRICT (`yes` or `no`) sets
-the SDK's strict mode. COORDINATOR is the address of a coordinator. If LOG is set instead, the service runs an embedded
+In a service's environment, DATABASES is a JSON list of `[name, database library, URL]`.
+COORDINATOR is the address of a coordinator. If LOG is set instead, the service runs an embedded
 coordinator with the decision log at that URL. If WAITING_RULE is `off`, each transaction declines that rule.
 """

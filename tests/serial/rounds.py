@@ -29,11 +29,9 @@ WITH_DEADLOCKS = ("sqlx", "handles", "drivers", "embedded")
 @dataclass(frozen=True)
 class Run:
     site: str
-    sdks: Path | None
     seeds: range
-    #: Whether the results are compared with those of a released SDK. If so, each round runs six copies of one program,
-    #: so that a difference can be traced to that program.
-    is_compared: bool
+    #: Whether the programs may use the SDK in ways that it refuses. If so, each round runs six copies of one program.
+    is_daring: bool
     has_waiting_rule: bool
     logs: Path
 
@@ -46,19 +44,15 @@ class Round:
     failed: int
     is_serial: bool
     #: Whether it is wrong only because a plain writer has kept the snapshot of a `read_only` report.
-    is_known_break: bool
+    has_kept_snapshot: bool
     story: str
-
-    @property
-    def is_right(self) -> bool:
-        return self.is_serial and not self.failed
 
 
 def perform(run: Run) -> list[Round]:
-    home = emptied(run.logs / (f"{run.site}-{run.sdks.name}" if run.sdks else run.site))
+    home = emptied(run.logs / run.site)
     with cleanup:
-        site = Site(run.site, run.sdks, run.has_waiting_rule, home)
-        rounds = [_play(site, seed, 100 * place, run.is_compared) for place, seed in enumerate(run.seeds)]
+        site = Site(run.site, run.has_waiting_rule, home)
+        rounds = [_play(site, seed, 100 * place, run.is_daring) for place, seed in enumerate(run.seeds)]
 
     (home / "rounds.txt").write_text("\n".join(each.story for each in rounds))
     delayed = {name: delay.commits for name, delay in site.delays.items()}
@@ -66,14 +60,14 @@ def perform(run: Run) -> list[Round]:
     return rounds
 
 
-def _play(site: Site, seed: int, first_id: int, is_compared: bool) -> Round:
+def _play(site: Site, seed: int, first_id: int, is_daring: bool) -> Round:
     dice = Random(f"{site.name} {seed}")
     locks = draw_locks(dice, first_id, site.mariadb)
     items = [item for lock in locks for item in lock.items]
     for name, key in [(lock.database, lock.id) for lock in locks] + [(item.database, item.id) for item in items]:
         site.databases[name].sql(f"INSERT INTO counters VALUES ({key}, 0)")
 
-    drawn = _draw(dice, site, locks, is_compared)
+    drawn = _draw(dice, site, locks, is_daring)
     answers = side_by_side(AT_ONCE, lambda each: _send(each[0].front, each[1]), drawn)
     until("no branch is prepared", lambda: not any(database.prepared() for database in site.databases.values()))
 
@@ -91,20 +85,20 @@ def _play(site: Site, seed: int, first_id: int, is_compared: bool) -> Round:
     rows = {item: site.databases[item.database].sql(query.format(item)) for item in items}
     wrong = list(violations(committed, rows))
     outdated = set.intersection(*(writer.outdated() for writer, _ in drawn))
-    is_known_break = bool(wrong) and not any(violations(committed, rows, outdated))
+    has_kept_snapshot = bool(wrong) and not any(violations(committed, rows, outdated))
     lines = [f"{site.name}, seed {seed}:", *(f"  wrong: {line}" for line in wrong)]
     lines += [line for text, results in stories.items() for line in (text, *results)]
-    return Round(seed, len(committed), failed, not wrong, is_known_break, "\n".join(lines))
+    return Round(seed, len(committed), failed, not wrong, has_kept_snapshot, "\n".join(lines))
 
 
-def _draw(dice: Random, site: Site, locks: Sequence[Lock], is_compared: bool) -> list[tuple[Writer, list[Step]]]:
+def _draw(dice: Random, site: Site, locks: Sequence[Lock], is_daring: bool) -> list[tuple[Writer, list[Step]]]:
     may_deadlock = site.name in WITH_DEADLOCKS and dice.random() < 0.1
     drawn = []
-    for _ in range(1 if is_compared else AT_ONCE):
+    for _ in range(1 if is_daring else AT_ONCE):
         program = draw_program(dice, dice.sample(locks, len(locks)) if may_deadlock else locks, site.mariadb)
-        writer = Writer(dice, site, program, is_daring=is_compared)
+        writer = Writer(dice, site, program, is_daring=is_daring)
         drawn.append((writer, writer.write()))
-    return drawn * AT_ONCE if is_compared else drawn
+    return drawn * AT_ONCE if is_daring else drawn
 
 
 def _send(front: Service, steps: list[Step]) -> list[int] | str:

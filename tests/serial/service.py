@@ -92,5 +92,5 @@ threading.Thread(target=loop.run_forever, daemon=True).start()
 
 databases = {name: pactum.Postgres(name, url, pool=in_loop(open_pool(url))) for name, _, url in DATABASES}
 interpreter = Interpreter(databases, IS_ASYNC)
-with pactum.connect(os.environ["COORDINATOR"], databases=[*databases.values()], strict=os.environ["STRICT"] == "yes"):
+with pactum.connect(os.environ["COORDINATOR"], databases=[*databases.values()]):
     serve(with_asyncio if IS_ASYNC else with_threads)

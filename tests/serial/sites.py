@@ -37,9 +37,6 @@ SITES = {
     "mixed": 2 * ["sqlx sqlx -", "- threads threads"],
 }
 
-#: Sites whose services turn the SDK's strict mode off. By default, they run only in a comparison with released SDKs.
-LAX_SITES = {f"lax-{name}": SITES[name] for name in ("sqlx", "drivers", "threads")}
-
 
 @dataclass(frozen=True)
 class Service:
@@ -49,15 +46,12 @@ class Service:
 
 
 class Site:
-    """Starts the site with this name, and writes its logs to the folder `home`.
+    """Starts the site with this name, and writes its logs to the folder `home`."""
 
-    `sdks` is a folder in which build.sh has put another version of the SDKs, or None for the SDKs of the working tree.
-    """
-
-    def __init__(self, name: str, sdks: Path | None, has_waiting_rule: bool, home: Path) -> None:
-        self.name, self.is_strict, self.is_embedded = name, name in SITES, name == "embedded"
+    def __init__(self, name: str, has_waiting_rule: bool, home: Path) -> None:
+        self.name, self.is_embedded = name, name == "embedded"
         self.mariadb = ["stock"] if name == "mariadb" else []
-        self._program = str(sdks / "serial") if sdks else os.environ["PACTUM_SERIAL"]
+        self._program = os.environ["PACTUM_SERIAL"]
 
         # `orders` and `audit` share a server, to test that an SDK tells the prepared branches of two databases apart.
         shared, other = Server.empty("orders"), Server.empty("stock")
@@ -71,15 +65,14 @@ class Site:
                 database.sql(table)
         self.delays = {part: Delay(database.url) for part, database in self.databases.items()}
 
-        self._environment = {"STRICT": "yes" if self.is_strict else "no", "PYTHONPATH": str(sdks or "")}
-        self._environment["WAITING_RULE"] = "on" if has_waiting_rule else "off"
+        self._environment = {"WAITING_RULE": "on" if has_waiting_rule else "off"}
         if self.is_embedded:
             self._environment["LOG"] = self.delays["stock"].url
         else:
             log = create_database(other, "log").url
             self._environment["COORDINATOR"] = Coordinator(home / "coordinator.log").start(f"--log={log}").url
 
-        self.services = [self._start(drivers, home) for drivers in (SITES | LAX_SITES)[name]]
+        self.services = [self._start(drivers, home) for drivers in SITES[name]]
 
     def _start(self, words: str, home: Path) -> Service:
         drivers = {name: driver for name, driver in zip(DATABASES, words.split(), strict=True) if driver != "-"}

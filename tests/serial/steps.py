@@ -30,7 +30,7 @@ LEVELS = ("REPEATABLE READ", "SERIALIZABLE")
 class Writer:
     """Generates the steps of one program.
 
-    With `is_daring`, the steps may use the SDK in ways that some of its versions refuse.
+    With `is_daring`, the steps may use the SDK in ways that it refuses.
     """
 
     def __init__(self, dice: Random, site: Site, program: Program, is_daring: bool) -> None:
@@ -60,10 +60,10 @@ class Writer:
     def outdated(self) -> set[Item]:
         """Returns the items that the written program reads from the older snapshot of its report.
 
-        In strict mode, a plain `begin` continues the report's local transaction, and so keeps a snapshot from before
-        the program's locks. Version 0.2.0 began a new one. docs/operations/upgrading.md describes this known break.
+        A plain `begin` continues the report's local transaction, and so keeps a snapshot from before
+        the program's locks. docs/start/exceptions.md lists this exception.
         """
-        keeps_snapshot = self.site.is_strict and self.reported in self.plain
+        keeps_snapshot = self.reported in self.plain
         return {item for item in self.program.items("read") if keeps_snapshot and item.database == self.reported}
 
     def own(self, service: Service) -> list[str]:
@@ -163,10 +163,10 @@ class Handler:
         if action.kind != "lock":
             return action.kind == "write"
 
-        # A statement that takes a lock may be deferred with `at_commit` only in the SDK's strict mode, which runs
+        # A statement that takes a lock may be deferred with `at_commit` because the SDK runs
         # deferred statements before any later statement. The next action must also be a read, because two deferred
         # locks in a row could be taken in the wrong order.
-        return writer.site.is_strict and writer.left[0].kind == "read"
+        return writer.left[0].kind == "read"
 
     def _begin(self, name: str, read_only: bool) -> Iterator[Step]:
         writer = self.writer

@@ -5,7 +5,7 @@ transaction, and in a *round*, six programs run at once. A round is *serial* if 
 one after the other.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from kit.runs import count
 
@@ -27,33 +27,20 @@ def judge(site: str, rounds: Sequence[Round]) -> bool:
     return not wrong and failed * COMMITS_PER_FAILURE <= committed
 
 
-def compare(site: str, rounds: Sequence[Round], releases: Mapping[str, Sequence[Round]]) -> bool:
-    """Compares a site's results with those of released SDKs, and prints the differences.
+def judge_daring(site: str, rounds: Sequence[Round]) -> bool:
+    """The same for programs that the SDK may refuse. None may commit wrong rows.
 
-    Returns True if no round has wrong results, and each program that committed correctly with a release still does so.
-    The one known break is only counted.
+    A writer that has kept the snapshot of its report is a documented exception, and is only counted.
     """
-    has_passed = True
-    for release, earlier in releases.items():
-        promised = [now for now, then in zip(rounds, earlier, strict=True) if then.is_right and then.committed]
-        broken = [each for each in promised if each.failed or not (each.is_serial or each.is_known_break)]
-        known = sum(each.is_known_break for each in promised)
-        _show_shortest(broken)
-
-        print(f"{site}: {len(promised)} of {len(rounds)} programs were right with {release}, {len(broken)} are broken")
-        if known:
-            print(f"known break: {known} programs of {release} at {site} keep the snapshot of a read_only report")
-        count("serial_released", "programs", len(promised))
-        has_passed &= not broken
-
-    # The current SDK may refuse a program that no release could run either. But no program may commit wrong rows.
-    wrong = [each for each in rounds if not (each.is_serial or each.is_known_break)]
-    known = sum(each.is_known_break for each in rounds)
-    count("serial_released", "known_breaks", known)
+    wrong = [each for each in rounds if not (each.is_serial or each.has_kept_snapshot)]
+    kept, failed = sum(each.has_kept_snapshot for each in rounds), sum(each.failed > 0 for each in rounds)
     _show_shortest(wrong)
-    failed = sum(each.failed > 0 for each in rounds)
-    print(f"{site}: now {failed} programs fail, {known} show the known break, and {len(wrong)} others are wrong")
-    return has_passed and not wrong
+
+    print(
+        f"{site}: of {len(rounds)} programs, {failed} fail, {kept} keep a snapshot, and {len(wrong)} others are wrong"
+    )
+    count("serial_daring", "programs", sum(each.is_serial and each.committed > 0 for each in rounds))
+    return not wrong
 
 
 def _show_shortest(rounds: Sequence[Round]) -> None:

@@ -71,7 +71,7 @@ def with_threads(urls: list[str], coordinator: str) -> Iterator[tuple[Way, Way]]
 
             return run
 
-        with pactum.connect(coordinator, databases=[payer, payee], strict=True):
+        with pactum.connect(coordinator, databases=[payer, payee]):
             yield way(by_hand), way(with_sdk)
 
 
@@ -121,9 +121,7 @@ def with_asyncio(urls: list[str], coordinator: str) -> Iterator[tuple[Way, Way]]
         try:
             for pool in (first, second, own_first, own_second, log):
                 loop.run_until_complete(stack.enter_async_context(pool))
-            loop.run_until_complete(
-                stack.enter_async_context(pactum.connect(coordinator, databases=[payer, payee], strict=True))
-            )
+            loop.run_until_complete(stack.enter_async_context(pactum.connect(coordinator, databases=[payer, payee])))
             yield way(by_hand), way(with_sdk)
         finally:
             loop.run_until_complete(stack.aclose())

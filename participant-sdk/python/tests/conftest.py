@@ -64,7 +64,7 @@ def shop(coordinator: Coordinator, orders: Database, stock: Database) -> Iterato
 
 
 @pytest.fixture
-def strict(coordinator: Coordinator, orders: Database) -> Iterator[pactum.Postgres]:
+def postgres(coordinator: Coordinator, orders: Database) -> Iterator[pactum.Postgres]:
     database = pactum.Postgres("orders", orders.url)
-    with pactum.connect(coordinator.url, databases=[database], strict=True):
+    with pactum.connect(coordinator.url, databases=[database]):
         yield database

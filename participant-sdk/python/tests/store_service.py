@@ -57,7 +57,7 @@ async def main() -> None:
         respond("200 OK", [])
         return [b"done"]
 
-    async with pactum.connect(coordinator, databases=[orders, files], strict=True):
+    async with pactum.connect(coordinator, databases=[orders, files]):
         server = make_server("127.0.0.1", 0, pactum.WsgiMiddleware(work))
         threading.Thread(target=server.serve_forever, daemon=True).start()
         print(f"ready 127.0.0.1:{server.server_port}", flush=True)

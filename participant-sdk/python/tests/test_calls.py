@@ -50,10 +50,10 @@ def test_a_slow_caller_stays_the_outer_branch(shop: Shop, stock: Database, monke
     assert seen == [["a"]]
 
 
-async def test_many_calls_at_once_commit(strict: pactum.Postgres, orders: Database) -> None:
+async def test_many_calls_at_once_commit(postgres: pactum.Postgres, orders: Database) -> None:
     async def count(between: pactum.Context) -> None:
         with call(between) as called:
-            async with strict.begin(called) as order:
+            async with postgres.begin(called) as order:
                 ((balance,),) = await (await order.execute("select balance from accounts")).fetchall()
                 await order.execute("update accounts set balance = %s", [balance + 1])
 
@@ -64,15 +64,15 @@ async def test_many_calls_at_once_commit(strict: pactum.Postgres, orders: Databa
     assert orders.run("select balance from accounts") == [(1070,)]
 
 
-def test_a_block_that_calls_its_own_process_is_refused(strict: pactum.Postgres) -> None:
-    with pytest.raises(pactum.Aborted, match="answer to this call"), pactum.transaction(), strict.begin():
-        post(lambda: strict.begin().__enter__())
+def test_a_block_that_calls_its_own_process_is_refused(postgres: pactum.Postgres) -> None:
+    with pytest.raises(pactum.Aborted, match="answer to this call"), pactum.transaction(), postgres.begin():
+        post(lambda: postgres.begin().__enter__())
 
 
 @pytest.mark.parametrize("statement", [DEADLOCK, "select 'private'::int"])
-def test_a_hidden_conflict_reaches_the_caller(statement: str, strict: pactum.Postgres) -> None:
+def test_a_hidden_conflict_reaches_the_caller(statement: str, postgres: pactum.Postgres) -> None:
     def handler() -> None:
-        with strict.begin() as order, contextlib.suppress(psycopg.Error):
+        with postgres.begin() as order, contextlib.suppress(psycopg.Error):
             order.execute(statement)
 
     with pytest.raises(httpx.HTTPStatusError) as raised, pactum.transaction() as tx:
@@ -90,7 +90,7 @@ def test_a_hidden_conflict_reaches_the_caller(statement: str, strict: pactum.Pos
         *(([f"ab07ed000{kind}000000:aborted:{1:032x}:0"], [], kind == 1) for kind in (0, 1)),
     ],
 )
-@pytest.mark.usefixtures("strict")
+@pytest.mark.usefixtures("postgres")
 def test_the_reason_of_a_service_is_read(enlisted: list[str], aborted: list[str], can_retry: bool) -> None:
     with pytest.raises(pactum.Aborted, match="called service failed") as raised, pactum.transaction() as tx:
         tx.header()
@@ -98,12 +98,12 @@ def test_the_reason_of_a_service_is_read(enlisted: list[str], aborted: list[str]
     assert raised.value.can_retry == tx.can_retry == can_retry
 
 
-async def test_an_answer_before_the_enlistment_aborts(strict: pactum.Postgres) -> None:
+async def test_an_answer_before_the_enlistment_aborts(postgres: pactum.Postgres) -> None:
     """Without a header, a caller that has no branch would report a commit."""
     with pytest.raises(pactum.Aborted):
-        async with pactum.transaction() as tx, strict.begin():
+        async with pactum.transaction() as tx, postgres.begin():
             with call(tx) as called:
-                queued = contextvars.Context().run(asyncio.create_task, strict.begin(called).__aenter__())
+                queued = contextvars.Context().run(asyncio.create_task, postgres.begin(called).__aenter__())
                 await asyncio.sleep(0)
             assert called.enlisted_header() == "too-many"
             queued.cancel()
@@ -111,10 +111,12 @@ async def test_an_answer_before_the_enlistment_aborts(strict: pactum.Postgres) -
 
 
 @pytest.mark.parametrize("in_a_service", [False, True])
-def test_no_work_overtakes_statements_that_wait(in_a_service: bool, strict: pactum.Postgres, orders: Database) -> None:
+def test_no_work_overtakes_statements_that_wait(
+    in_a_service: bool, postgres: pactum.Postgres, orders: Database
+) -> None:
     with pytest.raises(pactum.Aborted, match="orders would run before .* in stock"), pactum.transaction() as tx:
         tx.header()
         tx.record([AT_VOTE])
-        with call(tx) if in_a_service else contextlib.nullcontext(tx) as context, strict.begin(context) as order:
+        with call(tx) if in_a_service else contextlib.nullcontext(tx) as context, postgres.begin(context) as order:
             add(order, "a")
     agree(orders, orders, [])

@@ -1,4 +1,4 @@
-"""Addresses that lead to an old coordinator, or to none."""
+"""Addresses that lead to no coordinator, and answers that are lost."""
 
 import contextlib
 from typing import Any
@@ -10,7 +10,6 @@ from support import Coordinator, Database, add, grpc_server
 import pactum
 from pactum._channel import CallFailed, Target
 from pactum._client import settle
-from pactum.v1 import transactions_pb2 as t
 from pactum.v1 import types_pb2 as types
 
 
@@ -23,19 +22,6 @@ def server(**answers: Any) -> contextlib.AbstractContextManager[str]:
             return answer and grpc.unary_unary_rpc_method_handler(lambda *_: answer.SerializeToString())
 
     return grpc_server(Calls())
-
-
-@pytest.mark.parametrize("is_old", [False, True])
-def test_a_coordinator_without_the_order_is_named(is_old: bool, caplog: pytest.LogCaptureFixture) -> None:
-    answers = {
-        "Begin": t.BeginResponse(),
-        "Pipeline": t.PipelineResponse(welcome=t.Welcome(incarnation=b"1")),
-        "Commit": t.CommitResponse(outcome=types.Outcome(state=types.OUTCOME_STATE_COMMITTED)),
-        "Report": None if is_old else t.BeginResponse(),
-    }
-    with server(**answers) as address, pactum.connect(address), pactum.transaction():
-        pass
-    assert caplog.text.count(f"{address}: the coordinator is older") == is_old
 
 
 def test_the_port_for_operators_is_suspected() -> None:

@@ -119,7 +119,7 @@ def test_the_key_needs_no_further_connection_of_the_pool(coordinator, orders):
     orders.run(INSTALL)
     with ConnectionPool(orders.url, min_size=1) as pool:
         database = pactum.Postgres("orders", orders.url, pool=pool)
-        with pactum.connect(coordinator.url, databases=[database], strict=True):
+        with pactum.connect(coordinator.url, databases=[database]):
             assert once(database, "reads", reads) == once(database, "reads") == "read"
             taken = []
             once(database, "full", lambda: taken.append(pool.getconn()))

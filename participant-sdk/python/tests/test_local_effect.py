@@ -93,31 +93,16 @@ def test_a_service_is_called_twice(lost: str | None, shop: Shop, orders: Databas
     agree(orders, orders, [] if lost else ["a!!", "b!"])
 
 
-@pytest.mark.parametrize("refused", [None, "by the caller", "afterwards", "by a service between"])
-def test_work_in_two_processes_is_warned_of_or_refused(
-    refused: str | None,
-    shop: Shop,
-    coordinator: Coordinator,
-    orders: Database,
-    caplog: pytest.LogCaptureFixture,
-    monkeypatch: pytest.MonkeyPatch,
+def test_work_in_two_processes_is_refused_behind_a_service_too(
+    shop: Shop, coordinator: Coordinator, orders: Database
 ) -> None:
-    monkeypatch.setattr("pactum._context._warned", set())
     other = pactum.Postgres("orders", orders.url)
-    cause = "called service failed" if refused == "by a service between" else "work in orders is split"
-    aborts = pytest.raises(pactum.Aborted, match=cause) if refused else contextlib.nullcontext()
-    with pactum.Pactum([coordinator.url], databases=[other]), aborts, pactum.transaction() as tx:
-        with call(tx) as between:
-            if refused in ("by the caller", "by a service between"):
-                (tx if refused == "by the caller" else between).refuse_split_work()
-            for key, database in (("a", shop.orders), ("b", shop.orders), ("c", other)):
-                assert "is split" not in caplog.text
-                with call(between) as called, database.begin(called) as order:
-                    order.execute("insert into ledger values (%s, '0', 0)", [key])
-        if refused == "afterwards":
-            tx.refuse_split_work()
-    agree(orders, orders, [] if refused else ["a", "b", "c"])
-    assert caplog.text.count("refuse_split_work()") == 1
+    aborts = pytest.raises(pactum.Aborted, match="called service failed|work in orders is split")
+    with pactum.Pactum([coordinator.url], databases=[other]), aborts, pactum.transaction() as tx, call(tx) as between:
+        for key, database in (("a", shop.orders), ("b", shop.orders), ("c", other)):
+            with call(between) as called, database.begin(called) as order:
+                order.execute("insert into ledger values (%s, '0', 0)", [key])
+    agree(orders, orders, [])
 
 
 def test_ids_do_not_come_from_the_seed(shop: Shop, orders: Database, stock: Database) -> None:

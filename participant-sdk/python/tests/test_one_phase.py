@@ -111,8 +111,8 @@ def test_only_a_single_branch_has_a_marker(shop: Shop, orders: Database, stock: 
     assert (orders.keys(), stock.keys(), markers(orders)) == (["a", "b", "c"], ["without tables"], [True, True])
 
 
-def test_the_tables_alone_change_nothing(strict: pactum.Postgres, orders: Database) -> None:
-    commit(strict, "a")
+def test_the_tables_alone_change_nothing(postgres: pactum.Postgres, orders: Database) -> None:
+    commit(postgres, "a")
     assert not orders.run("select 1 from pactum_participant.marker")
 
 
@@ -213,7 +213,7 @@ def test_another_process_answers_after_a_kill(
     shop: Shop, coordinator: Coordinator, orders: Database, monkeypatch: pytest.MonkeyPatch, trap: str, keys: list[str]
 ) -> None:
     def ignore_once(*_: Any) -> None:
-        """Ignores the coordinator's first question about the outcome, as the SDK of version 0.3.0 does.
+        """Ignores the coordinator's first question about the outcome.
 
         The coordinator must then ask again.
         """

@@ -31,7 +31,7 @@ def test_a_store_keeps_its_label_and_finishes_its_commits(tmp_path: Path) -> Non
     assert Contents.of(shelf.recover()) == ([LABEL], [LAMP], set())
 
     store = pactum.Store("shelf", shelf)
-    with Coordinator(sample) as coordinator, pactum.connect(coordinator.url, databases=[store], strict=True):
+    with Coordinator(sample) as coordinator, pactum.connect(coordinator.url, databases=[store]):
         # One of the two branches is gone. Its hook runs only if the evidence in the log names the store's label.
         eventually(lambda: len(committed) == 2)
     assert (shelf.read("lamp"), sorted(shelf.recover())) == (2, [LABEL, "pactum_store_shelf_owner"])

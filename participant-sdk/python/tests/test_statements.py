@@ -47,41 +47,41 @@ def test_the_server_agrees_about_what_commits(is_standard: bool, orders: Databas
             except psycopg.Error:
                 continue
             verdicts.append(connection.info.parameter_status("application_name") != "open")
-            assert bool(ending(text, has_standard_strings=is_standard, is_strict=True)) == verdicts[-1], text
+            assert bool(ending(text, has_standard_strings=is_standard)) == verdicts[-1], text
     assert min(verdicts.count(True), verdicts.count(False)) > 30
 
 
-def test_the_first_query_takes_the_snapshot(strict: pactum.Postgres, orders: Database) -> None:
+def test_the_first_query_takes_the_snapshot(postgres: pactum.Postgres, orders: Database) -> None:
     with pactum.transaction():
-        with strict.begin() as order:
+        with postgres.begin() as order:
             order.execute("set transaction isolation level serializable")
             order.execute("set local application_name = 'report; end of month'")
         orders.run("update accounts set balance = 7")
-        with strict.begin() as order:
+        with postgres.begin() as order:
             assert order.execute("select balance from accounts").fetchall() == [(7,)]
 
 
-def test_a_part_may_be_read_only(strict: pactum.Postgres, orders: Database) -> None:
+def test_a_part_may_be_read_only(postgres: pactum.Postgres, orders: Database) -> None:
     with pactum.transaction():
-        with strict.begin() as order, order.transaction():
+        with postgres.begin() as order, order.transaction():
             order.execute("set local transaction_read_only = on")
             with pytest.raises(psycopg.errors.ReadOnlySqlTransaction), order.transaction():
                 add(order, "refused")
-        with strict.begin() as order, order.cursor().copy("copy ledger from stdin") as copy:
+        with postgres.begin() as order, order.cursor().copy("copy ledger from stdin") as copy:
             copy.write_row(("a", "0", 0))
     assert orders.keys() == ["a"]
 
 
-async def test_a_stream_may_be_left_early(strict: pactum.Postgres, orders: Database) -> None:
+async def test_a_stream_may_be_left_early(postgres: pactum.Postgres, orders: Database) -> None:
     async with pactum.transaction():
-        with strict.begin() as order:
+        with postgres.begin() as order:
             next(order.cursor().stream(MANY_ROWS))
             add(order, "a")
             kept = order.cursor().stream(MANY_ROWS)
             next(kept)
-        async with strict.begin() as later:
+        async with postgres.begin() as later:
             await anext(later.cursor().stream(MANY_ROWS))
-        async with strict.begin() as later:
+        async with postgres.begin() as later:
             async with later.cursor().copy("copy ledger from stdin") as copy:
                 await copy.write_row(("b", "0", 0))
             kept_too = later.cursor().stream(MANY_ROWS)

@@ -46,7 +46,7 @@ class Site:
         """Calls the service in a transaction. Returns that transaction if it has committed, or else None."""
         veto = pactum.Store("veto", Veto(self.folder.root / "veto"))
         with (
-            pactum.Pactum([self.coordinator.url], databases=[veto], strict=True) as application,
+            pactum.Pactum([self.coordinator.url], databases=[veto]) as application,
             pactum.carry(requests.Session()) as session,
             contextlib.suppress(pactum.Aborted),
         ):

@@ -34,7 +34,7 @@ class Site:
         self.hooks = Mock(wraps=self.folder)
         self.files: pactum.Store[Change] = pactum.Store("files", self.hooks)
         self.orders = pactum.Postgres("orders", orders.url)
-        self.pactum = pactum.connect(coordinator.url, databases=[self.orders, self.files], strict=True)
+        self.pactum = pactum.connect(coordinator.url, databases=[self.orders, self.files])
         assert self.pactum._participant is not None
         self.participant = self.pactum._participant
         self.hooks.prepare.reset_mock()
@@ -247,7 +247,7 @@ async def test_async_hooks_run_on_the_loop_which_nothing_blocks(own_coordinator:
     hooks = Mock(wraps=Folder(tmp_path))
 
     files = pactum.Store("files", Async(hooks))
-    with pactum.connect(own_coordinator.url, databases=[files], strict=True) as connection:
+    with pactum.connect(own_coordinator.url, databases=[files]) as connection:
         changes = [("a", number) for number in range(9)]
         async with pactum.transaction():
             await asyncio.gather(*map(files.add_async, changes))
@@ -292,7 +292,7 @@ async def test_a_blocking_close_leaves_its_branch_to_the_next_start(
 
 def test_two_stores_cannot_save_their_ids_in_one_place(site: Site, own_coordinator: Coordinator) -> None:
     with pytest.raises(pactum.Refused, match="the same place as the store files"):
-        pactum.Pactum([own_coordinator.url], databases=[pactum.Store("invoices", site.folder)], strict=True)
+        pactum.Pactum([own_coordinator.url], databases=[pactum.Store("invoices", site.folder)])
     site.sell("a")
 
 

@@ -26,7 +26,7 @@ async def post(app: Any) -> None:
 @pytest.mark.parametrize("in_a_service", [False, True])
 @pytest.mark.parametrize("then", ["goes on", "hangs", "raises", "is cancelled"])
 def test_no_half_of_a_task_commits(
-    then: str, in_a_service: bool, strict: pactum.Postgres, orders: Database, monkeypatch: pytest.MonkeyPatch
+    then: str, in_a_service: bool, postgres: pactum.Postgres, orders: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pactum._tasks.PATIENCE", 0 if then == "hangs" else PATIENCE)
     half_done = asyncio.Event()
@@ -34,13 +34,13 @@ def test_no_half_of_a_task_commits(
     tasks = []
 
     async def work() -> None:
-        await write_async(strict, "a")
+        await write_async(postgres, "a")
         half_done.set()
         await go_on.wait()
         if then == "raises":
             raise KeyError
         with contextlib.suppress(pactum.PactumError):
-            await write_async(strict, "b")
+            await write_async(postgres, "b")
 
     async def start(*request: Any) -> None:
         tasks.append(asyncio.create_task(work()))
@@ -63,9 +63,9 @@ def test_no_half_of_a_task_commits(
     agree(orders, orders, ["a", "b"] * commits)
 
 
-async def test_an_awaited_task_may_fail_like_a_helper(strict: pactum.Postgres, orders: Database) -> None:
+async def test_an_awaited_task_may_fail_like_a_helper(postgres: pactum.Postgres, orders: Database) -> None:
     async def work() -> None:
-        await write_async(strict, "a")
+        await write_async(postgres, "a")
         raise KeyError
 
     async with pactum.transaction():
@@ -73,9 +73,9 @@ async def test_an_awaited_task_may_fail_like_a_helper(strict: pactum.Postgres, o
     assert orders.keys() == ["a"]
 
 
-def test_a_middleware_of_starlette_may_have_the_transaction(strict: pactum.Postgres, orders: Database) -> None:
+def test_a_middleware_of_starlette_may_have_the_transaction(postgres: pactum.Postgres, orders: Database) -> None:
     async def handler(*request: Any) -> None:
-        await write_async(strict, "a")
+        await write_async(postgres, "a")
         await Response("done")(*request)
 
     async def middleware(request: Any, call_next: Any) -> Any:
@@ -96,26 +96,28 @@ async def test_opposite_nestings_are_refused(shop: Shop) -> None:
             await asyncio.gather(nest(shop.orders, shop.stock), nest(shop.stock, shop.orders), return_exceptions=True)
 
 
-async def test_a_block_does_not_stop_the_loop_that_it_waits_for(strict: pactum.Postgres) -> None:
+async def test_a_block_does_not_stop_the_loop_that_it_waits_for(postgres: pactum.Postgres) -> None:
     async def block() -> None:
-        with strict.begin():
+        with postgres.begin():
             pass
 
     with pytest.raises(pactum.Aborted, match="needs the event loop"):
         async with pactum.transaction():
-            await asyncio.gather(write_async(strict, "a"), block(), return_exceptions=True)
+            await asyncio.gather(write_async(postgres, "a"), block(), return_exceptions=True)
 
 
 @pytest.mark.parametrize("in_a_snapshot", [False, True])
-def test_repeated_cancellation_ends_a_statement(in_a_snapshot: bool, strict: pactum.Postgres, orders: Database) -> None:
+def test_repeated_cancellation_ends_a_statement(
+    in_a_snapshot: bool, postgres: pactum.Postgres, orders: Database
+) -> None:
     sleepers = "from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'"
 
     async def sleep() -> None:
         if in_a_snapshot:
-            async with pactum.snapshot(strict) as (order,):
+            async with pactum.snapshot(postgres) as (order,):
                 await order.execute("select pg_sleep(600)")
         else:
-            async with pactum.transaction(timeout=600), strict.begin() as order:
+            async with pactum.transaction(timeout=600), postgres.begin() as order:
                 await order.execute("select pg_sleep(600)")
 
     async def run() -> None:
@@ -135,14 +137,14 @@ def test_repeated_cancellation_ends_a_statement(in_a_snapshot: bool, strict: pac
 @pytest.mark.parametrize("goes_on", [False, True])
 @pytest.mark.parametrize("given", ["as an argument", "in a closure", "by inheritance"])
 def test_no_half_of_a_thread_commits(
-    given: str, goes_on: bool, strict: pactum.Postgres, orders: Database, monkeypatch: pytest.MonkeyPatch
+    given: str, goes_on: bool, postgres: pactum.Postgres, orders: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pactum._tasks.PATIENCE", PATIENCE if goes_on else 0)
     half_done, go_on = threading.Event(), threading.Event()
 
     def work(context: pactum.Context | None = None) -> None:
         for key in "ab":
-            write(strict, key, context)
+            write(postgres, key, context)
             half_done.set()
             go_on.wait(PATIENCE)
 
@@ -164,13 +166,13 @@ def test_no_half_of_a_thread_commits(
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
 def test_no_half_of_a_task_commits_that_was_handed_the_transaction(
-    is_cancelled: bool, strict: pactum.Postgres, orders: Database, monkeypatch: pytest.MonkeyPatch
+    is_cancelled: bool, postgres: pactum.Postgres, orders: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pactum._tasks.PATIENCE", PATIENCE if is_cancelled else 0)
     half_done = asyncio.Event()
 
     async def work(context: pactum.Context) -> None:
-        await write_async(strict, "a", context)
+        await write_async(postgres, "a", context)
         half_done.set()
         await asyncio.Event().wait()
 
@@ -186,12 +188,12 @@ def test_no_half_of_a_task_commits_that_was_handed_the_transaction(
     agree(orders, orders, [])
 
 
-def test_a_worker_may_outlive_the_transactions_that_it_serves(strict: pactum.Postgres, orders: Database) -> None:
+def test_a_worker_may_outlive_the_transactions_that_it_serves(postgres: pactum.Postgres, orders: Database) -> None:
     jobs: queue.Queue[pactum.Context | None] = queue.Queue()
 
     def serve() -> None:
         while context := jobs.get():
-            write(strict, "a", context)
+            write(postgres, "a", context)
             jobs.task_done()
 
     with ThreadPoolExecutor(1) as threads, contextlib.ExitStack() as stack:

@@ -271,7 +271,7 @@ def work():
 
 pactum._participant.OPEN_WAIT = 0.1
 waits, database = threading.Event(), Database("orders", sys.argv[2])
-pactum.connect(sys.argv[1], databases=[database], strict=True)
+pactum.connect(sys.argv[1], databases=[database])
 threading.Thread(target=work, daemon=True).start()
 waits.wait()
 """

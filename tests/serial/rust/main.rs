@@ -54,12 +54,10 @@ async fn main() -> anyhow::Result<()> {
     Ok(axum::serve(tokio::net::TcpListener::from_std(listener)?, routes).await?)
 }
 
-#[allow(deprecated, reason = "released programs run without strict mode")]
 async fn connect() -> anyhow::Result<Pactum> {
     Ok(match var("LOG") {
         Ok(log) => Pactum::embedded_strict(log).await?,
-        Err(_) if var("STRICT")? == "yes" => Pactum::connect_strict(var("COORDINATOR")?).await?,
-        Err(_) => Pactum::connect(var("COORDINATOR")?).await?,
+        Err(_) => Pactum::connect_strict(var("COORDINATOR")?).await?,
     })
 }
 

@@ -106,7 +106,7 @@ class PactumMixin(BaseDatabaseWrapper):
     _runs_own_statements = False
     atomic_blocks: list[transaction.Atomic]
     run_on_commit: list[Any]
-    rollback_exc: BaseException | None
+    rollback_exc: Exception | None
 
     def __init__(self, settings_dict: dict[str, Any], alias: str = DEFAULT_DB_ALIAS) -> None:
         # Turn health checks on. A gateway that is shutting down closes the connection during this check, and Django

@@ -6,7 +6,7 @@
 
     orders = pactum.Postgres("orders", "postgresql://me:secret@localhost/orders")
     stock = pactum.Postgres("stock", "postgresql://me:secret@localhost/stock")
-    pactum.connect("http://127.0.0.1:7600", databases=[orders, stock], strict=True)
+    pactum.connect("http://127.0.0.1:7600", databases=[orders, stock])
 
     with pactum.transaction():
         with orders.begin() as order:  # an ordinary psycopg connection, in a transaction

@@ -9,16 +9,9 @@ from typing import Any, Protocol, cast
 from urllib.parse import SplitResult, urlsplit
 
 import grpc
-from google.protobuf.empty_pb2 import Empty
 
-from ._log import log
 from .errors import Refused
 from .v1.snapshots_pb2 import TakeSnapshotRequest, TakeSnapshotResponse
-from .v1.transactions_pb2 import Welcome
-from .v1.types_pb2 import CAPABILITY_COMMIT_ORDER
-
-#: How long a coordinator may take to show its age.
-_AGE_WAIT = 2.0
 
 #: The shortest time for which an interruption is bridged.
 PATIENCE_MIN = 2.0
@@ -135,9 +128,7 @@ class Target:
         self._tls, self._token_file = tls, token_file
         #: The channel for calls, and its rpcs that were used.
         self._open: tuple[grpc.Channel, dict[str, Any]] | None = None
-        #: The run of the coordinator whose age is known.
-        self._examined = b""
-        #: For how many seconds an interruption is bridged. 0 until it is told, which an old coordinator never does.
+        #: For how many seconds an interruption is bridged. 0 until it is told.
         self.patience = 0.0
         # gRPC would ask the proxy for this machine, too.
         proxy = parts.hostname not in ("localhost", "127.0.0.1", "::1")
@@ -200,27 +191,6 @@ class Target:
             # The next call connects anew, with the files as they are then.
             self._open = None
         return CallFailed(f"{self.address}: {describe(error)}", final=code in _FINAL)
-
-    def warn_if_old(self, welcome: Welcome) -> None:
-        """Warns once of a coordinator that has no commit order."""
-        if int(CAPABILITY_COMMIT_ORDER) in welcome.features or welcome.incarnation == self._examined:
-            return
-        # Version 0.2.0 has the order without saying so. It is the first with this call, and refuses the empty request.
-        try:
-            with contextlib.suppress(CallFailed), self.connect() as channel:
-                path = "/pactum.v1.ReportsService/Report"
-                report = channel.unary_unary(path, Empty.SerializeToString, Empty.FromString)
-                report(Empty(), timeout=_AGE_WAIT, metadata=self._metadata())
-        except grpc.RpcError as error:
-            if error.code() not in _FINAL:
-                return
-            if error.code() == grpc.StatusCode.UNIMPLEMENTED:
-                log.warning(
-                    "%s: the coordinator is older than 0.2.0 and has no commit order, so updates can be lost: upgrade "
-                    "it, or the gateway or service that it runs in",
-                    self.address,
-                )
-        self._examined = welcome.incarnation
 
     def take_snapshot(self, requests: Iterator[TakeSnapshotRequest], timeout: float) -> Any:
         """Opens the stream of the SnapshotsService, without waiting."""

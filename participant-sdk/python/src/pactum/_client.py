@@ -2,11 +2,9 @@
 
 import asyncio
 import contextlib
-import functools
 import os
 import time
 import uuid
-import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from contextvars import Token
 from pathlib import Path
@@ -29,7 +27,7 @@ from ._postgres import Postgres
 from ._process import ensure_not_forked, leave_grpc, use_grpc, wait_until_grpc_has_stopped
 from ._reports import report_urgent_failure
 from ._snapshot import Snapshot
-from ._spelling import ORDER_LABEL, is_about_labels, is_lone_commit, is_outage
+from ._spelling import ORDER_LABEL, is_lone_commit, is_outage
 from ._stalls import stalled_by
 from ._store import Store
 from ._store_resource import StoreResource
@@ -58,15 +56,6 @@ def _checked(order: CommitOrder) -> CommitOrder:
     return order
 
 
-@functools.cache
-def _warn_once_of_lax_mode() -> None:
-    # With `warnings.warn`, a program that turns warnings into errors would stop.
-    log.warning(
-        "pass strict=True to pactum.connect: without it, a transaction can commit a part of its work, such as the "
-        "first half of a cancelled task"
-    )
-
-
 class Pactum:
     """This process's connection to the coordinators, made by :func:`connect`."""
 
@@ -77,21 +66,22 @@ class Pactum:
         databases: Sequence[Postgres | Store[Any]] = (),
         tls: Tls | None = None,
         token_file: str | Path | None = None,
-        strict: bool = False,
+        strict: bool = True,
         commit_order: CommitOrder = _DEFAULT_ORDER,
     ) -> None:
         if not addresses:
             raise Refused("the address of a coordinator is needed")
-        ensure_not_forked()
-        self._is_strict, self._commit_order = strict, _checked(commit_order)
-        self._targets = [Target(address, tls, token_file) for address in addresses]
         if not strict:
-            _warn_once_of_lax_mode()
+            raise Refused(
+                "the SDK is always strict: remove strict=False, and pass join=False to a transaction inside another "
+                "one that should commit separately"
+            )
+        ensure_not_forked()
+        self._commit_order = _checked(commit_order)
+        self._targets = [Target(address, tls, token_file) for address in addresses]
         self._threads = Threads(64, "pactum-transaction")
         resources = [each._new_resource() if isinstance(each, Store) else each for each in databases]
         self._participant = Participant(self._targets, resources) if resources else None
-        for resource in resources:
-            resource._is_strict = strict
         self._coordinators = Coordinators(self._targets, self._participant.targets if self._participant else None)
         self._closed, self._process = False, os.getpid()
         if self._participant is not None:
@@ -250,7 +240,7 @@ class Transaction:
     def _pauses(self, *, only_threads: bool) -> Iterator[float]:
         """Yields seconds to sleep while the commit waits for tasks and threads."""
         context = self._context
-        if context is not None and context._is_strict:
+        if context is not None:
             context._tasks.note_owner()
             yield from context._tasks.pauses(only_threads=only_threads)
 
@@ -280,20 +270,13 @@ class Transaction:
             late = "the transaction that this block would join has ended: await its task before that"
             outer._join_failed(Failure(late))
             raise PactumError(late)
-        if outer is None and self._join and self._pactum._is_strict:
+        if outer is None and self._join:
             raise Refused("there is no transaction to join: a new thread does not inherit it")
         if outer is None or outer._ended:
             return None
-        if self._join is None and self._pactum._is_strict:
+        if self._join is None:
             raise Refused(
                 "a transaction is open already: pass join=True to take part in it, or join=False to commit separately"
-            )
-        if self._join is None:
-            warnings.warn(
-                "this transaction is inside another one, and commits even if that one aborts: pass join=True to make "
-                "it a part of that one, or join=False if it is meant to be separate",
-                RuntimeWarning,
-                stacklevel=3,
             )
         if self._join:
             self._joined = outer
@@ -341,8 +324,6 @@ class Transaction:
         context._is_origin, context._since = True, since
         if participant := self._pactum._participant:
             participant.note_transaction(context)
-        if self._pactum._is_strict:
-            context._make_strict()
         return context
 
     def _end(self, context: Context, error: BaseException | None) -> None:
@@ -399,7 +380,7 @@ class Transaction:
         # Repeating is safe: a transaction starts once, and every coordinator answers with its outcome.
         for turn, target in enumerate(self._to_ask(context, refusing)):
             try:
-                outcome = _commit_at(target, request)
+                outcome = target.call("Commit", request, t.CommitResponse, timeout=_ANSWER_WAIT).outcome
             except CallFailed as error:
                 problem = str(error)
                 if (error.final or isinstance(error, LogDown)) and turn == 0:
@@ -460,16 +441,6 @@ class Transaction:
         _refuse_heuristic(outcome)
 
 
-def _commit_at(target: Target, request: t.CommitRequest) -> types.Outcome:
-    try:
-        return target.call("Commit", request, t.CommitResponse, timeout=_ANSWER_WAIT).outcome
-    except CallFailed as error:
-        if not (error.final and is_about_labels(str(error)) and ORDER_LABEL in request.details.labels):
-            raise
-    del request.details.labels[ORDER_LABEL]
-    return _commit_at(target, request)
-
-
 def _refuse_heuristic(outcome: types.Outcome) -> None:
     """Raises if a branch has ended against the decision."""
     if is_lone_commit(outcome.reason):
@@ -502,7 +473,7 @@ def connect(
     databases: Sequence[Postgres | Store[Any]] = (),
     tls: Tls | None = None,
     token_file: str | Path | None = None,
-    strict: bool = False,
+    strict: bool = True,
     commit_order: CommitOrder = _DEFAULT_ORDER,
 ) -> Pactum:
     """Connects this process to the coordinators, for :func:`transaction` and :meth:`Postgres.begin`.
@@ -515,10 +486,8 @@ def connect(
 
     A database that is down takes part once it is back. If all are down, or one refuses the login, this raises.
 
-    New programs pass ``strict=True``. It refuses what would differ from nested local transactions: work in one database
-    that is split between two processes, ``join=True`` without a transaction, a transaction inside another one
-    without ``join``, and half of a task's work. Without it, a warning is logged once. ``commit_order`` is the default
-    for :func:`transaction`.
+    ``commit_order`` is the default for :func:`transaction`. ``strict`` can only be true: the SDK always refuses what
+    would differ from nested local transactions, such as work in one database that is split between two processes.
     """
     global _default
     _default = Pactum(
@@ -543,8 +512,7 @@ def transaction(
     The default name is that of the calling function.
 
     Within another transaction, ``join=True`` makes the block a part of that one: it commits with it, and an exception
-    aborts all of it. With ``join=False`` it commits or aborts alone. Without ``join`` it is refused in strict mode,
-    and otherwise does so too, with a warning.
+    aborts all of it. With ``join=False`` it commits or aborts alone. Without ``join`` it is refused.
 
     Databases commit in the reverse order of their first ``begin``. Each waits until the one before it has committed.
     With the ``commit_order`` "bounded" it waits up to 4 s, and with "none" not at all. With both, a program that does

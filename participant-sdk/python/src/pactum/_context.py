@@ -67,7 +67,6 @@ class Context:
         self._overtaking = ""
         self._tasks = Tasks()
         self._uses = Uses()
-        self._is_strict = False
         self._can_retry = False
         #: Whether it is committed through this object, so that the commit names all its branches.
         self._is_origin = False
@@ -90,7 +89,6 @@ class Context:
         self._failure: Failure | None = None
         #: The resources in which two processes have worked, and whether the transaction then aborts.
         self._split: list[str] = []
-        self._refuses_split = False
         #: The resources in which two calls have each left a branch at the same gateway. That is never refused.
         self._split_at_gateway: list[str] = []
         self._unfinished: tuple[str, ...] = ()
@@ -133,16 +131,6 @@ class Context:
         It also tells of a conflict in a called service, for which the block has raised an error of its HTTP client.
         """
         return self._can_retry
-
-    def refuse_split_work(self) -> None:
-        """Makes the transaction abort if two processes work in one database, earlier or later.
-
-        That happens if two calls reach different processes of a service. Each then has a local transaction of its own,
-        and does not see the other's changes. Without this call the transaction may commit, and a warning is logged once
-        for each database.
-        """
-        self._refuses_split = True
-        self._judge_split()
 
     def __repr__(self) -> str:
         return f"<pactum.Context {self.id}>"
@@ -235,23 +223,19 @@ class Context:
             return None
         if self._open or (self._joined and (self._branches or self._unanswered)):
             return Failure("the service has answered before its work was done")
-        return self._tasks.objection() if self._is_strict else None
+        return self._tasks.objection()
 
     def _objection(self) -> Failure | None:
         """Why the application must not ask for the commit. A conflict comes first, since it can cause the others."""
         failures = [failure for failure in (self._failure, self._cut_short, self._broken) if failure is not None]
         return max(failures, key=lambda failure: failure.is_conflict, default=None)
 
-    def _make_strict(self) -> None:
-        self._is_strict = True
-        self.refuse_split_work()
-
     def _note_task(self) -> None:
         self._tasks.note_work(self, inherits=active.get() is self)
 
     def _stop_late_task(self) -> None:
         """The rest of the task's work comes too late, so its first part must not commit."""
-        if self._is_strict and self._tasks.has_current():
+        if self._tasks.has_current():
             self._join_failed(Failure("a task has gone on with its work after the response: await it"))
 
     def _note_statement(self, database: str) -> None:
@@ -260,11 +244,10 @@ class Context:
             self._judge_overtaking()
 
     def _judge_overtaking(self) -> None:
-        if self._overtaking and self._is_strict:
+        if self._overtaking:
             problem = (
                 f"work in {self._overtaking} would run before the statements that a called service has left for the "
-                f"commit in {self._deferred}, without their rows and locks: call that service last, or upgrade it and "
-                "make it strict"
+                f"commit in {self._deferred}, without their rows and locks: call that service last"
             )
             self._fail(Failure(problem))
 
@@ -294,7 +277,7 @@ class Context:
             elif blocks := list(self._open):
                 names = ", ".join(sorted({block.database.name for block in blocks}))
                 self._cut_short = Failure(f"{names}: commit was requested before its work was done")
-            elif self._is_strict:
+            else:
                 self._cut_short = self._tasks.objection()
 
     def _fail(self, failure: Failure) -> None:
@@ -330,10 +313,7 @@ class Context:
                 f"the work in {resource} is split between two local transactions, which do not see each other's "
                 "changes: two processes have worked there"
             )
-            if _is_first_warning(resource):
-                log.warning("transaction %s: %s; refuse_split_work() makes such a transaction abort", self.id, problem)
-            if self._refuses_split:
-                self._fail(Failure(problem))
+            self._fail(Failure(problem))
 
         for resource in filter(_is_first_warning, list(self._split_at_gateway)):
             log.warning(

@@ -123,7 +123,6 @@ class Coordinators:
         self._learn_at = time.monotonic() + _LEARN_INTERVAL
         with contextlib.suppress(CallFailed, Refused):
             welcome = target.call("Pipeline", t.PipelineRequest(), t.PipelineResponse, _FIRST_WAIT * 2).welcome
-            target.warn_if_old(welcome)
             known = {one.host: one for one in self.all()}
             hosts = [other.address for other in welcome.coordinators if other.address]
             self._named = [known.get(host) or target.sibling(host) for host in hosts]

@@ -10,7 +10,7 @@ import contextlib
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from ._channel import A, CallFailed, Message, Target
+from ._channel import CallFailed, Message, Target
 from .v1 import decisions_pb2 as d
 from .v1.types_pb2 import Branch, TransactionId
 
@@ -84,7 +84,7 @@ class Decisions:
                 return frozenset(answer.resources)
         return None
 
-    def _ask_any(self, service: str, rpc: str, request: Message, kind: type[A]) -> A:
+    def _ask_any[A: Message](self, service: str, rpc: str, request: Message, kind: type[A]) -> A:
         problem = "no coordinator can be reached"
         for target in sorted(self._participant.attached_targets(), key=lambda target: target is not self._last):
             try:

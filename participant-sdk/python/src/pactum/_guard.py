@@ -87,7 +87,7 @@ class Guard:
         # Otherwise it is a template string.
         text = query if isinstance(query, str) else " ".join(getattr(query, "strings", ()))
         is_standard = self._connection.pgconn.parameter_status(b"standard_conforming_strings") != b"off"
-        if what := ending(text, has_standard_strings=is_standard, is_strict=self._work.database._is_strict):
+        if what := ending(text, has_standard_strings=is_standard):
             self._refuse(what)
 
     def _may_send_statement(self) -> bool:

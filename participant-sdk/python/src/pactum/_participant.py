@@ -339,7 +339,6 @@ class Participant:
                 self._attach_soon()
             known_addresses = {stream.target.host for stream in self.streams}
             self.changed.notify_all()
-        self.threads.submit(stream.target.warn_if_old, welcome)
         if stream.problem:
             log.info("%s: attached to the coordinator again", stream.target.address)
             stream.problem = ""
@@ -362,7 +361,7 @@ class Participant:
         """The outage that stalls each of these transactions. Returns `None` if no part is known to be down."""
         if self.is_cut_off():
             return dict.fromkeys(gids, "no coordinator can be reached")
-        return stalled((target for target in self.attached_targets() if target.patience), gids)
+        return stalled(self.attached_targets(), gids)
 
     def patience(self) -> float:
         """For how many seconds an interruption is bridged."""

@@ -116,7 +116,7 @@ class Pinger(ABC):
         participant = self._participant
         request = ReportOutageRequest(instance=participant.instance, resource=self._database.name, problem=problem)
         call = "ReportOutage", request, ReportOutageResponse, PING_USUAL, "OutagesService"
-        targets = [target for target in participant.attached_targets() if target.patience]
+        targets = participant.attached_targets()
         wait([self._threads.submit(target.call, *call) for target in targets], PING_USUAL)
 
     def _ping_until_answered(self) -> None:

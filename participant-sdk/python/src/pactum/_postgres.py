@@ -194,7 +194,6 @@ class Postgres:
         self._participant: Participant | None = None
         self._commits = Commits()
         self._availability = Availability()
-        self._is_strict = False
 
     def __repr__(self) -> str:
         return f"<pactum.Postgres {self.name}>"
@@ -207,7 +206,7 @@ class Postgres:
         are refused. For a part of the work that may fail, use ``with connection.transaction()``.
 
         A further block for the same transaction continues the work of the earlier ones. If they ran in another
-        process, it does not see their changes: see :meth:`Context.refuse_split_work`.
+        process, it would not see their changes, so the transaction aborts.
 
         If this call or the block raises, the whole transaction aborts.
 
@@ -220,8 +219,6 @@ class Postgres:
                 context._fail(Failure(str(error)))
             raise error
         context = required(transaction)
-        if self._is_strict:
-            context._make_strict()
         return BranchWork(self, participant, context)
 
     def install_markers(self) -> None:

@@ -138,8 +138,6 @@ class Snapshot:
                 failed = target.failure(error)
                 if error.code() == grpc.StatusCode.PERMISSION_DENIED:
                     raise NoSnapshot(str(failed)) from None
-                if error.code() == grpc.StatusCode.UNIMPLEMENTED:
-                    failed = CallFailed(f"{target.address}: it is too old for snapshots: upgrade it", final=True)
                 failures.append(failed)
             else:
                 return self._pactum._coordinators.prefer(target)

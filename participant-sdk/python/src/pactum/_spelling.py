@@ -27,7 +27,7 @@ _CAUSED_BYTES_MAX = 390
 _CONTEXT = re.compile(r"([0-9a-f]{32})-([0-9a-f]{32})-(0|[1-9][0-9]{0,6})", re.ASCII)
 _BRANCH = re.compile(r"([0-9a-f]{16}):([a-z0-9][a-z0-9._-]{0,63}):([0-9a-f]{32}):([01])", re.ASCII)
 
-#: How a Rust service of 0.2.0 ends its no vote if its code has sent COMMIT.
+#: How a stored reason ends if a service has sent COMMIT in its branch.
 _LONE_COMMIT = "committed alone: the local transaction was ended by its user, with COMMIT"
 
 
@@ -130,11 +130,6 @@ def is_lone_commit(reason: types.AbortReason) -> bool:
     if reason.exact_kind:
         return int(reason.exact_kind) in (types.ABORT_CAUSE_LONE_COMMIT, types.ABORT_CAUSE_SUSPECTED_LONE_COMMIT)
     return reason.kind == types.ABORT_KIND_LOCAL_FAILURE and reason.message.endswith(_LONE_COMMIT)
-
-
-def is_about_labels(refusal: str) -> bool:
-    """A coordinator that does not know `ORDER_LABEL` counts it among the application's 16 labels."""
-    return "details.labels" in refusal
 
 
 def anchor_without_writes(anchor: str) -> str:

@@ -25,14 +25,14 @@ def _token(string: str) -> re.Pattern[str]:
 _TOKEN = {True: _token(_STANDARD), False: _token(_ESCAPED)}
 
 
-def ending(text: str, *, has_standard_strings: bool, is_strict: bool) -> str | None:
+def ending(text: str, *, has_standard_strings: bool) -> str | None:
     """Names the statement by which this text would commit work outside the global transaction, if it has one."""
     if not _MAY_END.search(text):
         return None
     has_rolled_back = False
     is_in_body = False
     for statement in _statements(text, _TOKEN[has_standard_strings]):
-        if has_rolled_back and is_strict:
+        if has_rolled_back:
             return "a statement after ROLLBACK"
         match statement:
             case ["end"] if is_in_body:

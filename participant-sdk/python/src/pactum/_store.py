@@ -70,8 +70,6 @@ class Store[Change]:
             raise
 
         context = required(context)
-        if resource._is_strict:
-            context._make_strict()
         await participant.changes(resource, context).add(change, context, in_loop=in_loop)
 
     def _connected(self, *, blocks: bool) -> tuple[StoreResource, Participant]:

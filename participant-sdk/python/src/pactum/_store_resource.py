@@ -39,7 +39,6 @@ class StoreResource:
         self.name, self.hooks, self._replaces = name, hooks, replaces
         self._participant: Participant | None = None
         self._availability = Availability()
-        self._is_strict = False
         #: The store's labels as `check` last read them. The first and oldest label identifies the store.
         self.labels: list[str] = []
         #: This lock is held during `check`, so that this process writes only one label to an empty store.

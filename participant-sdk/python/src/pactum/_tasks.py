@@ -1,4 +1,4 @@
-"""The tasks and threads that have worked in a transaction. Strict mode commits no half of one."""
+"""The tasks and threads that have worked in a transaction. No half of one commits."""
 
 import asyncio
 import threading

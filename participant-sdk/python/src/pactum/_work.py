@@ -31,7 +31,7 @@ class Work[T](ABC):
         self._lock_limit = context._since + LOCK_SHARE * (context._deadline - context._since)
         self.id = context._id
         self._lock = threading.Lock()
-        #: The tasks that were started by the requests that did this work, recorded only in strict mode. They are
+        #: The tasks that were started by the requests that did this work. They are
         #: checked before the vote, because a task may still be running after its request has ended.
         self._tasks: set[Tasks] = set()
         #: The `Context` objects through which the program has done this work.
@@ -79,7 +79,7 @@ class Work[T](ABC):
     def _note_user(self, context: Context) -> None:
         """Records that this context has contributed to the work. The caller must hold the lock."""
         self._users.add(ref(context))
-        if context._is_strict and not context._is_origin:
+        if not context._is_origin:
             self._tasks.add(context._tasks)
 
     def _living_users(self) -> list[Context]:

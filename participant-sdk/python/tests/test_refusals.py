@@ -1,4 +1,4 @@
-"""Strict mode, and the commit order."""
+"""What is refused because it would commit a part of the work, and the commit order."""
 
 import pytest
 from conftest import Shop
@@ -6,7 +6,6 @@ from kit import IS_FULL, side_by_side
 from support import Coordinator, Database, add, write
 
 import pactum
-from pactum._client import _warn_once_of_lax_mode
 
 
 def test_a_lock_in_the_outer_database_guards_the_inner_one(shop: Shop, stock: Database) -> None:
@@ -22,26 +21,26 @@ def test_a_lock_in_the_outer_database_guards_the_inner_one(shop: Shop, stock: Da
     assert stock.run("select balance from accounts") == [(1000 + times,)]
 
 
-def test_a_block_is_joined_or_refused(strict: pactum.Postgres, orders: Database) -> None:
+def test_a_block_is_joined_or_refused(postgres: pactum.Postgres, orders: Database) -> None:
     with pytest.raises(pactum.Refused, match="no transaction to join"), pactum.transaction(join=True):
         pass
     with pytest.raises(pactum.Refused, match="is open already"), pactum.transaction(), pactum.transaction():
-        pass
-    with pactum.transaction(), pactum.transaction(join=False), strict.begin() as order:
+        write(postgres, "alone")
+    with pactum.transaction(), pactum.transaction(join=False), postgres.begin() as order:
         add(order, "a")
     assert orders.keys() == ["a"]
 
 
-def test_work_in_two_processes_aborts(strict: pactum.Postgres, orders: Database) -> None:
+def test_work_in_two_processes_aborts(postgres: pactum.Postgres, orders: Database) -> None:
     with pytest.raises(pactum.Aborted, match="is split"), pactum.transaction() as tx:
-        write(strict, "a")
+        write(postgres, "a")
         tx.header()
         tx.record([f"{1:016x}:orders:{1:032x}:0"])
     assert orders.keys() == []
 
 
-def test_no_statement_runs_after_a_rollback(strict: pactum.Postgres, orders: Database) -> None:
-    with pytest.raises(pactum.PactumError, match="is refused"), pactum.transaction(), strict.begin() as order:
+def test_no_statement_runs_after_a_rollback(postgres: pactum.Postgres, orders: Database) -> None:
+    with pytest.raises(pactum.PactumError, match="is refused"), pactum.transaction(), postgres.begin() as order:
         order.execute("savepoint own; rollback to own; select 1")
         order.execute("rollback; update accounts set balance = 0")
     assert orders.run("select balance from accounts") == [(1000,)]
@@ -52,21 +51,14 @@ def test_an_unknown_order_is_refused(shop: Shop) -> None:
         pactum.transaction(commit_order="sideways")  # type: ignore[arg-type]
 
 
-def test_a_process_without_strict_mode_is_warned_once(
-    coordinator: Coordinator, caplog: pytest.LogCaptureFixture
-) -> None:
-    _warn_once_of_lax_mode.cache_clear()
+def test_only_the_strict_mode_can_be_asked_for(coordinator: Coordinator) -> None:
     pactum.connect(coordinator.url, strict=True).close()
-    assert "strict=True" not in caplog.text
-
-    for _ in range(2):
-        pactum.connect(coordinator.url).close()
-    assert caplog.text.count("strict=True") == 1
+    with pytest.raises(pactum.Refused, match="remove strict=False"):
+        pactum.connect(coordinator.url, strict=False)
 
 
 def test_a_second_call_to_a_gateway_is_only_warned_of(caplog: pytest.LogCaptureFixture) -> None:
     context = pactum.Context.parse(f"{1:032x}-{1:032x}-1000")
-    context.refuse_split_work()
     for number, warnings in enumerate([0, 1, 1]):
         context.record([f"6a7e3a{number:010x}:django:{1:032x}:0"])
         assert caplog.text.count("in one call") == warnings
