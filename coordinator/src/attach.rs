@@ -18,7 +18,6 @@ use futures::future::join_all;
 use pactum_core::coordinator::{Answer as CoreAnswer, Event, InquiryAnswer};
 use pactum_core::deadlock::{Deadlock, LockWait};
 use pactum_core::id::{Gid, ResourceName};
-use pactum_core::spelling;
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::values::ParticipantMessage;
 use tokio::sync::watch;
@@ -91,12 +90,6 @@ impl SessionContext {
         }
         let resources: Vec<&str> = session.resources.keys().map(ResourceName::as_str).collect();
         tracing::info!(instance = %session.instance, peer = session.peer, ?resources, "participant attached");
-        if spelling::is_before_commit_order(&hello.version) {
-            tracing::warn!(
-                instance = %session.instance, peer = session.peer, ?resources, version = hello.version,
-                "a gateway or service is older than 0.2.0 and has no commit order, so updates can be lost: upgrade it"
-            );
-        }
         for resource in session.resources.keys() {
             self.lifecycle.outages.attached(resource);
             let (resource, instance) = (resource.clone(), session.instance);

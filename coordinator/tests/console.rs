@@ -68,9 +68,15 @@ async fn log_in(address: SocketAddr, token: &str) -> String {
 async fn every_page_forbids_what_it_does_not_need() {
     let coordinator = start(config()).await;
     let address = coordinator.admin_addr();
-    for path in
-        ["/", "/transactions", "/in-doubt", "/participants", "/help", "/nothing/here", "/act?do=nothing"]
-    {
+    for path in [
+        "/",
+        "/transactions",
+        "/transactions?show=in-doubt",
+        "/cluster",
+        "/help",
+        "/nothing/here",
+        "/act?do=nothing",
+    ] {
         let answer = get(address, path, &[HTML]).await;
         let policy = answer.header("content-security-policy");
         assert!(policy.contains("default-src 'none'"), "{path}: {policy}");
@@ -321,7 +327,7 @@ async fn hostile_text_stays_text() {
     for (path, shown) in [
         (format!("/transactions?filter={hostile}"), true),
         (format!("/transactions/{hostile}"), false),
-        (format!("/in-doubt?resource={hostile}"), false),
+        (format!("/branches?resource={hostile}"), false),
         (format!("/act?do={hostile}"), true),
         (format!("/act?do=retry&gid={hostile}"), false),
         (format!("/help/{hostile}"), true),

@@ -6,8 +6,8 @@ use crate::common::{
     Node, Participant, answer, assert_status, config, evidence, file_with, finished, one_shot, operation,
     sha256, soon, until, vote, yes,
 };
-use pactum_console::calls::needed;
-use pactum_console::identities::Identities;
+use pactum_access::calls::needed;
+use pactum_access::identities::Identities;
 use pactum_coordinator::Config;
 use pactum_proto::limits::BATCH_MESSAGES_MAX;
 use pactum_proto::v1;

@@ -25,7 +25,6 @@ mod log_in_part;
 mod members;
 mod metrics;
 mod overload;
-mod released_names;
 mod several;
 mod streams;
 mod takeover;

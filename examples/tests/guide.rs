@@ -139,7 +139,7 @@ async fn each_answer_is_true_and_a_repeated_order_counts_once() -> Result<(), Bo
 
     let tx = shop.pactum.begin().await?;
     sqlx::query("UPDATE items SET pieces = pieces + 1").execute(shop.stock.on(tx.context())).await?;
-    tx.commit().or_fail().await?;
+    tx.commit().await?;
     assert_eq!(lamps().fetch_one(&stock).await?, 10);
 
     buy(&shop, 3, "lamp").await?;

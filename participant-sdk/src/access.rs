@@ -40,8 +40,7 @@
 //! # The states of a request
 //!
 //! If a `begin` comes while the branch is in use, it can only open a second local transaction, which does not see the changes of
-//! the first. That is what happens without *strict mode*, the mode of `connect_strict` and `embedded_strict`. In strict mode, and
-//! always at a resource that a user has written, a `begin` first asks for its *turn*.
+//! the first. So a `begin` first asks for its *turn*.
 //!
 //! | State | Meaning | Becomes |
 //! |---|---|---|

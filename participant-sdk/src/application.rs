@@ -2,7 +2,7 @@
 //!
 //! # Two ways to run a transaction
 //!
-//! [`Pactum::begin`] returns a [`Transaction`] that you end yourself: `tx.commit().or_fail().await?`.
+//! [`Pactum::begin`] returns a [`Transaction`] that you end yourself: `tx.commit().await?`.
 //!
 //! [`Pactum::atomic`] runs a closure, and runs it again after a deadlock, a lock timeout or a serialization failure. It
 //! returns the closure's error type. That may be `anyhow::Error`, [`BoxError`](crate::BoxError), or a type of your own that converts from
@@ -61,7 +61,6 @@ mod ask;
 mod claims;
 mod closure;
 mod coordinators;
-mod deprecated;
 mod description;
 mod details;
 mod drivers;
@@ -73,7 +72,6 @@ mod injection;
 mod local;
 mod losers;
 mod members;
-pub(crate) mod mode;
 mod outages;
 mod pipeline;
 mod repeatable;
@@ -86,7 +84,6 @@ mod unfinished;
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -110,7 +107,6 @@ use self::gid::GidMaker;
 use self::local::Local;
 use self::losers::Losers;
 use self::members::Follower;
-use self::mode::{Mode, mode_options};
 use self::pipeline::{Hold, Pipeline, State, TakesNew};
 pub use self::repeatable::Repeatable;
 pub use self::submit::Submit;
@@ -135,7 +131,7 @@ pub struct Pactum {
 }
 
 impl Pactum {
-    /// Connects to one coordinator, in [strict mode](crate#strict-mode). Use [`Pactum::builder_strict`] for other settings.
+    /// Connects to one coordinator. Use [`Pactum::builder_strict`] for other settings.
     ///
     /// # Errors
     /// See [`Builder::connect`].
@@ -143,29 +139,12 @@ impl Pactum {
         Self::builder_strict([address]).connect().await
     }
 
-    /// The same as [`connect_strict`](Self::connect_strict), without strict mode.
-    ///
-    /// # Errors
-    /// See [`Builder::connect`].
-    #[doc(hidden)]
-    #[deprecated(note = "use `Pactum::connect_strict`, which turns on strict mode")]
-    pub async fn connect(address: impl Into<String>) -> Result<Self, ConnectError> {
-        Builder::new([address]).connect().await
-    }
-
-    /// Settings for a connection to a cluster, in [strict mode](crate#strict-mode).
+    /// Settings for a connection to a cluster.
     ///
     /// Takes the addresses of its coordinators, as `http://host:port`. One address is enough, since each coordinator
     /// names the others. New transactions are spread over all coordinators. Each belongs to the coordinator with which it
     /// began, but any of them can tell its outcome.
     pub fn builder_strict<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Builder {
-        Builder::new(addresses).strict()
-    }
-
-    /// The same as [`builder_strict`](Self::builder_strict), without strict mode.
-    #[doc(hidden)]
-    #[deprecated(note = "use `Pactum::builder_strict`, which turns on strict mode")]
-    pub fn builder<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Builder {
         Builder::new(addresses)
     }
 
@@ -262,11 +241,10 @@ pub struct Builder {
     grace: Duration,
     discovery: bool,
     here: Option<Calls>,
-    mode: Mode,
+    commit_order: CommitOrder,
 }
 
 impl Builder {
-    /// The default settings, without strict mode.
     pub(crate) fn new<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Self {
         Self {
             addresses: addresses.into_iter().map(Into::into).collect(),
@@ -276,11 +254,15 @@ impl Builder {
             grace: GRACE_DEFAULT,
             discovery: true,
             here: None,
-            mode: Mode::default(),
+            commit_order: CommitOrder::default(),
         }
     }
 
-    mode_options!();
+    /// The commit order of transactions that do not choose one.
+    pub fn commit_order(mut self, order: CommitOrder) -> Self {
+        self.commit_order = order;
+        self
+    }
 
     /// Connects with TLS. Addresses must then begin with `https://`.
     pub fn tls(mut self, tls: Tls) -> Self {
@@ -319,8 +301,8 @@ impl Builder {
 
     /// Connects to the coordinator in this process. New transactions belong to that one alone.
     #[cfg(feature = "embedded-lean")]
-    pub(crate) fn here(mut self, calls: Calls, mode: Mode) -> Self {
-        (self.here, self.mode) = (Some(calls), mode);
+    pub(crate) fn here(mut self, calls: Calls) -> Self {
+        self.here = Some(calls);
         self
     }
 
@@ -393,10 +375,9 @@ impl Builder {
             connect_timeout,
             is_timeout_chosen: self.connect_timeout.is_some(),
             grace: self.grace,
-            mode: self.mode,
+            commit_order: self.commit_order,
             local: Mutex::new(local),
             running: TaskTracker::new(),
-            warned_of_nesting: AtomicBool::new(false),
             faults: OnceLock::new(),
             shutdown: AssertUnwindSafe(tokio::sync::Mutex::default()),
         });
@@ -425,11 +406,10 @@ pub(crate) struct Shared {
     /// Whether the program has set `connect_timeout`, and so wants each request to wait for a coordinator.
     is_timeout_chosen: bool,
     grace: Duration,
-    mode: Mode,
+    commit_order: CommitOrder,
     local: Mutex<Local>,
     /// Transactions that have not ended. It is closed when no new ones may begin.
     running: TaskTracker,
-    warned_of_nesting: AtomicBool,
     /// Set only in a Pactum for tests.
     faults: OnceLock<Faults>,
     /// Held during a shutdown.
@@ -439,7 +419,7 @@ pub(crate) struct Shared {
 impl Shared {
     /// Lets a new transaction begin. A shutdown waits until the token is dropped.
     fn admit(&self, details: &Details) -> Result<TaskTrackerToken, BeginError> {
-        if self.mode.is_strict && !details.is_independent && Context::current().is_some() {
+        if !details.is_independent && Context::current().is_some() {
             return Err(BeginError::Nested);
         }
         // Taken first, so that a shutdown that begins now sees it.

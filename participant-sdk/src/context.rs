@@ -47,13 +47,11 @@ pub use self::layer::{
 use self::lessons::{Lesson, Lessons};
 use self::running::Running;
 use self::sightings::Sightings;
-use self::split::Splits;
 use self::statements::Statements;
 use self::tasks::Lineage;
 use self::uses::Uses;
 pub(crate) use self::uses::{Held, note_use_on_thread};
 pub use self::with::{InTransaction, WithTransaction};
-use crate::lone_commit::Watch;
 use pactum_proto::headers;
 pub(crate) use pactum_proto::headers::is_traceparent;
 pub use pactum_proto::headers::{BRANCHES_MAX, CONTEXT_HEADER, ENLISTED_HEADER, HeaderError, TIME_LEFT_MAX};
@@ -132,7 +130,7 @@ struct Enlisted {
     /// Closed when the branch that was begun last has enlisted.
     enlisting: Option<oneshot::Receiver<()>>,
     /// Set if the transaction can only abort: more than [`BRANCHES_MAX`] branches enlisted, a response could not be
-    /// understood, a closure that had joined it failed, or split work is refused.
+    /// understood, a closure that had joined it failed, or its work is split.
     broken: Option<AbortReason>,
     /// Whether some of the branches hold work that must not commit.
     is_rollback_only: bool,
@@ -143,7 +141,6 @@ struct Enlisted {
     /// Whether commit or abort has read the branches. Later ones would not be named.
     read: bool,
     running: Running,
-    splits: Splits,
     uses: Uses,
     sightings: Sightings,
     /// The clones of this context with which tasks have begun work.
@@ -153,8 +150,6 @@ struct Enlisted {
     has_reader: bool,
     statements: Statements,
     answer: Answer,
-    /// The branches of this process that could commit alone.
-    watches: Vec<Watch>,
 }
 
 /// What commit needs to know about the branches.
@@ -282,7 +277,7 @@ impl Context {
 
     /// Adds a branch that this process has enlisted.
     pub(crate) fn record_own(&self, branch: Branch) {
-        self.change(|enlisted| enlisted.add(branch));
+        self.lock().add(branch);
     }
 
     /// Whether another branch than this one is known.
@@ -316,12 +311,11 @@ impl Context {
 
     /// Adds a branch that no coordinator was told of. Returns false if commit or abort was called before.
     pub(crate) fn record_declared(&self, branch: Branch) -> bool {
-        self.change(|enlisted| {
-            if !enlisted.read {
-                enlisted.add(branch);
-            }
-            !enlisted.read
-        })
+        let mut enlisted = self.lock();
+        if !enlisted.read {
+            enlisted.add(branch);
+        }
+        !enlisted.read
     }
 
     /// Whether both are clones of one context. A service has another one for each call.
@@ -344,15 +338,6 @@ impl Context {
             may_miss: enlisted.unanswered > 0,
             broken: enlisted.failure(),
         }
-    }
-
-    /// Adds a branch that could commit alone.
-    pub(crate) fn watch(&self, watch: Watch) {
-        self.lock().watches.push(watch);
-    }
-
-    pub(crate) fn take_watches(&self) -> Vec<Watch> {
-        std::mem::take(&mut self.lock().watches)
     }
 
     /// Whether commit or abort was called.

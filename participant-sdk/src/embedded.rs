@@ -67,13 +67,12 @@ pub use pactum_coordinator::Config;
 pub use pactum_coordinator::decision_log::postgres::Credentials;
 
 use crate::application::Pactum;
-use crate::application::mode::{Mode, mode_options};
-use crate::application::{Builder, Tls};
+use crate::application::{Builder, CommitOrder, Tls};
 use crate::error::ConnectError;
 use crate::transport::here::{Answer, Calls, HERE, Opened, Services};
 
 impl Pactum {
-    /// Starts a coordinator inside this process, in [strict mode](crate#strict-mode).
+    /// Starts a coordinator inside this process.
     ///
     /// `log` is where it stores its decisions: `postgres://…`, a database of
     /// this service or another one, or `sqlite:FILE`. In PostgreSQL it creates a schema named `pactum`.
@@ -86,26 +85,9 @@ impl Pactum {
         Self::embedded_strict_with(log).start().await
     }
 
-    /// The same as [`embedded_strict`](Self::embedded_strict), without strict mode.
-    ///
-    /// # Errors
-    /// See [`EmbeddedError`]. Nothing is running.
-    #[doc(hidden)]
-    #[deprecated(note = "use `Pactum::embedded_strict`, which turns on strict mode")]
-    pub async fn embedded(log: impl Into<String>) -> Result<Self, EmbeddedError> {
-        Embedded::new(log).start().await
-    }
-
-    /// Settings for a coordinator inside this process, in [strict mode](crate#strict-mode). `log` is as for
+    /// Settings for a coordinator inside this process. `log` is as for
     /// [`embedded_strict`](Self::embedded_strict).
     pub fn embedded_strict_with(log: impl Into<String>) -> Embedded {
-        Embedded::new(log).strict()
-    }
-
-    /// The same as [`embedded_strict_with`](Self::embedded_strict_with), without strict mode.
-    #[doc(hidden)]
-    #[deprecated(note = "use `Pactum::embedded_strict_with`, which turns on strict mode")]
-    pub fn embedded_with(log: impl Into<String>) -> Embedded {
         Embedded::new(log)
     }
 }
@@ -119,7 +101,7 @@ pub struct Embedded {
     admin: Option<SocketAddr>,
     tls: Option<Tls>,
     credentials: Option<AssertUnwindSafe<Credentials>>,
-    mode: Mode,
+    commit_order: CommitOrder,
 }
 
 impl std::fmt::Debug for Embedded {
@@ -129,19 +111,22 @@ impl std::fmt::Debug for Embedded {
 }
 
 impl Embedded {
-    /// The default settings, without strict mode.
-    pub(crate) fn new(log: impl Into<String>) -> Self {
+    fn new(log: impl Into<String>) -> Self {
         Self {
             log: log.into(),
             config: Config::default(),
             admin: None,
             tls: None,
             credentials: None,
-            mode: Mode::default(),
+            commit_order: CommitOrder::default(),
         }
     }
 
-    mode_options!();
+    /// The commit order of transactions that do not choose one.
+    pub fn commit_order(mut self, order: CommitOrder) -> Self {
+        self.commit_order = order;
+        self
+    }
 
     /// Serves operators at this address: the console, metrics, health checks, and the command `pactum`. Default: no
     /// address. Addresses other than loopback need TLS and tokens, which are in the [config](Self::config).
@@ -182,7 +167,7 @@ impl Embedded {
     }
 
     async fn start_and_connect(self) -> Result<Pactum, EmbeddedError> {
-        let Self { log, config, admin, tls, credentials, mode } = self;
+        let Self { log, config, admin, tls, credentials, commit_order } = self;
         #[cfg(feature = "opentelemetry")]
         let config = if config.tracer.is_on() { config } else { Config { tracer: tracer(), ..config } };
         let (credentials, last_branches) = (credentials.map(|given| given.0), LastBranches::default());
@@ -191,7 +176,7 @@ impl Embedded {
         let running = Arc::new(Running(Mutex::new(Some(coordinator.in_process()))));
         let calls = Calls::new(last_branches, Arc::<Running>::clone(&running));
         let asked_to_stop = Arc::clone(&calls.stopping);
-        let mut builder = Builder::new([HERE]).here(calls, mode);
+        let mut builder = Builder::new([HERE]).here(calls).commit_order(commit_order);
         if let Some(tls) = tls {
             builder = builder.tls(tls);
         }

@@ -22,8 +22,7 @@ use crate::outcome::Outcome;
 /// Whether a failed request may have committed its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Certainty {
-    /// This request committed nothing, and it never will. A `COMMIT` of your own without
-    /// [strict mode](crate#strict-mode) can go unnoticed, as when its connection is lost.
+    /// This request committed nothing, and it never will.
     DidNotHappen,
     /// It may have committed, or may still commit. Ask with [`Pactum::outcome`](crate::Pactum::outcome).
     MayHaveHappened,
@@ -151,7 +150,7 @@ pub enum BeginError {
     /// [`Pactum::shutdown`](crate::Pactum::shutdown) was called.
     #[error("this process is shutting down, and begins no transactions")]
     ShuttingDown,
-    /// In [strict mode](crate#strict-mode): it would commit even if the transaction around it aborts.
+    /// The new transaction would commit even if the transaction around it aborts.
     #[error(
         "a transaction is open already: take part in it with `participate`, or begin this one with `independent()`"
     )]
@@ -166,8 +165,8 @@ pub enum BeginError {
 
 /// A commit or submit failed, or its outcome is not known.
 ///
-/// An *aborted* transaction is not an error. It is returned as [`Outcome::Aborted`], unless you use
-/// [`or_fail`](crate::application::Commit::or_fail).
+/// An abort is not among these. It is [`TransactionError::Aborted`], or [`Outcome::Aborted`] if you ask for the
+/// [`outcome`](crate::application::Commit::outcome).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommitError {
@@ -337,9 +336,6 @@ impl<E: From<TransactionError>> FromTransactionError for E {}
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransactionError {
-    /// The closure returned this error. The transaction aborts. It is also the source, so that its type can be found.
-    #[error("{0}")]
-    Failed(#[source] BoxError),
     /// The transaction aborted, and every branch is rolled back.
     #[error("transaction {id} aborted: {reason}")]
     Aborted {
@@ -354,7 +350,7 @@ pub enum TransactionError {
     /// The commit failed or its outcome is unknown. See [`CommitError::certainty`].
     #[error(transparent)]
     Commit(#[from] CommitError),
-    /// A branch has ended against the decision: by an operator, by a `COMMIT` of your own code, or because its reservation had
+    /// A branch has ended against the decision: by an operator, or because its reservation had
     /// expired. Or its end cannot be proved, as after a failover. The others follow the decision, so do not simply repeat the
     /// transaction.
     #[error("transaction {id} has {}, but {}", if outcome.is_committed() { "committed" } else { "aborted" }, damage(outcome))]
@@ -368,7 +364,7 @@ pub enum TransactionError {
 
 fn damage(outcome: &Outcome) -> &str {
     match outcome.abort_reason() {
-        Some(reason) if crate::lone_commit::outcome(reason).is_some() => &reason.message,
+        Some(reason) if crate::outcome::of_lone_commit(reason).is_some() => &reason.message,
         _ if outcome.heuristic() == Some(pactum_core::outcome::HeuristicOutcome::Hazard) => {
             "it cannot be proved that each branch has: compare the databases"
         }
@@ -392,7 +388,7 @@ impl TransactionError {
     /// Whether the transaction may have committed.
     pub fn certainty(&self) -> Certainty {
         match self {
-            Self::Failed(_) | Self::Aborted { .. } | Self::Begin(_) => Certainty::DidNotHappen,
+            Self::Aborted { .. } | Self::Begin(_) => Certainty::DidNotHappen,
             Self::Commit(error) => error.certainty(),
             Self::Heuristic { .. } => Certainty::MayHaveHappened,
         }

@@ -70,11 +70,11 @@
 //! Both connect to a coordinator, which `pactum serve` starts. A single service needs none: with the feature `embedded-lean`,
 //! `Pactum::embedded_strict` runs one inside it.
 //!
-//! # Strict mode
+//! # The rule
 //!
 //! **A program has the effect that it would have with nested local transactions, but atomically. Otherwise it gets an error and
 //! has no effect, or it is told that the outcome is unknown.** Each database has one local transaction, from its first use
-//! until the outermost commit. The word `strict` in a constructor's name stands for this rule. Pactum refuses:
+//! until the outermost commit. The word `strict` in a constructor's name stands for this rule, which always holds. Pactum refuses:
 //!
 //! * a `COMMIT` of your own in a branch;
 //! * work that would not see earlier writes of its transaction;
@@ -104,7 +104,6 @@ pub mod embedded;
 pub mod error;
 mod give_way;
 pub mod id;
-mod lone_commit;
 mod members;
 pub mod observe;
 mod outcome;

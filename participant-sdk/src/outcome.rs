@@ -3,13 +3,11 @@
 use pactum_core::coordinator::TransactionOutcome;
 use pactum_core::id::Branch;
 use pactum_core::outcome::HeuristicOutcome;
-use pactum_core::vote::AbortReason;
-
-use crate::lone_commit;
+use pactum_core::vote::{AbortCause, AbortReason};
 
 /// How a transaction was decided. This never changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "the transaction may have aborted: look at this, or use `or_fail()` on the commit or submit"]
+#[must_use = "the transaction may have aborted: look at this, or await the commit or submit without `outcome()`"]
 pub enum Outcome {
     /// The decision to commit is durable. Every branch has committed or will.
     Committed {
@@ -63,12 +61,14 @@ impl Outcome {
     pub(crate) fn aborted(reason: AbortReason) -> Self {
         Self::Aborted { reason, unfinished: Vec::new(), heuristic: None }
     }
+}
 
-    /// Aborted after a lone commit, with this reason.
-    pub(crate) fn of_lone_commit(reason: AbortReason, known: Option<Self>) -> Self {
-        let unfinished =
-            if let Some(Self::Aborted { unfinished, .. }) = known { unfinished } else { Vec::new() };
-        Self::Aborted { heuristic: lone_commit::outcome(&reason), reason, unfinished }
+/// How the branches have ended, if a participant has voted no because its work has committed alone, or may have.
+pub(crate) fn of_lone_commit(reason: &AbortReason) -> Option<HeuristicOutcome> {
+    match reason.cause() {
+        Some(AbortCause::LoneCommit) => Some(HeuristicOutcome::Mixed),
+        Some(AbortCause::SuspectedLoneCommit) => Some(HeuristicOutcome::Hazard),
+        Some(_) | None => None,
     }
 }
 
@@ -96,7 +96,7 @@ impl From<TransactionOutcome> for Standing {
                 Self::Decided(Outcome::Committed { read_only, unfinished, heuristic })
             }
             TransactionOutcome::Aborted { reason, unfinished, heuristic } => {
-                let heuristic = heuristic.or(lone_commit::outcome(&reason));
+                let heuristic = heuristic.or(of_lone_commit(&reason));
                 Self::Decided(Outcome::Aborted { reason, unfinished, heuristic })
             }
             TransactionOutcome::Unknown => Self::Unknown,

@@ -87,16 +87,9 @@ pub struct Participant {
 }
 
 impl Participant {
-    /// Settings for a participant, in [strict mode](crate#strict-mode). Takes the addresses of a cluster's coordinators, as
+    /// Settings for a participant. Takes the addresses of a cluster's coordinators, as
     /// `http://host:port`. One address is enough, since each coordinator names the others.
     pub fn builder_strict<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> ParticipantBuilder {
-        ParticipantBuilder::new(addresses).strict()
-    }
-
-    /// The same as [`builder_strict`](Self::builder_strict), without strict mode.
-    #[doc(hidden)]
-    #[deprecated(note = "use `Participant::builder_strict`, which turns on strict mode")]
-    pub fn builder<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> ParticipantBuilder {
         ParticipantBuilder::new(addresses)
     }
 
@@ -310,7 +303,6 @@ pub struct ParticipantBuilder {
     scan_interval: Duration,
     shutdown_grace: Duration,
     discovery: bool,
-    is_strict: bool,
     owner_grace: Duration,
     observer: Observer,
     here: Option<Calls>,
@@ -328,7 +320,6 @@ impl fmt::Debug for ParticipantBuilder {
 }
 
 impl ParticipantBuilder {
-    /// The default settings, without strict mode.
     pub(crate) fn new<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Self {
         Self {
             addresses: addresses.into_iter().map(Into::into).collect(),
@@ -339,7 +330,6 @@ impl ParticipantBuilder {
             scan_interval: SCAN_INTERVAL.get(),
             shutdown_grace: SHUTDOWN_GRACE_DEFAULT,
             discovery: true,
-            is_strict: false,
             owner_grace: OWNER_GRACE.get(),
             observer: Observer::default(),
             here: None,
@@ -350,12 +340,6 @@ impl ParticipantBuilder {
     /// Adds a resource. A participant needs 1 to [`RESOURCES_MAX`] resources with different names.
     pub fn resource(mut self, resource: impl Resource) -> Self {
         self.resources.push(Arc::new(resource));
-        self
-    }
-
-    /// Turns on [strict mode](crate#strict-mode) for its resources.
-    pub fn strict(mut self) -> Self {
-        self.is_strict = true;
         self
     }
 
@@ -472,7 +456,6 @@ impl ParticipantBuilder {
             last_session: AtomicU64::new(0),
             committed: Mutex::default(),
             last_branches: dialer.here.as_ref().map(|here| here.last_branches.clone()),
-            is_strict: self.is_strict,
             calls: crate::session::CallContexts::default(),
             reported: Reported::default(),
             availabilities: crate::session::availability::Availabilities::default(),

@@ -149,7 +149,6 @@ pub(crate) struct Shared {
     pub(crate) committed: Mutex<VecDeque<TransactionId>>,
     /// Those of the coordinator in this process, if there is one.
     pub(crate) last_branches: Option<pactum_guards::last_branch::LastBranches>,
-    pub(crate) is_strict: bool,
     pub(crate) calls: CallContexts,
     pub(crate) reported: Reported,
     pub(crate) availabilities: availability::Availabilities,

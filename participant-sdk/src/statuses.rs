@@ -24,7 +24,7 @@ fn of_transaction(error: &TransactionError) -> (Code, StatusCode) {
             (Code::FailedPrecondition, StatusCode::BAD_REQUEST)
         }
         TransactionError::Begin(BeginError::Unreachable(_) | BeginError::ShuttingDown) => UNAVAILABLE,
-        TransactionError::Begin(_) | TransactionError::Failed(_) => INTERNAL,
+        TransactionError::Begin(_) => INTERNAL,
         TransactionError::Commit(error) if error.certainty() == Certainty::DidNotHappen => UNAVAILABLE,
         TransactionError::Commit(_) | TransactionError::Heuristic { .. } => {
             (Code::Unknown, StatusCode::INTERNAL_SERVER_ERROR)

@@ -34,8 +34,7 @@ use uuid::Uuid;
 
 pub use self::contract::{ContractBroken, contract};
 #[cfg(feature = "embedded-lean")]
-#[expect(deprecated, reason = "released programs use `start`")]
-pub use self::service::{start, start_strict};
+pub use self::service::start_strict;
 pub use self::store::{StoreFault, check_store};
 pub use crate::application::faults::{Fault, Faults};
 use crate::resource::{BeginOptions, BranchContext, BranchError, PostgresBranch, PostgresResource, Resource};

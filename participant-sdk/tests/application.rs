@@ -56,7 +56,7 @@ async fn begin_makes_no_call_and_commit_names_what_enlisted() {
     assert_eq!(coordinator.calls(), []);
 
     let id = transaction.id();
-    let outcome = transaction.commit().wait_decision().await.unwrap();
+    let outcome = transaction.commit().wait_decision().outcome().await.unwrap();
     assert!(outcome.is_committed());
     let calls = coordinator.calls();
     assert_same(&calls);
@@ -91,14 +91,14 @@ async fn an_open_transaction_has_no_task_of_its_own() {
 #[tokio::test]
 async fn an_abort_is_an_outcome_with_its_reason() {
     let (_coordinator, pactum) = connected(|_, _| aborted(AbortKind::VotedNo)).await;
-    let outcome = with_two_branches(&pactum).await.commit().await.unwrap();
+    let outcome = with_two_branches(&pactum).await.commit().outcome().await.unwrap();
     assert_eq!(outcome.abort_reason().unwrap().kind, AbortKind::VotedNo);
 }
 
 #[tokio::test]
 async fn a_commit_whose_answer_was_lost_is_asked_for_again_with_the_same_gid_and_branches() {
     let (coordinator, pactum) = connected(in_turn([Reply::Cut, Reply::Cut, committed()])).await;
-    let outcome = with_two_branches(&pactum).await.commit().await.unwrap();
+    let outcome = with_two_branches(&pactum).await.commit().outcome().await.unwrap();
     assert!(outcome.is_committed());
     let calls = coordinator.calls();
     assert_eq!(calls.len(), 3);
@@ -115,7 +115,7 @@ async fn unknown_and_pending_are_asked_for_until_they_are_known() {
         aborted(AbortKind::LogRefused),
     ]))
     .await;
-    let outcome = with_two_branches(&pactum).await.commit().await.unwrap();
+    let outcome = with_two_branches(&pactum).await.commit().outcome().await.unwrap();
     assert_eq!(outcome.abort_reason().unwrap().kind, AbortKind::LogRefused);
     assert_eq!(coordinator.calls().len(), 4);
     assert_same(&coordinator.calls());
@@ -129,7 +129,7 @@ async fn a_commit_refused_for_now_is_repeated() {
         committed(),
     ]))
     .await;
-    assert!(with_two_branches(&pactum).await.commit().await.unwrap().is_committed());
+    assert!(with_two_branches(&pactum).await.commit().outcome().await.unwrap().is_committed());
     assert_same(&coordinator.calls());
 }
 
@@ -137,7 +137,7 @@ async fn a_commit_refused_for_now_is_repeated() {
 async fn what_was_always_refused_for_now_did_not_happen() {
     let (_coordinator, pactum) = simulated(|_, _| refused_for_now(ErrorCode::LogUnavailable)).await;
     let transaction = with_one_branch(&pactum, SHORT).await;
-    let error = transaction.commit().await.unwrap_err();
+    let error = transaction.commit().outcome().await.unwrap_err();
     assert!(matches!(error, CommitError::NotReached { .. }), "{error}");
     assert_eq!(error.certainty(), Certainty::DidNotHappen);
     assert!(error.to_string().contains("(PACTUM-0004 LOG_UNAVAILABLE)"), "{error}");
@@ -148,7 +148,7 @@ async fn a_commit_after_the_deadline_says_that_the_deadline_has_passed() {
     let (coordinator, pactum) = connected(|_, _| committed()).await;
     let transaction = with_one_branch(&pactum, Duration::from_millis(1)).await;
     tokio::time::sleep_until(transaction.deadline().into()).await;
-    let error = transaction.commit().await.unwrap_err();
+    let error = transaction.commit().outcome().await.unwrap_err();
     assert_eq!(error.certainty(), Certainty::DidNotHappen);
     assert!(error.to_string().ends_with("its deadline has passed"), "{error}");
     assert_eq!(coordinator.calls(), []);
@@ -160,7 +160,7 @@ async fn one_lost_answer_among_refusals_leaves_the_outcome_unknown() {
     let (_coordinator, pactum) =
         simulated(in_turn([Reply::Cut, refused_for_now(ErrorCode::LogUnavailable)])).await;
     let transaction = with_one_branch(&pactum, SHORT).await;
-    let error = transaction.commit().await.unwrap_err();
+    let error = transaction.commit().outcome().await.unwrap_err();
     assert!(matches!(error, CommitError::Unknown { .. }), "{error}");
 }
 
@@ -169,7 +169,7 @@ async fn past_the_deadline_the_outcome_is_unknown_and_says_what_to_ask() {
     let (_coordinator, pactum) = simulated(|_, _| Reply::Silence).await;
     let transaction = with_one_branch(&pactum, SHORT).await;
     let name = transaction.id();
-    let error = transaction.commit().await.unwrap_err();
+    let error = transaction.commit().outcome().await.unwrap_err();
     assert_eq!(error.certainty(), Certainty::MayHaveHappened);
     let CommitError::Unknown { id, branches, .. } = error else { panic!("{error}") };
     assert_eq!((id, branches), (name, vec![branch(1)]));
@@ -185,7 +185,7 @@ async fn no_record_and_forgotten_are_neither_commit_nor_abort() {
     ];
     for (reply, is_forgotten) in replies {
         let (_coordinator, pactum) = connected(move |_, _| reply()).await;
-        let error = with_two_branches(&pactum).await.commit().await.unwrap_err();
+        let error = with_two_branches(&pactum).await.commit().outcome().await.unwrap_err();
         assert_eq!(matches!(error, CommitError::Forgotten { .. }), is_forgotten, "{error}");
         assert_eq!(matches!(error, CommitError::NoRecord { .. }), !is_forgotten, "{error}");
         assert_eq!(error.certainty(), Certainty::MayHaveHappened);
@@ -196,7 +196,7 @@ async fn no_record_and_forgotten_are_neither_commit_nor_abort() {
 async fn a_refusal_for_good_carries_its_code() {
     let refuse = |_: usize, _: &Call| Reply::Error(call_error(ErrorCode::InvalidArgument, "no", None));
     let (coordinator, pactum) = connected(refuse).await;
-    let error = with_two_branches(&pactum).await.commit().await.unwrap_err();
+    let error = with_two_branches(&pactum).await.commit().outcome().await.unwrap_err();
     let refusal = error.refusal().unwrap();
     assert_eq!((refusal.code(), refusal.reason()), ("PACTUM-0001", "INVALID_ARGUMENT"));
     assert_eq!(error.certainty(), Certainty::DidNotHappen);
@@ -207,7 +207,7 @@ async fn a_refusal_for_good_carries_its_code() {
 async fn a_refusal_after_a_lost_answer_is_looked_up_with_the_branches() {
     let (coordinator, pactum) =
         connected(in_turn([Reply::Cut, refused(ErrorCode::TooOldToStart), committed()])).await;
-    assert!(with_two_branches(&pactum).await.commit().await.unwrap().is_committed());
+    assert!(with_two_branches(&pactum).await.commit().outcome().await.unwrap().is_committed());
     let calls = coordinator.calls();
     assert_same(&calls);
     assert!(matches!(calls[2], Call::GetTransaction(_)));
@@ -216,14 +216,14 @@ async fn a_refusal_after_a_lost_answer_is_looked_up_with_the_branches() {
 #[tokio::test]
 async fn nonsense_is_a_broken_contract_and_no_outcome() {
     let (_coordinator, pactum) = connected(|_, _| Reply::Nonsense).await;
-    let error = with_two_branches(&pactum).await.commit().await.unwrap_err();
+    let error = with_two_branches(&pactum).await.commit().outcome().await.unwrap_err();
     assert_eq!(error.certainty(), Certainty::ContractBroken);
 }
 
 #[tokio::test]
 async fn without_any_branch_commit_makes_no_call() {
     let (coordinator, pactum) = connected(|_, _| Reply::Silence).await;
-    let outcome = pactum.begin().await.unwrap().commit().await.unwrap();
+    let outcome = pactum.begin().await.unwrap().commit().outcome().await.unwrap();
     assert!(matches!(outcome, Outcome::Committed { read_only: true, .. }));
     assert_eq!(coordinator.calls(), []);
 }
@@ -234,7 +234,7 @@ async fn without_any_known_branch_but_with_a_lost_call_the_coordinator_compares_
     let (coordinator, pactum) = connected(|_, _| aborted(AbortKind::BranchSetDiffers)).await;
     let transaction = pactum.begin().await.unwrap();
     transaction.context().header_value();
-    let outcome = transaction.commit().await.unwrap();
+    let outcome = transaction.commit().outcome().await.unwrap();
     assert_eq!(outcome.abort_reason().unwrap().kind, AbortKind::BranchSetDiffers);
     let calls = coordinator.calls();
     assert!(matches!(&calls[..], [Call::Commit(commit)] if commit.branches.is_empty()));
@@ -248,14 +248,14 @@ async fn only_the_owner_can_say_that_a_lost_call_enlisted_nothing() {
     let (coordinator, pactum) = connected(move |_, _| Reply::Outcome(read_only.clone())).await;
     let transaction = pactum.begin().await.unwrap();
     transaction.context().header_value();
-    assert!(transaction.commit().await.unwrap().is_committed());
+    transaction.commit().await.unwrap();
 
     let transaction = pactum.begin().await.unwrap();
     transaction.context().header_value();
     let restarted = incarnation(3);
     coordinator.greet(welcome(Some(restarted), Gid::NIL));
     until_owned_by(&pactum, restarted).await;
-    let outcome = transaction.commit().await.unwrap();
+    let outcome = transaction.commit().outcome().await.unwrap();
     assert_eq!(outcome.abort_reason().unwrap().kind, AbortKind::BranchSetDiffers);
     let calls = coordinator.wait_for_calls(2).await;
     assert!(matches!(calls[..], [Call::Commit(_), Call::Abort(_)]));
@@ -268,7 +268,7 @@ async fn a_set_that_cannot_be_named_whole_is_aborted_and_never_committed() {
     for number in 0..65 {
         transaction.context().record_enlisted(branch(number));
     }
-    let outcome = transaction.commit().await.unwrap();
+    let outcome = transaction.commit().outcome().await.unwrap();
     assert_eq!(outcome.abort_reason().unwrap().kind, AbortKind::BranchSetDiffers);
     let calls = coordinator.wait_for_calls(1).await;
     assert!(matches!(calls[..], [Call::Abort(_)]));
@@ -338,7 +338,7 @@ async fn many_commits_at_once_travel_in_few_messages() {
     let (coordinator, pactum) = connected(|_, _| committed()).await;
     let mut commits = Vec::new();
     for _ in 0..1500 {
-        commits.push(with_two_branches(&pactum).await.commit().into_future());
+        commits.push(with_two_branches(&pactum).await.commit().outcome());
     }
     for outcome in futures::future::join_all(commits).await {
         assert!(outcome.unwrap().is_committed());
@@ -356,7 +356,7 @@ async fn another_coordinator_is_asked_when_the_owner_is_gone() {
     let transaction = with_two_branches(&pactum).await;
     assert_eq!(transaction.id().incarnation, owner.incarnation);
     owner.greet(Greeting::Refuse);
-    let outcome = transaction.commit().await.unwrap();
+    let outcome = transaction.commit().outcome().await.unwrap();
     assert_eq!(outcome.abort_reason().unwrap().kind, AbortKind::OwnerEnded);
     assert_same(&other.calls());
 }

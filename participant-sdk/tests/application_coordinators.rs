@@ -59,7 +59,7 @@ impl World {
     /// Commits such a transaction in a task. Returns when the call has reached the first coordinator.
     async fn committing(&self) -> (TransactionId, JoinHandle<Result<Outcome, CommitError>>) {
         let transaction = self.begun().await;
-        let committing = (transaction.id(), tokio::spawn(transaction.commit().into_future()));
+        let committing = (transaction.id(), tokio::spawn(transaction.commit().outcome()));
         self.one.wait_for_calls(1).await;
         committing
     }
@@ -109,7 +109,7 @@ async fn a_coordinator_that_another_one_names_is_used() {
     let transaction = owned_by(&world.pactum, incarnation(2)).await;
     transaction.context().record_enlisted(branch(1));
     let id = transaction.id();
-    assert!(transaction.commit().await.unwrap().is_committed());
+    transaction.commit().await.unwrap();
     assert_eq!(world.two.calls().iter().map(gid).collect::<Vec<_>>(), [id.gid]);
     assert_eq!(world.one.calls(), [], "its owner was there to be asked");
     // New transactions are spread over both, and each is committed at its owner.
@@ -232,7 +232,7 @@ async fn an_owner_that_hangs_is_passed_over() {
     transaction.context().record_enlisted(branch(1));
     transaction.context().record_enlisted(branch(2));
     let id = transaction.id();
-    let outcome = transaction.commit().await.unwrap();
+    let outcome = transaction.commit().outcome().await.unwrap();
     assert_eq!(outcome.abort_reason().unwrap().kind, AbortKind::OwnerEnded);
     world.assert_only(id);
 }
@@ -244,7 +244,7 @@ async fn a_slow_branch_does_not_make_a_decided_outcome_unknown() {
         if is_hasty { committed() } else { Reply::Silence }
     };
     let world = World::start(|_, _| Reply::Silence, waits_for_branches).await;
-    assert!(world.begun().await.commit().await.unwrap().is_committed());
+    world.begun().await.commit().await.unwrap();
 }
 
 /// A6: the lease of a dead owner can last for any time. Once it has expired the answer must come at once.
@@ -271,7 +271,7 @@ async fn who_knows_nothing_is_not_the_only_one_asked() {
     let world = World::start(|_, _| pending(), |_, _| aborted(AbortKind::OwnerEnded)).await;
     let transaction = world.begun().await;
     let id = transaction.id();
-    let outcome = transaction.commit().await.unwrap();
+    let outcome = transaction.commit().outcome().await.unwrap();
     assert_eq!(outcome.abort_reason().unwrap().kind, AbortKind::OwnerEnded);
     assert_eq!(world.two.calls().len(), 1);
     world.assert_only(id);
@@ -292,7 +292,7 @@ async fn a_submit_whose_owner_died_is_asked_about_and_never_submitted_anew() {
     let two = Coordinator::listen(&network, &["two:1"], incarnation(2), welcome(None, Gid::NIL), second);
     let pactum = connect(&network, &["one:1", "two:1"]).await;
     until(|| pactum.coordinators().len() == 2).await;
-    let submit = tokio::spawn(pactum.submit().operation("bank-a", "debit", "1").into_future());
+    let submit = tokio::spawn(pactum.submit().operation("bank-a", "debit", "1").outcome());
     let [Call::Submit(first)] = &one.wait_for_calls(1).await[..] else { panic!("not one submit") };
     network.close("one:1");
     one.greet(Greeting::Refuse);

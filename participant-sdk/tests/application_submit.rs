@@ -17,7 +17,7 @@ use pactum_proto::v1::pipeline_call::Call;
 async fn every_operation_travels_in_one_request() {
     let (coordinator, pactum) = connected(|_, _| committed()).await;
     let submit = pactum.submit().name("transfer").operation("bank-a", "debit", b"1".as_slice());
-    let outcome = submit.operation("bank-b", "credit", "2").await.unwrap();
+    let outcome = submit.operation("bank-b", "credit", "2").outcome().await.unwrap();
     assert!(outcome.is_committed());
     let calls = coordinator.calls();
     let [Call::Submit(submit)] = &calls[..] else { panic!("{calls:?}") };
@@ -33,7 +33,7 @@ async fn every_operation_travels_in_one_request() {
 #[tokio::test]
 async fn a_lost_answer_is_asked_for_with_the_same_gid_and_body() {
     let (coordinator, pactum) = connected(in_turn([Reply::Cut, Reply::Cut, pending(), committed()])).await;
-    assert!(pactum.submit().operation("bank-a", "debit", "1").await.unwrap().is_committed());
+    pactum.submit().operation("bank-a", "debit", "1").await.unwrap();
     let calls = coordinator.calls();
     assert_eq!((calls.len(), gids(&calls).len()), (4, 1));
     for call in &calls {
@@ -45,7 +45,7 @@ async fn a_lost_answer_is_asked_for_with_the_same_gid_and_body() {
 #[tokio::test]
 async fn a_gid_that_certainly_never_started_is_replaced() {
     let (coordinator, pactum) = connected(in_turn([refused(ErrorCode::TooOldToStart), committed()])).await;
-    assert!(pactum.submit().operation("bank-a", "debit", "1").await.unwrap().is_committed());
+    pactum.submit().operation("bank-a", "debit", "1").await.unwrap();
     let calls = coordinator.calls();
     assert_eq!((calls.len(), gids(&calls).len()), (2, 2));
 }
@@ -61,7 +61,7 @@ async fn a_gid_that_may_have_arrived_is_never_replaced() {
             _ => Reply::Outcome(TransactionOutcome::NoRecord),
         })
         .await;
-        let result = pactum.submit().operation("bank-a", "debit", "1").await;
+        let result = pactum.submit().operation("bank-a", "debit", "1").outcome().await;
         let calls = coordinator.calls();
         assert_eq!((calls.len(), gids(&calls).len()), (3, 1));
         assert!(matches!(calls[2], Call::GetTransaction(_)));
@@ -83,7 +83,7 @@ async fn an_incarnation_that_ended_before_anything_was_sent_is_left_for_the_next
     })
     .await;
     let pactum = coordinator.connect().await;
-    let submit = tokio::spawn(pactum.submit().operation("bank-a", "debit", "1").into_future());
+    let submit = tokio::spawn(pactum.submit().operation("bank-a", "debit", "1").outcome());
     coordinator.wait_for_calls(2).await;
     coordinator.greet(welcome(Some(second), Gid::NIL));
     assert!(submit.await.unwrap().unwrap().is_committed());
@@ -92,7 +92,7 @@ async fn an_incarnation_that_ended_before_anything_was_sent_is_left_for_the_next
 #[tokio::test]
 async fn a_submit_that_may_have_arrived_asks_the_others_for_the_same_gid() {
     let (owner, other, pactum) = with_failing_owner(|_, _| aborted(AbortKind::OwnerEnded)).await;
-    let submit = tokio::spawn(pactum.submit().operation("bank-a", "debit", "1").into_future());
+    let submit = tokio::spawn(pactum.submit().operation("bank-a", "debit", "1").outcome());
     let first = owner.wait_for_calls(1).await;
     owner.greet(Greeting::Refuse);
     let outcome = submit.await.unwrap().unwrap();
@@ -104,7 +104,7 @@ async fn a_submit_that_may_have_arrived_asks_the_others_for_the_same_gid() {
 async fn past_the_deadline_the_outcome_is_unknown() {
     let (coordinator, pactum) = simulated(|_, _| Reply::Silence).await;
     let submit = pactum.submit().operation("bank-a", "debit", "1").timeout(SHORT);
-    let error = submit.await.unwrap_err();
+    let error = submit.outcome().await.unwrap_err();
     assert_eq!(error.certainty(), Certainty::MayHaveHappened);
     assert_eq!(error.id().unwrap().gid, gid(&coordinator.calls()[0]));
 }
@@ -116,7 +116,7 @@ async fn large_submits_are_spread_over_messages_under_the_limit() {
     let submits = (0..12).map(|_| {
         let submit = pactum.submit().operation("bank-a", "debit", payload.clone());
         let submit = submit.operation("bank-b", "credit", payload.clone());
-        submit.operation("bank-c", "credit", payload.clone()).into_future()
+        submit.operation("bank-c", "credit", payload.clone()).outcome()
     });
     for outcome in futures::future::join_all(submits).await {
         assert!(outcome.unwrap().is_committed());
@@ -153,7 +153,7 @@ async fn what_breaks_a_limit_is_refused_before_anything_is_sent() {
         pactum.submit().operation("bank-a", "debit", "").timeout(Duration::ZERO),
     ];
     for submit in submits {
-        let error = submit.await.unwrap_err();
+        let error = submit.outcome().await.unwrap_err();
         assert!(matches!(error, CommitError::InvalidInput(_)), "{error}");
     }
     assert_eq!(coordinator.calls(), []);

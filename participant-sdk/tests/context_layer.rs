@@ -253,7 +253,7 @@ async fn the_traceparent_travels_with_the_transaction_unless_the_call_has_its_ow
     let begun = pactum.begin().traceparent(TRACEPARENT).await.unwrap();
     let response = client.begin(v1::BeginRequest::default()).with(&begun).await.unwrap();
     assert_eq!(response.into_inner().context, TRACEPARENT);
-    assert!(begun.commit().await.unwrap().is_committed());
+    begun.commit().await.unwrap();
 
     let context = context(OWNER);
     let mut request = tonic::Request::new(v1::BeginRequest::default());

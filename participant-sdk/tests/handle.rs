@@ -126,7 +126,7 @@ macro_rules! suite {
                 drop(numbers);
                 a.execute(insert(4)).await.unwrap();
                 assert_eq!(b.fetch_all(ALL).await.unwrap().len(), 2);
-                tx.commit().or_fail().await.unwrap();
+                tx.commit().await.unwrap();
                 assert_eq!(rows(&pool).await, [1, 2, 3, 4]);
             }
 
@@ -261,11 +261,6 @@ async fn a_handle_is_refused_where_nobody_sees_the_end_of_its_work() {
     for handle in [late, of_handler] {
         assert_refused(handle.execute(insert(1)).await.map(drop).map_err(Into::into), "participate");
     }
-
-    let lenient = crate::deprecated::lenient("memory:").await;
-    let database = lenient.postgres("other", Bank::open().await.outside).await.unwrap();
-    let done = lenient.atomic(async |tx| Ok(database.on(&tx).execute("SELECT 1").await.map(drop)?));
-    assert_refused(done.await, "strict mode");
 }
 
 #[tokio::test]
@@ -288,7 +283,7 @@ async fn no_half_of_a_task_commits() {
     let a = &database.on(tx.context());
     assert!(tx.context().spawn(|_| a.fetch_all(ALL)).await.unwrap().unwrap().is_empty());
     tokio::spawn(a.execute(insert(1))).await.unwrap().unwrap_err();
-    assert_refused(tx.commit().or_fail().await.map_err(Into::into), "tx.spawn");
+    assert_refused(tx.commit().await.map_err(Into::into), "tx.spawn");
 }
 
 #[tokio::test]

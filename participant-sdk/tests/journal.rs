@@ -136,7 +136,8 @@ async fn a_transaction_cannot_commit_without_its_receipt() {
             assert_fails(payments.reserve(&tx, request).await, words);
             Ok(())
         });
-        assert_eq!(ignoring.await.unwrap_err().certainty(), pactum::Certainty::DidNotHappen);
+        let error = ignoring.await.unwrap_err().downcast::<TransactionError>().unwrap();
+        assert_eq!(error.certainty(), pactum::Certainty::DidNotHappen);
     }
     // A reserve without an answer is watched until its deadline.
     shop.pool.run("UPDATE pactum_participant.journal SET deadline = now()").await;
@@ -172,7 +173,7 @@ async fn an_expired_reservation_is_a_heuristic_outcome_and_is_kept() {
         Ok(())
     });
     let error = late.await.unwrap_err();
-    assert!(matches!(error, TransactionError::Heuristic { .. }), "{error:?}");
+    assert!(matches!(error.downcast_ref(), Some(TransactionError::Heuristic { .. })), "{error:?}");
     pactum.begin().atomic_boxed(async |tx| Ok(payments.reserve(&tx, 8).await?)).await.unwrap();
     shop.pool.run("UPDATE pactum_participant.journal SET ended_at = now() - interval '8 days', deadline = '2000-01-01'")
     .await;

@@ -7,9 +7,9 @@ mod application_coordinators;
 mod application_submit;
 #[cfg(feature = "embedded-lean")]
 mod boxed;
+mod closures;
 mod common;
 mod context_layer;
-mod deprecated;
 #[cfg(feature = "all-tests")]
 mod handle;
 #[cfg(all(feature = "embedded-lean", feature = "journal"))]
@@ -19,12 +19,11 @@ mod logged;
 #[cfg(feature = "all-tests")]
 mod mysql_resource;
 mod network;
-#[cfg(feature = "embedded")]
-mod old_peers;
 mod participant;
 mod postgres_resource;
-mod released_names;
 mod script;
+#[cfg(feature = "embedded")]
+mod split;
 #[cfg(feature = "embedded")]
 mod store;
 #[cfg(feature = "all-tests")]

@@ -104,7 +104,7 @@ async fn after_a_crash_a_copy_with_the_same_disk_finishes_the_commit_once() {
         let tx = pactum.begin().await.unwrap();
         let id = tx.id();
         store.add(tx.context(), ("key".into(), 1)).await.unwrap();
-        assert!(tx.commit().wait_decision().await.unwrap().is_committed());
+        tx.commit().wait_decision().await.unwrap();
         until("the commit hook", async || disk.lock().unwrap().hanging > 0).await;
         drop(crashing);
 
@@ -196,7 +196,7 @@ async fn a_stuck_commit_holds_up_only_its_own_transaction_and_recovery_names_its
         branch.execute("SELECT pg_current_xact_id()").await.unwrap();
         branch.enlist().await.unwrap();
         store.add(tx.context(), ("key".into(), 1)).await.unwrap();
-        let outcome = tx.commit().wait_decision().await.unwrap();
+        let outcome = tx.commit().wait_decision().outcome().await.unwrap();
         assert!(outcome.is_committed(), "{outcome:?}");
     };
     let (stuck, crashing) = copy(&pactum, &disk, Fault::HangsBeforeCommit).await;

@@ -417,7 +417,7 @@ async fn after_a_wait_that_cannot_end_nothing_commits() {
         other.enlist().await?;
         branch.execute(MARK).await.ok();
         branch.enlist().await.ok();
-        Ok(tx.commit().or_fail().await?)
+        Ok(tx.commit().await?)
     };
     let error = stage.beside(Rival::CommittedInLocks, ignores_errors.boxed_local()).await.unwrap_err();
     assert!(error.to_string().contains("counter is behind"), "{error}");

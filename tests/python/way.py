@@ -82,7 +82,7 @@ async def main(setup: dict[str, Any]) -> None:
         await pool.open()
         pools.append(pool)
         databases.append(pactum.Postgres(name, url, pool=pool))
-    async with pactum.connect(setup["coordinator"], databases=databases, strict=True):
+    async with pactum.connect(setup["coordinator"], databases=databases):
         print("ready", flush=True)
         run = None
         while line := await asyncio.to_thread(sys.stdin.readline):

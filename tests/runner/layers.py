@@ -14,7 +14,7 @@ SOURCE = Path("participant-sdk/src")
 
 #: The modules that `lib.rs` declares, from the bottom to the top.
 LAYERS = {
-    "errors and ids": ["id", "lone_commit", "outcome", "error"],
+    "errors and ids": ["id", "outcome", "error"],
     "context": ["context", "access", "give_way", "snapshot"],
     "connections": ["transport", "members"],
     "participant": ["observe", "session", "participant"],

@@ -4,7 +4,7 @@ import shlex
 from dataclasses import dataclass
 
 import workspace
-from plan import CLIENT_PACKAGES, ONLY_IN_FULL
+from plan import ONLY_IN_FULL
 
 TEST = f"cargo test {' '.join(workspace.TESTED)} --test"
 LARGE = "PACTUM_SCALE=full"
@@ -50,7 +50,9 @@ WHOLE = {
     "combined_mutant": Layer("its random programs find faults between features", "tests/checks/combined_mutant"),
     "serial": Layer("concurrent programs with locks in any database", "tests/checks/serial --seed $SEED --rounds 200"),
     "serial_mutant": Layer("those programs leave wrong rows without the waiting rule", "tests/checks/serial_mutant"),
-    "serial_released": Layer("what released SDKs got right stays right", "tests/checks/serial_released --seed $SEED"),
+    "serial_daring": Layer(
+        "programs that the SDK may refuse leave no wrong rows", "tests/checks/serial --daring --seed $SEED --rounds 100"
+    ),
     "gauntlet": Layer("real processes and servers are killed", f"{GAUNTLET} --seed $SEED -o json"),
     "last_branch_gauntlet": Layer(
         "the same with the log in a bank's database", f"{GAUNTLET} last-branch --seed $SEED -o json"
@@ -82,8 +84,7 @@ WHOLE = {
     ),
     "gateway_clients": Layer("all clients of the gateway, and their READMEs", "tests/checks/gateway_clients"),
     "mysql_clients": Layer("the packages with MySQL and MariaDB, and the example", "tests/checks/mysql_clients"),
-    "released_clients": Layer("programs that were written for the packages of 0.4.0", "tests/checks/released_clients"),
-    "copied_helpers": Layer("the helpers that users have copied from earlier versions", "tests/checks/copied_helpers"),
+    "released_clients": Layer("the programs in the READMEs of the last release", "tests/checks/released_clients"),
     "client_speed": Layer(
         "each package beside the same calls by hand",
         f"{RELEASE} WARM_UP=10 ROUNDS=21 tests/frameworks/run --speed",
@@ -131,12 +132,11 @@ WHOLE = {
     ),
     "dependencies": Layer("licences, and unused dependencies", "tests/checks/dependencies"),
     "fuzz": Layer("Pactum's own parsers", "tests/checks/fuzz"),
-    "versions": Layer("released programs together with this version", "tests/checks/versions"),
+    "versions": Layer("programs of the last release together with this version", "tests/checks/versions"),
     "upgrade": Layer("a rolling upgrade of gateways and relay under load, and back", "tests/checks/upgrade"),
-    "interface": Layer("breaking changes of the libraries", "tests/checks/interface"),
+    "interface": Layer("breaking changes of `pactum` and `pactum-relay`", "tests/checks/interface"),
 }
 
-PACKAGES = " ".join(f"--client={name}" for name in CLIENT_PACKAGES)
 
 #: A layer whose name ends like this is a part of another. It must reach only the smaller minimums of tests/gate.txt.
 SHORT = ".short"
@@ -149,10 +149,6 @@ PARTS = {
         f" && PACTUM_SEED=$SEED {TEST} system ::cuts -- --include-ignored --test-threads 5",
     ),
     **{name: Layer("a few kills, in a debug build", f"{TEST} system {name}:: -- --ignored") for name in ONLY_IN_FULL},
-    "released_clients": Layer(
-        "the first variant of each package", f"tests/checks/released_clients --first-variants {PACKAGES}"
-    ),
-    "interface": Layer("since the last release only", "tests/checks/interface last"),
     "server_versions": Layer(
         "only the tests of the log, the SDK and the gateway",
         " && ".join(f"tests/checks/server_versions {age} log sdk gateway" for age in ("oldest", "newest")),
@@ -168,7 +164,16 @@ SOAK = {
     **{"exhaustive": 20, "majority": 60, "journal": 5, "simulation": 20, "full_stack": 40, "full_stack.short": 2},
     **{"relay_simulation": 10, "fuzz": 30},
     # Random programs, and whether they find faults that are put in
-    **{"ways": 30, "cuts": 100, "cuts.short": 20, "serial": 20, "gateway": 15, "repetitions": 30, "scenarios": 10},
+    **{
+        "ways": 30,
+        "cuts": 100,
+        "cuts.short": 20,
+        "serial": 20,
+        "serial_daring": 10,
+        "gateway": 15,
+        "repetitions": 30,
+        "scenarios": 10,
+    },
     **{"sql_mutants": 10, "ways_mutant": 60, "combined_mutant": 45, "serial_mutant": 5},
     # Kills and failovers
     **{"gauntlet": 60, "effects_gauntlet": 30, "keys_gauntlet": 20, "patroni": 30, "backups": 10},
@@ -188,18 +193,18 @@ SOAK = {
     },
     # Other builds of the same code
     **{"cargo_test": 20, "queries": 10, "lean": 10},
-    # All older releases
-    **{"versions": 60, "interface": 45, "serial_released": 60, "released_clients": 40, "copied_helpers": 10},
+    # The last release
+    **{"versions": 20},
 }
 
 #: These layers do little but compile. In a release run, they work in the background while others wait for timers.
-COMPILING = ("features", "interface.short", "rustdoc", "dependencies")
+COMPILING = ("features", "interface", "rustdoc", "dependencies")
 
 #: What needs a finished version: its packages, tutorials and interfaces, the upgrade to it, and its list of servers.
 RELEASE_RUN = (
     *COMPILING,
     *("checkout", "package", "release", "image", "tutorial", "book"),
-    *("upgrade", "released_clients.short", "server_versions.short"),
+    *("upgrade", "released_clients", "server_versions.short"),
 )
 
 BENCHMARKS = (*(name for name in LAYERS if name.endswith("_speed")), "instructions", "benches")

@@ -126,7 +126,7 @@ def rank(job: Job) -> tuple[bool, int]:
 
 
 #: The part of the clients' suite that CI repeats with a database in MariaDB.
-ON_MARIADB = ["--client=go", "--client=sqlalchemy:session", "test_mysql.py", "test_blocks.py", "test_services.py"]
+ON_MARIADB = ["--client=go", "--client=sqlalchemy", "test_mysql.py", "test_blocks.py", "test_services.py"]
 
 
 def counts_for(name: str, layer: str) -> bool:

@@ -20,11 +20,11 @@ TESTS = [
     "checks/majority scopes::two_*",
     *(f"coordinator/{module} *" for module in ("acts", "faults", "http", "lifecycle", "several", "transactions")),
     "coordinator/decision_log_postgres *::running::*",
-    *(f"sdk/{module} *" for module in ("application*", "context_layer", "deprecated", "participant")),
+    *(f"sdk/{module} *" for module in ("application*", "closures", "context_layer", "participant")),
     *(f"sdk/postgres_resource *::{module}::*" for module in ("at_commit", "begin", "contract", "votes")),
     *(f"gateway/{module} *" for module in ("aborts", "bad_input", "commits", "several", "stopping")),
     *(f"relay/{module} *" for module in ("bad_days", "publishing", "webhook")),
-    *(f"system/{module} *" for module in ("atomicity", "deprecated", "crash_points")),
+    *(f"system/{module} *" for module in ("atomicity", "closures", "crash_points")),
 ]
 
 #: Those among them that need another server.

@@ -103,7 +103,7 @@ pub async fn transfer_within(
         drop(tx.abort().await);
         return done;
     }
-    match tx.commit().await {
+    match tx.commit().outcome().await {
         Ok(outcome) => {
             done.told = told(&outcome);
             done.outcome = Some(outcome);

@@ -38,7 +38,7 @@ async fn debit(banks: &Banks) -> (Transaction, String) {
 async fn submit(pactum: &Pactum, key: &str, second: &str) -> Outcome {
     let debit =
         pactum.submit().name("transfer").operation("bank-a", APPLY, Entry::new(key, "1", -10).payload());
-    debit.operation("bank-b", second, Entry::new(key, "1", 10).payload()).await.unwrap()
+    debit.operation("bank-b", second, Entry::new(key, "1", 10).payload()).outcome().await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -82,7 +82,7 @@ async fn the_decision_is_in_the_log_when_commit_returns() {
     let other = pactum_coordinator::open_log(&cluster.log_url).await.unwrap();
     let (tx, _) = banks.begin(TIMEOUT, "1", 1).await;
     let id = tx.id();
-    assert!(tx.commit().wait_decision().await.unwrap().is_committed());
+    tx.commit().wait_decision().await.unwrap();
     let answers = other.look_up(&[id.gid]).await.unwrap();
     let [pactum_core::outcome::LookUpResult::Stands(record)] = &answers[..] else {
         panic!("there is no record: {answers:?}");
@@ -108,7 +108,7 @@ async fn a_no_vote_aborts_every_branch() {
     let mut branch = b.work(tx.context(), &Entry::new(&key, "1", 1)).await.unwrap();
     sqlx::query("insert into odd values (1)").execute(&mut *branch).await.unwrap();
     branch.enlist().await.unwrap();
-    let outcome = tx.commit().await.unwrap();
+    let outcome = tx.commit().outcome().await.unwrap();
     assert!(!outcome.is_committed(), "{outcome:?}");
     nothing_happened(&[a, b], &key).await;
 }
@@ -142,7 +142,7 @@ async fn a_nested_transaction_in_a_branch_is_a_savepoint() {
         assert!(b.books.ledger().await.unwrap().iter().all(|entry| entry.key != key), "not yet");
         branch.enlist().await.unwrap();
         if commits {
-            assert!(tx.commit().await.unwrap().is_committed());
+            tx.commit().await.unwrap();
             assert!(b.books.ledger().await.unwrap().contains(&Entry::new(&key, "1", 1)));
         } else {
             let _aborted = tx.abort().await.unwrap();
@@ -173,7 +173,7 @@ async fn a_read_only_branch_is_not_part_of_the_decision() {
     let id = tx.id();
     assert_eq!(a.audit(tx.context()).await.unwrap(), 10 * OPENING);
     b.apply(tx.context(), &Entry::new(&key, "1", 1)).await.unwrap();
-    let outcome = tx.commit().await.unwrap();
+    let outcome = tx.commit().outcome().await.unwrap();
     assert!(matches!(outcome, Outcome::Committed { read_only: false, .. }), "{outcome:?}");
     let log = pactum_coordinator::open_log(&cluster.log_url).await.unwrap();
     let answers = log.look_up(&[id.gid]).await.unwrap();
@@ -184,7 +184,7 @@ async fn a_read_only_branch_is_not_part_of_the_decision() {
     let id = tx.id();
     a.audit(tx.context()).await.unwrap();
     b.audit(tx.context()).await.unwrap();
-    let outcome = tx.commit().await.unwrap();
+    let outcome = tx.commit().outcome().await.unwrap();
     assert!(matches!(outcome, Outcome::Committed { read_only: true, .. }), "{outcome:?}");
     let answers = log.look_up(&[id.gid]).await.unwrap();
     assert!(matches!(answers[..], [pactum_core::outcome::LookUpResult::NoRecord]), "no row: {answers:?}");
@@ -215,7 +215,7 @@ async fn a_branch_that_writes_through_a_foreign_table_is_not_taken_for_read_only
     let mut branch = b.resource.begin(tx.context()).await.unwrap();
     sqlx::query("insert into far_ledger values ($1, '1', 1)").bind(&key).execute(&mut *branch).await.unwrap();
     branch.enlist().await.unwrap();
-    let outcome = tx.commit().await.unwrap();
+    let outcome = tx.commit().outcome().await.unwrap();
     assert!(!outcome.is_committed(), "{outcome:?}");
     assert_eq!(Books::open(&far).ledger().await.unwrap(), []);
     nothing_happened(&[a, b], &key).await;
@@ -230,7 +230,7 @@ async fn a_branch_that_postgresql_cannot_prepare_votes_no_with_the_reason() {
         let mut branch = b.work(tx.context(), &Entry::new(&key, "1", 1)).await.unwrap();
         sqlx::raw_sql(statement).execute(&mut *branch).await.unwrap();
         branch.enlist().await.unwrap();
-        let outcome = tx.commit().await.unwrap();
+        let outcome = tx.commit().outcome().await.unwrap();
         let reason = outcome.abort_reason().unwrap_or_else(|| panic!("{statement}: {outcome:?}"));
         assert!(reason.message.contains("PREPARE"), "{statement}: {reason:?}");
         nothing_happened(&[a, b], &key).await;
@@ -257,13 +257,14 @@ async fn a_transaction_without_branches_commits_and_one_with_an_unattached_resou
     let cluster = Cluster::start().await;
     let a = cluster.bank("bank-a").await;
     let pactum = cluster.application().await;
-    assert!(pactum.begin().await.unwrap().commit().await.unwrap().is_committed());
+    pactum.begin().await.unwrap().commit().await.unwrap();
     let key = fresh_key();
     let outcome = pactum
         .submit()
         .operation("bank-a", APPLY, Entry::new(&key, "1", -10).payload())
         .operation("bank-nowhere", APPLY, Entry::new(&key, "1", 10).payload())
         .timeout(Duration::from_secs(3))
+        .outcome()
         .await
         .unwrap();
     aborted_as(&outcome, AbortKind::NotAttached);

@@ -30,7 +30,7 @@ async fn a_coordinator_stays_for_a_transaction_that_has_not_enlisted_yet() {
     for bank in &banks {
         bank.apply(tx.context(), &entry).await.unwrap();
     }
-    tx.commit().or_fail().await.unwrap();
+    tx.commit().await.unwrap();
     tokio::time::timeout(SOON, stopping).await.unwrap().unwrap().unwrap();
     for bank in &banks {
         assert_eq!(bank.books.ledger().await.unwrap(), std::slice::from_ref(&entry));
@@ -52,7 +52,7 @@ async fn neither_a_branch_nor_a_commit_waits_for_its_deadline_if_the_coordinator
         for tx in &idle {
             bank.apply(tx.context(), &Entry::new(&fresh_key(), "2", 5)).await.unwrap_err();
         }
-        worked.commit().await.unwrap_err()
+        worked.commit().outcome().await.unwrap_err()
     };
     let error = tokio::time::timeout(SOON, Box::pin(failing)).await.unwrap();
     assert_eq!(error.certainty(), pactum::Certainty::DidNotHappen);

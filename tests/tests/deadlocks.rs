@@ -71,8 +71,10 @@ async fn of_two_transfers_in_opposite_order_one_commits_and_the_other_is_told_wh
     assert_fails(two, "canceling statement");
 
     let id = older.id();
-    assert!(matches!(older.commit().await.unwrap(), Outcome::Committed { .. }));
-    let Outcome::Aborted { reason, .. } = younger.commit().await.unwrap() else { panic!("it has aborted") };
+    older.commit().await.unwrap();
+    let Outcome::Aborted { reason, .. } = younger.commit().outcome().await.unwrap() else {
+        panic!("it has aborted")
+    };
     assert!(reason.is_deadlock(), "{reason}");
     assert!(reason.message.contains("in bank-a"), "{reason}");
     assert!(reason.message.contains(&id.gid.as_uuid().simple().to_string()), "{reason}");
@@ -156,8 +158,8 @@ async fn only_calls_behind_a_deadlock_that_can_run_again_give_way() {
             if are_repeated { Ok(()) } else { Err(String::from("a call has run once")) }
         })
         .await;
-        assert!(winner.commit().await.unwrap().is_committed());
-        assert!(bystander.commit().await.unwrap().is_committed());
+        winner.commit().await.unwrap();
+        bystander.commit().await.unwrap();
     };
     let (loser, others, ()) = tokio::join!(loser, others, close_the_circle);
     loser.unwrap();
@@ -179,10 +181,10 @@ async fn statements_that_are_sent_with_the_vote_take_part() {
     for bank in [&town.a, &town.b] {
         bank.resource.at_commit(younger.context(), add("1")).await.unwrap();
     }
-    let younger = tokio::spawn(async move { younger.commit().await });
+    let younger = tokio::spawn(async move { younger.commit().outcome().await });
     town.a.books.until_prepared(1).await;
     timeout(SOON, town.a.apply(older.context(), &entry("1"))).await.expect("it is noticed").unwrap();
-    assert!(older.commit().await.unwrap().is_committed());
+    older.commit().await.unwrap();
     let outcome = younger.await.unwrap().unwrap();
     assert!(outcome.abort_reason().is_some_and(AbortReason::is_deadlock), "{outcome:?}");
     town.nothing_is_left().await;
@@ -190,31 +192,20 @@ async fn statements_that_are_sent_with_the_vote_take_part() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_that_runs_at_the_vote_causes_no_deadlock_in_whatever_order_it_was_given() {
-    transfer_at_the_vote(Town::new().await, false).await;
-}
-
-/// All change the same two rows, and none runs twice. With `is_mixed`, some also use `begin` or work as a called service,
-/// for which strict mode would run their statements early.
-pub(crate) async fn transfer_at_the_vote(town: Town, is_mixed: bool) {
+    // All change the same two rows, and none runs twice.
+    let town = Town::new().await;
     let transfer = async |number: usize| {
         let mut banks = [("bank-a", &town.a), ("bank-b", &town.b)];
         banks.rotate_left(number % 2);
         if number.is_multiple_of(3) {
             let add = |submit: Submit, (name, _)| submit.operation(name, APPLY, entry("1").payload());
-            return banks.into_iter().fold(town.pactum.submit(), add).await.unwrap();
+            return banks.into_iter().fold(town.pactum.submit(), add).outcome().await.unwrap();
         }
         let tx = town.begin().await;
         for (_, bank) in banks {
-            // Every second one works as a called service does.
-            let called = Context::new(tx.id(), tx.time_left());
-            let context = if number % 3 == 1 || !is_mixed { tx.context() } else { &called };
-            if is_mixed && number.is_multiple_of(5) {
-                bank.apply(context, &entry(&(2 + number / 5).to_string())).await.unwrap();
-            }
-            bank.resource.at_commit(context, add("1")).await.unwrap();
-            called.enlisted().into_iter().for_each(|branch| tx.context().record_enlisted(branch));
+            bank.resource.at_commit(tx.context(), add("1")).await.unwrap();
         }
-        tx.commit().await.unwrap()
+        tx.commit().outcome().await.unwrap()
     };
     for _ in 0..4 {
         // Not more than fit into the pools.
@@ -372,18 +363,17 @@ async fn a_branch_that_was_aborted_during_its_begin_does_not_wait_for_a_second_c
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_that_waits_for_itself_is_told_so() {
-    wait_for_itself(Town::new().await, "the work in bank-a is split").await;
-}
-
-pub(crate) async fn wait_for_itself(town: Town, message: &str) {
+    let town = Town::new().await;
     let tx = town.begin().await;
     // It is still in use, so the second branch cannot continue it.
     let first = town.a.work(tx.context(), &entry("1")).await.unwrap();
     let again = timeout(SOON, town.a.apply(tx.context(), &entry("1"))).await.expect("it is noticed");
     again.unwrap_err();
     drop(first);
-    let Outcome::Aborted { reason, .. } = tx.commit().await.unwrap() else { panic!("it has aborted") };
-    assert!(reason.message.contains(message), "{reason}");
+    let Outcome::Aborted { reason, .. } = tx.commit().outcome().await.unwrap() else {
+        panic!("it has aborted")
+    };
+    assert!(reason.message.contains("the work in bank-a is split"), "{reason}");
     town.nothing_is_left().await;
 }
 
@@ -408,7 +398,7 @@ async fn a_deadlock_by_way_of_a_session_without_a_global_transaction_is_noticed(
     one.unwrap();
     two.unwrap_err();
     plain.await.unwrap().unwrap();
-    assert!(matches!(older.commit().await.unwrap(), Outcome::Committed { .. }));
+    older.commit().await.unwrap();
     let Outcome::Aborted { reason, .. } = younger.abort().await.unwrap() else { panic!("it has aborted") };
     assert!(reason.is_deadlock(), "{reason}");
     town.nothing_is_left().await;
@@ -442,7 +432,7 @@ async fn a_deadlock_through_the_pools_of_two_embedded_copies_is_noticed() {
     }
     let finish = async |(copy, tx, account)| {
         work(copy, 1 - copy, &tx, account).await.ok();
-        tx.commit().await.unwrap()
+        tx.commit().outcome().await.unwrap()
     };
     let ([first, second], [third, youngest]) = (holders, blocked);
     let all = join_all([(0, third, "1"), (1, youngest, "1"), (0, first, "3"), (1, second, "3")].map(finish));

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use pactum::embedded::Config;
-use pactum::{BoxError, Context, Pactum, PostgresResource, Statement, TransactionError};
+use pactum::{BoxError, Context, Pactum, PostgresResource, Statement};
 use pactum_coordinator::observe::{Observer, Step};
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
 use pactum_test_kit::postgres;
@@ -162,7 +162,7 @@ pub(crate) async fn transfer(
     pactum: &Pactum,
     [from, to]: &[PostgresResource; 2],
     key: &str,
-) -> Result<(), TransactionError> {
+) -> Result<(), BoxError> {
     pactum
         .atomic(async |tx| -> Result<_, BoxError> {
             apply(&mut *from.begin(&tx).await?, &Entry::new(key, "1", -3)).await?;
@@ -170,7 +170,6 @@ pub(crate) async fn transfer(
             Ok(())
         })
         .await
-        .map_err(|error| error.downcast().map_or_else(TransactionError::Failed, |own| *own))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -303,11 +302,11 @@ async fn statements_after_the_commit_are_refused() {
     let context = early.context().clone();
     bank.at_commit(&context, insert()).await.unwrap();
     bank.at_commit(&context, [insert(), insert()]).await.unwrap();
-    assert!(early.commit().await.unwrap().is_committed());
+    early.commit().await.unwrap();
     bank.at_commit(&context, insert()).await.unwrap_err();
     let empty = pactum.begin().await.unwrap();
     let context = empty.context().clone();
-    assert!(empty.commit().await.unwrap().is_committed());
+    empty.commit().await.unwrap();
     bank.at_commit(&context, insert()).await.unwrap_err();
     assert_eq!(databases.books[0].pool().value::<i64>("SELECT count(*) FROM later").await, 3);
     pactum.shutdown().await;
@@ -331,7 +330,7 @@ async fn statements_of_a_call_whose_answer_was_lost_abort_the_transaction() {
                 context.enlisted().into_iter().for_each(|branch| tx.context().record_enlisted(branch));
             }
         }
-        assert_eq!(tx.commit().await.unwrap().is_committed(), commits);
+        assert_eq!(tx.commit().outcome().await.unwrap().is_committed(), commits);
     }
     assert_eq!(databases.books[0].pool().value::<i64>("SELECT count(*) FROM calls").await, 1);
     pactum.shutdown().await;

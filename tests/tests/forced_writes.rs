@@ -74,7 +74,7 @@ async fn run(server: &PostgresServer, log_url: &str, work: Work, urls: &[String;
             // One bank votes no.
             let entry = Entry::new(&fresh_key(), "1", 1);
             let submit = banks.pactum.submit().operation("bank-a", "apply", entry.payload());
-            let outcome = submit.operation("bank-b", "refuse", entry.payload()).await.unwrap();
+            let outcome = submit.operation("bank-b", "refuse", entry.payload()).outcome().await.unwrap();
             assert!(!outcome.is_committed(), "{outcome:?}");
         } else {
             let (tx, _) = banks.begin(TIMEOUT, "1", 1).await;

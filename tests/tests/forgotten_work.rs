@@ -55,12 +55,12 @@ async fn a_forgotten_enlist_aborts_and_names_the_resource() {
     let banks = start().await;
     let tx = debit(&banks).await;
     drop(banks.b.work(tx.context(), &entry(5)).await.unwrap());
-    aborted_for(&banks, &tx.commit().await.unwrap(), &["bank-b", "enlist()"]).await;
+    aborted_for(&banks, &tx.commit().outcome().await.unwrap(), &["bank-b", "enlist()"]).await;
 
     // The same if it is the only branch, whose own database would decide.
     let tx = banks.pactum.begin().await.unwrap();
     drop(banks.b.work(tx.context(), &entry(5)).await.unwrap());
-    aborted_for(&banks, &tx.commit().await.unwrap(), &["bank-b", "enlist()"]).await;
+    aborted_for(&banks, &tx.commit().outcome().await.unwrap(), &["bank-b", "enlist()"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -68,7 +68,7 @@ async fn commit_aborts_if_a_branch_is_not_finished_and_the_branch_cannot_enlist_
     let banks = start().await;
     let tx = debit(&banks).await;
     let late = banks.b.work(tx.context(), &entry(5)).await.unwrap();
-    aborted_for(&banks, &tx.commit().await.unwrap(), &["bank-b", "in progress"]).await;
+    aborted_for(&banks, &tx.commit().outcome().await.unwrap(), &["bank-b", "in progress"]).await;
     let error = late.enlist().await.unwrap_err();
     assert!(format!("{error:?}").contains("has ended"), "{error:?}");
     assert_eq!(balances(&banks).await, (OPENING, OPENING));
@@ -81,7 +81,7 @@ async fn the_rest_commits_although_a_read_only_branch_was_dropped() {
     let mut look = banks.b.resource.begin_with(tx.context(), BeginOptions::new().read_only()).await.unwrap();
     sqlx::query("select from accounts").execute(&mut *look).await.unwrap();
     drop(look);
-    let outcome = tx.commit().await.unwrap();
+    let outcome = tx.commit().outcome().await.unwrap();
     assert!(outcome.is_committed(), "{outcome:?}");
     assert_eq!(balances(&banks).await, (OPENING - 5, OPENING));
 }
@@ -96,7 +96,7 @@ async fn the_rest_commits_although_a_begin_was_cancelled() {
     drop(begin);
     // The coordinator has been asked to take the branch, so commit has to name it.
     until("the enlisted branch", async || tx.enlisted().len() == 2).await;
-    let outcome = tx.commit().await.unwrap();
+    let outcome = tx.commit().outcome().await.unwrap();
     assert!(outcome.is_committed(), "{outcome:?}");
     assert_eq!(balances(&banks).await, (OPENING - 5, OPENING));
 }
@@ -153,7 +153,7 @@ async fn a_called_service_that_forgets_its_work_aborts_the_transaction() {
         }
         // The application commits although the call failed.
         let reason = if ends == Ends::TooLate { "cancelled half-way" } else { "bank-b" };
-        aborted_for(&banks, &tx.commit().await.unwrap(), &[reason]).await;
+        aborted_for(&banks, &tx.commit().outcome().await.unwrap(), &[reason]).await;
     }
 }
 

@@ -166,7 +166,7 @@ async fn credentials_are_replaced_under_load_and_nothing_is_aborted() {
         while !stop.load(Ordering::Relaxed) {
             // There and back, so that no account runs out of money however fast the machine is.
             let amount = if committed().is_multiple_of(2) { 1 } else { -1 };
-            let submit = submit(&pactum, &fresh_key(), "1", amount).timeout(TIMEOUT);
+            let submit = submit(&pactum, &fresh_key(), "1", amount).timeout(TIMEOUT).outcome();
             if let Outcome::Aborted { reason, .. } = submit.await.unwrap() {
                 panic!("aborted after {}: {reason}", committed());
             }

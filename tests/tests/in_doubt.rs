@@ -125,7 +125,7 @@ async fn a_backend_terminated_under_an_open_branch_aborts_the_transaction() {
     let query = "select count(pg_terminate_backend(pid)) from pg_stat_activity
                  where datname = current_database() and state = 'idle in transaction'";
     assert_eq!(b.books.pool().value::<i64>(query).await, 1);
-    let outcome = tx.commit().await.unwrap();
+    let outcome = tx.commit().outcome().await.unwrap();
     assert!(!outcome.is_committed(), "{outcome:?}");
     assert_eq!(a.books.ledger().await.unwrap(), []);
     banks.check([]).await;

@@ -115,8 +115,11 @@ async fn a_shutdown_refuses_new_transactions_and_warns_of_nothing() {
     let mut stopping = Box::pin(pactum.clone().shutdown());
     assert!(futures::poll!(&mut stopping).is_pending());
     let late = transfer(&pactum, &banks, &fresh_key()).await.unwrap_err();
-    assert!(matches!(late, TransactionError::Begin(BeginError::ShuttingDown)), "{late:?}");
-    let (outcome, ()) = tokio::join!(running.commit(), stopping);
+    assert!(
+        matches!(late.downcast_ref(), Some(TransactionError::Begin(BeginError::ShuttingDown))),
+        "{late:?}"
+    );
+    let (outcome, ()) = tokio::join!(running.commit().outcome(), stopping);
     assert!(outcome.unwrap().is_committed() && databases.settled(&key).await);
     assert_eq!(pactum.begin().await.unwrap_err(), BeginError::ShuttingDown);
     let said = std::fs::read_to_string(said.path()).unwrap();

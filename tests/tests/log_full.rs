@@ -89,7 +89,7 @@ async fn decisions_are_delivered_while_the_log_is_full() {
         stream.cut_all();
         refuse_writes(&log, "53100").await;
     };
-    let (outcome, ()) = futures::join!(async { tx.commit().wait_decision().await }, cut);
+    let (outcome, ()) = futures::join!(async { tx.commit().wait_decision().outcome().await }, cut);
     assert!(outcome.unwrap().is_committed());
     stream.refuse(false);
     b.books.until_entries(1).await;

@@ -25,7 +25,7 @@ async fn decision_meets(cut: Cut) {
     let id = tx.id();
     // The statement holds the gid as sixteen bytes.
     proxy.arm(cut, id.gid.as_uuid().as_bytes());
-    let outcome = tx.commit().await;
+    let outcome = tx.commit().outcome().await;
     proxy.fired(1).await;
     let told = outcome.as_ref().map_or(Told::Unknown, pactum_tests::history::told);
     let definite = definite_outcome(pactum, id, &transfer.branches).await;
@@ -134,7 +134,7 @@ async fn an_unknown_outcome_is_an_error_that_names_the_transaction_and_its_branc
     let pactum = Pactum::builder_strict([c.url()]).grace(Duration::from_secs(1)).connect().await.unwrap();
     let banks @ Banks { coordinator: c, pactum, .. } = &Banks { pactum, ..Banks::around(c, None).await };
     let (tx, transfer) = banks.begin(Duration::from_secs(5), "1", 5).await;
-    let committing = async { tx.commit().await };
+    let committing = async { tx.commit().outcome().await };
     let outage = async {
         c.paused().await;
         server.kill().unwrap();

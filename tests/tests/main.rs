@@ -4,13 +4,13 @@
 
 mod atomicity;
 mod catch_up;
+mod closures;
 mod conformance;
 mod console;
 mod coordinator_stop;
 mod copies;
 mod crash_points;
 mod deadlocks;
-mod deprecated;
 mod effects_gauntlet;
 mod embedded;
 mod first_hour;

@@ -56,7 +56,7 @@ async fn a_participant_that_is_slow_to_commit_delays_no_other() {
     let banks @ Banks { a, b, pactum, .. } = &Banks::around(c, Some(At::Pause("decision-received", 1))).await;
     // An application that waits only for the decision is answered at once.
     let (tx, Transfer { key, .. }) = banks.begin(TIMEOUT, "1", 5).await;
-    assert!(tx.commit().wait_decision().await.unwrap().is_committed());
+    tx.commit().wait_decision().await.unwrap();
     b.role.paused().await;
     // The outer branch waits for its turn, and other transactions commit beside it.
     for account in ["2", "3", "4"] {
@@ -116,7 +116,7 @@ async fn late_requests_for_one_transaction_do_not_affect_the_next() {
             assert_eq!(states, [decided, decided]);
         }
         b.apply(&context, &entries[1].1).await.unwrap();
-        let outcome = tx.commit().await.unwrap();
+        let outcome = tx.commit().outcome().await.unwrap();
         assert!(outcome.is_committed(), "{outcome:?}");
         let mut done = first.clone();
         (done.key, done.id, done.entries, done.branches) = (key, Some(id), entries, context.enlisted());

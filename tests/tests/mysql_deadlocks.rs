@@ -87,8 +87,10 @@ async fn one_commits(one: (&Pactum, [&Shop; 2]), two: (&Pactum, [&Shop; 2])) {
         (Err(_), Ok(())) => (second, first),
         other => panic!("one of them can go on: {other:?}"),
     };
-    assert!(matches!(winner.commit().await.unwrap(), Outcome::Committed { .. }));
-    let Outcome::Aborted { reason, .. } = loser.commit().await.unwrap() else { panic!("it has aborted") };
+    winner.commit().await.unwrap();
+    let Outcome::Aborted { reason, .. } = loser.commit().outcome().await.unwrap() else {
+        panic!("it has aborted")
+    };
     assert!(reason.is_deadlock(), "{reason}");
     for shop in one.1 {
         assert_eq!(shop.pieces().await, 1);

@@ -22,7 +22,7 @@ async fn deposit(pactum: &Pactum, bank: &impl Teller, key: &str) -> (Transaction
     let tx = pactum.begin().timeout(std::time::Duration::from_secs(20)).await.unwrap();
     let (id, context) = (tx.id(), tx.context().clone());
     bank.apply(&context, &Entry::new(key, "1", 5)).await.unwrap();
-    let outcome = tx.commit().await;
+    let outcome = tx.commit().outcome().await;
     (id, context.enlisted(), outcome.as_ref().map_or(Told::Unknown, told))
 }
 

@@ -67,9 +67,9 @@ async fn two_operators_who_resolve_during_a_commit_get_the_same_outcome_as_the_a
         // In every second round the operators come first.
         let (commit, one, two) = if round % 2 == 0 {
             let (one, two) = futures::join!(resolve("one"), resolve("two"));
-            (tx.commit().await, one, two)
+            (tx.commit().outcome().await, one, two)
         } else {
-            futures::join!(async { tx.commit().await }, resolve("one"), resolve("two"))
+            futures::join!(async { tx.commit().outcome().await }, resolve("one"), resolve("two"))
         };
         let committed = commit.is_ok_and(|outcome| outcome.is_committed());
         for answer in [one, two] {
@@ -113,7 +113,8 @@ async fn a_branch_that_stays_prepared_is_shown_with_its_age_and_what_it_waits_fo
     database.arm(Cut::Outage, "COMMIT PREPARED");
     let (tx, _) = banks.begin(TIMEOUT, "1", 1).await;
     let gid = digits(tx.id());
-    let (outcome, ()) = futures::join!(async { tx.commit().wait_decision().await }, database.fired(1));
+    let (outcome, ()) =
+        futures::join!(async { tx.commit().wait_decision().outcome().await }, database.fired(1));
     assert!(outcome.unwrap().is_committed());
     let listed = async |older: Duration| {
         let older_than = Some(older.try_into().unwrap());
@@ -154,7 +155,7 @@ async fn a_commit_hook_that_fails_or_panics_is_repeated_and_never_becomes_an_abo
         .operation("stubborn", "print", Vec::new())
         .timeout(TIMEOUT)
         .wait_decision();
-    let outcome = submit.await.unwrap();
+    let outcome = submit.outcome().await.unwrap();
     assert!(outcome.is_committed());
     let shown = until("four attempts to commit", async || {
         let request =

@@ -184,7 +184,7 @@ async fn the_log_fails((fail, repair): Fault) {
 
     let proposed = names(shop.sell_into(fail).await, "log");
     assert_eq!(proposed.downcast_ref().map(TransactionError::certainty), Some(Certainty::MayHaveHappened));
-    let refused = names(soon(open.remove(0).commit().or_fail()).await, "log");
+    let refused = names(soon(open.remove(0).commit()).await, "log");
     assert_eq!(refused.certainty(), Certainty::DidNotHappen);
     names(shop.run(NOTE, &[&shop.orders, &shop.audit]).await, "log");
     names(soon(shop.pactum.catch_up(&shop.orders).after(&shop.audit)).await, "log");
@@ -200,7 +200,7 @@ async fn the_log_fails((fail, repair): Fault) {
     // open all the time. Both commit once the log is back.
     repair(&shop.failing).unwrap();
     shop.sells_again(2).await;
-    open.remove(0).commit().or_fail().await.unwrap();
+    open.remove(0).commit().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -254,7 +254,7 @@ async fn idle_branches_and_plain_statements_outlast_an_outage() {
     shop.sells_again(1).await;
     job.execute("COMMIT").await.unwrap();
     audit.execute(NOTE).await.unwrap();
-    selling.commit().or_fail().await.unwrap();
+    selling.commit().await.unwrap();
     let notes = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM notes");
     assert_eq!(notes.fetch_one(&mut job).await.unwrap(), 3);
 }

@@ -1,7 +1,6 @@
 //! Transactions whose work has several parts in one database, or in nested closures. What all ways can express is in
 //! the suite of all ways.
 
-use std::future::IntoFuture as _;
 use std::time::Duration;
 
 use pactum::resource::BeginOptions;
@@ -56,7 +55,7 @@ async fn a_call_that_continues_earlier_work_and_loses_its_answer_aborts_the_tran
             call(&bank, &tx, 1, *answered).await;
         }
         let commits = !answers.contains(&false);
-        assert_eq!(tx.commit().await.unwrap().is_committed(), commits, "{answers:?}");
+        assert_eq!(tx.commit().outcome().await.unwrap().is_committed(), commits, "{answers:?}");
         assert_eq!(added(&bank.books).await, if commits { 2 } else { 0 }, "{answers:?}");
     }
 }
@@ -75,7 +74,7 @@ async fn a_read_only_part_sees_earlier_work_and_can_be_dropped() {
     reader.leave().await;
     add(&bank.resource, tx.context(), 2).await.unwrap();
     assert_eq!(seen(&mut *begin(read_only).await).await, 7);
-    assert!(tx.commit().await.unwrap().is_committed());
+    tx.commit().await.unwrap();
     assert_eq!(added(&bank.books).await, 7);
 }
 
@@ -91,7 +90,7 @@ async fn half_of_a_closure_that_has_joined_is_not_committed() {
     });
     tokio::select! {
         _ = Box::pin(joined.with(&context)) => unreachable!(),
-        outcome = async { half_done.notified().await; tx.commit().await } => assert!(!outcome.unwrap().is_committed()),
+        outcome = async { half_done.notified().await; tx.commit().outcome().await } => assert!(!outcome.unwrap().is_committed()),
     }
     assert_eq!(added(&bank.books).await, 0);
 }
@@ -111,7 +110,7 @@ async fn half_of_a_closure_that_still_runs_when_its_service_answers_is_not_commi
     let answer_and_commit = async {
         half_done.notified().await;
         context.enlisted().into_iter().for_each(|branch| tx.context().record_enlisted(branch));
-        tx.commit().await.unwrap()
+        tx.commit().outcome().await.unwrap()
     };
     tokio::select! {
         _ = Box::pin(joined.with(&context)) => unreachable!(),
@@ -126,7 +125,7 @@ async fn a_forgotten_part_aborts_the_earlier_work_too() {
     let tx = pactum.begin().await.unwrap();
     add(&bank.resource, tx.context(), 5).await.unwrap();
     drop(bank.resource.begin(tx.context()).await.unwrap());
-    assert!(!tx.commit().await.unwrap().is_committed());
+    assert!(!tx.commit().outcome().await.unwrap().is_committed());
     assert_eq!(added(&bank.books).await, 0);
 }
 
@@ -137,7 +136,7 @@ async fn a_commit_that_is_dropped_leaves_no_lock_until_the_deadline() {
     for polls in 0..4 {
         let tx = pactum.begin().timeout(Duration::from_mins(10)).await.unwrap();
         call(&bank, &tx, 1, true).await;
-        let mut commit = tx.commit().into_future();
+        let mut commit = tx.commit().outcome();
         for poll in 0..polls {
             if poll > 0 {
                 tokio::task::yield_now().await;
@@ -166,7 +165,7 @@ async fn a_closure_that_joins_in_a_service_and_fails_aborts_whatever_the_transpo
     for branch in context.enlisted() {
         tx.context().record_enlisted(branch);
     }
-    assert!(!tx.commit().await.unwrap().is_committed());
+    assert!(!tx.commit().outcome().await.unwrap().is_committed());
     assert_eq!(added(&bank.books).await, 0);
 }
 

@@ -99,7 +99,7 @@ async fn a_restarted_coordinator_does_not_continue_open_transactions() {
     let (tx, Transfer { branches, .. }) = banks.begin(TIMEOUT, "1", 9).await;
     let id = tx.id();
     c.restart(None).await;
-    let told = tx.commit().await.map(|outcome| pactum_tests::history::told(&outcome));
+    let told = tx.commit().outcome().await.map(|outcome| pactum_tests::history::told(&outcome));
     assert_ne!(told.unwrap_or(Told::Unknown), Told::Committed);
     assert_eq!(definite_outcome(pactum, id, &branches).await, Told::Aborted);
     let next = banks.until_commit("2", 1).await;

@@ -41,13 +41,14 @@ async fn meet_all_faults(books: &[Books], account: &str) {
         for fault in FAULTS {
             faults.next_commit(fault);
         }
-        assert!(pactum.begin().await.unwrap().commit().await.unwrap().is_committed());
+        pactum.begin().await.unwrap().commit().await.unwrap();
         assert_eq!(faults.unused(), FAULTS.len());
         for fault in FAULTS {
             let answer = if way == "submit" {
                 names
                     .iter()
                     .fold(pactum.submit(), |submit, name| submit.operation(name, "add", account))
+                    .outcome()
                     .await
             } else {
                 let tx = pactum.begin().await.unwrap();
@@ -60,7 +61,7 @@ async fn meet_all_faults(books: &[Books], account: &str) {
                         branch.enlist().await.unwrap();
                     }
                 }
-                tx.commit().wait_decision().await
+                tx.commit().wait_decision().outcome().await
             };
             expected += i64::from(fault == Fault::UnknownCommitted);
             for books in books {
@@ -76,7 +77,7 @@ async fn meet_all_faults(books: &[Books], account: &str) {
             check_answer(&pactum, fault, answer).await;
         }
     }
-    assert!(pactum.submit().operation(names[0], "add", account).await.unwrap().is_committed());
+    pactum.submit().operation(names[0], "add", account).await.unwrap();
     pactum.shutdown().await;
 }
 
@@ -120,7 +121,7 @@ async fn a_mysql_server_that_is_not_durable_is_accepted_only_for_tests() {
             let mut branch = shop.begin(tx.context()).await.unwrap();
             sqlx::query("INSERT INTO orders VALUES (1)").execute(&mut *branch).await.unwrap();
             branch.enlist().await.unwrap();
-            check_answer(&pactum, fault, tx.commit().await).await;
+            check_answer(&pactum, fault, tx.commit().outcome().await).await;
         }
         let rows = sqlx::query("SELECT id FROM orders FOR UPDATE NOWAIT").fetch_all(&pool).await.unwrap();
         assert_eq!(rows.len(), 1, "{kind}");

@@ -65,8 +65,8 @@ async fn the_log_a_pool_and_the_gateway_follow_a_promotion() {
     let (_gateway, address) = gateway::start(&pactum, databases, Observer::default()).await.unwrap();
     let front = &gateway::through(address, "front", &old.url("front")).unwrap();
     let with_pool = async || {
-        anyhow::ensure!(insert(&pactum, &shop).await?.commit().await?.is_committed());
-        Ok(())
+        insert(&pactum, &shop).await?.commit().await?;
+        anyhow::Ok(())
     };
     until("a commit with the pool", with_pool).await;
     until("a commit through the gateway", async || through(front).await).await;
@@ -130,8 +130,8 @@ async fn branches_are_ended_at_the_new_primary_while_the_former_one_still_answer
     old.set("default_transaction_read_only", "off").unwrap();
 
     let commit = async || {
-        anyhow::ensure!(insert(&pactum, &shop).await?.commit().wait_decision().await?.is_committed());
-        Ok(())
+        insert(&pactum, &shop).await?.commit().wait_decision().await?;
+        anyhow::Ok(())
     };
     until("a commit", commit).await;
     until("its row at the new primary", async || new.count("postgres", "items") > 0).await;

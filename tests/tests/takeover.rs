@@ -33,7 +33,7 @@ async fn every_branch_aborts_although_the_coordinator_dies_while_it_sends_aborts
         assert!(stored.is_empty(), "an abort needs no record: {stored:?}");
         c.restart(None).await;
     };
-    let (answer, ()) = futures::join!(async { submit.timeout(TIMEOUT).await }, dying);
+    let (answer, ()) = futures::join!(async { submit.timeout(TIMEOUT).outcome().await }, dying);
     assert!(!answer.is_ok_and(|outcome| outcome.is_committed()));
     for books in [&a.books, &b.books, &refusing.books] {
         books.until_prepared(0).await;
@@ -162,7 +162,7 @@ async fn many_unfinished_transactions_are_recovered_while_new_ones_commit() {
     let transfers = futures::future::join_all((0..TRANSFERS).map(async |n| {
         // Accounts that do not exist, so that no transfer waits for another one's row.
         let (key, account) = (fresh_key(), format!("missing-{n}"));
-        let answer = submit(pactum, &key, &account, 1).timeout(TIMEOUT).wait_decision().await;
+        let answer = submit(pactum, &key, &account, 1).timeout(TIMEOUT).wait_decision().outcome().await;
         ([Entry::new(&key, &account, -1), Entry::new(&key, &account, 1)], answer.ok())
     }));
     let outage = async {

@@ -45,7 +45,7 @@ async fn mutual_tls_works_with_configured_and_discovered_coordinators() {
 
     // Enough transactions for both coordinators.
     for _ in 0..8 {
-        let outcome = submit(&pactum, &fresh_key(), "1", 5).timeout(TIMEOUT).await.unwrap();
+        let outcome = submit(&pactum, &fresh_key(), "1", 5).timeout(TIMEOUT).outcome().await.unwrap();
         assert!(outcome.is_committed(), "{outcome:?}");
     }
     for ((participant, books), change) in banks.into_iter().zip([-40, 40]) {

@@ -136,7 +136,7 @@ def test_the_python_sdk_records_commits_and_aborts(shop: Shop, receiver: Receive
                 async with database.begin() as connection:
                     await connection.execute("INSERT INTO numbers VALUES (%s)", [number])
 
-    with pactum.connect(coordinator.url, databases=databases, strict=True):
+    with pactum.connect(coordinator.url, databases=databases):
         with pactum.transaction() as untraced:
             insert(0)
         with request() as committed, pactum.transaction():

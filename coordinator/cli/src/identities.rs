@@ -100,7 +100,7 @@ pub(crate) struct Identities(DocumentMut);
 const HEAD: &str = "# Who may use a Pactum coordinator. Written by `pactum token` and `pactum ca`, and by hand; tokens \
     themselves are not here.\n";
 
-/// The two names of the tables. Operators' tokens keep the older one, which older coordinators read.
+/// The two names of the tables. Operators' tokens are written under the first.
 const TABLES: [&str; 2] = ["token", "identity"];
 
 /// Mode bits that would give others too much access. The modes 600 and 640 have none of them.

@@ -9,7 +9,7 @@ use pactum_test_kit::postgres;
 use serde_json::Value;
 
 use crate::support::page::block_after;
-use crate::support::{Folder, Ran, Run as _, Running, column, get, pactum, read, run, serve, until};
+use crate::support::{Folder, Ran, Run as _, Running, column, get, pactum, run, serve, until};
 
 struct Scene {
     servers: [PostgresServer; 3],
@@ -206,6 +206,10 @@ fn a_server_that_hangs_or_is_read_only_is_not_shown_as_well() {
     assert_eq!(problems(&doctor), [(format!("log {}", scene.address(1)), "bad".to_owned())]);
 }
 
+/// Gives an empty log the schema that it had before its last migration.
+const BACK_TO_SCHEMA_6: &str = "DROP TABLE pactum.audit_copies; ALTER TABLE pactum.log_state DROP COLUMN token; \
+     DELETE FROM pactum.migrations WHERE version = 7";
+
 /// The coordinator's role may not make tables.
 #[test]
 fn the_advice_for_an_empty_replacement_works() {
@@ -218,7 +222,7 @@ fn the_advice_for_an_empty_replacement_works() {
         server.sql("log", "CREATE ROLE serving_role LOGIN PASSWORD 'serving'");
         server.sql("log", grants);
         // The rights on the audit are passed on by an upgrade.
-        server.sql("log", block_after(&read("docs/reference/old-versions.md"), "### Undo schema 7", "sql"));
+        server.sql("log", BACK_TO_SCHEMA_6);
     }
     migrate();
     let urls = servers

@@ -8,10 +8,8 @@ mod servers;
 
 use std::path::PathBuf;
 
-use pactum_test_kit::Psql as _;
 use serde_json::Value;
 
-use crate::support::page::block_after;
 use crate::support::{Folder, Running, document, find, in_repository, run, server_with};
 
 fn fixture(name: &str) -> PathBuf {
@@ -67,29 +65,6 @@ fn a_postgresql_log_of_the_first_version_is_read_whole_from_a_dump() {
     assert_eq!(status["cluster"], "f47d0b89cb2d", "{status}");
     let old = find(&status["incarnations"], "incarnation", invoice["incarnation"].as_str().unwrap());
     assert!(old["doubted"].as_bool() == Some(true) && status["switches"].as_u64() > Some(0), "{status}");
-}
-
-/// Everything that decides whether a version accepts a log: columns, constraints, indexes and the applied steps.
-const SCHEMA: &str = "SELECT table_name || '.' || column_name || ' ' || data_type || ' ' || is_nullable \
-       FROM information_schema.columns WHERE table_schema = 'pactum' \
-     UNION ALL SELECT conrelid::regclass || ' ' || pg_get_constraintdef(oid) FROM pg_constraint \
-       WHERE connamespace = 'pactum'::regnamespace \
-     UNION ALL SELECT indexdef FROM pg_indexes WHERE schemaname = 'pactum' \
-     UNION ALL SELECT version || ' ' || encode(checksum, 'hex') FROM pactum.migrations ORDER BY 1";
-
-#[test]
-fn the_manual_says_how_to_give_a_log_back_the_schema_of_the_first_version() {
-    let manual = include_str!("../../../docs/reference/old-versions.md");
-    let undo = block_after(manual, "### Undo schema 4", "sql");
-    let (server, _) = server_with("old");
-    server.run_script("old", &fixture("log-postgres.sql")).unwrap();
-    let log = server.create_database("new").unwrap();
-    run(&["log", "migrate", "--log", &log]).exits(0);
-    let old = server.sql("old", SCHEMA);
-    assert_ne!(server.sql("new", SCHEMA), old);
-    server.sql("new", undo);
-    assert_eq!(server.sql("new", SCHEMA), old);
-    run(&["log", "migrate", "--log", &log]).exits(0);
 }
 
 #[test]

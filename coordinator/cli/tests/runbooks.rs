@@ -30,6 +30,7 @@ runbooks!(
     on_call,
     order,
     outages,
+    released_work,
     replacement,
     restore,
     snapshots,

@@ -102,7 +102,7 @@ async fn operators_see_list_and_resolve_what_a_dev_coordinator_does() {
         participant.enlister().enlist(tx.context(), resource, BranchId::new(branch)).await.unwrap();
     }
     let gid = tx.id().gid.to_string();
-    assert!(tx.commit().await.unwrap().is_committed());
+    tx.commit().await.unwrap();
     let refused = coordinator.ask(&["tx", "resolve", &gid, "--reason", "too late", "--yes"]);
     refused.exits(6).says("ALREADY_COMMITTED (PACTUM-0007)");
     // The end of its branches is recorded with a delay.

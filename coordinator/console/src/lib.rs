@@ -34,7 +34,6 @@ use tonic::service::Routes;
 
 pub use console::{Console, Service};
 pub use pactum_access::gate::{Access, Gate};
-pub use pactum_access::{calls, identities, operator, saved_text};
 
 impl Console {
     /// Everything that the admin address serves, behind the gate: calls, pages, and other routes.

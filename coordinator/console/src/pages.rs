@@ -9,7 +9,6 @@ mod frame;
 mod help;
 mod heuristics;
 mod login;
-mod moved;
 mod overview;
 mod transaction;
 pub(super) mod transactions;
@@ -47,7 +46,6 @@ pub(super) fn routes(console: Console) -> Router {
         .route("/logout", post(login::log_out))
         .route("/events", get(live::events))
         .route("/assets/{name}", get(assets::serve))
-        .merge(moved::routes())
         .fallback(not_found)
         .with_state(console)
 }

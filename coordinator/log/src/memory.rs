@@ -47,7 +47,7 @@ struct Shared {
     gate: tokio::sync::RwLock<()>,
 }
 
-// Released programs rely on this. The gate has no data that a panic could leave half changed.
+// The gate has no data that a panic could leave half changed.
 impl std::panic::RefUnwindSafe for Shared {}
 
 #[derive(Debug, Default)]

@@ -14,7 +14,7 @@ use super::vanished;
 const ABORT_GROUPS_MAX: usize = 64;
 
 /// Lists all processes, sorted by host. `silent` has the addresses of running coordinators that have written no note,
-/// such as those of older versions.
+/// as when their role may not.
 pub(crate) fn nodes(cluster: &Cluster, silent: impl Iterator<Item = String>) -> Vec<v1::Node> {
     let own = v1::Node { is_here: true, ..cluster.own.node.clone() };
     let mut nodes: Vec<v1::Node> = cluster.others.iter().map(|note| note.node.clone()).chain([own]).collect();

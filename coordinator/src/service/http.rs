@@ -24,7 +24,7 @@ use http::request::Parts;
 use http::{StatusCode, Version};
 use pactum_core::id::TransactionId;
 use pactum_core::spelling::DESCRIPTION_LABEL;
-use pactum_proto::error::{ErrorCode, ErrorFacts, invalid_argument, status};
+use pactum_proto::error::{ErrorCode, invalid_argument, status};
 use pactum_proto::frames::transactions_service_server::TransactionsService as _;
 use pactum_proto::headers::EnlistedHeader;
 use pactum_proto::v1;
@@ -121,29 +121,9 @@ async fn submit(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answe
         read(&body)?;
     let id = id_of(&owners, &transaction, &from).await?;
     let details = Some(requests::ordered(details(name, labels, &from), order.as_deref())?);
-    let call = |form| {
-        let operations = requests::operations(&operations, form)?;
-        let (id, details) = (Some(id.into()), details.clone());
-        Ok::<_, Status>(Call::Submit(v1::SubmitRequest {
-            id,
-            operations,
-            details,
-            timeout,
-            wait: wait.into(),
-        }))
-    };
-    let mut heard = owners.outcome(id, call(payload::exact)?, &from).await;
-    // An older coordinator may have run this request, and stored the digest of its rounded numbers. The gid has been
-    // used, so the second call starts nothing.
-    let differs =
-        |status: &Status| ErrorFacts::from_status(status).known() == Some(ErrorCode::RequestDiffers);
-    if heard.as_ref().is_err_and(differs)
-        && !owners.is_own(id)
-        && let Ok(rounded) = call(payload::rounded)
-    {
-        heard = owners.outcome(id, rounded, &from).await;
-    }
-    Ok(answer(id, heard?, &from))
+    let operations = requests::operations(&operations)?;
+    let request = v1::SubmitRequest { id: Some(id.into()), operations, details, timeout, wait: wait.into() };
+    Ok(answer(id, owners.outcome(id, Call::Submit(request), &from).await?, &from))
 }
 
 async fn commit(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer {

@@ -104,25 +104,6 @@ async fn a_coordinator_of_another_log_at_the_owners_address_is_not_asked() {
     assert_eq!((status, &asked["state"]), (200, &json!("pending")));
 }
 
-/// An older coordinator rounds the numbers before it makes the digest.
-#[tokio::test]
-async fn a_submit_that_an_older_coordinator_committed_may_be_repeated() {
-    let (older, newer) = Node::pair(config()).await;
-    let mut bank = older.participant("bank-a").await;
-    let (_, drawn) = send(&older, "/v1/draw", JSON, "").await;
-    let submit = |payload| submit_of(&drawn["transaction"], payload);
-    let rounded = submit("[1.5, 100000000000000.0]");
-    tokio::join!(send(&older, "/v1/submit", JSON, &rounded), bank.vote_commit());
-    older.coordinator.kill();
-    let name = format!("{}-0", drawn["transaction"].as_str().unwrap());
-    newer.log.end_incarnation(parse_context(&name).unwrap().0.incarnation).await.unwrap();
-    until("the takeover", async || newer.coordinator.transactions_open() == 1).await;
-    let (_, answer) = send(&newer, "/v1/submit", JSON, &submit("[1.50, 99999999999999.99]")).await;
-    assert_eq!(answer["state"], "committed", "{answer}");
-    let (_, answer) = send(&newer, "/v1/submit", JSON, &submit("[1.6, 99999999999999.99]")).await;
-    assert_eq!(answer["error"]["reason"], "REQUEST_DIFFERS", "{answer}");
-}
-
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
 /// Settings with TLS and identities, and clients without and with a certificate.

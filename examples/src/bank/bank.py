@@ -14,7 +14,7 @@ database = psycopg.connect(url, autocommit=True)
 database.execute("CREATE TABLE IF NOT EXISTS account AS SELECT 100::bigint AS balance")
 
 bank = pactum.Postgres("bank-b", url)
-pactum.connect(coordinator, databases=[bank], strict=True)
+pactum.connect(coordinator, databases=[bank])
 
 
 def service(request, start_response):

@@ -47,13 +47,13 @@ async fn main() -> anyhow::Result<()> {
 
     println!("1. Both directories take their file.");
     let tx = publish(&pactum, &left, &right, "soup 4.00").await?;
-    let outcome = tx.commit().await?;
+    let outcome = tx.commit().outcome().await?;
     show(&outcome, &left, &right)?;
     ensure!(outcome.is_committed() && both_say(&left, &right, "soup 4.00")?, "both must be published");
 
     println!("2. The right directory takes {RIGHT_BYTES_MAX} bytes at most. It gets more, and votes no.");
     let long = format!("soup 5.00 {}", "(with bread) ".repeat(9));
-    let outcome = publish(&pactum, &left, &right, &long).await?.commit().await?;
+    let outcome = publish(&pactum, &left, &right, &long).await?.commit().outcome().await?;
     show(&outcome, &left, &right)?;
     ensure!(!outcome.is_committed() && both_say(&left, &right, "soup 4.00")?, "neither may change");
 
@@ -63,7 +63,7 @@ async fn main() -> anyhow::Result<()> {
     // Block all changes to the left directory. It then cannot vote, so the transaction stays undecided until `frozen`
     // is dropped.
     let frozen = left.freeze().await?;
-    let committing = tokio::spawn(tx.commit().wait_decision().into_future());
+    let committing = tokio::spawn(tx.commit().wait_decision().outcome());
     seen(&mut votes, gid).await.context("the right vote did not arrive")?;
     drop((right_attached, right));
     println!("   the right participant has voted, and is now lost");

@@ -58,7 +58,7 @@ async fn publish(coordinator: &str, identity: Tls, text: &str, resources: &[&str
     let submit = resources
         .iter()
         .fold(pactum.submit(), |submit, resource| submit.operation(*resource, "publish", payload.clone()));
-    let outcome = submit.await?;
+    let outcome = submit.outcome().await?;
     println!("{outcome:?}");
     ensure!(outcome.is_committed(), "nothing was published");
     Ok(())

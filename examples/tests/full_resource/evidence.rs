@@ -35,7 +35,7 @@ async fn a_restarted_participant_deletes_only_the_evidence_of_finished_transacti
     outer.publish(tx.context(), "second", *b"text").await?;
     inner.publish(tx.context(), "second", *b"text").await?;
     let keeps_undecided = inner.freeze().await?;
-    let committing = tokio::spawn(tx.commit().wait_decision().into_future());
+    let committing = tokio::spawn(tx.commit().wait_decision().outcome());
     until(|| outer.promises().unwrap() == 1).await;
     let keeps_unfinished = outer.freeze().await?;
     drop(keeps_undecided);

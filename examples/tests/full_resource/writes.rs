@@ -8,15 +8,14 @@ use pactum_examples::full_resource::{FileResource, Publication};
 const VERSIONS: [&str; 4] = ["notes", "draft", "proof", "final"];
 
 #[tokio::test]
-async fn the_later_write_wins_in_one_branch_in_several_and_in_a_submit() {
+async fn the_later_write_wins_in_one_branch_and_in_several() {
     let place = tempfile::tempdir().unwrap();
     let any_port = ([127, 0, 0, 1], 0).into();
     let config = Config { listen: any_port, admin_listen: any_port, ..Config::default() };
     let log = open_log(&format!("sqlite:{}", place.path().join("decisions.db").display())).await.unwrap();
     let coordinator = Coordinator::start(Listeners::bind(&config).await.unwrap(), log, config).unwrap();
     coordinator.ready().await;
-    #[expect(deprecated, reason = "strict mode refuses two operations for one resource")]
-    let pactum = Pactum::connect(coordinator.public_url()).await.unwrap();
+    let pactum = Pactum::connect_strict(coordinator.public_url()).await.unwrap();
     let files = FileResource::open("files", &place.path().join("files"), 64).unwrap();
     let participant = Participant::builder_strict([coordinator.public_url()])
         .resource(files.clone())
@@ -27,15 +26,12 @@ async fn the_later_write_wins_in_one_branch_in_several_and_in_a_submit() {
     let enlister = participant.enlister();
 
     for order in [CommitOrder::Unlimited, CommitOrder::Bounded, CommitOrder::None] {
-        let [begun, apart, submitted] =
-            ["begun", "enlisted", "submitted"].map(|way| format!("{way}.{}", order.name()));
+        let [begun, apart] = ["begun", "enlisted"].map(|way| format!("{way}.{}", order.name()));
         let tx = pactum.begin().commit_order(order).await.unwrap();
-        let mut submit = pactum.submit().commit_order(order);
         for (version, number) in VERSIONS.into_iter().zip([3, 1, 4, 2]) {
             files.publish(tx.context(), &begun, version.as_bytes()).await.unwrap();
-            submit = submit.operation("files", "publish", format!("{submitted}\n{version}").into_bytes());
 
-            // A resource that was written for 0.2.0 takes a branch for each write.
+            // A resource may also take a branch for each write.
             let id = BranchId::new(number);
             let name = enlister.prepared_name(tx.id(), id).unwrap();
             let branch = BranchContext { name, deadline: tx.context().deadline() };
@@ -43,13 +39,12 @@ async fn the_later_write_wins_in_one_branch_in_several_and_in_a_submit() {
             enlister.enlist(tx.context(), files.name(), id).await.unwrap();
         }
         assert_eq!(tx.context().enlisted().len(), 1 + VERSIONS.len());
-        assert!(tx.commit().await.unwrap().is_committed());
-        submit.or_fail().await.unwrap();
+        tx.commit().await.unwrap();
         // On a slow disk, the answer comes before the last commit.
         while files.promises().unwrap() > 0 {
             tokio::task::yield_now().await;
         }
-        for name in [begun, apart, submitted] {
+        for name in [begun, apart] {
             assert_eq!(files.published(&name).unwrap().unwrap(), b"final", "{name}");
         }
     }

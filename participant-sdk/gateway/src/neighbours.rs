@@ -99,9 +99,8 @@ impl Neighbours {
         dial(owner).await.ok()?;
         let (address, gone) = (format!("http://gateway-{owner}:1"), CancellationToken::new());
         let connector = connector(owner, gone.clone());
-        #[expect(deprecated, reason = "each client of the gateway chooses its own mode")]
         let builder = || {
-            Pactum::builder([&address])
+            Pactum::builder_strict([&address])
                 .connector(connector.clone())
                 .discovery(false)
                 .grace(NEIGHBOUR_ANSWER.get())

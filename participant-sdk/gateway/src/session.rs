@@ -314,7 +314,7 @@ async fn or_never(future: Option<impl Future<Output = ()>>) {
 
 /// Commits a root whose own branch can commit. Returns a warning for the client, or its error.
 async fn decide(commit: Commit, context: &Context) -> (Ending, Result<Option<Report>, Report>) {
-    match commit.await {
+    match commit.outcome().await {
         Ok(outcome) if outcome.heuristic().is_some() => {
             let why =
                 "a branch has ended against the decision, or its end cannot be proved: compare the databases";

@@ -270,7 +270,7 @@ async fn one_transaction_spans_a_client_and_a_rust_service_on_mariadb() {
     let response = [(http::HeaderName::from_static("pactum-enlisted"), branch.parse().unwrap())];
     transaction.context().record_response(&response.into_iter().collect());
     work(transaction.context(), 3).await;
-    assert!(transaction.commit().await.unwrap().is_committed());
+    transaction.commit().await.unwrap();
     let rows: Vec<i32> = pool.column("SELECT id FROM items ORDER BY id FOR UPDATE").await;
     assert_eq!((rows, stand.items().await), (vec![2, 3], [vec![2, 3], vec![]]));
 }

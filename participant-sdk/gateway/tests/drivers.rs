@@ -225,7 +225,7 @@ async fn a_gateway_that_has_never_attached_stops_without_a_wait_for_that() {
     ATTACH_WITHIN.set(Duration::from_millis(10));
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let pactum =
-        Pactum::builder([format!("http://{}", silent.local_addr().unwrap())]).connect_lazy().unwrap();
+        Pactum::builder_strict([format!("http://{}", silent.local_addr().unwrap())]).connect_lazy().unwrap();
     let database = Database::new("a", &server().create_database("unattached").unwrap()).unwrap();
     let mut options = Options::default();
     options.drain = NEVER;

@@ -1,6 +1,5 @@
 //! The tests of the gateway, on real servers. `tests/src/ways` and the command's tests have more.
 
-#![expect(deprecated, reason = "each client of the gateway chooses its own mode")]
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic like the test itself")]
 
 mod aborts;

@@ -114,7 +114,7 @@ async fn start(shop: &Shop, stock: &str, options: Options) -> (Gateway, u16, u16
     }
     let orders = format!("postgres://app:secret@localhost:{}/{}", server().port(), shop.orders.name);
     let databases = vec![Database::new("orders", &orders).unwrap(), Database::new("stock", stock).unwrap()];
-    let pactum = Pactum::embedded(&shop.orders.url).await.unwrap();
+    let pactum = Pactum::embedded_strict(&shop.orders.url).await.unwrap();
     let gateway = Gateway::start(pactum, databases, options).await.unwrap();
     let ports = (listen(&gateway).await, listen_for_stock(&gateway, None).await);
     (gateway, ports.0, ports.1)

@@ -71,7 +71,7 @@ async fn an_unfit_tenant_failing_branches_and_a_missing_relay_are_reported_until
     sql("t3", OLD_MESSAGE);
 
     let admin = pactum_process::free_address();
-    let pactum = Pactum::embedded_with(server.url("postgres")).admin(admin).start().await.unwrap();
+    let pactum = Pactum::embedded_strict_with(server.url("postgres")).admin(admin).start().await.unwrap();
     let (admin, host) = (format!("http://{admin}"), format!("localhost:{}", server.port()));
     let databases = TENANTS.map(|name| as_given(name, &format!("postgres://app:secret@{host}/{name}")));
     let gateway = Gateway::start(pactum, databases.into(), Options::default()).await.unwrap();

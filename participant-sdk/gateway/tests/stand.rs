@@ -101,7 +101,7 @@ impl Stand {
         FIRST_ANSWER_WITHIN.set(NEVER);
         ATTACH_WITHIN.set(NEVER);
         FIRST_LOOK_WITHIN.set(NEVER);
-        let pactum = Pactum::embedded(&shop.orders.url).await.unwrap();
+        let pactum = Pactum::embedded_strict(&shop.orders.url).await.unwrap();
         let url = |name| format!("postgres://app:secret@localhost:{}/{name}", server.port());
         let databases = vec![database("a", &url(&shop.orders.name)), database("b", &url(&shop.stock.name))];
         let gateway = Gateway::start(pactum.clone(), databases, options).await.unwrap();

@@ -98,7 +98,7 @@ async fn a_database_that_lets_the_gateway_in_and_is_then_slow_counts_as_down() {
     let mut blocker = postgres::connect(&slow).await;
     blocker.run("BEGIN; ALTER VIEW pg_prepared_xacts OWNER TO other").await;
 
-    let pactum = Pactum::embedded(&quick).await.unwrap();
+    let pactum = Pactum::embedded_strict(&quick).await.unwrap();
     let databases = vec![Database::new("quick", &quick).unwrap(), Database::new("slow", &slow).unwrap()];
     let gateway = Gateway::start(pactum, databases, Options::default()).await.unwrap();
     assert!(gateway.not_ready().concat().contains("slow"));

@@ -128,24 +128,6 @@ async fn the_work_chooses_its_transaction_on_a_pool_of_one() {
 }
 
 #[tokio::test]
-async fn the_work_may_send_set_transaction() {
-    let shop = crate::stand::Shop::open().await;
-    idempotency::install(&shop.pool).await.unwrap();
-    #[expect(deprecated, reason = "strict mode refuses SET TRANSACTION on a borrowed pool")]
-    let pactum = Pactum::embedded(database()).await.unwrap();
-    let orders = pactum.postgres("orders", shop.pool.clone()).await.unwrap();
-    for sql in ["SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", "SET TRANSACTION READ ONLY"] {
-        for result in [1, 2] {
-            let work = async |tx: Context| {
-                text(&mut *orders.begin(&tx).await?, sql).await?;
-                Ok::<_, BoxError>(result)
-            };
-            assert_eq!(pactum.idempotent(&orders, &key(sql), work).await.unwrap(), 1);
-        }
-    }
-}
-
-#[tokio::test]
 async fn other_processes_and_clients_of_sql_wait_for_the_work_until_its_deadline() {
     const WAITS: &str =
         "SELECT 'yes' FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'";
@@ -218,6 +200,6 @@ async fn a_repetition_waits_for_the_transaction_that_an_inner_key_names() {
     branch.enlist().await.unwrap();
     assert_eq!(sqlx::query(RENAME).bind(name).execute(&service.outside).await.unwrap().rows_affected(), 1);
     service.expect_in_use(key("inner")).await;
-    open.commit().or_fail().await.unwrap();
+    open.commit().await.unwrap();
     assert_eq!(service.repeat(key("inner")).await.unwrap(), "1");
 }

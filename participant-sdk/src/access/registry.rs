@@ -26,7 +26,6 @@ use super::owners::Owner;
 use super::{Access, Asker, Event, OpenBranches, RequestId, Role, State};
 use crate::context::Context;
 use crate::context::savepoint::use_innermost;
-use crate::lone_commit::Watch;
 
 /// The branches that this process has begun at one resource, until their first hook. `L` is an open local transaction.
 pub(crate) struct Registry<L>(Mutex<Records<L>>);
@@ -41,9 +40,6 @@ struct Record<L> {
     access: Access<L, Caller>,
     /// The wakers of the tasks that wait for their turn.
     wakers: Vec<(RequestId, Waker)>,
-    /// For each branch that the program could commit by sending its own `COMMIT`, a handle that shows whether it has
-    /// done so.
-    watches: Vec<(BranchId, Watch)>,
     /// The owners of the requests of handles. A job is listed only until it is detached.
     owners: Vec<(RequestId, Owner)>,
 }
@@ -117,21 +113,10 @@ impl<L> Registry<L> {
         drop(self.with(id, |record| record.access.handle(branch, Event::Abandon)));
     }
 
-    /// Returns the handle that shows whether the program has committed this branch by itself. `None` if the branch has
-    /// no such handle.
-    pub(crate) fn watch(&self, id: TransactionId, branch: BranchId) -> Option<Watch> {
-        self.with(id, |record| {
-            record.watches.iter().find(|(watched, _)| *watched == branch).map(|(_, watch)| watch.clone())
-        })
-    }
-
     /// Removes a branch from the machine, so that its first hook can prepare or abort it. If the program still uses the
     /// branch, it can no longer hand its work back.
     pub(crate) fn take(&self, id: TransactionId, branch: BranchId) -> Option<State<L>> {
-        self.with(id, |record| {
-            record.watches.retain(|(watched, _)| *watched != branch);
-            record.access.take(branch)
-        })
+        self.with(id, |record| record.access.take(branch))
     }
 
     /// Whether this process has begun the branch, and no hook has removed it yet to prepare or abort it.
@@ -211,11 +196,6 @@ impl<L> InUse<L> {
     /// Whether a hook has removed the branch from the registry meanwhile, to prepare or abort it.
     pub(crate) fn has_ended(&self) -> bool {
         !self.registry.contains(self.id, self.branch)
-    }
-
-    /// Stores the handle that shows whether the program has committed this branch by sending its own `COMMIT`.
-    pub(crate) fn watch(&self, watch: Watch) {
-        self.registry.with(self.id, |record| record.watches.push((self.branch, watch)));
     }
 
     /// Hands the local transaction back to the registry, so that its work commits with the transaction.
@@ -403,7 +383,7 @@ impl<L> Default for Registry<L> {
 
 impl<L> Default for Record<L> {
     fn default() -> Self {
-        Self { access: Access::default(), wakers: Vec::new(), watches: Vec::new(), owners: Vec::new() }
+        Self { access: Access::default(), wakers: Vec::new(), owners: Vec::new() }
     }
 }
 

@@ -5,7 +5,6 @@
 //!
 //! If rustc cannot infer the error type, it prints the line of that bound. So the cure stands there as a comment.
 
-use std::fmt::Display;
 use std::future::Future;
 
 use super::Pactum;
@@ -13,7 +12,7 @@ use super::repeatable::Repeatable;
 use super::runs::{Failure, Joined, Next, RUNS_MAX, Runs, give_up};
 use super::transaction::Begin;
 use crate::context::{Context, WithTransaction as _};
-use crate::error::{AsError, BeginError, BoxError, FromTransactionError, TransactionError};
+use crate::error::{AsError, FromTransactionError, TransactionError};
 
 impl Pactum {
     /// Runs the closure as one transaction. It commits if the closure returns `Ok`, and aborts if that returns `Err` or is
@@ -94,15 +93,31 @@ impl Pactum {
     ///
     /// # Errors
     /// The closure's error, unchanged. If there is no transaction, the closure does not run, since its work would commit alone.
-    /// You then get [`BeginError::NothingToJoin`], converted into your type.
+    /// You then get [`BeginError::NothingToJoin`](crate::error::BeginError::NothingToJoin), converted into your type.
     pub async fn participate<T, E, W, Kind>(&self, work: impl FnOnce(Context) -> W) -> Result<T, E>
     where
         E: FromTransactionError + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
         W: Future<Output = Result<T, E>>,
     {
-        let joined =
-            Joined::current(&self.shared)?.ok_or(TransactionError::Begin(BeginError::NothingToJoin))?;
-        as_part(joined, work, |error| Failure::of(error.as_error())).await
+        let joined = Joined::current(&self.shared)?;
+        let result = tokio::select! {
+            biased;
+            result = inside(&joined.context, work) => result,
+            reason = joined.context.interrupted() => {
+                return Err(TransactionError::Aborted { id: joined.context.id(), reason }.into());
+            }
+        };
+        match result {
+            Ok(value) => {
+                joined.succeeded();
+                Ok(value)
+            }
+            Err(error) => {
+                let failure = Failure::of(error.as_error());
+                joined.failed(failure).await;
+                Err(error)
+            }
+        }
     }
 }
 
@@ -117,53 +132,29 @@ impl Begin {
         W: Future<Output = Result<T, E>>,
     {
         let work = move |context| work.for_one_run()(context);
-        repeat(self, RUNS_MAX, work, |error| Failure::of(error.as_error())).await?
+        repeat(self, RUNS_MAX, work).await?
     }
 
     /// [`Pactum::atomic_once`] with these options.
     ///
     /// # Errors
     /// As of [`Pactum::atomic`].
+    #[expect(clippy::missing_panics_doc, reason = "`repeat` makes one run")]
     pub async fn atomic_once<T, E, W, Kind>(self, work: impl FnOnce(Context) -> W) -> Result<T, E>
     where
         E: FromTransactionError + AsError<Kind>, // write `async |tx| -> Result<_, BoxError> { … }`
         W: Future<Output = Result<T, E>>,
     {
-        once(self, work, |error| Failure::of(error.as_error())).await
+        let mut work = Some(work);
+        repeat(self, 1, move |context| work.take().expect("there is only one run")(context)).await?
     }
 }
 
-pub(super) async fn run_boxed<T, W: Future<Output = Result<T, BoxError>>>(
-    begin: Begin,
-    work: impl FnMut(Context) -> W,
-) -> Result<T, TransactionError> {
-    repeat(begin, RUNS_MAX, work, |error| Failure::of(&**error)).await?.map_err(TransactionError::Failed)
-}
-
-pub(super) async fn run_once<T, E, W>(begin: Begin, work: impl FnOnce(Context) -> W) -> Result<T, E>
-where
-    W: Future<Output = Result<T, E>>,
-    E: From<TransactionError> + Display,
-{
-    once(begin, work, |error| Failure::last(error)).await
-}
-
-async fn once<T, E: From<TransactionError>, W: Future<Output = Result<T, E>>>(
-    begin: Begin,
-    work: impl FnOnce(Context) -> W,
-    judge: fn(&E) -> Failure,
-) -> Result<T, E> {
-    let mut work = Some(work);
-    let work = move |context| work.take().expect("there is only one run")(context);
-    repeat(begin, 1, work, judge).await?
-}
-
 /// Runs the closure in at most `max` transactions. The inner result is that of its last run.
-async fn repeat<T, E, W: Future<Output = Result<T, E>>>(
+async fn repeat<T, E: AsError<Kind>, Kind, W: Future<Output = Result<T, E>>>(
     begin: Begin,
     max: usize,
     mut work: impl FnMut(Context) -> W,
-    judge: fn(&E) -> Failure,
 ) -> Result<Result<T, E>, TransactionError> {
     let mut runs = Runs::new(begin.named_after::<W>(), max)?;
     loop {
@@ -178,37 +169,13 @@ async fn repeat<T, E, W: Future<Output = Result<T, E>>>(
             Ok(result) => result,
             Err(reason) => return Err(give_up(transaction, reason).await),
         };
-        let failure = result.as_ref().err().map(judge);
+        let failure = result.as_ref().err().map(|error| Failure::of(error.as_error()));
         match runs.end(transaction, run, failure).await {
             Next::Return => return Ok(result),
             Next::Fail(error) => return Err(error),
             Next::Repeat => {}
         }
     }
-}
-
-pub(super) async fn as_part<T, E: From<TransactionError>, W: Future<Output = Result<T, E>>>(
-    joined: Joined<'_>,
-    work: impl FnOnce(Context) -> W,
-    judge: fn(&E) -> Failure,
-) -> Result<T, E> {
-    let result = tokio::select! {
-        biased;
-        result = inside(&joined.context, work) => result,
-        reason = joined.context.interrupted() => {
-            return Err(TransactionError::Aborted { id: joined.context.id(), reason }.into());
-        }
-    };
-    let error = match result {
-        Ok(value) => {
-            joined.succeeded();
-            return Ok(value);
-        }
-        Err(error) => error,
-    };
-    let failure = judge(&error);
-    joined.failed(failure).await;
-    Err(error)
 }
 
 /// Runs the closure once, in the context's transaction.

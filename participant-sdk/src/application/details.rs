@@ -7,7 +7,6 @@ use std::time::Duration;
 use pactum_core::commit_order::CommitOrder;
 use pactum_core::spelling::DESCRIPTION_LABEL;
 use pactum_proto::v1;
-use pactum_proto::v1::pipeline_call::Call;
 
 use crate::context::TIME_LEFT_MAX;
 use crate::error::InvalidInput;
@@ -102,26 +101,6 @@ impl Details {
             traceparent: self.traceparent.clone().unwrap_or_default(),
         }
     }
-}
-
-/// Whether the commit order is one label too many for a coordinator that does not know it.
-pub(super) fn is_order_beyond_limit(call: &Call) -> bool {
-    matches!(
-        call,
-        Call::Commit(v1::CommitRequest { details: Some(details), .. })
-        | Call::Submit(v1::SubmitRequest { details: Some(details), .. })
-            if details.labels.len() > LABELS_MAX
-    )
-}
-
-/// The same call for a coordinator that counts the commit order among the 16 labels, since it does not know it.
-pub(super) fn without_order(mut call: Call) -> Call {
-    if let Call::Commit(v1::CommitRequest { details: Some(details), .. })
-    | Call::Submit(v1::SubmitRequest { details: Some(details), .. }) = &mut call
-    {
-        details.labels.remove(CommitOrder::LABEL);
-    }
-    call
 }
 
 /// Adds the options that `begin` and `submit` share to a builder with a field `details`.

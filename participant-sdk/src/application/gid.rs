@@ -2,7 +2,7 @@
 //!
 //! A coordinator refuses a gid at or below the floor, which may have ended already (laws 7 and 10), and one
 //! far from the log's clock (law 6). So gids take their time from the log's clock, which the coordinator
-//! sends. Coordinators of the first release do not, and then this machine's clock is used. The time is never
+//! sends. Until it has, this machine's clock is used. The time is never
 //! behind the floor or an earlier gid.
 
 use std::sync::{Mutex, PoisonError};

@@ -7,13 +7,11 @@ use std::time::Duration;
 
 use pactum_core::coordinator::TransactionOutcome;
 use pactum_core::id::Branch;
-use pactum_proto::error::ErrorCode;
 use pactum_proto::v1;
 use pactum_proto::v1::pipeline_call::Call;
 use tokio::time::{Instant, sleep};
 
 use super::ask::{Ask, Asked, query, wire_branches};
-use super::details::{is_order_beyond_limit, without_order};
 use super::faults::{Fault, Faults};
 
 const INJECTED: &str = "a test has injected this fault";
@@ -25,19 +23,7 @@ impl Ask<'_> {
     /// [Runs](Self::run) a Commit or a Submit, unless a test has ordered a fault.
     pub(super) async fn commit(&self, branches: &[Branch], make: impl Fn(Duration) -> Call) -> Asked {
         match self.shared.faults.get().and_then(Faults::take) {
-            None => match self.run(&make).await {
-                Asked::Refused { refusal, may_have_arrived: false }
-                    if refusal.reason() == ErrorCode::InvalidArgument.reason()
-                        && is_order_beyond_limit(&make(Duration::ZERO)) =>
-                {
-                    Box::pin(self.run(|left| without_order(make(left)))).await
-                }
-                asked @ (Asked::Known(_)
-                | Asked::Refused { .. }
-                | Asked::GaveUp { .. }
-                | Asked::OwnerGone { .. }
-                | Asked::Malformed { .. }) => asked,
-            },
+            None => self.run(make).await,
             // In a box, so that other commits do not have its size.
             Some(fault) => Box::pin(self.inject(fault, branches, make)).await,
         }

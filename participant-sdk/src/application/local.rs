@@ -207,11 +207,10 @@ impl Pactum {
     /// drain it or to see its state.
     pub fn participant(&self) -> ParticipantBuilder {
         let local = self.shared.local();
-        let builder = ParticipantBuilder::new(local.addresses.clone())
+        ParticipantBuilder::new(local.addresses.clone())
             .dialer(local.dialer.clone())
             .discovery(local.discovery)
-            .observer(local.observer.clone());
-        if self.shared.mode.is_strict { builder.strict() } else { builder }
+            .observer(local.observer.clone())
     }
 
     /// Reports to `observer` the steps of each resource that is added after this call, for tests and demonstrations.

@@ -66,8 +66,7 @@ impl Shared {
         };
 
         let gids = gids.iter().take(DECIDED_IDS_MAX).map(|gid| gid.as_uuid().as_bytes().to_vec()).collect();
-        let mut client =
-            OutagesServiceClient::new(pipeline.connection().filter(|_| pipeline.knows_outages())?);
+        let mut client = OutagesServiceClient::new(pipeline.connection()?);
         let asking = Box::pin(client.get_stalled(v1::GetStalledRequest { gids }));
         let answer = timeout(CATCH_UP_ANSWER.get(), asking).await.ok()?.ok()?.into_inner();
 

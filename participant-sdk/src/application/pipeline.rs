@@ -13,7 +13,6 @@
 
 mod batch;
 mod hold;
-mod outdated;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -230,10 +229,6 @@ impl Pipeline {
         self.patience.get()
     }
 
-    pub(super) fn knows_outages(&self) -> bool {
-        self.patience.is_told()
-    }
-
     /// Until when requests wait for this coordinator.
     pub(super) fn end_of_patience(&self) -> Instant {
         let patience = self.patience();
@@ -344,7 +339,7 @@ impl Task {
     async fn stay_connected(&mut self) {
         let mut delays = reconnect_delays();
         loop {
-            let opening = open(self.address.clone(), self.target.clone());
+            let opening = open(self.target.clone());
             let opened = timeout(self.connect_timeout, opening);
             let problem = match self.meanwhile(opened).await {
                 None => return,
@@ -463,7 +458,7 @@ impl Task {
                         break End::Closed;
                     }
                 }
-                () = self.holds.released() => must_release = self.patience.is_told(),
+                () = self.holds.released() => must_release = true,
                 permit = open.outbox.reserve(), if !batch.is_empty() || must_release => match permit {
                     // An empty batch lets the coordinator stop.
                     Ok(permit) if batch.is_empty() => {
@@ -549,11 +544,11 @@ impl Task {
     }
 }
 
-async fn open(address: String, target: Target) -> Result<(Open, Welcome), String> {
-    dial(&address, &target).await.map_err(|problem| target.why(problem))
+async fn open(target: Target) -> Result<(Open, Welcome), String> {
+    dial(&target).await.map_err(|problem| target.why(problem))
 }
 
-async fn dial(address: &str, target: &Target) -> Result<(Open, Welcome), String> {
+async fn dial(target: &Target) -> Result<(Open, Welcome), String> {
     let connection = target.connect().await?;
     let (outbox, requests) = mpsc::channel(OUTBOX_MAX);
     let response = connection.pipeline(requests).await;
@@ -561,7 +556,6 @@ async fn dial(address: &str, target: &Target) -> Result<(Open, Welcome), String>
     let first = responses.try_next().await.map_err(|status| status_text(&status))?;
     let welcome = first.and_then(|first| first.welcome);
     let welcome = welcome.ok_or("the stream did not open with a Welcome")?;
-    outdated::warn_if_without_order(address, &welcome, &connection);
     let welcome = read_welcome(&welcome)?;
     let open =
         Open { connection, headers, outbox, responses, in_flight: InFlight::default(), next_call_id: 1 };

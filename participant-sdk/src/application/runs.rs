@@ -16,7 +16,6 @@ use std::error::Error;
 use std::fmt::Display;
 use std::future::{Ready, ready};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use backon::BackoffBuilder as _;
@@ -115,18 +114,7 @@ impl Runs {
     /// Allows 1 to `max` runs.
     pub(super) fn new(begin: Begin, max: usize) -> Result<Self, BeginError> {
         let running = begin.shared.admit(&begin.details)?;
-        let outer = Context::current();
-        let is_nested = outer.is_some();
-        if let Some(outer) = outer
-            && !begin.details.is_independent
-            && !begin.shared.warned_of_nesting.swap(true, Ordering::Relaxed)
-        {
-            tracing::warn!(
-                outer = %outer.id(),
-                "a transaction runs inside another one, and commits even if that aborts; `Pactum::participate` takes part \
-                 in the outer one"
-            );
-        }
+        let is_nested = Context::current().is_some();
         let pauses = backon::ExponentialBuilder::default()
             .with_min_delay(PAUSE.0)
             .with_max_delay(PAUSE.1)
@@ -438,17 +426,12 @@ pub(super) struct Joined<'a> {
 }
 
 impl<'a> Joined<'a> {
-    /// Joins the current transaction, if there is one. In strict mode there must be.
-    pub(super) fn current(shared: &'a Shared) -> Result<Option<Self>, TransactionError> {
-        let Some(context) = Context::current() else {
-            return if shared.mode.is_strict { Err(BeginError::NothingToJoin.into()) } else { Ok(None) };
-        };
-        if shared.mode.is_strict {
-            context.make_strict();
-        }
+    /// Joins the current transaction.
+    pub(super) fn current(shared: &'a Shared) -> Result<Self, TransactionError> {
+        let context = Context::current().ok_or(BeginError::NothingToJoin)?;
         context.begin_joined();
         let running = (!shared.running.is_closed()).then(|| shared.running.token());
-        Ok(Some(Self { shared, context, has_succeeded: false, _running: running }))
+        Ok(Self { shared, context, has_succeeded: false, _running: running })
     }
 
     pub(super) fn succeeded(mut self) {

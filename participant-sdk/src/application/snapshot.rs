@@ -54,9 +54,6 @@ fn take<'a>(
                 Err(status) if status.code() == Code::PermissionDenied => {
                     return Err(SnapshotError::Denied(status.message().to_owned()));
                 }
-                Err(status) if status.code() == Code::Unimplemented => {
-                    String::from("its version is too old for snapshots: upgrade it")
-                }
                 Err(status) => status.message().to_owned(),
             };
             problems.push(format!("{}: {problem}", pipeline.address()));

@@ -41,7 +41,7 @@ pub struct Submit {
 impl Submit {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
         Self {
-            details: Details::new(shared.mode.commit_order),
+            details: Details::new(shared.commit_order),
             shared,
             operations: Vec::new(),
             invalid: None,
@@ -87,7 +87,16 @@ impl Submit {
         self
     }
 
-    /// Submits, and returns `Ok` only if the transaction has committed.
+    /// Submits, and returns an abort as a value instead of an error.
+    ///
+    /// # Errors
+    /// See [`CommitError`], which says whether the work may have been committed.
+    #[must_use = "nothing is submitted unless this is awaited"]
+    pub fn outcome(self) -> BoxFuture<Result<Outcome, CommitError>> {
+        Box::pin(self.run().map_ok(|(_, outcome)| outcome))
+    }
+
+    /// Submits, and returns `Ok` only if the transaction has committed. Awaiting the submit itself does this too.
     ///
     /// # Errors
     /// See [`TransactionError`], which says whether the work may have been committed.
@@ -104,9 +113,8 @@ impl Submit {
         let payloads: usize = self.operations.iter().map(|operation| operation.payload.len()).sum();
         let count =
             |resource: &str| self.operations.iter().filter(|other| other.resource == resource).count();
-        let is_split = self.shared.mode.is_strict
-            && self.operations.len() <= BRANCHES_MAX
-            && self.operations.iter().any(|it| count(&it.resource) > 1);
+        let is_split =
+            self.operations.len() <= BRANCHES_MAX && self.operations.iter().any(|it| count(&it.resource) > 1);
         let checks = [
             (
                 is_split,
@@ -196,10 +204,10 @@ fn may_redraw(refusal: &Refusal) -> bool {
 }
 
 impl IntoFuture for Submit {
-    type Output = Result<Outcome, CommitError>;
+    type Output = Result<(), TransactionError>;
     type IntoFuture = BoxFuture<Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run().map_ok(|(_, outcome)| outcome))
+        self.or_fail()
     }
 }

@@ -19,7 +19,6 @@ use super::spans::{CallSpan, join_current_trace};
 use super::{Shared, description};
 use crate::context::{BranchSet, Context};
 use crate::error::{AbortError, BeginError, Certainty, CommitError, TransactionError};
-use crate::lone_commit;
 use crate::outcome::{Outcome, Standing};
 
 /// The reason of an abort that the application did not ask for.
@@ -42,7 +41,7 @@ pub struct Begin {
 impl Begin {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
         Self {
-            details: Details::new(shared.mode.commit_order),
+            details: Details::new(shared.commit_order),
             shared,
             total_timeout: None,
             has_waiting_rule: true,
@@ -94,9 +93,6 @@ impl Begin {
         join_current_trace(&mut self.details);
         let (id, hold) = self.shared.name_new(earlier).await?.ok_or(BeginError::FloorTooHigh)?;
         let context = Context::begin(id, self.details.timeout, self.details.traceparent.as_deref());
-        if self.shared.mode.is_strict {
-            context.make_strict();
-        }
         if !self.has_waiting_rule {
             context.decline_waiting_rule();
         }
@@ -181,9 +177,9 @@ impl Transaction {
 
     /// Commits the transaction when awaited, with the branches that calls reported.
     ///
-    /// Write `tx.commit().or_fail().await?` to get an error if it aborts. Otherwise an abort is `Ok(Outcome::Aborted)`.
+    /// An abort is an error, as it is in sqlx. To get it as a value, call [`outcome`](Commit::outcome).
     ///
-    /// `Ok(Outcome::Committed)` means that the decision is durable in the decision log, or for a single
+    /// `Ok` means that the decision is durable in the decision log, or for a single
     /// branch in that branch's database. If a failed call enlisted a branch that was not reported, the
     /// coordinator notices the difference and aborts. A transaction without any branch commits without a
     /// request or a record.
@@ -192,7 +188,7 @@ impl Transaction {
     /// Repeating never runs a transaction twice.
     ///
     /// # Errors
-    /// See [`CommitError`]. [`CommitError::Unknown`] means neither committed nor aborted. The outcome is also
+    /// See [`TransactionError`]. [`CommitError::Unknown`] means neither committed nor aborted. The outcome is also
     /// unknown if you drop the future before it ends: the transaction then aborts, unless it is decided already.
     pub fn commit(self) -> Commit {
         Commit { transaction: self, wait: v1::Wait::Finished }
@@ -204,16 +200,6 @@ impl Transaction {
     /// The coordinator did not confirm it. The transaction still aborts, at its deadline at the latest.
     pub fn abort(self) -> Abort {
         Abort { transaction: self, message: String::from("the application aborted it") }
-    }
-
-    /// Ends a transaction that has not committed, and corrects its result if a branch has.
-    async fn rolled_back<E>(self, result: Result<Outcome, E>) -> Result<Outcome, E> {
-        let watches = self.context.take_watches();
-        drop(self);
-        match Box::pin(lone_commit::find(watches)).await {
-            Some(reason) => Ok(Outcome::of_lone_commit(reason, result.ok())),
-            None => result,
-        }
     }
 
     /// Ends a commit that named no branch although a call's answer was lost. Only the owner knows whether
@@ -311,45 +297,55 @@ impl Commit {
         self
     }
 
-    /// Commits, and returns `Ok` only if the transaction has committed.
+    /// Commits, and returns an abort as a value instead of an error.
     ///
     /// ```no_run
     /// # #![deny(unused_must_use)]
     /// # async fn example(tx: pactum::Transaction) -> Result<(), pactum::TransactionError> {
-    /// tx.commit().or_fail().await?;
+    /// if let Some(reason) = tx.commit().outcome().await?.abort_reason() {
+    ///     println!("not sold: {reason}");
+    /// }
     /// # Ok(())
     /// # }
     /// ```
     ///
-    /// Without it, the compiler warns unless you look at the outcome:
+    /// The compiler warns unless you look at the outcome:
     ///
     /// ```compile_fail
     /// # #![deny(unused_must_use)]
     /// # async fn example(tx: pactum::Transaction) -> Result<(), pactum::TransactionError> {
-    /// tx.commit().await?;
+    /// tx.commit().outcome().await?;
     /// # Ok(())
     /// # }
     /// ```
     ///
     /// # Errors
+    /// See [`CommitError`], which says whether the work may have been committed.
+    #[must_use = "nothing is committed unless this is awaited"]
+    pub fn outcome(self) -> BoxFuture<Result<Outcome, CommitError>> {
+        Box::pin(self.run())
+    }
+
+    /// Commits, and returns `Ok` only if the transaction has committed. Awaiting the commit itself does this too.
+    ///
+    /// # Errors
     /// See [`TransactionError`], which says whether the work may have been committed.
-    pub async fn or_fail(self) -> Result<(), TransactionError> {
-        TransactionError::unless_committed(self.transaction.id(), self.await?)
+    #[must_use = "nothing is committed unless this is awaited"]
+    pub fn or_fail(self) -> BoxFuture<Result<(), TransactionError>> {
+        Box::pin(async { TransactionError::unless_committed(self.transaction.id(), self.run().await?) })
     }
 
     pub(super) async fn run(mut self) -> Result<Outcome, CommitError> {
         let (id, span) = (self.transaction.id(), CallSpan::commit(self.transaction.context.traceparent()));
         self.transaction.has_span = true;
-        if self.transaction.shared.mode.is_strict {
-            self.transaction.context.await_work().await;
-        }
+        self.transaction.context.await_work().await;
         self.transaction.shared.descriptions.remove(self.transaction.id());
         let result = self.ask().await;
         // If the request was not carried out, the branches must not wait for the deadline.
         self.transaction.ended =
             !result.as_ref().is_err_and(|error| error.certainty() == Certainty::DidNotHappen);
         if !self.transaction.ended || matches!(result, Ok(Outcome::Aborted { .. })) {
-            let result = self.transaction.rolled_back(result).await;
+            drop(self.transaction);
             span.end_commit(Some(id), result.as_ref());
             return result;
         }
@@ -430,11 +426,11 @@ impl Commit {
 }
 
 impl IntoFuture for Commit {
-    type Output = Result<Outcome, CommitError>;
+    type Output = Result<(), TransactionError>;
     type IntoFuture = BoxFuture<Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run())
+        self.or_fail()
     }
 }
 
@@ -496,7 +492,7 @@ impl Abort {
         self.transaction.has_span = true;
         self.transaction.shared.descriptions.remove(id);
         let result = self.ask().await;
-        let result = self.transaction.rolled_back(result).await;
+        drop(self.transaction);
         span.end_abort(id, &self.message, result.as_ref().ok());
         result
     }

@@ -53,6 +53,6 @@ async fn ask(shared: &Shared, ids: &[TransactionId]) -> Result<Vec<TransactionId
         let request = v1::GetUnfinishedRequest { ids: ids.iter().copied().map(Into::into).collect() };
         async { RelaysServiceClient::new(connection).get_unfinished(request).await }
     };
-    let answer = ask_any(shared.candidates(&ids[0])?, UNFINISHED_ANSWER.get(), "relays", call).await?;
+    let answer = ask_any(shared.candidates(&ids[0])?, UNFINISHED_ANSWER.get(), call).await?;
     answer.ids.into_iter().map(|id| id.try_into().map_err(malformed)).collect()
 }

@@ -70,28 +70,27 @@ impl Context {
     /// Reads the branches from the headers of a response, or the reason why the transaction must abort. Call it once for each
     /// call that carried [`Self::header_value`], also if the response is an error.
     pub fn record_response(&self, headers: &HeaderMap) {
-        self.change(|enlisted| {
-            enlisted.sightings.note_service();
-            enlisted.lessons.read(headers);
-            match enlisted.unanswered.checked_sub(1) {
-                Some(others) => enlisted.unanswered = others,
-                None => enlisted.statements.note_reused_header(),
-            }
-            for value in headers.get_all(ABORTED_HEADER) {
-                enlisted.take_failure(headers::parse_aborted(value.to_str().unwrap_or_default()));
-            }
-            for value in headers.get_all(ENLISTED_HEADER) {
-                match value.to_str().ok().and_then(|text| headers::parse_enlisted(text).ok()) {
-                    Some(found) => enlisted.take_line(found),
-                    None => {
-                        enlisted.take_failure(incomplete("the list of branches in a response is malformed"));
-                    }
+        let mut enlisted = self.lock();
+        enlisted.sightings.note_service();
+        enlisted.lessons.read(headers);
+        match enlisted.unanswered.checked_sub(1) {
+            Some(others) => enlisted.unanswered = others,
+            None => enlisted.statements.note_reused_header(),
+        }
+        for value in headers.get_all(ABORTED_HEADER) {
+            enlisted.take_failure(headers::parse_aborted(value.to_str().unwrap_or_default()));
+        }
+        for value in headers.get_all(ENLISTED_HEADER) {
+            match value.to_str().ok().and_then(|text| headers::parse_enlisted(text).ok()) {
+                Some(found) => enlisted.take_line(found),
+                None => {
+                    enlisted.take_failure(incomplete("the list of branches in a response is malformed"));
                 }
             }
-            if enlisted.unanswered == 0 {
-                enlisted.statements.note_all_answered();
-            }
-        });
+        }
+        if enlisted.unanswered == 0 {
+            enlisted.statements.note_all_answered();
+        }
     }
 
     /// Like [`record_response`](Self::record_response), and then [catches up](crate::catch_up) in each database whose branch you
@@ -127,11 +126,10 @@ impl Context {
     /// Adds a branch that has enlisted. Adding it again changes nothing. With more than [`BRANCHES_MAX`](super::BRANCHES_MAX)
     /// branches the transaction can only abort.
     pub fn record_enlisted(&self, branch: Branch) {
-        self.change(|enlisted| {
-            enlisted.sightings.note_service();
-            enlisted.statements.note_unseen_call();
-            enlisted.take_branch(branch);
-        });
+        let mut enlisted = self.lock();
+        enlisted.sightings.note_service();
+        enlisted.statements.note_unseen_call();
+        enlisted.take_branch(branch);
     }
 
     pub(crate) fn add_post_mortem(&self, resource: &ResourceName, post_mortem: Box<dyn PostMortem>) {

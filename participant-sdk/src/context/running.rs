@@ -117,7 +117,7 @@ impl Running {
 pub(super) struct Scope {
     id: u64,
     context: Context,
-    /// Whether it has used a connection in strict mode, and has not run to its end.
+    /// Whether it has used a connection, and has not run to its end.
     is_half_done: bool,
 }
 
@@ -248,7 +248,7 @@ impl Enlisted {
     /// The closure has returned. This counts as a conflict, because a task that sends its result through a channel ends a moment
     /// after the closure has got that result, and will probably be in time in the next run.
     pub(super) fn refuse_running_tasks(&mut self) {
-        if self.uses.is_strict && self.broken.is_none() && self.tasks.iter().any(Exists::get) {
+        if self.broken.is_none() && self.tasks.iter().any(Exists::get) {
             self.is_rollback_only = true;
             self.break_for(AbortReason::new(AbortKind::LockTimeout, TASK_RUNNING));
         }

@@ -1,8 +1,8 @@
-//! In strict mode, the statements of `at_commit` run before all later work, which may need their rows and locks.
+//! The statements of `at_commit` run before all later work, which may need their rows and locks.
 //!
 //! They wait for the vote only while this context can start them in time: before the next `begin`, and before the next call
 //! through the layer. A call with a header that was set by hand overtakes them. The transaction then aborts, and the next run of its
-//! closure lets no statement wait. Work after statements that wait in a service without strict mode is refused.
+//! closure lets no statement wait. Work after statements that wait in another service is refused too.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -77,12 +77,10 @@ impl Enlisted {
     }
 
     fn refuse_overtaking(&mut self, worked_in: &ResourceName, waiting: &ResourceName) {
-        if self.uses.is_strict {
-            self.set_rollback_only(&format!(
+        self.set_rollback_only(&format!(
                 "work in {worked_in} would run before the statements for {waiting} that were given to at_commit, without \
                  their rows and locks: call at_commit after all other work, or use begin instead"
             ));
-        }
     }
 
     /// Whether all later work must pass this context first. A connection that the program holds already does not.

@@ -1,7 +1,7 @@
 //! Detects a task that has begun work with a clone of the `Context` of a transaction's closure, and still runs when the
 //! closure returns.
 //!
-//! That happens, for example, if the closure stops waiting for the task at a timeout. In strict mode, the first half of
+//! That happens, for example, if the closure stops waiting for the task at a timeout. The first half of
 //! the task's work must then not commit.
 //!
 //! If a task is wrapped in `with(context)`, `running.rs` sees when it ends. The SDK cannot see the end of any other

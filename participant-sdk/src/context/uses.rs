@@ -1,4 +1,4 @@
-//! The order in which a strict program uses its connections. It shows work that would happen at another time than in nested
+//! The order in which a program uses its connections. It shows work that would happen at another time than in nested
 //! local transactions.
 
 use std::cell::Cell;
@@ -36,7 +36,6 @@ impl Drop for UseWatch<'_> {
 
 #[derive(Debug, Default)]
 pub(super) struct Uses {
-    pub(super) is_strict: bool,
     /// Counts the borrows and the calls.
     clock: u64,
     /// The branches that the program holds or is beginning, by their numbers, with the time of their last borrow.
@@ -77,7 +76,7 @@ impl Uses {
     }
 }
 
-/// A strict program holds a resource until this is dropped, and could use it at any time.
+/// The program holds a resource until this is dropped, and could use it at any time.
 #[derive(Debug)]
 pub(crate) struct Held {
     context: Context,
@@ -121,12 +120,6 @@ impl Drop for Held {
 }
 
 impl Context {
-    /// Turns on the rules of strict mode that need to see the whole call or transaction.
-    pub(crate) fn make_strict(&self) {
-        self.lock().uses.is_strict = true;
-        self.refuse_split_work();
-    }
-
     /// Statements of `at_commit` run in the branch now. If they get a fresh snapshot, as they would in a local transaction,
     /// a later borrow is not the branch's first use.
     pub(crate) fn note_statements_run(&self, branch: BranchId) {

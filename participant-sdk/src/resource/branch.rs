@@ -34,7 +34,6 @@ use super::waiting::in_transaction::wait_in_place;
 use crate::access::registry::InUse;
 use crate::context::Context;
 use crate::context::sightings::Loan;
-use crate::lone_commit::State;
 use crate::participant::Enlister;
 use crate::session::availability;
 use crate::session::resource::BranchContext;
@@ -53,7 +52,7 @@ pub(super) struct Branch<D: Database> {
     /// Records each time the service borrows the connection, so that the SDK knows when to wait for other transactions'
     /// commits.
     loan: Option<Loan>,
-    /// The right to use the branch, for which other work of the transaction waits. `None` without strict mode. This
+    /// The right to use the branch, for which other work of the transaction waits. `None` if `global` is. This
     /// field is dropped last, so that the next `begin` finds the branch idle.
     turn: Option<Turn<D>>,
 }
@@ -109,18 +108,12 @@ impl<D: Database> Branch<D> {
         let cluster = enlister.cluster_by(context.deadline()).await.ok_or(BranchError::DeadlinePassed)?;
         let (begun, id) = (database.begun(), context.id());
 
-        // Only in strict mode does a `begin` wait for its turn. Otherwise a `begin` that finds the branch in use opens
-        // a second local transaction.
-        let mut turn = None;
-        if enlister.is_strict() {
-            turn =
-                Some(Turn::wait(&**database, context, purpose, options).await.map_err(BranchError::Ended)?);
+        let turn = Turn::wait(&**database, context, purpose, options).await.map_err(BranchError::Ended)?;
 
-            // Refuse to begin if earlier work in this database has failed. A new local transaction would lack that
-            // work's rows, so the new work might fail too, and hide the true cause.
-            if let Some(reason) = begun.failure(id) {
-                return Err(BranchError::Ended(reason));
-            }
+        // Refuse to begin if earlier work in this database has failed. A new local transaction would lack that
+        // work's rows, so the new work might fail too, and hide the true cause.
+        if let Some(reason) = begun.failure(id) {
+            return Err(BranchError::Ended(reason));
         }
         // After a cancelled statement, the connection may be in the middle of a message.
         if purpose.is_of_handle()
@@ -128,7 +121,7 @@ impl<D: Database> Branch<D> {
         {
             return Err(BranchError::Ended(reason));
         }
-        options.may_write_later = turn.is_some() && !options.separate;
+        options.may_write_later = !options.separate;
 
         let (resource, registry) = (database.name().clone(), Arc::clone(begun));
         let post_mortem = FailedWork::<D> { resource, registry, enlister: enlister.clone(), id };
@@ -140,20 +133,22 @@ impl<D: Database> Branch<D> {
             && let Some(mut work) =
                 Box::pin(Work::resume(purpose, database, context, &enlister, options)).await?
         {
-            work.local.report(State::InUse);
             *work.local.user() = Some(context.clone());
-            return Ok(Self::with_work(work, Arc::clone(database), Some((context.clone(), enlister)), turn));
+            return Ok(Self::with_work(
+                work,
+                Arc::clone(database),
+                Some((context.clone(), enlister)),
+                Some(turn),
+            ));
         }
 
         let name = PreparedName { cluster, id, branch: BranchId::new(rand::random()) };
         let (local, place) = begin_new(database, context, &enlister, name, options).await?;
         // Only after a `begin` can the program take a lock elsewhere before its first statement here.
-        if let Some(turn) =
-            turn.as_ref().filter(|_| !purpose.is_of_handle() && local.options().is_shared_writer())
-        {
+        if !purpose.is_of_handle() && local.options().is_shared_writer() {
             turn.held.note_begin(local.name().branch, local.has_early_snapshot());
         }
-        Ok(Self::new(local, place, Arc::clone(database), Some((context.clone(), enlister)), turn))
+        Ok(Self::new(local, place, Arc::clone(database), Some((context.clone(), enlister)), Some(turn)))
     }
 
     /// Begins a branch without a coordinator, for the test suite that checks a resource's hooks.
@@ -181,14 +176,6 @@ impl<D: Database> Branch<D> {
         turn: Option<Turn<D>>,
     ) -> Self {
         *local.user() = global.as_ref().map(|(context, _)| context.clone());
-
-        // If the service could commit the local transaction with its own `COMMIT`, give the registry and the context a
-        // handle that shows whether it has. The vote and the application both need to know.
-        if let Some(reporter) = local.reporter() {
-            place.watch(reporter.watch());
-            global.as_ref().inspect(|(context, _)| context.watch(reporter.watch()));
-        }
-
         Self::with_work(Work::new(local, place, None), database, global, turn)
     }
 
@@ -201,12 +188,7 @@ impl<D: Database> Branch<D> {
         Self { work: Some(work), database, global, interruptible: None, loan: None, turn }
     }
 
-    /// Moves the local transaction out of `self`, and reports that the service has stopped using it.
-    fn take_work(&mut self) -> Option<Work<D>> {
-        self.work.take().inspect(|work| work.local.report(State::Unchecked))
-    }
-
-    /// In strict mode, records that the service borrows the connection, so that the SDK can check the order of the
+    /// Records that the service borrows the connection, so that the SDK can check the order of the
     /// program's statements.
     pub(super) fn note_use(&self) {
         if let (Some(turn), Some(work)) = (&self.turn, &self.work) {
@@ -268,7 +250,7 @@ impl<D: Database> Branch<D> {
 
     /// Adds the finished work to the global transaction.
     pub(super) async fn enlist(mut self) -> Result<(), BranchError> {
-        let Some(work) = self.take_work() else { return Ok(()) };
+        let Some(work) = self.work.take() else { return Ok(()) };
         let enlister = self.global.as_ref().map(|(_, enlister)| enlister.clone());
         // Check the work and hand it back in a separate task, so that a cancelled caller cannot leave the connection in
         // the middle of a protocol message.
@@ -285,7 +267,7 @@ impl<D: Database> Branch<D> {
 
     /// Rolls back the work of this part. The global transaction may still commit without that work.
     pub(super) async fn leave(mut self) {
-        let Some(mut work) = self.take_work() else { return };
+        let Some(mut work) = self.work.take() else { return };
         if work.part.is_none() {
             work.place.leave();
             return work.local.roll_back().await;
@@ -310,7 +292,7 @@ impl<D: Database> Branch<D> {
     /// Hands the local transaction back to the registry, without a round trip. Whether it can be prepared is checked
     /// later, at its vote.
     pub(super) fn keep(mut self) {
-        if let Some(work) = self.take_work() {
+        if let Some(work) = self.work.take() {
             if let Some((_, enlister)) = self.global.as_ref().filter(|_| work.handle.is_some()) {
                 enlister.work_done(work.local.name());
             }
@@ -320,7 +302,7 @@ impl<D: Database> Branch<D> {
 
     /// Rolls back the whole local transaction, with all of its parts. The branch then votes no.
     pub(super) async fn fail(mut self, reason: AbortReason) {
-        if let Some(work) = self.take_work() {
+        if let Some(work) = self.work.take() {
             work.fail(reason).await;
         }
     }
@@ -328,7 +310,7 @@ impl<D: Database> Branch<D> {
     /// For tests: hands the local transaction back to the registry without checking it. `checked` is stored in place of
     /// the check's result.
     pub(super) fn hold_unseen(mut self, checked: D::Checked) {
-        if let Some(Work { local, place, .. }) = self.take_work() {
+        if let Some(Work { local, place, .. }) = self.work.take() {
             // Ignore the result. Handing back fails only after a request to vote or abort, and the vote is requested
             // only after this call.
             drop(place.hand_back(Finished {
@@ -345,16 +327,13 @@ const HELD: &str = "the work is taken only by the calls that consume the branch"
 
 impl<D: Database> Drop for Branch<D> {
     fn drop(&mut self) {
-        let Some(mut work) = self.take_work() else { return };
+        let Some(mut work) = self.work.take() else { return };
 
         match &self.global {
             // A Tokio task was aborted in the middle of a statement, so only some of its work was done. The transaction
             // must not commit that.
             Some((context, _))
-                if self.turn.is_some()
-                    && context.is_in_bare_task()
-                    && !work.local.is_read_only()
-                    && work.local.is_interrupted() =>
+                if context.is_in_bare_task() && !work.local.is_read_only() && work.local.is_interrupted() =>
             {
                 context.set_rollback_only(
                     "a task that was given the transaction was aborted during a statement",

@@ -23,7 +23,6 @@ use crate::access;
 use crate::access::registry::Registry;
 use crate::context::Context;
 use crate::context::sightings::Used;
-use crate::lone_commit::{self, Reporter, State};
 use crate::participant::Enlister;
 use crate::session::availability::Availability;
 use crate::session::resource::BranchContext;
@@ -160,15 +159,6 @@ pub(super) trait Local: Send + 'static {
         false
     }
 
-    /// `None` if its database refuses a `COMMIT` of the service.
-    fn reporter(&self) -> Option<&Reporter> {
-        None
-    }
-
-    fn report(&self, state: State) {
-        self.reporter().inspect(|reporter| reporter.set(state));
-    }
-
     /// Asks for the name of its isolation level.
     fn isolation(&mut self) -> impl Future<Output = Result<String, AbortReason>> + Send;
 
@@ -296,18 +286,15 @@ pub(super) async fn take<D: Database>(
     }
 
     let PreparedName { id, branch, .. } = branch.name;
-    let watch = database.begun().watch(id, branch);
     let Some(state) = database.begun().take(id, branch) else { return Ok(Taken::Ready(Ready::Nothing)) };
 
-    let ready = match state.for_vote(database.name()) {
-        Ok(Some(Finished { local, checked: Some(checked), .. })) => Ready::Open(Open { local, checked }),
-        Ok(Some(Finished { local, is_optional: true, .. })) => {
+    let ready = match state.for_vote(database.name())? {
+        Some(Finished { local, checked: Some(checked), .. }) => Ready::Open(Open { local, checked }),
+        Some(Finished { local, is_optional: true, .. }) => {
             Box::pin(checked(database, local)).await.map_or(Ready::Left, Ready::Open)
         }
-        Ok(Some(Finished { local, .. })) => return Ok(Taken::Unchecked(local)),
-        Ok(None) => Ready::Left,
-        // If the service has committed the branch by hand, the application must hear that, and not the lesser reason.
-        Err(reason) => return Err(Box::pin(lone_commit::find(watch)).await.unwrap_or(reason)),
+        Some(Finished { local, .. }) => return Ok(Taken::Unchecked(local)),
+        None => Ready::Left,
     };
     Ok(Taken::Ready(ready))
 }
@@ -320,11 +307,10 @@ pub(super) async fn checked<D: Database>(database: &D, mut local: D::Local) -> R
     }
 }
 
-/// Rolls work back, and returns the reason of its no vote: this one, unless it has committed alone.
+/// Rolls work back, and returns the reason of its no vote.
 pub(super) async fn refuse(local: impl Local, reason: AbortReason) -> AbortReason {
-    let watch = local.reporter().map(Reporter::watch);
     local.roll_back().await;
-    lone_commit::find(watch).await.unwrap_or(reason)
+    reason
 }
 
 /// Ends the branch without effect if it has not been asked to vote. Returns false if it is not known here.

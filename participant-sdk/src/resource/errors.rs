@@ -33,7 +33,7 @@ pub enum BranchError {
         message: Arc<str>,
     },
     /// The local transaction cannot be prepared, because a statement failed or it was ended by hand. Or it would
-    /// [split the work](crate::Context::refuse_split_work) of its transaction.
+    /// split the work of its transaction.
     Ended(AbortReason),
     /// The coordinator did not accept the branch.
     NotEnlisted(EnlistError),

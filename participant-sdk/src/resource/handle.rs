@@ -105,9 +105,7 @@ impl<DB: sqlx::Database> Handle<DB> {
     /// Refuses the uses that cannot work. The transaction then aborts, since earlier statements are only a part of the work.
     fn refuse_misuse(&self) -> Result<(), sqlx::Error> {
         self.release();
-        let problem = if self.database.is_lenient() {
-            "a handle needs strict mode: start with `Pactum::connect_strict` or `Pactum::embedded_strict`"
-        } else if self.options.separate {
+        let problem = if self.options.separate {
             "a handle shares its local transaction: use `begin_with` for a separate one"
         } else if !self.context.sees_end_of_work() {
             "a handle works only inside the closure of `atomic` or `participate` whose argument it was made from, or in the \

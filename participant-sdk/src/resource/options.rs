@@ -10,7 +10,7 @@ pub struct BeginOptions {
     pub(super) isolation: Option<Isolation>,
     lock_timeout: Option<Duration>,
     pub(super) separate: bool,
-    /// Whether `read_only` holds only for this part of the local transaction, as in strict mode.
+    /// Whether `read_only` holds only for this part of the local transaction.
     pub(super) may_write_later: bool,
     /// Whether such a reader is checked for writes only afterwards, instead of being made read-only.
     pub(super) is_checked_later: bool,
@@ -47,7 +47,7 @@ impl BeginOptions {
         Self::default()
     }
 
-    /// `READ ONLY`. In [strict mode](crate#strict-mode), a later `begin` can write in the same local transaction. If none does,
+    /// `READ ONLY`. A later `begin` can write in the same local transaction. If none does,
     /// the branch votes read-only and needs no PREPARE, unless it has an advisory or a table lock at PostgreSQL.
     #[must_use]
     pub fn read_only(mut self) -> Self {
@@ -55,8 +55,7 @@ impl BeginOptions {
         self
     }
 
-    /// `ISOLATION LEVEL READ COMMITTED`. At PostgreSQL, a branch that continues no earlier work is also
-    /// [guarded](crate::PostgresResource::guarded).
+    /// `ISOLATION LEVEL READ COMMITTED`.
     #[must_use]
     pub fn read_committed(mut self) -> Self {
         self.isolation = Some(Isolation::ReadCommitted);

@@ -70,8 +70,8 @@ use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 
 pub use self::branch::borrowed::PostgresBranch;
-// For the gateway. Users do not see these types, but the check for breaking changes does.
-#[cfg_attr(not(pactum_interface), doc(hidden))]
+// For the gateway.
+#[doc(hidden)]
 pub use self::branch::client_session::{JoinError, LentBranch, LentResource, Position, Returned};
 pub use self::declared::statement::Statement;
 pub use self::declared::value::Parameter;
@@ -125,7 +125,7 @@ impl PostgresResource {
 
     /// Makes a resource that opens the sessions of its branches itself. They serve nothing else, so each is set up only once, and a
     /// transaction needs about half as many statements as with a [pool](Self::new). A branch still derefs to an ordinary
-    /// connection of sqlx. The resource is [guarded](Self::guarded). This does not connect yet.
+    /// connection of sqlx. This does not connect yet.
     ///
     /// The URL may list [several hosts](follow_primary). Use the same name in every process that uses this database.
     ///
@@ -164,8 +164,7 @@ impl PostgresResource {
 
 #[cfg(feature = "sea-orm")]
 impl PostgresResource<sea_orm::DatabaseConnection> {
-    /// Makes a resource from a connection of SeaORM, like [`new`](PostgresResource::new). It is
-    /// [guarded](Self::guarded).
+    /// Makes a resource from a connection of SeaORM, like [`new`](PostgresResource::new).
     ///
     /// # Errors
     /// The name is invalid, or the connection is not one to PostgreSQL.
@@ -178,13 +177,12 @@ impl PostgresResource<sea_orm::DatabaseConnection> {
             });
         }
         let own = database.get_postgres_connection_pool().clone();
-        Ok(Self::of(resource, database, own).guarded())
+        Ok(Self::of(resource, database, own))
     }
 }
 
 impl<D: Driver> PostgresResource<D> {
-    /// Makes a resource from the pool of any [driver], like [`new`](PostgresResource::new). It is
-    /// [guarded](Self::guarded).
+    /// Makes a resource from the pool of any [driver], like [`new`](PostgresResource::new).
     ///
     /// The resource ends and recovers branches on connections of its own, which it opens with `url`. That must lead to the
     /// pool's database, which is checked. Use the pool's login, or a [role that both may act as](Self::branch_owner).
@@ -201,7 +199,7 @@ impl<D: Driver> PostgresResource<D> {
         match own_pool(PgPoolOptions::new(), url) {
             Ok((own, follower)) => {
                 let inner = Inner::new(resource, ServicePool::new(pool), own, false).following(follower);
-                Ok(Self { inner: Arc::new(inner), driver: PhantomData }.guarded())
+                Ok(Self { inner: Arc::new(inner), driver: PhantomData })
             }
             Err(problem) => Err(StartError::Check { resource, problem }),
         }
@@ -282,23 +280,9 @@ impl<D: Driver> PostgresResource<D> {
         self
     }
 
-    /// Makes the server refuse a `COMMIT`, `END` or `PREPARE TRANSACTION` that your code sends in a branch or in a
-    /// handler. The statement fails with `pactum: do not commit here`, the work is rolled back, and the transaction
-    /// aborts. [Strict mode](crate#strict-mode) turns this on.
-    /// Otherwise only branches that are begun with [`BeginOptions::read_committed`] refuse it.
-    ///
-    /// A branch then takes its snapshot when it begins. So choose its isolation level with [`BeginOptions`]:
-    /// `SET TRANSACTION ISOLATION LEVEL` fails. Under REPEATABLE READ and SERIALIZABLE, a branch does not see what was
-    /// committed while its `LOCK TABLE` waited.
-    #[must_use]
-    pub fn guarded(self) -> Self {
-        self.inner.settings().guarded = true;
-        self
-    }
-
     /// Adds a handler for one-shot transactions. It gets an open local transaction and the operation's
     /// payload, and does the branch's work. If it [votes no](NoVote) or panics, the whole transaction aborts.
-    /// It must not [end the local transaction](Self::guarded). It must not have effects outside of it either, because it
+    /// It must not end the local transaction. It must not have effects outside of it either, because it
     /// may run again, and a run may be rolled back. A second handler with the same name replaces the first.
     ///
     /// ```no_run

@@ -1,4 +1,4 @@
-//! Makes a `begin` on a database wait for its *turn*: in strict mode, only one piece of code at a time may use a
+//! Makes a `begin` on a database wait for its *turn*: only one piece of code at a time may use a
 //! transaction's branch in that database. `access.rs` has the rules.
 
 use pactum_core::id::ResourceName;
@@ -40,7 +40,7 @@ impl Purpose {
     }
 }
 
-/// The right to use a transaction's branch in one database. In strict mode, a program holds it for as long as it holds
+/// The right to use a transaction's branch in one database. A program holds it for as long as it holds
 /// the branch.
 pub(super) struct Turn<D: Database> {
     pub(super) held: Held,
@@ -60,7 +60,6 @@ impl<D: Database> Turn<D> {
         purpose: Purpose,
         options: BeginOptions,
     ) -> Result<Self, AbortReason> {
-        context.make_strict();
         let held = Held::new(context);
         if matches!(purpose, Purpose::Work | Purpose::Statement | Purpose::Connection) {
             context.run_statements().await;

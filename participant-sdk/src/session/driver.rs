@@ -7,7 +7,6 @@
 
 mod found;
 mod orders;
-mod second_branch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -24,7 +23,6 @@ use tokio_stream::wrappers::WatchStream;
 use tracing::{debug, info, warn};
 
 use self::found::Found;
-use self::second_branch::FirstBranches;
 use super::absent::AbsentOwners;
 use super::batch::Outgoing;
 use super::enlister::EnlistError;
@@ -69,7 +67,6 @@ pub(crate) struct Driver {
     found: Found,
     enlists: Enlists,
     operators: Operators,
-    first_branches: FirstBranches,
     /// Enlisted branches for which no hook was ordered. They are ended when the participant stops.
     open: BTreeSet<BranchKey>,
     /// Trace ids of the Prepares in this round, for the spans of their hooks.
@@ -107,7 +104,6 @@ impl Driver {
             now: Instant::now(),
             inquiries: Inquiries::new(Arc::clone(&shared)),
             operators: Operators::new(Arc::clone(&shared), tasks, resources),
-            first_branches: FirstBranches::default(),
             cluster: None,
             resources: resources_served,
             shared,
@@ -234,11 +230,8 @@ impl Driver {
     fn take_in(&mut self, input: Input) {
         match input {
             Input::Attached { session, place, welcome, outbox } => {
-                let Welcome { incarnation, knows_lock_waits, knows_oldest_first, .. } = welcome;
-                self.peers.insert(
-                    session,
-                    Peer { place, incarnation, knows_lock_waits, knows_oldest_first, outbox },
-                );
+                let Welcome { incarnation, .. } = welcome;
+                self.peers.insert(session, Peer { place, incarnation, outbox });
                 if self.shared.is_draining() || self.leaving.is_some() {
                     self.send(session, wire::operators::draining(true));
                 }
@@ -274,7 +267,7 @@ impl Driver {
             }
             Input::LockWaits { resource, waits } => {
                 let message = wire::lock_waits(&resource, waits);
-                for session in self.peers.that_know_lock_waits() {
+                for session in self.peers.sessions() {
                     self.send(session, message.clone());
                 }
             }
@@ -493,12 +486,7 @@ impl Driver {
             }
             return;
         };
-        if let Some((branch, deadline)) = self.enlists.waiting(key)
-            && self.refuses_second(key.id, &branch, deadline)
-        {
-            self.enlists.finish(key, Err(EnlistError::Refused(second_branch::refusal())));
-            self.tell(Event::EnlistRefused { key });
-        } else if let Some(message) = self.enlists.call(key, session, self.now) {
+        if let Some(message) = self.enlists.call(key, session, self.now) {
             self.send(session, message);
         }
     }

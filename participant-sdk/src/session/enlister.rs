@@ -118,7 +118,6 @@ impl Enlister {
         if self.is_draining() {
             return Err(self.refuse_in_drain(resource));
         }
-        self.apply_mode(context);
         let deadline = context.deadline();
         // A branch's name contains the cluster's. Without it, no hook could end the branch.
         if self.cluster_by(deadline).await.is_none() {
@@ -244,17 +243,6 @@ impl Enlister {
     /// The connections to the attached coordinators.
     pub(crate) fn connections(&self) -> Vec<Connection> {
         self.shared.connections.all()
-    }
-
-    pub(crate) fn is_strict(&self) -> bool {
-        self.shared.is_strict
-    }
-
-    /// A strict service keeps its rules, whatever its caller does.
-    pub(crate) fn apply_mode(&self, context: &Context) {
-        if self.is_strict() {
-            context.make_strict();
-        }
     }
 
     /// Whether any coordinator is attached.

@@ -123,11 +123,6 @@ impl Enlists {
         }
     }
 
-    /// The branch that waits to be enlisted, and its deadline.
-    pub(crate) fn waiting(&self, key: BranchKey) -> Option<(Branch, Instant)> {
-        self.pending.get(&key).map(|pending| (pending.branch.clone(), pending.deadline))
-    }
-
     pub(crate) fn finish(&mut self, key: BranchKey, end: Result<Branch, EnlistError>) {
         let Some(pending) = self.pending.remove(&key) else { return };
         self.due.remove(&(pending.due, key));

@@ -9,7 +9,7 @@ use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::id::ResourceName;
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::participant::{BranchKey, Event};
-use pactum_core::vote::{AbortKind, AbortReason, Evidence, Vote};
+use pactum_core::vote::{AbortCause, AbortKind, AbortReason, Evidence, Vote};
 pub(crate) use pactum_guards::panics::caught;
 use tracing::{debug, error, warn};
 
@@ -107,7 +107,9 @@ async fn refuse(resource: &dyn DynResource, hook: &Hook, branch: &BranchContext,
         };
     }
     let reason = match caught(resource.abort(branch, None)).await {
-        Ok(Ok(BranchOutcome::Heuristic(_))) => crate::lone_commit::reason(resource.name(), false),
+        Ok(Ok(BranchOutcome::Heuristic(_))) => {
+            AbortReason::caused_by(AbortCause::SuspectedLoneCommit, &format!("work in {}", resource.name()))
+        }
         // If it has failed, the next scan finds what is prepared.
         Ok(_) | Err(_) => reason,
     };

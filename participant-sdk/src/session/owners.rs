@@ -43,7 +43,7 @@ impl Owners {
     }
 
     /// Takes the incarnations that coordinators name as alive. Returns those that have ended since. If none
-    /// is named (by older coordinators, or without a view of the log), nothing changes.
+    /// is named (as without a view of the log), nothing changes.
     pub(super) fn named(&mut self, living: impl Iterator<Item = Incarnation>) -> Vec<Incarnation> {
         let living: BTreeSet<Incarnation> = living.collect();
         if living.is_empty() {

@@ -13,10 +13,6 @@ use super::batch::Outgoing;
 pub(super) struct Peer {
     pub(super) place: usize,
     pub(super) incarnation: Option<Incarnation>,
-    /// Whether it accepts reports about lock waits.
-    pub(super) knows_lock_waits: bool,
-    /// Whether it can commit the branches of a resource oldest first.
-    pub(super) knows_oldest_first: bool,
     pub(super) outbox: mpsc::Sender<Outgoing>,
 }
 
@@ -50,12 +46,6 @@ impl Peers {
     /// All sessions, oldest first.
     pub(super) fn sessions(&self) -> Vec<SessionId> {
         self.attached.keys().copied().collect()
-    }
-
-    /// The sessions whose coordinators accept reports about lock waits.
-    pub(super) fn that_know_lock_waits(&self) -> Vec<SessionId> {
-        let know = self.attached.iter().filter(|(_, peer)| peer.knows_lock_waits);
-        know.map(|(session, _)| *session).collect()
     }
 
     /// Sets the incarnation of a stream's coordinator. Returns the place of its address.

@@ -176,7 +176,6 @@ mod tests {
             last_session: AtomicU64::new(0),
             committed: Mutex::default(),
             last_branches: None,
-            is_strict: false,
             calls: crate::session::CallContexts::default(),
             reported: crate::session::reported::Reported::default(),
             availabilities: crate::session::availability::Availabilities::default(),

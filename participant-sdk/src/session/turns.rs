@@ -87,7 +87,6 @@ impl Enlister {
     /// # Errors
     /// The branch was not enlisted, or an earlier turn was not dropped before the deadline. Add no work then.
     pub async fn begin(&self, context: &Context, resource: &ResourceName) -> Result<Turn, EnlistError> {
-        self.apply_mode(context);
         context.note_task();
         let held = Held::new(context);
         context.run_statements().await;

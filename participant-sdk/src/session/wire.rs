@@ -77,10 +77,6 @@ pub(crate) struct Welcome {
     pub(crate) incarnation: Option<Incarnation>,
     /// The coordinators that it considers alive, itself included.
     pub(crate) members: Vec<Member>,
-    /// Whether it accepts reports about lock waits.
-    pub(crate) knows_lock_waits: bool,
-    /// Whether it can commit the branches of a resource oldest first.
-    pub(crate) knows_oldest_first: bool,
 }
 
 /// A message from a coordinator.
@@ -249,15 +245,7 @@ fn read_welcome(welcome: &v1::Welcome) -> Result<Welcome, Malformed> {
         bytes => Some(Incarnation::from_slice(bytes).map_err(malformed)?),
     };
     let cluster = Cluster::new(&welcome.cluster).map_err(malformed)?;
-    let knows_lock_waits = features::names(&welcome.features, v1::Feature::LockWaits);
-    let knows_oldest_first = features::has(&welcome.features, v1::Capability::OldestFirst);
-    Ok(Welcome {
-        cluster,
-        incarnation,
-        members: members::read(welcome),
-        knows_lock_waits,
-        knows_oldest_first,
-    })
+    Ok(Welcome { cluster, incarnation, members: members::read(welcome) })
 }
 
 fn read_id(id: Option<v1::TransactionId>) -> Result<TransactionId, Malformed> {

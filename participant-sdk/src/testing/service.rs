@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use crate::application::Pactum;
 use crate::application::faults::Faults;
-use crate::embedded::{Embedded, EmbeddedError};
+use crate::embedded::EmbeddedError;
 
-/// Starts a [`Pactum`] for a test, in [strict mode](crate#strict-mode), and returns it with the means to make its commits fail.
+/// Starts a [`Pactum`] for a test, and returns it with the means to make its commits fail.
 ///
 /// ```no_run
 /// use pactum::testing::{self, Fault};
@@ -28,24 +28,10 @@ use crate::embedded::{Embedded, EmbeddedError};
 /// # Errors
 /// See [`EmbeddedError`]. Nothing is running.
 pub async fn start_strict() -> Result<(Pactum, Faults), EmbeddedError> {
-    for_tests(Pactum::embedded_strict_with("memory:")).await
-}
-
-/// The same as [`start_strict`], without strict mode.
-///
-/// # Errors
-/// See [`EmbeddedError`]. Nothing is running.
-#[doc(hidden)]
-#[deprecated(note = "use `testing::start_strict`, which turns on strict mode")]
-pub async fn start() -> Result<(Pactum, Faults), EmbeddedError> {
-    for_tests(Embedded::new("memory:")).await
-}
-
-async fn for_tests(embedded: Embedded) -> Result<(Pactum, Faults), EmbeddedError> {
     tracing::warn!(
         "this Pactum is for tests: it keeps its decisions in memory, and loses them when it stops"
     );
-    let pactum = embedded.start().await?;
+    let pactum = Pactum::embedded_strict("memory:").await?;
     let faults = Faults { waiting: Arc::default() };
     pactum.use_for_tests(faults.clone());
     Ok((pactum, faults))

@@ -6,7 +6,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use pactum_timers::sdk::ASK_ANOTHER;
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use super::here::Connection;
 use crate::error::Unreachable;
@@ -19,7 +19,6 @@ pub(crate) type Candidates = Vec<(String, Connection)>;
 pub(crate) async fn ask_any<T, F>(
     candidates: Candidates,
     limit: Duration,
-    purpose: &str,
     call: impl Fn(Connection) -> F,
 ) -> Result<T, Unreachable>
 where
@@ -43,9 +42,6 @@ where
         let Some((name, answer)) = ended else { return Err(Unreachable { problems }) };
         let problem = match answer {
             Ok(Ok(answer)) => return Ok(answer.into_inner()),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                format!("its version is too old for {purpose}: upgrade it")
-            }
             Ok(Err(status)) => status.message().to_owned(),
             Err(_elapsed) => String::from("it did not answer in time"),
         };

@@ -22,12 +22,6 @@ impl Patience {
         }
     }
 
-    /// Whether any coordinator has sent a patience. Coordinators of older versions, which do not track outages, send
-    /// none.
-    pub(crate) fn is_told(&self) -> bool {
-        self.0.load(Ordering::Relaxed) > 0
-    }
-
     pub(crate) fn get(&self) -> Duration {
         Duration::from_millis(self.0.load(Ordering::Relaxed)).min(TIME_LEFT_MAX).max(PATIENCE_MIN.get())
     }

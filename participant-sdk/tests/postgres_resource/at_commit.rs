@@ -84,7 +84,7 @@ async fn a_transaction_that_does_not_commit_returns_its_connection() {
     };
     let _aborted = begin(1).await.abort().await.unwrap();
     drop(begin(2).await);
-    assert!(begin(3).await.commit().await.unwrap().is_committed());
+    begin(3).await.commit().await.unwrap();
     pactum.shutdown().await;
     assert_eq!(bank.keys().await, [3]);
 }
@@ -99,7 +99,10 @@ async fn without_such_hooks_no_connection_is_used_before_the_commit() {
     let (first, second) = (pactum.begin().await.unwrap(), pactum.begin().await.unwrap());
     resource.at_commit(first.context(), insert(1)).await.unwrap();
     resource.at_commit(second.context(), insert(2)).await.unwrap();
-    assert!(second.commit().await.unwrap().is_committed() && first.commit().await.unwrap().is_committed());
+    assert!(
+        second.commit().outcome().await.unwrap().is_committed()
+            && first.commit().outcome().await.unwrap().is_committed()
+    );
     pactum.shutdown().await;
 }
 

@@ -17,7 +17,7 @@ use pactum_postgres_server::PostgresServer;
 pub(crate) use pactum_test_kit::postgres::{pool, shared as server};
 use pactum_test_kit::{Database, Proxy, Sql as _, postgres};
 use pactum_timers::NEVER;
-use pactum_timers::sdk::{CANCEL_QUEUE_MAX, MANUAL_END_QUEUE};
+use pactum_timers::sdk::CANCEL_QUEUE_MAX;
 use sqlx::{PgConnection, PgPool};
 
 pub(crate) use crate::common::*;
@@ -39,10 +39,9 @@ impl Bank {
     }
 
     pub(crate) async fn open_on(server: &PostgresServer) -> Self {
-        // Disable two limits on how long the SDK waits for a spare connection. On a slow machine they could expire, and
-        // the SDK would then fail to cancel a statement, or to notice that the program has committed a branch itself.
+        // Disable the limit on how long the SDK waits for a spare connection. On a slow machine it could expire, and
+        // the SDK would then fail to cancel a statement.
         CANCEL_QUEUE_MAX.set(NEVER);
-        MANUAL_END_QUEUE.set(NEVER);
 
         let schema = "CREATE TABLE ledger (key bigint PRIMARY KEY, amount bigint NOT NULL DEFAULT 1)";
         let Database { name, url, pool: outside } = Database::create(server, "bank", schema).await;

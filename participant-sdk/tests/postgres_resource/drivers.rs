@@ -50,6 +50,7 @@ async fn a_transaction_of_tokio_postgres_cannot_commit_a_branch_alone() {
             Ok(())
         });
         let error = done.await.unwrap_err();
+        let error: &TransactionError = error.downcast_ref().unwrap();
         assert!(matches!(error, TransactionError::Aborted { .. }) && error.sql_error().is_none(), "{error}");
         pool.get().await.unwrap().execute("INSERT INTO ledger (key) VALUES ($1)", &[&key]).await.unwrap();
     }
@@ -194,32 +195,25 @@ async fn statements_and_handlers_run_on_a_connection_of_the_pool() {
                 Ok::<_, NoVote>(())
             })
         });
-    let pactum = crate::deprecated::lenient(&bank.url).await;
+    let pactum = Pactum::embedded_strict(&bank.url).await.unwrap();
     pactum.attach(resource.clone()).await.unwrap();
     let work = async |tx: &Context, key: i64| -> Result<_, BoxError> {
         let branch = resource.begin(tx).await?;
         branch.execute("INSERT INTO ledger (key) VALUES ($1)", &[&key]).await?;
         Ok(branch)
     };
-    // Alone, before a begin, and while one is in use: none needs a second connection.
+    // Alone, before a begin, and after one: none needs a second connection.
     pactum.begin().atomic_boxed(async |tx| Ok(resource.at_commit(&tx, insert(1)).await?)).await.unwrap();
     let before = pactum.begin().atomic_boxed(async |tx| {
         resource.at_commit(&tx, insert(2)).await?;
         work(&tx, 3).await.map(drop)
     });
     before.await.unwrap();
-    let during = pactum.begin().atomic_boxed(async |tx| {
-        let _branch = work(&tx, 4).await?;
+    let after = pactum.begin().atomic_boxed(async |tx| {
+        drop(work(&tx, 4).await?);
         Ok(resource.at_commit(&tx, Statement::new("UPDATE ledger SET key = 5 WHERE key = 4").rows(1)).await?)
     });
-    during.await.unwrap();
-    // Nor does a later begin with other options, whose work the statement sees.
-    let other_level = pactum.begin().atomic_boxed(async |tx| {
-        resource.at_commit(&tx, Statement::new("UPDATE ledger SET key = 7 WHERE key = 6").rows(1)).await?;
-        let branch = resource.begin_with(&tx, BeginOptions::new().serializable()).await?;
-        Ok(branch.batch_execute("INSERT INTO ledger (key) VALUES (6)").await?)
-    });
-    other_level.await.unwrap();
+    after.await.unwrap();
     pactum.shutdown().await;
     for name in ["statements", "work"] {
         let (branch, operation) = (bank.branch(), operation(name));
@@ -228,7 +222,7 @@ async fn statements_and_handlers_run_on_a_connection_of_the_pool() {
     }
     assert_eq!(bank.keys().await, [0; 0]);
     let found: Vec<i64> = bank.outside.column("SELECT key FROM acme.ledger ORDER BY key").await;
-    assert_eq!(found, [1, 2, 3, 5, 7, 20, 21]);
+    assert_eq!(found, [1, 2, 3, 5, 20, 21]);
 }
 
 /// Declared statements on each driver: their counts are checked, and their errors name the constraint.
@@ -249,9 +243,9 @@ async fn declares<D: Driver>(
             work.await
         };
         let key = key + i64::from(both);
-        assert!(run(insert(key).rows(2)).await.unwrap_err().sql_error().is_none());
+        assert!(SqlError::find(&*run(insert(key).rows(2)).await.unwrap_err()).is_none());
         run(insert(key).rows(1)).await.unwrap();
-        let error = run(insert(key)).await.unwrap_err().sql_error().unwrap();
+        let error = SqlError::find(&*run(insert(key)).await.unwrap_err()).unwrap();
         assert_eq!((error.sqlstate(), error.constraint()), (Some("23505"), Some("ledger_pkey")));
     }
 }
@@ -288,7 +282,7 @@ async fn errors_have_their_sqlstate_and_constraint_with_every_driver() {
             }
             Ok(())
         });
-        let error = failed.await.unwrap_err().sql_error().unwrap();
+        let error = SqlError::find(&*failed.await.unwrap_err()).unwrap();
         assert_eq!((error.sqlstate(), error.constraint()), (Some("23505"), Some("ledger_pkey")), "{way}");
     }
     pactum.shutdown().await;
@@ -374,7 +368,7 @@ async fn a_conflict_of_diesel_is_found_through_participate_and_anyhow() {
             runs.set(runs.get() + 1);
             pactum.participate(helper)
         });
-        assert_eq!(done.await.unwrap_err().sql_error().unwrap().sqlstate(), Some("40001"));
+        assert_eq!(SqlError::find(&*done.await.unwrap_err()).unwrap().sqlstate(), Some("40001"));
         assert_eq!(runs.get(), 5);
     }
 }
@@ -464,26 +458,4 @@ async fn a_pool_may_discard_all() {
         done.await.unwrap();
     }
     assert_eq!(bank.keys().await, [1, 2, 3, 4]);
-}
-
-#[tokio::test]
-async fn statements_see_the_rows_of_an_open_branch_without_strict_mode() {
-    let bank = Bank::open().await;
-    let pactum = crate::deprecated::lenient(&bank.url).await;
-    let pool = Pool::builder(Manager::new(bank.url.parse().unwrap(), NoTls)).max_size(3).build().unwrap();
-    let resource = pactum.postgres_with("bank", pool, &bank.url).await.unwrap();
-    let update = || Statement::new("UPDATE ledger SET key = -key WHERE key > 0");
-    for (key, is_at_once) in [(1_i64, false), (2, true)] {
-        let done = pactum.atomic(async |tx| -> Result<_, BoxError> {
-            let branch = if is_at_once {
-                tokio::try_join!(biased; resource.at_commit(&tx, Statement::new("SELECT")), resource.begin(&tx))?.1
-            } else {
-                resource.begin(&tx).await?
-            };
-            branch.execute("INSERT INTO ledger (key) VALUES ($1)", &[&key]).await?;
-            Ok(resource.at_commit(&tx, update()).await?)
-        });
-        done.await.unwrap();
-        assert!(bank.sees(-key).await, "{key}");
-    }
 }

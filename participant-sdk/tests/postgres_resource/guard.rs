@@ -19,18 +19,16 @@ async fn session(single: &PgPool) -> (i32, bool) {
 #[tokio::test]
 async fn a_commit_by_hand_is_refused_before_it_happens() {
     let bank = Bank::open().await;
-    let (plain, guarded) = (BeginOptions::new(), bank.restarted().guarded());
+    let plain = BeginOptions::new();
     for commit in COMMITS {
-        for (resource, options) in
-            [(&bank.resource, plain.read_committed()), (&guarded, plain), (&guarded, plain.serializable())]
-        {
-            let (_, mut work) = bank.work_on(resource, options).await;
+        for options in [plain.read_committed(), plain, plain.serializable()] {
+            let (_, mut work) = bank.work_with(options).await;
             write(&mut work, 1).await;
             work.try_run(commit).await.unwrap_err();
             work.try_run("INSERT INTO ledger (key) VALUES (1)").await.unwrap_err();
             work.enlist().await.unwrap_err();
         }
-        let resource = guarded.clone().operation("careless", move |session, _| {
+        let resource = bank.restarted().operation("careless", move |session, _| {
             Box::pin(async move {
                 write(session, 1).await;
                 Ok(session.try_run(commit).await?)
@@ -60,11 +58,10 @@ async fn writes_after_a_rollback_by_hand_are_refused() {
 }
 
 #[tokio::test]
-async fn a_guarded_branch_ends_in_every_way_and_leaves_its_session_as_it_was() {
+async fn a_branch_ends_in_every_way_and_leaves_its_session_as_it_was() {
     let bank = Bank::open_with_marker().await;
     let single = pool(&bank.url, 1);
-    let (resource, before) =
-        (PostgresResource::new("bank", single.clone()).unwrap().guarded(), session(&single).await);
+    let (resource, before) = (PostgresResource::new("bank", single.clone()).unwrap(), session(&single).await);
     let worked = async |sql| {
         assert_eq!(session(&single).await, before);
         let (branch, mut work) = bank.work_on(&resource, BeginOptions::new()).await;
@@ -105,23 +102,5 @@ async fn a_session_keeps_its_own_choice_between_reading_and_writing() {
         work.leave().await;
         // A read-only session is taken for one of an old primary, and is closed.
         assert_eq!(session(&single).await == before, own == "off");
-    }
-}
-
-/// These programs would break if every branch refused a commit.
-#[tokio::test]
-async fn a_branch_takes_no_snapshot_before_its_service_does() {
-    let bank = Bank::open().await;
-    let repeatable = BeginOptions::new().repeatable_read();
-    for (key, options, first) in [
-        (1, BeginOptions::new(), "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"),
-        (2, repeatable, "LOCK TABLE ledger IN ROW SHARE MODE"),
-    ] {
-        let (_, mut work) = bank.work_with(options).await;
-        work.try_run(first).await.unwrap();
-        write(&mut bank.outside.acquire().await.unwrap(), key).await;
-        let ask = sqlx::query_as("SELECT count(*), current_setting('transaction_isolation') FROM ledger");
-        let seen: (i64, String) = ask.fetch_one(&mut *work).await.unwrap();
-        assert_eq!(seen, (key, "repeatable read".to_owned()));
     }
 }

@@ -1,19 +1,14 @@
 //! The branch in the log's database commits together with the decision (B19).
 
 use pactum::resource::{BeginOptions, PostgresResource};
-use pactum::{BoxError, Context, Pactum, Statement, TransactionError};
+use pactum::{BoxError, Context, Pactum, Statement};
 use pactum_test_kit::{Sql as _, assert_fails, postgres};
 
-use crate::boxed::AtomicBoxed as _;
+use crate::boxed::{AtomicBoxed as _, abort_of};
 use crate::postgres_resource::bank::{Bank, PATIENCE, pool, until};
 use crate::postgres_resource::shop::Shop;
 
 impl Shop {
-    /// The log is in the first database.
-    async fn start() -> Self {
-        Self::open(0, false).await
-    }
-
     /// Writes the key into both databases. `first` runs before that in the first one.
     async fn write(
         &self,
@@ -36,7 +31,7 @@ impl Shop {
         Ok(())
     }
 
-    async fn commit(&self, key: i64, declared: bool, first: &'static str) -> Result<(), TransactionError> {
+    async fn commit(&self, key: i64, declared: bool, first: &'static str) -> Result<(), BoxError> {
         self.pactum.begin().atomic_boxed(async |tx| self.write(&tx, key, declared, first).await).await
     }
 
@@ -70,7 +65,7 @@ const WAITING: &str = "state = 'idle in transaction' \
 
 #[tokio::test]
 async fn work_and_decision_are_one_commit_with_the_labels_as_they_were_given() {
-    let shop = Shop::start().await;
+    let shop = Shop::open(0).await;
     let label = "it's \\'); -- \u{e9}\u{1f600}";
     // The service's limit for idle sessions would end a branch that waits for a slow vote.
     shop.banks[0]
@@ -98,7 +93,7 @@ async fn work_and_decision_are_one_commit_with_the_labels_as_they_were_given() {
 /// As in the README. This program has neither a subscriber of `tracing` nor a logger of `log`.
 #[tokio::test]
 async fn a_program_that_logs_nothing_does_not_ask_for_standbys_after_a_commit() {
-    let shop = Shop::start().await;
+    let shop = Shop::open(0).await;
     shop.commit(1, false, "SELECT 1").await.unwrap();
     let last_queries = "SELECT query FROM pg_stat_activity WHERE datname = current_database()";
     let last: Vec<String> = shop.banks[1].outside.column(last_queries).await;
@@ -131,7 +126,7 @@ async fn a_service_may_deallocate_the_statement_of_the_record() {
 
 #[tokio::test]
 async fn a_session_of_sqlx_is_asked_again_after_it_has_lost_all_statements() {
-    let mut shop = Shop::start().await;
+    let mut shop = Shop::open(0).await;
     let pool = pool(&shop.banks[0].url, 2);
     shop.resources[0] = shop.pactum.postgres("two", pool.clone()).await.unwrap();
     // So all branches get the other one.
@@ -150,7 +145,7 @@ async fn a_revoked_right_aborts_one_transaction_and_later_branches_are_prepared(
     const AS_CLERK: &str = "SELECT set_config('role', 'clerk_of_log', true)";
     Bank::open().await.run("CREATE ROLE clerk_of_log").await;
     for declared in [false, true] {
-        let shop = Shop::start().await;
+        let shop = Shop::open(0).await;
         let grant = "GRANT USAGE ON SCHEMA pactum TO clerk_of_log; \
                      GRANT ALL ON ALL TABLES IN SCHEMA pactum, public TO clerk_of_log";
         shop.banks[0].run(grant).await;
@@ -161,15 +156,14 @@ async fn a_revoked_right_aborts_one_transaction_and_later_branches_are_prepared(
         shop.banks[0].run("REVOKE INSERT ON pactum.decisions FROM clerk_of_log").await;
         let mut aborted = 0;
         for key in 8..16 {
-            let work =
-                async |tx| shop.write(&tx, key, declared, AS_CLERK).await.map_err(TransactionError::Failed);
-            match shop.pactum.atomic_once(work).await {
-                Ok(()) => assert!(!shop.was_last(key).await),
-                Err(TransactionError::Aborted { .. }) => {
-                    shop.has_lost(key).await;
-                    aborted += 1;
-                }
-                Err(error) => panic!("{error}"),
+            let work = async |tx| shop.write(&tx, key, declared, AS_CLERK).await;
+            let ended = shop.pactum.atomic_once(work).await;
+            if abort_of(&ended).is_some() {
+                shop.has_lost(key).await;
+                aborted += 1;
+            } else {
+                ended.unwrap();
+                assert!(!shop.was_last(key).await);
             }
         }
         assert_eq!(aborted, 1);
@@ -179,7 +173,7 @@ async fn a_revoked_right_aborts_one_transaction_and_later_branches_are_prepared(
 #[tokio::test]
 async fn a_granted_right_takes_effect_in_an_open_session() {
     const AS_LEARNER: &str = "SELECT set_config('role', 'learner_of_log', true)";
-    let mut shop = Shop::start().await;
+    let mut shop = Shop::open(0).await;
     let pool = pool(&shop.banks[0].url, 2);
     shop.resources[0] = shop.pactum.postgres("two", pool.clone()).await.unwrap();
     // So all branches get the other one.
@@ -200,7 +194,7 @@ async fn a_granted_right_takes_effect_in_an_open_session() {
 
 #[tokio::test]
 async fn a_branch_that_does_not_fit_is_prepared() {
-    let shop = Shop::start().await;
+    let shop = Shop::open(0).await;
     shop.banks[0].run("CREATE ROLE not_for_logs; GRANT ALL ON ledger TO not_for_logs").await;
     let role = "SELECT set_config('role', 'not_for_logs', true)";
     for (key, declared, first) in
@@ -217,7 +211,7 @@ async fn a_branch_that_does_not_fit_is_prepared() {
 /// [H7, D13] A commit would accept these, and that of the foreign server could not be undone.
 #[tokio::test]
 async fn a_foreign_or_temporary_table_is_refused_as_in_a_prepared_branch() {
-    let shop = Shop::start().await;
+    let shop = Shop::open(0).await;
     let refused = async |key, declared, first| {
         let error = shop.commit(key, declared, first).await.unwrap_err();
         assert!(error.to_string().contains("0A000"), "{first}: {error}");
@@ -232,7 +226,7 @@ async fn a_foreign_or_temporary_table_is_refused_as_in_a_prepared_branch() {
 
 #[tokio::test]
 async fn a_cursor_with_hold_does_not_run_in_the_commit() {
-    let shop = Shop::start().await;
+    let shop = Shop::open(0).await;
     let failing = "DECLARE held CURSOR WITH HOLD FOR SELECT current_setting('no such setting')";
     shop.commit(1, false, failing).await.unwrap();
     assert!(shop.was_last(1).await);
@@ -241,7 +235,7 @@ async fn a_cursor_with_hold_does_not_run_in_the_commit() {
 /// Another vote of the transaction may need it.
 #[tokio::test]
 async fn the_only_connection_of_a_pool_does_not_wait_for_a_decision() {
-    let mut shop = Shop::start().await;
+    let mut shop = Shop::open(0).await;
     shop.resources[0] = shop.pactum.postgres("alone", pool(&shop.banks[0].url, 1)).await.unwrap();
     shop.commit(1, false, NOTHING).await.unwrap();
     assert!(!shop.was_last(1).await);
@@ -251,7 +245,7 @@ async fn the_only_connection_of_a_pool_does_not_wait_for_a_decision() {
 #[tokio::test]
 async fn a_deadlock_through_statements_that_wait_for_their_decision_is_found() {
     const INSERT: &str = "INSERT INTO ledger (key) VALUES (1)";
-    let shop = Shop::start().await;
+    let shop = Shop::open(0).await;
     let [a, b] = &shop.resources;
     let (has_begun, begun) = tokio::sync::oneshot::channel();
     let work = async |tx| {
@@ -262,23 +256,20 @@ async fn a_deadlock_through_statements_that_wait_for_their_decision_is_found() {
         sqlx::raw_sql(INSERT).execute(&mut *a.begin(&tx).await?).await?;
         Ok::<_, BoxError>(())
     };
-    let older = shop.pactum.atomic_once(async |tx| work(tx).await.map_err(TransactionError::Failed));
+    let older = shop.pactum.atomic_once(work);
     let younger = async {
         begun.await.unwrap();
-        let work = async |tx| shop.write(&tx, 1, true, NOTHING).await.map_err(TransactionError::Failed);
+        let work = async |tx| shop.write(&tx, 1, true, NOTHING).await;
         shop.pactum.atomic_once(work).await
     };
     let (older, younger) = tokio::join!(older, younger);
     older.unwrap();
-    assert!(
-        matches!(&younger, Err(TransactionError::Aborted { reason, .. }) if reason.is_deadlock()),
-        "{younger:?}"
-    );
+    assert!(abort_of(&younger).is_some_and(pactum::AbortReason::is_deadlock), "{younger:?}");
 }
 
 #[tokio::test]
 async fn of_two_branches_in_the_logs_database_one_is_prepared() {
-    let shop = Shop::start().await;
+    let shop = Shop::open(0).await;
     let both = shop.pactum.begin().atomic_boxed(async |tx| {
         let mut other = shop.resources[0].begin_with(&tx, BeginOptions::new().separate()).await?;
         sqlx::raw_sql("INSERT INTO ledger (key) VALUES (2)").execute(&mut *other).await?;
@@ -292,7 +283,7 @@ async fn of_two_branches_in_the_logs_database_one_is_prepared() {
 /// It has the same schema, and the row of the coordinator's incarnation.
 #[tokio::test]
 async fn a_copy_of_the_logs_database_gets_no_decision() {
-    let shop = Shop::start().await;
+    let shop = Shop::open(0).await;
     let [log, copy] = &shop.banks;
     Pactum::embedded_strict(&copy.url).await.unwrap().shutdown().await;
     let id: uuid::Uuid = log.outside.value("SELECT id FROM pactum.incarnations").await;
@@ -316,13 +307,13 @@ async fn an_abort_the_fence_the_floor_or_a_lost_session_keeps_work_and_decision_
         "SELECT pg_terminate_backend(PID, 60000)",
     ];
     for (harm, declared) in harms.into_iter().flat_map(|harm| [(harm, false), (harm, true)]) {
-        let shop = Shop::start().await;
+        let shop = Shop::open(0).await;
         let mut blocker = shop.banks[1].outside.begin().await.unwrap();
         blocker.run("LOCK ledger").await;
         let (told, id) = tokio::sync::oneshot::channel();
         let committing = shop.pactum.atomic_once(async |tx| {
             told.send(tx.id()).unwrap();
-            shop.write(&tx, 1, declared, NOTHING).await.map_err(TransactionError::Failed)
+            shop.write(&tx, 1, declared, NOTHING).await
         });
         let harming = async {
             let id = id.await.unwrap();
@@ -334,7 +325,7 @@ async fn an_abort_the_fence_the_floor_or_a_lost_session_keeps_work_and_decision_
             blocker.rollback().await.unwrap();
         };
         let (ended, ()) = tokio::join!(committing, harming);
-        assert!(matches!(ended, Err(TransactionError::Aborted { .. })), "{harm}: {ended:?}");
+        assert!(abort_of(&ended).is_some(), "{harm}: {ended:?}");
         shop.has_lost(1).await;
     }
 }
@@ -384,27 +375,27 @@ async fn a_record_waits_for_the_fence_and_the_floor_and_locks_no_row() {
         ("incarnations", "ended_at = now()"),
         ("log_state", "floor = 'ffffffff-ffff-7fff-bfff-ffffffffffff'"),
     ] {
-        let shop = Shop::start().await;
+        let shop = Shop::open(0).await;
         shop.commit(1, false, NOTHING).await.unwrap();
         assert!(shop.was_last(1).await);
         assert!(!shop.holds(&format!("FROM pactum.{table} t JOIN ledger l ON t.xmax = l.xmin")).await);
         let mut other = shop.banks[0].outside.begin().await.unwrap();
         let sql = format!("LOCK pactum.{table} IN EXCLUSIVE MODE; UPDATE pactum.{table} SET {change}");
         other.run(&sql).await;
-        let work = async |tx| shop.write(&tx, 2, false, NOTHING).await.map_err(TransactionError::Failed);
+        let work = async |tx| shop.write(&tx, 2, false, NOTHING).await;
         let ending = async {
             shop.banks[0].until_session("wait_event_type = 'Lock' AND query ~ 'pactum_decide'").await;
             other.commit().await.unwrap();
         };
         let (ended, ()) = tokio::join!(shop.pactum.atomic_once(work), ending);
-        assert!(matches!(ended, Err(TransactionError::Aborted { .. })), "{table}: {ended:?}");
+        assert!(abort_of(&ended).is_some(), "{table}: {ended:?}");
         shop.has_lost(2).await;
     }
 }
 
 #[tokio::test]
 async fn a_new_deferred_constraint_is_checked_at_the_vote() {
-    let shop = Shop::start().await;
+    let shop = Shop::open(0).await;
     shop.commit(1, false, NOTHING).await.unwrap();
     shop.banks[0].run("CREATE TABLE later (id int UNIQUE DEFERRABLE INITIALLY DEFERRED)").await;
     assert_fails(shop.commit(2, false, "INSERT INTO later VALUES (1), (1)").await, "later_id_key");

@@ -6,8 +6,8 @@ mod lessons;
 mod notify;
 mod order;
 mod owner;
+mod refusals;
 mod runs;
-mod strict;
 mod tasks;
 mod usual;
 
@@ -37,12 +37,8 @@ fn end_waits_for_turns() {
 type Done = Result<(), BoxError>;
 
 impl Shop {
-    async fn strict() -> Self {
-        Self::open(INNER, true).await
-    }
-
-    async fn lenient() -> Self {
-        Self::open(INNER, false).await
+    async fn start() -> Self {
+        Self::open(INNER).await
     }
 
     async fn send(&self, place: usize, tx: &Context, sql: &'static str) -> Done {

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use pactum::Lease;
 use pactum::resource::{PostgresResource, Resource as _, Statement};
+use pactum::{Lease, Participant};
+use pactum_proto::v1;
 use pactum_proto::v1::inquiry_answer::Answer;
 use pactum_proto::v1::participant_message::Message;
 use pactum_proto::v1::vote::Vote;
 use pactum_test_kit::{Cut, Proxy};
 
-use crate::participant::coordinator::{Coordinator, prepare};
+use crate::participant::coordinator::{Coordinator, prepare_operation};
 use crate::participant::{OWNER, context};
 use crate::postgres_resource::bank::{Bank, PATIENCE, operation, until};
 
@@ -28,14 +29,14 @@ fn missing_row() -> Statement {
 async fn votes_no_twice(bank: &Bank, unmet: Statement) {
     let (proxy, resource) = unlucky(bank).await;
     let mut coordinator = Coordinator::start().await;
-    // In strict mode, a called service would run the statements before its vote.
-    let builder = crate::deprecated::lenient_participant(&coordinator.address).resource(resource.clone());
-    let _participant = builder.scan_interval(Duration::from_millis(50)).start().await.unwrap();
+    let statements = vec![Statement::new("INSERT INTO ledger (key) VALUES (1)"), unmet];
+    let resource = resource.statements("run", move |_| Ok(statements.clone()));
+    let builder = Participant::builder_strict([&coordinator.address]).resource(resource);
+    let participant = builder.scan_interval(Duration::from_millis(50)).start().await.unwrap();
     let mut stream = coordinator.welcome(OWNER).await;
-    let (context, insert) = (context(OWNER), Statement::new("INSERT INTO ledger (key) VALUES (1)"));
-    let (added, seen) = tokio::join!(resource.at_commit(&context, [insert, unmet]), stream.accept_enlist());
-    added.unwrap();
-    let asking = prepare(&seen.id.unwrap(), &seen.branch.unwrap());
+    let instance = participant.instance().as_uuid().as_bytes().to_vec();
+    let branch = v1::Branch { id: 1, resource: "bank".into(), instance, marker: false };
+    let asking = prepare_operation(&context(OWNER).id().into(), &branch, "run");
 
     let first = stream.ask(asking.clone()).vote().await;
     assert!(matches!(first, Vote::Abort(_)), "{first:?}");

@@ -3,7 +3,6 @@
 
 use pactum::{Pactum, PostgresResource};
 
-use crate::deprecated::lenient;
 use crate::postgres_resource::bank::{Bank, pool};
 
 pub(super) struct Shop {
@@ -16,10 +15,10 @@ pub(super) struct Shop {
 impl Shop {
     /// Creates both databases and starts the service. `log` is the index, 0 or 1, of the database that also holds the
     /// decision log.
-    pub(super) async fn open(log: usize, is_strict: bool) -> Self {
+    pub(super) async fn open(log: usize) -> Self {
         let banks = [Bank::open().await, Bank::open().await];
         let log = &banks[log].url;
-        let pactum = if is_strict { Pactum::embedded_strict(log).await.unwrap() } else { lenient(log).await };
+        let pactum = Pactum::embedded_strict(log).await.unwrap();
         let add = async |name, place: usize| pactum.postgres(name, pool(&banks[place].url, 4)).await.unwrap();
         Self { resources: [add("orders", 0).await, add("stock", 1).await], pactum, banks }
     }
@@ -34,7 +33,7 @@ impl Shop {
         Self { pactum, banks: [first, second], resources: [orders, stock] }
     }
 
-    /// Starts the service as the README's example does: in strict mode, with resources that open their own connections
+    /// Starts the service as the README's example does: with resources that open their own connections
     /// instead of using a pool, and with the decision log in the second database.
     pub(super) async fn on_owned_sessions() -> Self {
         let banks = [Bank::open().await, Bank::open().await];

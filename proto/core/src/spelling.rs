@@ -243,12 +243,5 @@ pub(crate) fn write_nesting(nesting: &Nesting) -> String {
     label
 }
 
-// ---- versions ---------------------------------------------------------------------------------
-
-/// Whether the version in a participant's Hello is that of a service or gateway from before the commit order.
-pub fn is_before_commit_order(version: &str) -> bool {
-    version.starts_with("pactum-rust/0.1.")
-}
-
 #[cfg(test)]
 mod tests;

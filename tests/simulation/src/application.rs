@@ -151,7 +151,7 @@ impl One<'_> {
         if !self.as_new && dice.chance(300) {
             submit = submit.wait_decision();
         }
-        self.answered(submit.await)
+        self.answered(submit.outcome().await)
     }
 
     async fn interactive(&self, tx: Transaction, legs: &[(usize, Change)], dice: &mut Dice) -> Answer {
@@ -183,12 +183,12 @@ impl One<'_> {
         }
         if !self.as_new && dice.chance(self.world.plan.given_up) {
             let patience = dice.time(Duration::ZERO, Duration::from_millis(200));
-            return match timeout(patience, commit.into_future()).await {
+            return match timeout(patience, commit.outcome()).await {
                 Ok(answer) => self.answered(answer),
                 Err(_elapsed) => Answer::Unknown(String::from("the application did not wait")),
             };
         }
-        self.answered(commit.await)
+        self.answered(commit.outcome().await)
     }
 
     /// Aborts the transaction. It cannot commit, whatever the answer is, because that was not requested.

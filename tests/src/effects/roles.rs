@@ -180,13 +180,13 @@ impl Shop {
             .pactum
             .begin()
             .timeout(Duration::from_secs(3))
-            .atomic(async |tx| self.work(&tx, id).await.map_err(TransactionError::Failed))
+            .atomic(async |tx| self.work(&tx, id).await)
             .await;
-        let answer = match &ordered {
+        let answer = match ordered.as_ref().map_err(|error| error.downcast_ref::<TransactionError>()) {
             Ok(()) => "committed",
-            Err(TransactionError::Heuristic { .. }) => "heuristic",
-            Err(error) if error.certainty() == Certainty::DidNotHappen => "failed",
-            Err(_) => "unknown",
+            Err(Some(TransactionError::Heuristic { .. })) => "heuristic",
+            Err(Some(error)) if error.certainty() != Certainty::DidNotHappen => "unknown",
+            Err(_) => "failed",
         };
         if ordered.is_err() {
             // An outage must not fill the count.

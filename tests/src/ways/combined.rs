@@ -1,4 +1,4 @@
-//! Seeded random programs that combine the features of strict mode have the effect of nested local transactions.
+//! Seeded random programs that combine the SDK's features have the effect of nested local transactions.
 //!
 //! Each program runs twice from the same rows: in plain transactions (`nested.rs`), and through two services (`services.rs`).
 //! After each statement, a rival (`rival.rs`) notes which rows are locked and changes some of the others. The program waits for

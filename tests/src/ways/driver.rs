@@ -173,16 +173,13 @@ impl Service {
             ensure!(!program.fails, "the program fails");
             Ok(())
         };
-        let typed = |error: anyhow::Error| {
-            error.downcast().unwrap_or_else(|own| TransactionError::Failed(own.into()))
+        let Err(error) = Box::pin(self.pactum.begin().timeout(program.timeout).atomic(work)).await else {
+            return Answer::Committed;
         };
-        match Box::pin(self.pactum.begin().timeout(program.timeout).atomic(work)).await.map_err(typed) {
-            Ok(()) => Answer::Committed,
-            Err(error @ TransactionError::Heuristic { .. }) => panic!("no operator is at work: {error:?}"),
-            Err(error) if error.certainty() == Certainty::DidNotHappen => {
-                Answer::Failed(format!("{:#}", anyhow::Error::new(error)))
-            }
-            Err(error) => Answer::Unknown(error.to_string()),
+        match error.downcast_ref() {
+            Some(error @ TransactionError::Heuristic { .. }) => panic!("no operator is at work: {error:?}"),
+            Some(error) if error.certainty() != Certainty::DidNotHappen => Answer::Unknown(error.to_string()),
+            _ => Answer::Failed(format!("{error:#}")),
         }
     }
 
@@ -192,7 +189,7 @@ impl Service {
         for part in &program.parts {
             self.work(tx.context(), part, part.end.without_closure()).await?;
         }
-        let outcome = tx.commit().await?;
+        let outcome = tx.commit().outcome().await?;
         Ok(outcome.abort_reason().map_or(Answer::Committed, |reason| Answer::Failed(reason.to_string())))
     }
 

@@ -1,4 +1,4 @@
-//! Seeded random programs run at once, in strict mode, and have the effect that they have in nested local transactions.
+//! Seeded random programs run at once, and have the effect that they have in nested local transactions.
 //!
 //! All programs of a round first take the same lock in the outer database. With nested transactions they would therefore run
 //! one after the other. Each counts the rows of the innermost database and stores that number, which tells their order. The

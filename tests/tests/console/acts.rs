@@ -110,7 +110,8 @@ pub(super) async fn an_outdated_plan_is_refused_with_what_changed(browser: &mut 
     browser.page_says(&format!("/act?do=resolve&gid={gid}"), "What would be done").await;
     // Meanwhile the application commits. One branch cannot end yet, because bank-b has lost its database.
     scene.database.arm(Cut::Outage, "COMMIT PREPARED");
-    let (outcome, ()) = futures::join!(async { tx.commit().wait_decision().await }, scene.database.fired(1));
+    let (outcome, ()) =
+        futures::join!(async { tx.commit().wait_decision().outcome().await }, scene.database.fired(1));
     assert!(outcome.unwrap().is_committed());
     confirm(browser, "too late").await;
     browser.says("The state has changed since you looked").await;
@@ -205,7 +206,7 @@ pub(super) async fn a_viewer_sees_plans_and_cannot_act(browser: &mut Browser) {
     let guarded = Cluster::start_on(&scene.cluster.log_url, config).await;
     browser.visit(guarded.coordinator.admin_url(), Kind::DESK).await;
 
-    browser.page_says("/in-doubt", "Log in").await;
+    browser.page_says("/transactions?show=in-doubt", "Log in").await;
     browser.screenshot("login").await;
     browser.fill("#token", "not-a-token-of-anybody-at-all-0123456789").await;
     browser.click_shows("Log in", "This token is not known.").await;

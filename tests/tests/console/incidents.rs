@@ -56,8 +56,7 @@ pub(super) async fn a_dead_database_is_an_incident_with_its_host_until_it_is_bac
     assert!(browser.client.title().await.unwrap().contains("problem"), "the tab's title changes too");
     look_at(browser, &scene.url(), "one").await;
 
-    // `/participants` is a path from earlier versions. It redirects to `/cluster`, which lists resources and nodes.
-    browser.go("/participants").await;
+    browser.go("/cluster").await;
     let dead = browser.text_of("[data-resource=bank-b]").await;
     assert!(dead.contains("database down") && dead.contains(&host), "{dead}");
     assert_eq!(browser.count("[data-resource=bank-b] .good").await, 0, "a dead database is not green");
@@ -146,11 +145,9 @@ pub(super) async fn many_transactions_are_folded_and_can_be_searched(browser: &m
     browser.click_shows("Unblock all", "Risk").await;
     look_at(browser, &url, "many-plan").await;
 
-    // `/stuck` and `/in-doubt` are paths from earlier versions. Both redirect to `/transactions`, with a matching
-    // filter.
-    browser.go("/stuck").await;
+    browser.go("/transactions?show=stuck").await;
     assert_eq!(browser.text_of(".tabs [aria-current]").await, "Stuck");
-    browser.go("/in-doubt?resource=stock").await;
+    browser.go("/transactions?show=in-doubt&filter=resource%3Dstock").await;
     assert_eq!(browser.path().await, "/transactions?show=in-doubt&filter=resource%3Dstock");
     assert_eq!(browser.run("return document.querySelectorAll('[data-row]').length").await, 50);
     look_at(browser, &url, "many-list").await;

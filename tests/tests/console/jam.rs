@@ -74,7 +74,8 @@ impl Jam {
             open.push(sale);
         }
         let gids = open.iter().map(|sale| sale.id().gid.to_string()).collect();
-        let commits = open.into_iter().map(|sale| async move { sale.commit().wait_decision().await });
+        let commits =
+            open.into_iter().map(|sale| async move { sale.commit().wait_decision().outcome().await });
         for outcome in join_all(commits).await {
             assert!(outcome.unwrap().is_committed());
         }

@@ -91,7 +91,7 @@ pub(super) async fn the_demo_outage_can_be_resolved_with_the_console_alone(brows
     browser.screenshot("demo").await;
 
     // Committed, but its participant is gone. It cannot be aborted any more.
-    browser.page_says("/in-doubt", "invoice").await;
+    browser.page_says("/transactions?show=in-doubt", "invoice").await;
     browser.page_says(&format!("/transactions/{invoice}"), "Waiting for").await;
     let text = browser.text().await;
     assert!(text.contains("bank-b (not attached"), "{text}");

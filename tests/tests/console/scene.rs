@@ -62,7 +62,8 @@ impl Scene {
         let pactum = self.cluster.application().await;
         let (tx, gid) = self.undecided(&pactum).await;
         self.database.arm(Cut::Outage, "COMMIT PREPARED");
-        let (outcome, ()) = join!(async { tx.commit().wait_decision().await }, self.database.fired(1));
+        let (outcome, ()) =
+            join!(async { tx.commit().wait_decision().outcome().await }, self.database.fired(1));
         assert!(outcome.unwrap().is_committed());
         let mut admin = AdminServiceClient::connect(self.url()).await.unwrap();
         let inspect = v1::InspectTransactionRequest { gid: gid.clone(), examine: false };

@@ -62,7 +62,7 @@ def application(request: dict[str, Any], start_response: Callable[..., object]) 
 if COORDINATORS:
     for database in databases.values():
         database.install_markers()
-    connection = pactum.connect(*COORDINATORS.split(","), databases=list(databases.values()), strict=True)
+    connection = pactum.connect(*COORDINATORS.split(","), databases=list(databases.values()))
     # Call `close` only after SIGTERM. After SIGUSR1 the program just ends, like a web server's worker process that has
     # reached its request limit.
     if serve(pactum.WsgiMiddleware(application)) == signal.SIGTERM:

@@ -1,11 +1,9 @@
-//! Fetches the overview of a cluster: its problems, its nodes, and its waiting transactions. Older coordinators report only
-//! the waiting transactions.
+//! Fetches the overview of a cluster: its problems, its nodes, and its waiting transactions.
 
 use pactum_proto::v1;
 use pactum_proto::v1::problems_service_client::ProblemsServiceClient;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
-use tonic::{Code, Response};
 
 use super::token::Token;
 use super::{Admin, Effect, MESSAGE_BYTES_MAX};
@@ -34,29 +32,7 @@ impl Admin {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// Fetches the overview. Returns `None` if the coordinator's version does not support this call.
-    pub(crate) async fn overview(&self, look: Look) -> Result<Option<v1::GetOverviewResponse>, Failure> {
-        let asked = async {
-            match self.problems_client().get_overview(look.request()).await {
-                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-                answer => answer.map(|response| response.map(Some)),
-            }
-        };
-        self.call(Effect::None, asked).await
-    }
-
-    /// Fetches the waiting transactions, and the rest of the overview if the coordinator's version supports it. Both come
-    /// from one answer, so they describe the same moment.
-    pub(crate) async fn waiting_and_overview(
-        &self,
-        look: Look,
-    ) -> Result<(v1::GetWaitingResponse, Option<v1::GetOverviewResponse>), Failure> {
-        if let Some(mut overview) = self.overview(look).await? {
-            return Ok((overview.waiting.take().unwrap_or_default(), Some(overview)));
-        }
-
-        let v1::GetOverviewRequest { try_commit, look_anew } = look.request();
-        let request = v1::GetWaitingRequest { try_commit, look_anew };
-        Ok((self.call(Effect::None, self.client.clone().get_waiting(request)).await?, None))
+    pub(crate) async fn overview(&self, look: Look) -> Result<v1::GetOverviewResponse, Failure> {
+        self.call(Effect::None, self.problems_client().get_overview(look.request())).await
     }
 }

@@ -63,9 +63,6 @@ pub(super) struct Thresholds {
     /// Warning: commits in a PostgreSQL log wait for fewer synchronous standbys than this
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     pub(super) min_standbys: u32,
-    /// Has no effect, since heuristic outcomes are always critical
-    #[arg(long = "heuristics-critical", id = "heuristics_critical")]
-    _heuristics_critical: bool,
 }
 
 impl Thresholds {

@@ -117,13 +117,12 @@ async fn asked(global: &Global) -> Vec<Finding> {
 
 /// The problems of the cluster, and what waits.
 async fn of_cluster(admin: &Admin) -> Vec<Finding> {
-    match admin.waiting_and_overview(Look::WithTrialCommit).await {
-        Ok((waiting, Some(overview))) => {
+    match admin.overview(Look::WithTrialCommit).await {
+        Ok(overview) => {
             let mut findings = problems::findings(&ProblemView::all(overview.problems));
-            findings.extend(waiting::findings(&waiting, waiting::SHOWN_BESIDE_PROBLEMS));
+            findings.extend(waiting::findings(&overview.waiting.unwrap_or_default()));
             findings
         }
-        Ok((waiting, None)) => waiting::findings(&waiting, waiting::SHOWN),
         Err(failure) => vec![
             Finding::warn("coordinator", "in doubt", format!("not known: {}", failure.sentence()))
                 .next(failure.remedy().unwrap_or("use the command of the coordinator's version")),

@@ -382,8 +382,7 @@ async fn embed(
         admin = bind_tcp("--admin-listen", admin).await?.local_addr().context("no port is free")?;
     }
     addresses.admin = Some(format!("{}://{admin}", if config.tls.is_some() { "https" } else { "http" }));
-    #[expect(deprecated, reason = "each client of the gateway chooses its own mode")]
-    let embedded = Pactum::embedded_with(log.reveal()).config(config.clone()).admin(admin);
+    let embedded = Pactum::embedded_strict_with(log.reveal()).config(config.clone()).admin(admin);
     match credentials.into_iter().fold(embedded, pactum::embedded::Embedded::credentials).start().await {
         Ok(pactum) => Ok(pactum),
         Err(EmbeddedError::Log(error)) => Err(server::open_failure(&log, &error)),
@@ -416,8 +415,7 @@ async fn serve(config: Config, credentials: Option<Credentials>) -> Result<(Coor
 
 /// Does not wait for a coordinator: ordinary statements need none.
 pub(super) fn connect(global: &Global, coordinators: &[String]) -> Result<Pactum, Failure> {
-    #[expect(deprecated, reason = "each client of the gateway chooses its own mode")]
-    let mut builder = Pactum::builder(coordinators);
+    let mut builder = Pactum::builder_strict(coordinators);
     if global.tls_ca.is_some() || global.tls_cert.is_some() || global.token_file.is_some() {
         let mut tls = global.tls_ca.as_ref().map_or_default(Tls::file);
         if let (Some(certificate), Some(key)) = (&global.tls_cert, &global.tls_key) {

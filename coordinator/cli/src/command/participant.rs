@@ -61,8 +61,7 @@ async fn add_problems(
     participants: &mut [ParticipantView],
 ) -> Vec<v1::ResourceState> {
     let resources = match admin.overview(Look::Recent).await {
-        Ok(Some(overview)) => overview.resources,
-        Ok(None) => return Vec::new(),
+        Ok(overview) => overview.resources,
         Err(failure) => {
             output.hint(format_args!("cannot find out the problems: {}", failure.sentence()));
             return Vec::new();

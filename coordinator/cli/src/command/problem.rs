@@ -81,12 +81,7 @@ impl Problem {
 }
 
 async fn problems(admin: &Admin) -> Result<Vec<ProblemView>, Failure> {
-    let overview = admin.overview(Look::Anew).await?.ok_or_else(|| {
-        Failure::failed("the server has no list of problems")
-            .cause("it is an older coordinator, or this is not the admin address (port 7601 by default)")
-            .next("`pactum status` shows what waits at an older coordinator")
-    })?;
-    Ok(ProblemView::all(overview.problems))
+    Ok(ProblemView::all(admin.overview(Look::Anew).await?.problems))
 }
 
 async fn list(admin: &Admin, output: &Output) -> Result<Exit, Failure> {

@@ -21,13 +21,11 @@ impl Status {
         let response = admin.call(Effect::None, client.get_server_info(v1::GetServerInfoRequest {})).await?;
         let mut view = StatusView::from(response);
 
-        match admin.waiting_and_overview(Look::Anew).await {
-            Ok((waiting, overview)) => {
-                view.waiting = Some(waiting.into());
-                if let Some(overview) = overview {
-                    view.problems = Some(ProblemView::all(overview.problems));
-                    view.nodes = Some(overview.nodes.into_iter().map(NodeView::from).collect());
-                }
+        match admin.overview(Look::Anew).await {
+            Ok(overview) => {
+                view.waiting = Some(overview.waiting.unwrap_or_default().into());
+                view.problems = Some(ProblemView::all(overview.problems));
+                view.nodes = Some(overview.nodes.into_iter().map(NodeView::from).collect());
             }
             Err(failure) => output.note(format_args!("cannot find out what waits: {}", failure.sentence())),
         }

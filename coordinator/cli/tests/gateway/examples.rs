@@ -35,21 +35,6 @@ fn django_commits_in_both_databases_or_in_none() {
     }
 }
 
-/// Users have copied it from an earlier README.
-#[test]
-#[cfg_attr(not(feature = "all-tests"), ignore = "needs Django: tests/run all")]
-fn the_copied_helper_for_django_works_with_both_backends() {
-    let shop = Shop::open();
-    let gateway = Running::start(shop.command());
-    for (sold, engine) in [(1, "django.db.backends.postgresql"), (2, "pactum_django")] {
-        for (item, code) in [("lamp", 0), ("chair", 1)] {
-            let arguments = ["buy.py", engine, &gateway.port().to_string(), item];
-            python("tests/compat/django").args(arguments).run().exits(code);
-            assert_eq!(shop.sold(), sold);
-        }
-    }
-}
-
 /// Kills a process at a message between the gateway and its databases. Messages count from the first BEGIN on.
 #[derive(Default)]
 struct Trap {

@@ -82,7 +82,7 @@ async fn a_heuristic_outcome_outlasts_its_coordinator_and_stays_until_it_is_forg
     let admin = second.coordinator.admin_url();
     block_in_place(|| {
         ask_at(&admin, &["check"]).exits(2);
-        ask_at(&admin, &["check", "--heuristics-critical"]).exits(2);
+        ask_at(&admin, &["check"]).exits(2);
         ask_at(&admin, &["problem", "dismiss", "bank-a", "--dry-run"]).exits(6);
 
         document_at(&admin, &["problem", "forget", "bank-a", "--reason", "booked again", "--yes"]);

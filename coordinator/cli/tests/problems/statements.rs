@@ -82,7 +82,7 @@ async fn who_ends_the_transactions_decides_whether_their_database_warns_or_pages
         let tx = pactum.begin().timeout(Duration::from_millis(300)).await.unwrap();
         drop(stock.begin(tx.context()).await);
         tokio::time::sleep(Duration::from_millis(400)).await;
-        tx.commit().or_fail().await.is_err()
+        tx.commit().await.is_err()
     };
     until_listed(&admin, "page", "deadline", late).await;
     cure().await;

@@ -8,8 +8,7 @@
 //!
 //! The session is idle while commits wait. So the server's timeout for idle transactions ends a hold whose process stands still.
 //!
-//! The turn only gives commits their rest between holds. Version 0.2.0 takes its turns by another key, which is that of a user's
-//! named lock `hold`. The table lock alone excludes its holds.
+//! The turn only gives commits their rest between holds.
 
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use pactum_timers::log::MIGRATION_PAUSE;
 use sqlx::error::DatabaseError;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _};
-use sqlx_core::migrate::{Migrate as _, MigrateError, Migrator};
+use sqlx_core::migrate::{MigrateError, Migrator};
 
 use super::connections::answer::SessionError;
 use super::connections::pooler;
@@ -234,12 +234,7 @@ async fn run_once(options: &PgConnectOptions, is_member: bool) -> Result<Migrate
     sqlx::raw_sql(LOCK_LIMIT).execute(&mut connection).await.map_err(SessionError::from)?;
     // The lock is taken before reading, so that the result lists exactly what this run applied.
     sqlx::raw_sql(LOCK).execute(&mut connection).await.map_err(MigrateError::Execute).map_err(failed)?;
-    // Version 0.2.0 has only the lock of sqlx, which an application's own migrations may keep for hours. Without it, a step still
-    // commits only once, together with its row in the table of steps.
-    match connection.lock().await.map_err(failed) {
-        Err(error) if !is_locked(&error) => return Err(error),
-        Ok(()) | Err(_) => {}
-    }
+    // An application's own migrations may keep the lock of sqlx for hours.
     migrator.set_locking(false);
     let found = applied(&mut connection).await.map_err(not_ready_if_denied)?;
     let missing = schema::missing(&migrator, &found)?;

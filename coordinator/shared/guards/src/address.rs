@@ -280,34 +280,3 @@ pub fn explain(error: &str) -> Option<String> {
     }
     Some(format!("{error}; {}", tls::remedy(error)?))
 }
-
-/// Returns one address for each host.
-#[doc(hidden)]
-#[deprecated = "it misses escaped commas and variables: use `Address`"]
-pub fn one_each(url: &str) -> Vec<String> {
-    let Some((scheme, rest)) = url.split_once("://") else { return vec![url.to_owned()] };
-    // In a password, `@` and `/` must be escaped.
-    let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    let (user, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
-    let at = if user.is_empty() { "" } else { "@" };
-    if !hosts.contains(',') {
-        return by_parameters(url).unwrap_or_else(|| vec![url.to_owned()]);
-    }
-    hosts.split(',').map(|host| format!("{scheme}://{user}{at}{host}{path}")).collect()
-}
-
-/// The same for lists in the parameters. A list of ports that has another length is left for the parser to refuse.
-fn by_parameters(url: &str) -> Option<Vec<String>> {
-    let (place, query) = url.split_once('?')?;
-    let count = query.split('&').find_map(|pair| pair.strip_prefix("host="))?.split(',').count();
-    let of_host = |number: usize| {
-        let pairs = query.split('&').map(|pair| match pair.split_once('=') {
-            Some((name @ ("host" | "port"), list)) if list.split(',').count() == count => {
-                format!("{name}={}", list.split(',').nth(number).unwrap_or_default())
-            }
-            Some(_) | None => pair.to_owned(),
-        });
-        format!("{place}?{}", pairs.collect::<Vec<_>>().join("&"))
-    };
-    Some((0..count).map(of_host).collect())
-}

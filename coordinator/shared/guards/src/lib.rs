@@ -38,7 +38,6 @@
 
 pub mod address;
 pub mod durability;
-pub mod failures;
 pub mod hosting;
 pub mod hosts;
 pub mod last_branch;
@@ -55,7 +54,6 @@ pub mod publications;
 pub mod restore;
 pub mod rights;
 pub mod session;
-pub mod sqlstate;
 pub mod standbys;
 pub mod statistics;
 pub mod survey;

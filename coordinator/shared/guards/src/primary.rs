@@ -45,7 +45,7 @@ struct Following {
     moved: Moved,
 }
 
-// Released programs rely on this for `Follower`. A panic cannot leave the pool half changed: its options are replaced as a whole.
+// Programs may keep a `Follower` across `catch_unwind`. A panic cannot leave the pool half changed: its options are replaced as a whole.
 impl std::panic::RefUnwindSafe for Following {}
 
 impl Follower {

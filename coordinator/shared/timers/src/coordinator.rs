@@ -108,9 +108,6 @@ timers! {
     /// How long a vanished process is listed, unless it is replaced or dismissed.
     VANISHED_KEPT = Duration::from_hours(24);
 
-    /// Only for the released module `pactum_guards::failures`.
-    FAILURES_CURED = Duration::from_secs(20);
-
     /// Failures that are further apart than this do not belong to one series.
     FAILURES_KEPT = Duration::from_mins(15);
 

@@ -89,9 +89,6 @@ timers! {
     /// comes before the general error of the deadline.
     TURN_MARGIN = Duration::from_millis(100);
 
-    /// How long to wait for the finding whether a branch has committed alone. A little longer than a rollback may take.
-    LONE_COMMIT_FINDING = Duration::from_secs(6);
-
     // Participants
 
     /// How often prepared branches are listed. A service may choose another length, and a gateway has this one.
@@ -128,9 +125,6 @@ timers! {
     /// The pause after a probe that has passed. Its proof lasts twice as long.
     FITNESS_TRUSTED = Duration::from_secs(15);
 
-
-    /// Has no effect. It stays for released programs that name it.
-    SLOTS_HELD_MAX = Duration::from_secs(10);
 
     /// Waiting messages need an operator once their destination has had no relay for so long. A restart takes less.
     RELAY_ABSENT_MAX = Duration::from_secs(30);
@@ -257,9 +251,6 @@ timers! {
     /// A service usually notices an abort within this time, and no query is needed to see whether it has ended the branch
     /// itself.
     ABORT_NOTICED = Duration::from_millis(100);
-
-    /// How long to wait for a connection on which to look whether a service has ended a branch itself.
-    MANUAL_END_QUEUE = Duration::from_secs(1);
 
     /// How long to wait for a transaction that holds a marker's key. The caller asks again anyway.
     SETTLE_LOCK_TIME_MAX = Duration::from_secs(2);

@@ -7,15 +7,12 @@ use std::collections::BTreeMap;
 
 use serde::de::Error as _;
 use serde_json::value::RawValue;
-use serde_json::{Error, Value, from_str};
-
-/// A way to write a payload.
-pub(super) type Form = fn(&RawValue) -> Result<String, Error>;
+use serde_json::{Error, from_str};
 
 /// Limit of arrays and objects inside each other. `serde_json` has the same.
 const DEPTH_MAX: usize = 128;
 
-/// With each number as the caller wrote it.
+/// Each number stays as the caller wrote it.
 pub(super) fn exact(payload: &RawValue) -> Result<String, Error> {
     if payload.get().starts_with('"') {
         return from_str(payload.get());
@@ -23,12 +20,6 @@ pub(super) fn exact(payload: &RawValue) -> Result<String, Error> {
     let mut json = String::new();
     write(payload, 0, &mut json)?;
     Ok(json)
-}
-
-/// With each number as the nearest one of 64 bits. Older coordinators store the digest of this form.
-pub(super) fn rounded(payload: &RawValue) -> Result<String, Error> {
-    let value: Value = from_str(payload.get())?;
-    Ok(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
 }
 
 fn write(value: &RawValue, depth: usize, json: &mut String) -> Result<(), Error> {

@@ -16,7 +16,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tonic::Status;
 
-use super::payload::Form;
+use super::payload;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a JSON object")]
@@ -159,10 +159,10 @@ pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
     Ok(request)
 }
 
-/// The operations of a submit, with their payloads in this form. Their branches are numbered from 1.
-pub(super) fn operations(given: &[Operation], form: Form) -> Result<Vec<v1::Operation>, Status> {
+/// The operations of a submit. Their branches are numbered from 1.
+pub(super) fn operations(given: &[Operation]) -> Result<Vec<v1::Operation>, Status> {
     let operation = |(branch, Operation { resource, name, payload }): (u64, &Operation)| {
-        let payload = payload.as_deref().map(form).transpose().map_err(|error| {
+        let payload = payload.as_deref().map(payload::exact).transpose().map_err(|error| {
             invalid_argument(&format!("operations[{}].payload", branch - 1), &error.to_string())
         })?;
         let payload = payload.unwrap_or_default().into_bytes();

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use pactum_coordinator::{Config, Coordinator, Listeners, open_log_with};
-use pactum_sandbox::{Parent, report};
+use pactum_process::{Parent, report};
 use pactum_terminal::{Context as _, Exit, Failure};
 
 use crate::harness::delay;

@@ -13,7 +13,7 @@ mod script;
 pub(crate) mod submit;
 pub(crate) mod worker;
 
-use pactum_sandbox::{Parent, report};
+use pactum_process::{Parent, report};
 use pactum_terminal::{Context as _, Failure};
 
 use self::hand_written::{HandWritten, OneDatabase};

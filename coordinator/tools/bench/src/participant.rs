@@ -7,7 +7,7 @@ use pactum::resource::{
     BranchContext, BranchOutcome, Evidence, HookError, Operation, Prepared, PreparedBranch, Registration,
 };
 use pactum::{AbortReason, Cluster, Participant, Resource, ResourceName};
-use pactum_sandbox::{Parent, report};
+use pactum_process::{Parent, report};
 use pactum_terminal::{Context as _, Failure};
 
 use crate::harness::identity::Identity;
@@ -26,8 +26,7 @@ pub(super) async fn participate(
     coordinator: String,
     parent: &mut Parent,
 ) -> Result<(), Failure> {
-    #[expect(deprecated, reason = "the published figures were measured without strict mode")]
-    let mut builder = Participant::builder([coordinator]);
+    let mut builder = Participant::builder_strict([coordinator]);
     if let Some(identity) = identity {
         builder = builder.tls(identity.tls());
     }

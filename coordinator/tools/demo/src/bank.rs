@@ -107,8 +107,7 @@ pub(super) struct Serving {
 impl Serving {
     /// Opens the bank's database, attaches to the coordinator, and serves.
     pub(super) async fn start(orders: BankOrders, reporter: Reporter) -> Result<Self, Failure> {
-        #[expect(deprecated, reason = "strict mode would add a guard to the statements of each branch")]
-        let builder = Participant::builder([orders.coordinator.clone()])
+        let builder = Participant::builder_strict([orders.coordinator.clone()])
             .scan_interval(SCAN_INTERVAL)
             .observer(Observer::new(move |step| reporter.step(step.name(), step.gid(), branch_of(step))));
         let builder = match &orders.secure {

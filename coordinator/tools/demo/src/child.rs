@@ -7,7 +7,7 @@ use std::time::Duration;
 use pactum_coordinator::Config;
 use pactum_coordinator::config::LogUrl;
 use pactum_core::id::BranchId;
-use pactum_sandbox::Parent;
+use pactum_process::Parent;
 use pactum_terminal::{Context as _, Exit, Failure};
 use serde::de::DeserializeOwned;
 

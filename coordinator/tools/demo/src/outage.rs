@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use pactum::{Pactum, Transaction};
 use pactum_core::id::Gid;
+use pactum_process::{Port, free_address};
 use pactum_proto::v1;
 use pactum_proto::v1::admin_service_client::AdminServiceClient;
-use pactum_sandbox::{Port, free_address};
 use pactum_terminal::table::gid_end;
 use pactum_terminal::{Context as _, Exit, Failure, Output};
 use serde::Serialize;
@@ -233,7 +233,7 @@ impl Cast {
         let tx = self.moved("payroll", 2, ("bank-a", "bank-c")).await?;
         let gid = tx.id().gid;
         // This returns only when an operator resolves the transaction, so do not wait for it.
-        tokio::spawn(async move { drop(tx.commit().await) });
+        tokio::spawn(async move { drop(tx.commit().outcome().await) });
         self.until("bank-a's vote", gid, |seen| {
             seen.state() == v1::TransactionState::Preparing
                 && seen.branches.iter().any(|branch| branch.vote == "commit")
@@ -283,7 +283,7 @@ impl Cast {
     async fn commit(&self, name: &'static str, account: u32, dies: &str) -> Result<Gid, Failure> {
         let tx = self.moved(name, account, ("bank-a", dies)).await?;
         let gid = tx.id().gid;
-        let told = tx.commit().wait_decision().or_fail().await;
+        let told = tx.commit().wait_decision().await;
         told.map_err(|error| Failure::failed(format!("{name} was not committed: {error}")))?;
         self.down(dies).await;
         Ok(gid)

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 
 use pactum_core::id::{Gid, PreparedName};
 use pactum_guards::session::{self, Pooler};
+use pactum_postgres_server::PostgresServer;
 use pactum_proto::error::ErrorCode;
-use pactum_sandbox::PostgresServer;
 use pactum_terminal::{Context as _, Failure};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, PgConnection};

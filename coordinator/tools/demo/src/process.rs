@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pactum_sandbox::Child;
+use pactum_process::Child;
 use pactum_terminal::Failure;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;

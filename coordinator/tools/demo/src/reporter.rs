@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pactum_core::id::{BranchId, Gid};
-use pactum_sandbox::{Signal, halt, report};
+use pactum_process::{Signal, halt, report};
 use pactum_terminal::Failure;
 
 use super::wire::{Gid16, KillAt, Report, Reporting, StepReport, micros};

@@ -206,8 +206,8 @@ async fn start_coordinator(
 ) -> Result<Served, Failure> {
     let orders = Orders::Coordinator(CoordinatorOrders {
         log: place.log_url(),
-        listen: pactum_sandbox::free_address(),
-        admin_listen: pactum_sandbox::free_address(),
+        listen: pactum_process::free_address(),
+        admin_listen: pactum_process::free_address(),
         scratch: place.scratch().into_iter().chain(secure.map(Path::to_owned)).collect(),
         secure: secure.map(Path::to_owned),
         participant_grace: None,
@@ -243,7 +243,7 @@ fn bank_orders(
         name: format!("{prefix}{bank}"),
         coordinator: coordinator.to_owned(),
         secure: secure.map(Path::to_owned),
-        listen: pactum_sandbox::free_address(),
+        listen: pactum_process::free_address(),
         store: place.store(bank),
         reporting,
     })

@@ -181,7 +181,7 @@ impl Application {
 
     async fn commit(&self, tx: Transaction) -> Ending {
         let (id, branches) = (tx.id(), tx.enlisted());
-        let error = match tx.commit().await {
+        let error = match tx.commit().outcome().await {
             Ok(outcome) => return outcome.into(),
             Err(error) => error,
         };

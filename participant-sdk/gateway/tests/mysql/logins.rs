@@ -98,7 +98,7 @@ async fn tls_is_on_both_sides_or_on_neither_and_works_with_an_empty_password_cac
 
 async fn start_alone(url: &str) -> Result<(), String> {
     let database = Database::new("stock", url).map_err(|error| error.to_string())?;
-    let pactum = Pactum::embedded("memory:").await.unwrap();
+    let pactum = Pactum::embedded_strict("memory:").await.unwrap();
     Gateway::start(pactum, vec![database], Options::default())
         .await
         .map(drop)

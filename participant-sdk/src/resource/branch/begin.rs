@@ -9,7 +9,7 @@ use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortKind;
 use pactum_proto::v1::FailureKind;
 
-use super::split::{allow_split, splits_from_reader};
+use super::split::splits_from_reader;
 use crate::access::Role;
 use crate::access::registry::InUse;
 use crate::context::lessons::Lesson;
@@ -20,7 +20,7 @@ use crate::resource::errors::BranchError;
 use crate::resource::options::BeginOptions;
 use crate::resource::waiting::in_transaction::catch_up;
 
-/// The role with which a branch is added to the registry. In strict mode, `begin_new` then changes the role of a
+/// The role with which a branch is added to the registry. `begin_new` then changes the role of a
 /// read-only branch to `Role::Reader`.
 pub(super) fn first_role(options: BeginOptions) -> Role {
     if options.is_shared_writer() { Role::Writer } else { Role::Separate }
@@ -56,13 +56,12 @@ pub(super) async fn begin_new<D: Database>(
     }
 
     // Check whether the transaction has another local transaction in this database, such that one of the two would miss
-    // the other's changes. Strict mode refuses such split work.
+    // the other's changes. Such split work is refused.
     if !options.separate
         && (place.others().has_writer || !options.read_only && splits_from_reader(begun, &place, id))
-        && let Err(reason) = allow_split(context, database.name())
     {
         place.forget();
-        return Err(BranchError::Ended(reason));
+        return Err(BranchError::Ended(context.refuse_overlap(database.name())));
     }
 
     // If the application in this process stops waiting for the transaction, roll the branch back without waiting for a
@@ -106,7 +105,7 @@ pub(super) async fn begin_new<D: Database>(
             place.set_role(Role::SnapshotReader);
         }
         if place.others().has_snapshot_in_use {
-            allow_split(context, database.name()).map_err(BranchError::Ended)?;
+            return Err(BranchError::Ended(context.refuse_overlap(database.name())));
         }
     }
 

@@ -1,21 +1,9 @@
 //! Detects *split work*: one transaction has two local transactions in a database, which do not see each other's changes.
 
-use pactum_core::id::{ResourceName, TransactionId};
-use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_core::id::TransactionId;
 
 use crate::access::registry::{InUse, Registry};
-use crate::context::Context;
 use crate::resource::database::{Database, Finished, Local as _};
-
-/// Reports that a transaction's work in one database is split between two local transactions.
-///
-/// # Errors
-/// The transaction refuses split work, as it does in strict mode.
-pub(super) fn allow_split(context: &Context, resource: &ResourceName) -> Result<(), AbortReason> {
-    context
-        .found_overlap(resource)
-        .map_or(Ok(()), |problem| Err(AbortReason::new(AbortKind::LocalFailure, &problem)))
-}
 
 /// Whether a write in the branch `place` would be split from reads that its transaction has made in another local transaction.
 ///

@@ -7,7 +7,7 @@ use std::sync::{Arc, Once};
 use pactum_core::id::ResourceName;
 use pactum_core::vote::{AbortKind, AbortReason};
 
-use super::split::{allow_split, splits_from_reader};
+use super::split::splits_from_reader;
 use crate::access::Role;
 use crate::access::registry::InUse;
 use crate::context::Context;
@@ -137,7 +137,7 @@ impl<D: Database> Work<D> {
                 context.learn(Lesson::WriterInheritsLevel);
             }
             if splits_from_reader(database.begun(), &self.place, context.id()) {
-                allow_split(context, database.name())?;
+                return Err(context.refuse_overlap(database.name()));
             }
 
             self.place.may_lose_work();

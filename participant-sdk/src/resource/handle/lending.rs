@@ -16,9 +16,6 @@ use crate::resource::turn::{Purpose, Turn};
 
 /// A database that lends its branches to statements.
 pub(in crate::resource) trait Lender<DB: sqlx::Database>: Listing {
-    /// Whether it has started without strict mode.
-    fn is_lenient(&self) -> bool;
-
     /// See [`Database::size_of`].
     #[cfg(feature = "executor")]
     fn size_of(&self, row: &DB::Row) -> usize;
@@ -65,10 +62,6 @@ pub(in crate::resource) trait Lent<DB: sqlx::Database>: Any + Send {
 }
 
 impl<D: Database> Lender<D::Sqlx> for D {
-    fn is_lenient(&self) -> bool {
-        self.enlister().is_some_and(|enlister| !enlister.is_strict())
-    }
-
     #[cfg(feature = "executor")]
     fn size_of(&self, row: &<D::Sqlx as sqlx::Database>::Row) -> usize {
         D::size_of(row)

@@ -52,9 +52,8 @@ impl MysqlResource {
     /// [leave](MysqlBranch::leave) it, commit aborts and names this resource.
     ///
     /// If the transaction has worked in this database before, in this process, the new branch continues that work and
-    /// sees its changes. For this the earlier branch must have been enlisted, or dropped in a closure. While it is still
-    /// in use, or if it has another isolation level, the new one is [separate](BeginOptions::separate). A warning is
-    /// then logged, or the transaction [aborts](Context::refuse_split_work).
+    /// sees its changes. For this the earlier branch must have been enlisted, or dropped in a closure. This
+    /// waits for that, and fails if the caller itself holds the branch or names another isolation level.
     ///
     /// # Failed statements
     /// As in any transaction of MySQL, a failed statement does not end the branch: only that statement has no effect. If

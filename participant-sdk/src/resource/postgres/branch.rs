@@ -3,7 +3,7 @@
 //! | Step | Files |
 //! |---|---|
 //! | begin | `begin`, `opening`, `same_database`; `client_session` if the session belongs to a client of the gateway |
-//! | work | `borrowed` is what the service holds; `guard` and `manual_end` handle a COMMIT by hand; `required`; `server_wait` catches up |
+//! | work | `borrowed` is what the service holds; `guard` refuses a COMMIT by hand; `required`; `server_wait` catches up |
 //! | vote | `probe` and `settings` check the work; then `prepare`, or `last` with `deciders`, or `marker` for a single branch; `then` |
 //! | end | `finish`, with `end_command` and `end_limits`; `rollback` before the vote |
 //!
@@ -58,7 +58,6 @@ pub(super) mod end_limits;
 pub(super) mod finish;
 pub(super) mod guard;
 pub(super) mod last;
-pub(super) mod manual_end;
 pub(super) mod marker;
 pub(super) mod marks;
 pub(super) mod opening;

@@ -13,7 +13,7 @@ use pactum_guards::survey::Survey;
 use super::branch::begin::LocalTransaction;
 use super::branch::probe::{self, Probe};
 use super::branch::server_wait::Watcher;
-use super::branch::{last, manual_end, marker, prepare};
+use super::branch::{last, marker, prepare};
 use super::declared::{execute, in_transaction};
 use super::driver::{Driver as _, Pooled};
 use super::owned::vote;
@@ -24,7 +24,6 @@ use super::tenants::visits;
 use crate::access::registry::Registry;
 use crate::context::Context;
 use crate::context::sightings::Used;
-use crate::lone_commit::State;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
 use crate::resource::database::{
@@ -129,7 +128,7 @@ impl Database for Inner {
             Box::pin(in_transaction::run_declared(local)).await?;
         }
         local.has_lifted_limits = true;
-        probe::probe(self, local).await.inspect(|_| local.report(State::Intact))
+        probe::probe(self, local).await
     }
 
     async fn stop_waiting(&self, name: &PreparedName) {
@@ -237,10 +236,9 @@ impl Resource for Inner {
                 vote => ending::abort_lent(self, branch, vote).await,
             };
         }
-        let watch = self.begun.watch(branch.name.id, branch.name.branch);
         // Declared statements have not run.
         if give_up(self, &branch.name).await || self.declared.take(&branch.name).is_some() {
-            return Ok(Box::pin(manual_end::outcome(self.monitoring(), &branch.name, watch)).await);
+            return Ok(BranchOutcome::Aborted);
         }
         ending::abort(self, branch, prepared).await.inspect(|_| visits::has_ended(self, &branch.name))
     }

@@ -94,11 +94,9 @@ pub(super) struct Inner {
 }
 
 #[derive(Default)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
 pub(super) struct Settings {
     pub(super) operations: BTreeMap<String, Handler>,
     pub(super) witness: bool,
-    pub(super) guarded: bool,
     /// Its branches are prepared early, so none can commit in one phase.
     pub(super) is_lent: bool,
     /// It only keeps a journal, and prepares nothing.
@@ -170,11 +168,6 @@ impl Inner {
         Self { owns_sessions: true, ..self }
     }
 
-    /// Whether its branches refuse a COMMIT of the service.
-    pub(super) fn is_guarded(&self) -> bool {
-        self.owns_sessions || self.is_strict() || self.settings().guarded
-    }
-
     /// How many connections may run statements.
     pub(super) fn statement_connections_max(&self) -> u32 {
         self.settings().statement_connections_max.unwrap_or(STATEMENT_CONNECTIONS)
@@ -223,10 +216,6 @@ impl Inner {
     /// The same for the connections of the service's pool.
     pub(super) fn last_connections(&self) -> &Room {
         self.last_connections.get_or_init(|| Room::new(self.pool.status().max))
-    }
-
-    pub(super) fn is_strict(&self) -> bool {
-        self.settings().enlister.as_ref().is_some_and(Enlister::is_strict)
     }
 
     /// Whether statements run as another role than the one that ends branches.

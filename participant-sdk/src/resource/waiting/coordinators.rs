@@ -135,5 +135,5 @@ async fn ask<T, F: Future<Output = Result<Response<T>, Status>>>(
     about: &TransactionId,
     call: impl Fn(Connection) -> F,
 ) -> Result<T, Unreachable> {
-    ask_any(coordinators.candidates(about)?, CATCH_UP_ANSWER.get(), "catch_up", call).await
+    ask_any(coordinators.candidates(about)?, CATCH_UP_ANSWER.get(), call).await
 }

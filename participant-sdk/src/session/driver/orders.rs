@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tracing::field::Empty;
 use tracing::{Span, debug, error, error_span, warn};
 
-use super::{Driver, second_branch};
+use super::Driver;
 use crate::session::batch::Outgoing;
 use crate::session::hooks::{Due, Hook};
 use crate::session::resource::BranchContext;
@@ -53,7 +53,6 @@ impl Driver {
                 self.start(id, &branch, None, Hook::Settle);
             }
             Command::RunCommit { id, branch, decided, prepared } => {
-                self.first_branches.forget(id, &branch.resource);
                 self.inquiries.ended(&BranchKey { id, branch: branch.id });
                 self.start(id, &branch, None, Hook::Commit { decided, prepared });
             }
@@ -150,8 +149,6 @@ impl Driver {
         } else if foreign && matches!(hook, Hook::Prepare { .. } | Hook::OnePhase { .. }) {
             // If the operation also ran here, it could be committed twice.
             Some("the branch belongs to another instance of the resource")
-        } else if is_operation && self.refuses_second(id, branch, deadline.unwrap_or(self.now)) {
-            Some(second_branch::PROBLEM)
         } else {
             None
         };

@@ -13,7 +13,7 @@ const DIVIDE: &str = "SELECT 1/0";
 
 #[tokio::test]
 async fn the_caller_runs_again_after_a_conflict_in_a_service() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     for (sql, hides, status, commits) in [
         (DEADLOCK, false, 409, true),
         (DEADLOCK, true, 500, true),
@@ -32,7 +32,7 @@ async fn the_caller_runs_again_after_a_conflict_in_a_service() {
 
 #[tokio::test]
 async fn a_status_that_hides_a_conflict_is_repeated_only_if_a_statement_has_failed() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     for (sql, expected) in [(DEADLOCK, 5), (ADD, 1)] {
         let runs = AtomicUsize::new(0);
         let done = shop.pactum.atomic(async |tx| {
@@ -47,7 +47,7 @@ async fn a_status_that_hides_a_conflict_is_repeated_only_if_a_statement_has_fail
 
 #[tokio::test]
 async fn a_failure_that_all_ignore_aborts_and_frees_its_locks_on_any_transport() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     for sends_headers in [false, true] {
         let begin = shop.pactum.begin().timeout(std::time::Duration::from_hours(1));
         let done = begin.atomic(async |tx| {
@@ -71,7 +71,7 @@ async fn a_failure_that_all_ignore_aborts_and_frees_its_locks_on_any_transport()
 
 #[tokio::test]
 async fn a_handler_without_a_transaction_answers_in_its_own_type() {
-    let shop = Shop::lenient().await;
+    let shop = Shop::start().await;
     macro_rules! error_as {
         ($type:ty) => {{
             let orders = shop.resources[OUTER].clone();

@@ -20,7 +20,7 @@ async fn fail_half_way(shop: &Shop) {
 #[tokio::test]
 async fn work_that_a_handler_leaves_behind_is_waited_for_or_aborts() {
     TASKS_PATIENCE.set(Duration::from_millis(50));
-    let shop = Shop::lenient().await;
+    let shop = Shop::start().await;
     for (writes, fails_in_time, words) in [
         (true, true, "had joined it failed"),
         (true, false, "still running"),
@@ -40,24 +40,24 @@ async fn work_that_a_handler_leaves_behind_is_waited_for_or_aborts() {
         if fails_in_time {
             spawned.recv().await.unwrap().await;
         }
-        shop.assert_refused(tx.commit().or_fail().await.map_err(Into::into), words).await;
+        shop.assert_refused(tx.commit().await.map_err(Into::into), words).await;
     }
 }
 
 #[tokio::test]
 async fn a_join_that_fails_after_an_answer_by_hand_aborts() {
-    let shop = Shop::lenient().await;
+    let shop = Shop::start().await;
     let tx = shop.pactum.begin().await.unwrap();
     let call = Context::new(tx.id(), tx.time_left());
     shop.joined(INSERT).with(&call).await.unwrap();
     call.enlisted().into_iter().for_each(|branch| tx.context().record_enlisted(branch));
     fail_half_way(&shop).with(&call).await;
-    shop.assert_refused(tx.commit().or_fail().await.map_err(Into::into), "had joined it failed").await;
+    shop.assert_refused(tx.commit().await.map_err(Into::into), "had joined it failed").await;
 }
 
 #[tokio::test]
 async fn work_that_is_cancelled_half_way_aborts() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let done = shop.pactum.atomic(async |tx| {
         let (reached, half_way) = tokio::sync::oneshot::channel();
         let work = async {
@@ -75,7 +75,7 @@ async fn work_that_is_cancelled_half_way_aborts() {
 #[tokio::test]
 async fn an_answer_by_hand_waits_for_all_work_but_the_future_around_it() {
     TASKS_PATIENCE.set(Duration::from_millis(50));
-    let shop = Shop::lenient().await;
+    let shop = Shop::start().await;
     for leaves_work in [true, false] {
         let tx = shop.pactum.begin().await.unwrap();
         let call = Context::parse(&tx.context().header_value()).unwrap();
@@ -98,7 +98,7 @@ async fn an_answer_by_hand_waits_for_all_work_but_the_future_around_it() {
             () = &mut handler => unreachable!(),
             headers = answered => tx.context().record_response(&headers.unwrap()),
         }
-        let done = tx.commit().or_fail().await;
+        let done = tx.commit().await;
         if leaves_work {
             shop.assert_refused(done.map_err(Into::into), "still running").await;
         }
@@ -109,7 +109,7 @@ async fn an_answer_by_hand_waits_for_all_work_but_the_future_around_it() {
 #[tokio::test]
 async fn a_list_of_branches_from_inside_of_the_handler_waits_for_its_task() {
     TASKS_PATIENCE.set(Duration::from_millis(50));
-    let shop = Shop::lenient().await;
+    let shop = Shop::start().await;
     for (writes, task_looks, words) in [
         (true, false, "still running"),
         (true, true, "still running"),
@@ -135,6 +135,6 @@ async fn a_list_of_branches_from_inside_of_the_handler_waits_for_its_task() {
         for branch in Box::pin(handler).with(&call).await {
             tx.context().record_enlisted(branch);
         }
-        shop.assert_refused(tx.commit().or_fail().await.map_err(Into::into), words).await;
+        shop.assert_refused(tx.commit().await.map_err(Into::into), words).await;
     }
 }

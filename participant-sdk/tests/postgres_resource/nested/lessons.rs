@@ -29,7 +29,7 @@ impl Shop {
 
 #[tokio::test]
 async fn a_reader_can_set_its_transaction_and_a_writer_can_follow() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     shop.banks[OUTER].run(INSERT).await;
     for set in [SET_LEVEL, "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY, DEFERRABLE"] {
         for writes_in in [INNER, OUTER] {
@@ -45,14 +45,14 @@ async fn a_reader_can_set_its_transaction_and_a_writer_can_follow() {
 
 #[tokio::test]
 async fn such_a_reader_still_cannot_write() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let done = shop.pactum.atomic(async |tx| shop.read(&tx, BeginOptions::new(), &[SET_LEVEL, INSERT]).await);
     shop.assert_refused(done.await, "read-only has written").await;
 }
 
 #[tokio::test]
 async fn a_serializable_reader_cannot_commit_a_write_alone() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let options = BeginOptions::new().serializable();
     let done = shop.pactum.atomic(async |tx| shop.read(&tx, options, &[INSERT, "COMMIT"]).await);
     shop.assert_refused(done.await, "do not commit here").await;
@@ -63,7 +63,7 @@ async fn a_serializable_reader_cannot_commit_a_write_alone() {
 
 #[tokio::test]
 async fn a_writer_that_inherits_a_level_outlasts_many_conflicts() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     shop.banks[OUTER].run(INSERT).await;
     let runs = AtomicU32::new(0);
     let work = async |tx| {
@@ -79,7 +79,7 @@ async fn a_writer_that_inherits_a_level_outlasts_many_conflicts() {
 
 #[tokio::test]
 async fn a_call_with_a_header_by_hand_sees_the_statements_of_at_commit() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let done = shop.pactum.atomic(async |tx| -> Done {
         shop.resources[OUTER].at_commit(&tx, Statement::new(INSERT)).await?;
         let called = Context::parse(&tx.header_value())?;
@@ -92,7 +92,7 @@ async fn a_call_with_a_header_by_hand_sees_the_statements_of_at_commit() {
 
 #[tokio::test]
 async fn serializable_protects_a_writer_that_continues_a_reader() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let runs = AtomicU32::new(0);
     let done = shop.pactum.atomic(async |tx| {
         shop.read(&tx, BeginOptions::new().serializable(), &["TABLE ledger"]).await?;

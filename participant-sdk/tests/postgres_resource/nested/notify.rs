@@ -8,7 +8,7 @@ use super::*;
 
 #[tokio::test]
 async fn listeners_hear_nothing_of_an_aborted_transaction() {
-    let shop = Shop::lenient().await;
+    let shop = Shop::start().await;
     let mut listener = PgListener::connect(&shop.banks[OUTER].url).await.unwrap();
     listener.listen("news").await.unwrap();
     let aborted = shop.pactum.atomic(async |tx| {
@@ -32,7 +32,7 @@ async fn listeners_hear_nothing_of_an_aborted_transaction() {
 async fn load_does_not_decide_whether_a_last_branch_may_notify() {
     let notify = "SELECT pg_current_xact_id(), pg_notify('news', '')";
     for is_declared in [false, true] {
-        let shop = Shop::open(OUTER, false).await;
+        let shop = Shop::open(OUTER).await;
         let [orders, stock] = shop.resources.clone();
         let orders = orders.statement_connections(4);
         let work = async |tx| -> Done {

@@ -13,7 +13,7 @@ async fn a_lock_in_the_outer_database_guards_the_inner_one() {
     for (log, options, lock) in
         [(OUTER, usual, ADD), (INNER, usual, "LOCK ledger"), (OUTER, usual.read_only(), advisory)]
     {
-        let shop = Shop::open(log, false).await;
+        let shop = Shop::open(log).await;
         for bank in &shop.banks {
             bank.run(INSERT).await;
         }
@@ -35,7 +35,7 @@ async fn a_lock_in_the_outer_database_guards_the_inner_one() {
 
 #[tokio::test]
 async fn the_outer_branch_commits_with_the_decision_only_without_an_order() {
-    let shop = Shop::open(OUTER, true).await;
+    let shop = Shop::open(OUTER).await;
     for (order, last_branches) in
         [(CommitOrder::Bounded, 0), (CommitOrder::Unlimited, 0), (CommitOrder::None, 1)]
     {

@@ -11,7 +11,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn helpers_and_calls_at_once_take_turns() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     shop.banks[OUTER].run(INSERT).await;
     let done = shop.pactum.atomic(async |tx| -> Done {
         tokio::try_join!(shop.called(OUTER, ADD), shop.called(OUTER, ADD))?;
@@ -26,7 +26,7 @@ async fn helpers_and_calls_at_once_take_turns() {
 #[tokio::test]
 async fn a_helper_that_waits_for_its_caller_is_refused() {
     end_waits_for_turns();
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let work = async |tx: Context| {
         let _held = shop.resources[OUTER].begin(&tx).await?;
         shop.pactum.participate(async |tx| shop.helper(OUTER, &tx, INSERT).await).await
@@ -48,7 +48,7 @@ async fn a_helper_that_waits_for_its_caller_is_refused() {
 
 #[tokio::test]
 async fn a_write_continues_the_transaction_that_has_read() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let orders = &shop.resources[OUTER];
     shop.banks[OUTER].run(INSERT).await;
     for is_declared in [false, true] {
@@ -58,10 +58,7 @@ async fn a_write_continues_the_transaction_that_has_read() {
         shop.banks[OUTER].run(ADD).await;
         if is_declared {
             orders.at_commit(tx.context(), Statement::new(ADD)).await.unwrap();
-            assert_eq!(
-                tx.commit().or_fail().await.unwrap_err().sql_error().unwrap().sqlstate(),
-                Some("40001")
-            );
+            assert_eq!(tx.commit().await.unwrap_err().sql_error().unwrap().sqlstate(), Some("40001"));
         } else {
             assert!(shop.send(OUTER, tx.context(), ADD).await.unwrap_err().to_string().contains("serialize"));
         }
@@ -70,20 +67,20 @@ async fn a_write_continues_the_transaction_that_has_read() {
 
 #[tokio::test]
 async fn a_reader_cannot_write_and_can_be_dropped_after_its_error() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     for place in [OUTER, INNER] {
         let tx = shop.pactum.begin().await.unwrap();
         let reader = shop.resources[OUTER].begin_with(tx.context(), BeginOptions::new().read_only());
         reader.await.unwrap().execute("DELETE FROM ledger").await.unwrap_err();
         shop.send(place, tx.context(), INSERT).await.unwrap();
-        tx.commit().or_fail().await.unwrap();
+        tx.commit().await.unwrap();
         assert_eq!(shop.amounts(place).await, [0]);
     }
 }
 
 #[tokio::test]
 async fn statements_run_before_later_work() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let insert = async |tx: &Context| -> Done {
         Ok(shop.resources[OUTER].at_commit(tx, Statement::new(INSERT)).await?)
     };
@@ -103,7 +100,7 @@ async fn statements_run_before_later_work() {
 
 #[tokio::test]
 async fn a_call_by_hand_after_statements_is_refused_if_it_has_worked_and_cannot_run_again() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let run = async |has_connection: bool, reuses_header: bool| {
         let done = shop.pactum.begin().atomic_once(async |tx| -> Done {
             shop.resources[OUTER].at_commit(&tx, Statement::new(INSERT)).await?;
@@ -132,7 +129,7 @@ async fn a_call_by_hand_after_statements_is_refused_if_it_has_worked_and_cannot_
 
 #[tokio::test]
 async fn a_call_by_hand_without_work_does_not_hinder_a_later_call() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let done = shop.pactum.atomic(async |tx| -> Done {
         shop.resources[OUTER].at_commit(&tx, Statement::new(INSERT)).await?;
         let call = Context::parse(&tx.header_value())?;
@@ -145,7 +142,7 @@ async fn a_call_by_hand_without_work_does_not_hinder_a_later_call() {
 
 #[tokio::test]
 async fn a_stream_of_rows_can_be_left_early() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let done = shop.pactum.atomic(async |tx| -> Done {
         let mut order = shop.resources[OUTER].begin(&tx).await?;
         order.execute(INSERT).await?;
@@ -158,7 +155,7 @@ async fn a_stream_of_rows_can_be_left_early() {
 
 #[tokio::test]
 async fn work_after_a_failed_statement_gets_its_error() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let done = shop.pactum.atomic(async |tx| -> Done {
         shop.resources[OUTER].at_commit(&tx, Statement::new("SELECT 1/0")).await?;
         shop.helper(OUTER, &tx, ADD).await?;
@@ -169,7 +166,7 @@ async fn work_after_a_failed_statement_gets_its_error() {
 
 #[tokio::test]
 async fn a_write_at_another_level_is_refused_if_the_reads_would_have_protected_it() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let run = |reader: BeginOptions| {
         let orders = &shop.resources[OUTER];
         shop.pactum.atomic(async move |tx| -> Done {
@@ -184,7 +181,7 @@ async fn a_write_at_another_level_is_refused_if_the_reads_would_have_protected_i
 
 #[tokio::test]
 async fn a_wait_that_ends_at_the_deadline_names_its_cause() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let tx = shop.pactum.begin().await.unwrap();
     let _held = shop.resources[OUTER].begin(tx.context()).await.unwrap();
     let callback = Context::new(tx.id(), Duration::from_millis(200));
@@ -194,7 +191,7 @@ async fn a_wait_that_ends_at_the_deadline_names_its_cause() {
 #[tokio::test]
 async fn a_reader_can_be_called_back_while_another_is_held() {
     pactum_timers::sdk::TASKS_PATIENCE.set(Duration::from_millis(50));
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let (orders, read_only) = (&shop.resources[OUTER], BeginOptions::new().read_only());
     let tx = shop.pactum.begin().await.unwrap();
     let _held = orders.begin_with(tx.context(), read_only).await.unwrap();
@@ -205,7 +202,7 @@ async fn a_reader_can_be_called_back_while_another_is_held() {
 #[tokio::test]
 async fn a_reader_can_call_a_helper_that_reads_without_a_wait() {
     end_waits_for_turns();
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let (orders, read_only) = (&shop.resources[OUTER], BeginOptions::new().read_only());
     let done = shop.pactum.atomic(async |tx| -> Done {
         let outer = orders.begin_with(&tx, read_only).await?;
@@ -218,7 +215,7 @@ async fn a_reader_can_call_a_helper_that_reads_without_a_wait() {
 
 #[tokio::test]
 async fn a_reader_that_has_lost_its_lock_aborts() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let (orders, read_only) = (&shop.resources[OUTER], BeginOptions::new().read_only());
     for is_cancelled in [false, true] {
         let tx = shop.pactum.begin().await.unwrap();
@@ -238,13 +235,13 @@ async fn a_reader_that_has_lost_its_lock_aborts() {
                 .unwrap_err();
         }
         shop.send(INNER, tx.context(), INSERT).await.unwrap();
-        shop.assert_refused(tx.commit().or_fail().await.map_err(Into::into), "orders").await;
+        shop.assert_refused(tx.commit().await.map_err(Into::into), "orders").await;
     }
 }
 
 #[tokio::test]
 async fn the_reader_of_the_same_level_is_continued() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let repeatable = BeginOptions::new().repeatable_read();
     let done = shop.pactum.atomic(async |tx| -> Done {
         for options in [BeginOptions::new().read_only(), repeatable.read_only()] {
@@ -259,7 +256,7 @@ async fn the_reader_of_the_same_level_is_continued() {
 #[cfg(feature = "outbox")]
 #[tokio::test]
 async fn a_commit_by_hand_is_refused_after_a_wait_for_a_lock_was_dropped() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     pactum::outbox::install(&shop.banks[OUTER].outside).await.unwrap();
     let begin = async |tx: &Context| {
         shop.resources[OUTER].begin_with(tx, BeginOptions::new().serializable()).await.unwrap()

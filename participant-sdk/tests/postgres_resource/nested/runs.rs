@@ -10,7 +10,7 @@ use super::*;
 
 #[tokio::test]
 async fn a_total_timeout_covers_all_runs() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let _lock = shop.banks[OUTER].outside.begin_with("BEGIN; LOCK ledger").await.unwrap();
     let (total, runs) = (Duration::from_secs(2), AtomicUsize::new(0));
     let done = shop.pactum.begin().total_timeout(total).atomic(async |tx| {
@@ -28,7 +28,7 @@ async fn a_total_timeout_covers_all_runs() {
 
 #[tokio::test]
 async fn deadlocks_that_are_over_hold_no_other_call_back() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let lock = "SELECT pg_advisory_xact_lock(1)";
     let call = async |places: Option<[usize; 2]>, all: &Barrier| {
         let runs = AtomicUsize::new(0);

@@ -29,7 +29,7 @@ async fn start(
 
 #[tokio::test]
 async fn a_task_that_is_given_up_between_two_helpers_commits_nothing() {
-    let shop = Arc::new(Shop::strict().await);
+    let shop = Arc::new(Shop::start().await);
     let work = async |tx| -> Done {
         drop(start(&shop, &tx, std::future::pending()).await);
         Ok(())
@@ -41,7 +41,7 @@ async fn a_task_that_is_given_up_between_two_helpers_commits_nothing() {
 
 #[tokio::test]
 async fn a_task_that_is_aborted_during_a_statement_commits_nothing() {
-    let shop = Arc::new(Shop::strict().await);
+    let shop = Arc::new(Shop::start().await);
     let done = shop.pactum.atomic(async |tx| -> Done {
         let (shop, (sent, is_sent)) = (Arc::clone(&shop), oneshot::channel());
         let task = tokio::spawn(async move {
@@ -62,7 +62,7 @@ async fn a_task_that_is_aborted_during_a_statement_commits_nothing() {
 
 #[tokio::test]
 async fn a_task_that_is_awaited_commits_even_if_the_closure_returns_its_context() {
-    let shop = Arc::new(Shop::strict().await);
+    let shop = Arc::new(Shop::start().await);
     let done = shop.pactum.atomic(async |tx| start(&shop, &tx, async {}).await.await?.map(|()| tx));
     done.await.unwrap();
     assert_eq!([shop.amounts(OUTER).await, shop.amounts(INNER).await], [[0], [0]]);

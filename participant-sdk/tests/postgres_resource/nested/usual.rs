@@ -24,7 +24,7 @@ async fn save(transaction: &mut sqlx::PgTransaction<'_>, sql: &'static str) -> s
 
 #[tokio::test]
 async fn a_function_for_a_transaction_of_sqlx_works_in_the_branch() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let mut saved = Vec::new();
     for (first, last, commits) in [(INSERT, ADD, true), (ADD, "SELECT 1 / 0", false)] {
         let done = shop.pactum.atomic_once(async |tx| -> Result<(), AppError> {
@@ -46,7 +46,7 @@ async fn a_function_for_a_transaction_of_sqlx_works_in_the_branch() {
 
 #[tokio::test]
 async fn a_spawned_task_commits_only_if_it_returns_ok() {
-    let shop = Arc::new(Shop::strict().await);
+    let shop = Arc::new(Shop::start().await);
     let run = async |result: Option<Result<(), &'static str>>| {
         let work = async |tx: Context| -> Done {
             let (shop, (half, is_half_done)) = (Arc::clone(&shop), tokio::sync::oneshot::channel());

@@ -169,7 +169,7 @@ impl Application {
         // The SDK draws the gid itself. Any unique number is good enough for the status.
         let mark = pactum::Gid::from_uuid(uuid::Uuid::new_v4());
         self.shared.reporter.began(mark);
-        let answer = submit.await;
+        let answer = submit.outcome().await;
         self.shared.reporter.ended(mark);
         self.answered(order, None, answer)
     }
@@ -208,7 +208,7 @@ impl Application {
         let branches = tx.enlisted();
         self.journal.asked(key, id, &branches);
         self.shared.reporter.began(id.gid);
-        let answer = tx.commit().await;
+        let answer = tx.commit().outcome().await;
         self.shared.reporter.ended(id.gid);
         let told = match answer {
             // The work took all the time, so the SDK sent nothing. A moment earlier the answer would have been an abort.

@@ -20,7 +20,7 @@ pub(super) struct Nested {
 #[derive(Debug)]
 pub(super) struct Ending {
     pub(super) commits: bool,
-    /// It does something that the guide lists as refused in strict mode.
+    /// It does something that the guide lists as refused.
     pub(super) may_be_refused: bool,
     /// A call with the program's own headers gets past statements that wait, so Pactum may abort one run.
     pub(super) may_run_again: bool,

@@ -14,7 +14,7 @@ pub(super) struct Facts {
     pub(super) status: StatusView,
     /// What waits, after a test transaction was committed. An error if the coordinator does not answer this.
     pub(super) waiting: Result<v1::GetWaitingResponse, String>,
-    /// The problems of the cluster. `None` if `waiting` is an error, or if the coordinator is too old to list them.
+    /// The problems of the cluster. `None` if `waiting` is an error.
     pub(super) problems: Option<Vec<ProblemView>>,
     /// Whether a process has vanished, which may be named inside another problem.
     pub(super) has_vanished: bool,
@@ -29,8 +29,8 @@ impl Facts {
     pub(super) async fn ask(admin: &Admin) -> Result<Self, Failure> {
         let mut client = admin.client.clone();
         let info = admin.call(Effect::None, client.get_server_info(v1::GetServerInfoRequest {})).await?;
-        let (waiting, overview) = match admin.waiting_and_overview(Look::WithTrialCommit).await {
-            Ok((waiting, overview)) => (Ok(waiting), overview),
+        let (waiting, overview) = match admin.overview(Look::WithTrialCommit).await {
+            Ok(mut overview) => (Ok(overview.waiting.take().unwrap_or_default()), Some(overview)),
             Err(failure) => (Err(failure.line()), None),
         };
         let has_vanished = overview.iter().flat_map(|overview| &overview.nodes).any(|node| node.vanished);

@@ -135,7 +135,7 @@ const KINDS: [(i32, &str, &str, &str); 7] = [
 ];
 
 /// Uses the coordinator's own assessment. The exception is a resource without a participant: it is judged by the same
-/// age limits as its transactions. `None` if the coordinator is too old to know the kind.
+/// age limits as its transactions. `None` if the coordinator does not report the kind.
 fn of_kind(
     (kind, name, gauge, none): (i32, &'static str, &'static str, &str),
     waiting: &v1::GetWaitingResponse,
@@ -270,7 +270,7 @@ fn participants(facts: &Facts, limits: &Thresholds) -> Item {
     item("participants", level, text).count("resources_attached", count)
 }
 
-/// `None` if no problem is reported. Older coordinators report none, so that is not shown as a result.
+/// `None` if no problem is reported.
 fn files(facts: &Facts) -> Option<Item> {
     match &facts.failed_reloads {
         Ok(failed) if failed.is_empty() => None,
@@ -394,7 +394,6 @@ pub(super) mod tests {
         assert_eq!(judged(&well(), &["--min-coordinators", "2"]), (Level::Critical, vec!["coordinator"]));
         let heuristic = one_of(Heuristic, Concern::Warning, 1);
         assert_eq!(judged(&heuristic, &[]), (Level::Critical, vec!["heuristics"]));
-        assert_eq!(judged(&heuristic, &["--heuristics-critical"]), (Level::Critical, vec!["heuristics"]));
     }
 
     #[test]
@@ -427,8 +426,8 @@ pub(super) mod tests {
         assert_eq!(judged(&facts, &[]), (Level::Critical, vec!["doubt"]));
         facts.status.incarnation = None;
         assert_eq!(judged(&facts, &[]), (Level::Critical, vec!["coordinator", "doubt"]));
-        // A coordinator of an older version does not say it; what it can say counts.
-        let silent = Facts { waiting: Err("it is too old to say".into()), ..well() };
+        // If the coordinator does not say what waits, the rest counts.
+        let silent = Facts { waiting: Err("it did not answer".into()), ..well() };
         assert_eq!(judged(&silent, &[]), (Level::Unknown, vec!["transactions"]));
     }
 

@@ -65,7 +65,7 @@ mod tests {
     #[test]
     fn the_severity_decides_unless_an_option_for_that_kind_is_given() {
         let patient = ["--warn-age", "1h", "--max-age", "2h"];
-        let cases: [(&str, Concern, u64, &[&str], Level); 12] = [
+        let cases: [(&str, Concern, u64, &[&str], Level); _] = [
             ("participant_absent", Concern::Critical, 0, &[], Level::Critical),
             ("branches_failing", Concern::Critical, 2, &["--max-age", "5m"], Level::Warning),
             ("messages_waiting", Concern::Warning, 6, &[], Level::Warning),
@@ -73,7 +73,6 @@ mod tests {
             ("messages_waiting", Concern::Warning, 2, &["--max-age", "1m"], Level::Critical),
             ("messages_waiting", Concern::Critical, 0, &patient, Level::Critical),
             ("heuristic", Concern::Critical, 0, &patient, Level::Critical),
-            ("heuristic", Concern::Critical, 0, &["--heuristics-critical"], Level::Critical),
             ("database_down", Concern::Critical, 0, &patient, Level::Critical),
             ("process_vanished", Concern::Warning, 6, &[], Level::Warning),
             ("of_a_later_version", Concern::Warning, 0, &[], Level::Warning),

@@ -84,9 +84,7 @@ impl Gathered {
             call.of(async |mut c| c.get_server_info(v1::GetServerInfoRequest {}).await, StatusView::from)
                 .await,
         );
-        if let Some(answer) = admin.overview(Look::Recent).await.transpose() {
-            self.json("overview.json", answer.map(overview));
-        }
+        self.json("overview.json", admin.overview(Look::Recent).await.map(overview));
         self.json(
             "log.json",
             call.of(async |mut c| c.get_log_status(v1::GetLogStatusRequest {}).await, log_status).await,

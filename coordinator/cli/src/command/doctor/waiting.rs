@@ -9,10 +9,10 @@ use super::finding::Finding;
 use crate::output::table::age;
 
 /// The maximum number of findings of one kind. The last one says how many more there are.
-pub(super) const SHOWN: usize = 5;
+const SHOWN: usize = 5;
 
-/// The same for transactions, if the list of problems gives their causes.
-pub(super) const SHOWN_BESIDE_PROBLEMS: usize = 1;
+/// The same for transactions, whose causes are in the list of problems.
+const TRANSACTIONS_SHOWN: usize = 1;
 
 /// For each kind: what it is about, which property, and the text if nothing of this kind waits.
 const KINDS: [(WaitingKind, &str, &str, &str); 8] = [
@@ -47,9 +47,8 @@ const REPORTED: [(ReportKind, &str, &str, &str); 2] = [
     ),
 ];
 
-/// The findings, with at most `transactions_max` about transactions.
-pub(super) fn findings(waiting: &v1::GetWaitingResponse, transactions_max: usize) -> Vec<Finding> {
-    let shown = |kind| if kind == WaitingKind::Transaction { transactions_max } else { SHOWN };
+pub(super) fn findings(waiting: &v1::GetWaitingResponse) -> Vec<Finding> {
+    let shown = |kind| if kind == WaitingKind::Transaction { TRANSACTIONS_SHOWN } else { SHOWN };
     let own = KINDS.iter().flat_map(|kind| of_kind(*kind, waiting, shown(kind.0)));
     own.chain(REPORTED.iter().flat_map(|kind| of_kind(*kind, waiting, SHOWN))).collect()
 }
@@ -98,14 +97,14 @@ mod tests {
         };
         let of = |waiting| {
             let told = v1::GetWaitingResponse { waiting, ..v1::GetWaitingResponse::default() };
-            findings(&told, SHOWN)
+            findings(&told)
         };
         assert!(of(vec![one(Concern::None, 5)]).iter().all(|finding| finding.level == Level::Ok));
         let found = of(vec![one(Concern::Critical, 420); 7]);
         let bad: Vec<&Finding> = found.iter().filter(|finding| finding.level == Level::Bad).collect();
-        assert_eq!(bad.len(), SHOWN);
-        assert_eq!(bad[0].found, "for 7m00s: prepared at bank-a");
+        assert_eq!(bad.len(), TRANSACTIONS_SHOWN);
+        assert!(bad[0].found.starts_with("for 7m00s: prepared at bank-a"), "{bad:?}");
         assert_eq!(bad[0].next.as_deref(), Some("pactum tx show abab"));
-        assert!(bad[4].found.ends_with("and 2 more (pactum status)"), "{bad:?}");
+        assert!(bad[0].found.ends_with("and 6 more (pactum status)"), "{bad:?}");
     }
 }

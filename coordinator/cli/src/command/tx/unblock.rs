@@ -77,7 +77,7 @@ async fn one(admin: &Admin, output: &Output, terms: &Terms, id: &str, is_named: 
     let view = TransactionView::from(inspect(admin, id, true).await.map_err(without_log)?);
     let Some((branch, _)) = view.blocked() else {
         let why = format!("the coordinator shows no branch of {} that waits for another one", view.gid);
-        // A coordinator of 0.2.0 shows none, and one that does not drive the commit may not know it.
+        // A coordinator that does not drive the commit may not know it.
         let mut findings = view.branches.iter().filter_map(|branch| branch.report.as_ref()?.finding.as_ref());
         let has_locks = findings.any(|finding| finding.presence == "prepared");
         let why = if has_locks { format!("{why}, but one still has its locks") } else { why };

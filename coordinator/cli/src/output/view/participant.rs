@@ -25,7 +25,7 @@ pub(crate) struct ParticipantView {
     pub(crate) settings: BTreeMap<String, String>,
     /// Where its database runs. Null if it does not tell that.
     pub(crate) host: Option<String>,
-    /// The ids of its resource's problems. Null if they are unknown, as with an older coordinator.
+    /// The ids of its resource's problems. Null if they are unknown.
     pub(crate) problems: Option<Vec<String>>,
 }
 

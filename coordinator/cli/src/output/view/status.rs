@@ -21,9 +21,9 @@ pub(crate) struct StatusView {
     pub(crate) log: LogStatusView,
     /// All running coordinators.
     pub(crate) coordinators: Vec<CoordinatorView>,
-    /// Null if it is unknown. Older coordinators do not support this request.
+    /// Null if it is unknown.
     pub(crate) waiting: Option<WaitingView>,
-    /// The problems of the whole cluster. Null if they are unknown, as with an older coordinator.
+    /// The problems of the whole cluster. Null if they are unknown.
     pub(crate) problems: Option<Vec<ProblemView>>,
     /// Null like `problems`.
     pub(crate) nodes: Option<Vec<NodeView>>,

@@ -90,17 +90,6 @@ impl Session {
         }
         Ok(())
     }
-
-    /// Repeats a statement that tries an advisory lock. Goes on without the lock if its holder keeps it.
-    pub(crate) async fn lock_if_possible(&mut self, attempt: &'static str) -> Result<(), SessionError> {
-        let began = Instant::now();
-        loop {
-            if self.value::<bool>(sqlx::query(attempt)).await? || began.elapsed() >= LOCK_PATIENCE.get() {
-                return Ok(());
-            }
-            sleep(LOOK_AGAIN).await;
-        }
-    }
 }
 
 /// Returns when the server or this process of it is gone. A connection that only waits may never notice that.

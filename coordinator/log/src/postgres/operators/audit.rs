@@ -21,10 +21,6 @@ use crate::{AuditDraft, AuditEntry, AuditHash, AuditPage, DecisionLogError};
 /// Waits until no other transaction adds entries to the audit.
 const LOCK: &str = "SELECT pg_advisory_xact_lock(hashtextextended('pactum-audit', 0))";
 
-/// Tries the lock that version 0.2.0 takes, so that a writer of that version does not race with this one. The writer
-/// gives up on this lock after a while, because an application may use the same small number for a lock of its own.
-const TRY_RELEASED_LOCK: &str = "SELECT pg_try_advisory_xact_lock('pactum.audit'::regclass::oid::int8)";
-
 /// The last entry, if there is one, and the time. This is a separate statement, so that its snapshot is taken after the
 /// wait for the lock.
 const LAST: &str = "\
@@ -173,7 +169,6 @@ impl Session {
     /// Takes the audit's lock. Returns the number and hash that the next entry follows, and the server's time.
     async fn lock_audit(&mut self) -> Result<(Option<(u64, AuditHash)>, i64), DecisionLogError> {
         self.execute(LOCK).await?;
-        self.lock_if_possible(TRY_RELEASED_LOCK).await?;
         let row = self.row(sqlx::query(LAST)).await?;
         let last = match get::<Option<i64>>(&row, "number")? {
             Some(number) => Some((number.unsigned_abs(), hash_of(get(&row, "hash")?)?)),

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pactum_sandbox::Signal;
+use pactum_process::Signal;
 use pactum_terminal::{Failure, Output};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};

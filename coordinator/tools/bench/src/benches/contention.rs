@@ -85,8 +85,7 @@ async fn measure(
     log: &Place,
     banks: &[Bank; 2],
 ) -> Result<Row, Failure> {
-    #[expect(deprecated, reason = "the published figures were measured without strict mode")]
-    let pactum = Pactum::embedded(log.url()).await.context("the coordinator could not be started")?;
+    let pactum = Pactum::embedded_strict(log.url()).await.context("the coordinator could not be started")?;
     let connections = options.in_flight.min(CONNECTIONS_MAX);
     let mut resources = Vec::new();
     for (name, bank) in ["bank-1", "bank-2"].into_iter().zip(banks) {
@@ -181,7 +180,7 @@ impl Client {
             }
         }
         let outcome = match problem {
-            None => transaction.commit().await.map_err(|error| error.to_string()),
+            None => transaction.commit().outcome().await.map_err(|error| error.to_string()),
             Some(_) => transaction.abort().await.map_err(|error| error.to_string()),
         };
         match outcome {

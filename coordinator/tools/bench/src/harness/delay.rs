@@ -8,7 +8,7 @@ use std::io;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use pactum_sandbox::{Forwarder, Parent, report};
+use pactum_process::{Forwarder, Parent, report};
 use pactum_terminal::{Context as _, Failure};
 use sqlx::Connection as _;
 use tokio::io::AsyncReadExt as _;

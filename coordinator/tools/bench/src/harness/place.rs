@@ -3,8 +3,8 @@
 use std::str::FromStr as _;
 use std::time::Duration;
 
+use pactum_postgres_server::PostgresServer;
 use pactum_proto::error::ErrorCode;
-use pactum_sandbox::PostgresServer;
 use pactum_terminal::{Context as _, Failure};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection, Postgres};

@@ -4,7 +4,7 @@ use std::mem::discriminant;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use pactum_sandbox::{Child, Signal};
+use pactum_process::{Child, Signal};
 use pactum_terminal::{Context as _, Failure};
 use serde::Serialize;
 

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use futures::TryFutureExt as _;
-use pactum_sandbox::{Forwarder, host_and_port};
+use pactum_process::{Forwarder, host_and_port};
 use pactum_terminal::{Context as _, Failure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use pactum_sandbox::{Parent, report};
+use pactum_process::{Parent, report};
 use pactum_terminal::{Context as _, Failure};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};

@@ -21,8 +21,7 @@ pub(crate) async fn start(work: &OneBranchWork) -> Result<(Participant, OneBranc
     let pool = pool(&work.bank, work.connections).await?;
     PostgresResource::install(&pool).await.context(NOT_STARTED)?;
     let resource = PostgresResource::new(RESOURCE, pool).context(NOT_STARTED)?;
-    #[expect(deprecated, reason = "the published figures were measured without strict mode")]
-    let builder = Participant::builder([work.coordinator.clone()]).resource(resource.clone());
+    let builder = Participant::builder_strict([work.coordinator.clone()]).resource(resource.clone());
     let participant = builder.start().await.context(NOT_STARTED)?;
     participant.attached().await;
     Ok((participant, OneBranch { pactum: connect(&work.coordinator).await?, resource }))
@@ -42,6 +41,6 @@ impl Worker for OneBranch {
         let [change, _] = transfers.draw();
         sqlx::query(UPDATE).bind(change.amount).bind(change.account).execute(&mut *branch).await?;
         branch.enlist().await?;
-        written(&transaction.commit().await?)
+        written(&transaction.commit().outcome().await?)
     }
 }

@@ -69,7 +69,7 @@ async fn with_owned_sessions(
     }
     for (branch, tx) in open {
         branch.leave().await;
-        tx.commit().or_fail().await.context(NOT_STARTED)?;
+        tx.commit().await.context(NOT_STARTED)?;
     }
     Ok(bank)
 }

@@ -5,12 +5,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use pactum_process::{Parent, report};
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as FromCoordinator;
 use pactum_proto::v1::participant_message::Message as ToCoordinator;
 use pactum_proto::v1::participants_service_client::ParticipantsServiceClient;
 use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
-use pactum_sandbox::{Parent, report};
 use pactum_terminal::{Context as _, Failure};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

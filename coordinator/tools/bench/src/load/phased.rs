@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use pactum::Outcome;
-use pactum_sandbox::{Parent, report};
+use pactum_process::{Parent, report};
 use pactum_terminal::{Context as _, Failure};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

@@ -38,7 +38,7 @@ impl Submitter {
         for resource in &self.work.resources {
             submit = submit.operation(resource, &self.work.operation, Vec::new());
         }
-        submit.await
+        submit.outcome().await
     }
 }
 
@@ -71,7 +71,7 @@ impl Worker for Transferring {
         for (bank, change) in self.banks.iter().zip(transfers.draw()) {
             submit = submit.operation(bank, MOVE, change.payload());
         }
-        written(&submit.await?)
+        written(&submit.outcome().await?)
     }
 }
 
@@ -84,9 +84,8 @@ pub(crate) fn written(outcome: &Outcome) -> Result<u64, BoxError> {
     }
 }
 
-#[expect(deprecated, reason = "the published figures were measured without strict mode")]
 pub(crate) async fn connect(coordinator: &str) -> Result<Pactum, Failure> {
-    Pactum::connect(coordinator.to_owned()).await.context(NO_CONNECTION)
+    Pactum::connect_strict(coordinator.to_owned()).await.context(NO_CONNECTION)
 }
 
 /// Makes the requests of an application that does not use the SDK.

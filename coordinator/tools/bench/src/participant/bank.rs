@@ -4,8 +4,8 @@
 use std::str::FromStr as _;
 
 use pactum::resource::{NoVote, PostgresResource, Statement};
-use pactum_sandbox::Parent;
-use pactum_sandbox::PostgresServer;
+use pactum_postgres_server::PostgresServer;
+use pactum_process::Parent;
 use pactum_terminal::{Context as _, Failure};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use sqlx::{Connection as _, PgPool};

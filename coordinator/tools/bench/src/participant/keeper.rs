@@ -3,7 +3,7 @@
 use std::str::FromStr as _;
 
 use pactum::resource::PostgresResource;
-use pactum_sandbox::Parent;
+use pactum_process::Parent;
 use pactum_terminal::{Context as _, Failure};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 

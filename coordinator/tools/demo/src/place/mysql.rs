@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use pactum::resource::{BranchContext, MysqlResource, Resource as _};
-use pactum_sandbox::{MysqlKind, MysqlServer};
+use pactum_postgres_server::{MysqlKind, MysqlServer};
 use pactum_terminal::{Context as _, Failure};
 use sqlx::mysql::{MySqlConnectOptions, MySqlPoolOptions, MySqlSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, MySqlPool};

@@ -22,8 +22,6 @@ mod port;
 pub mod wait;
 
 pub use child::{Child, send};
-/// The name under which released programs know it.
-pub use forwarder::Forwarder as Relay;
 pub use forwarder::{Forwarder, host_and_port};
 pub use halt::{go_on, halt};
 pub use parent::{Parent, report};

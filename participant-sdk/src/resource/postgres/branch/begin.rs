@@ -24,7 +24,6 @@ use super::server_wait::{Watcher, wait_sql};
 use super::settings::{Before, Limits, Usual, milliseconds, rounded};
 use super::then::Then;
 use crate::context::Context;
-use crate::lone_commit::Reporter;
 use crate::resource::ages::Age;
 use crate::resource::database::{Local, WaitSender};
 use crate::resource::errors::{BranchError, describe};
@@ -358,10 +357,6 @@ impl Local for LocalTransaction {
         self.is_placeholder
     }
 
-    fn reporter(&self) -> Option<&Reporter> {
-        self.session.how.reporter.as_ref()
-    }
-
     async fn isolation(&mut self) -> Result<String, AbortReason> {
         let asked = async { one_row(self.session(), "SHOW transaction_isolation", &[]).await?.get(0) };
         bounded(asked).await.map_err(|error| abort_reason("the earlier work cannot be continued", &error))
@@ -523,7 +518,7 @@ pub(crate) async fn begin_on(
 
     // Declaring the guard cursor takes the snapshot. If the transaction will keep that snapshot, postpone the cursor
     // until the service first borrows the connection, where the driver allows it.
-    let guard = Guard::new(options, inner.is_guarded(), before, of_owned.is_some());
+    let guard = Guard::new(options, before, of_owned.is_some());
     let keeps_snapshot = options.is_checked_later || level != Isolation::ReadCommitted;
     let can_wait = options.read_only && !is_guarded_reader || beginning.session().sends_at_once();
     let is_cursor_due = guard.commit && keeps_snapshot && can_wait;
@@ -541,7 +536,6 @@ pub(crate) async fn begin_on(
                 name: name.clone(),
                 cancelling: Arc::clone(&inner.cancelling),
                 guard,
-                reporter: guard.may_commit_alone.then(|| Reporter::new(inner.name.clone())),
                 is_spoiled: false,
             };
 

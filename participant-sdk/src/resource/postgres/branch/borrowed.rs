@@ -59,9 +59,8 @@ impl<D: Driver> PostgresResource<D> {
     /// [leave](PostgresBranch::leave) it, commit aborts and names this resource.
     ///
     /// If the transaction has worked in this database before, in this process, the new branch continues that work and
-    /// sees its changes. For this the earlier branch must have been enlisted, or dropped in a closure. In
-    /// [strict mode](crate#strict-mode) this waits for that, and fails if the caller itself holds the branch or names another
-    /// isolation level. Without strict mode the new branch is then [separate](BeginOptions::separate), with a warning.
+    /// sees its changes. For this the earlier branch must have been enlisted, or dropped in a closure. This
+    /// waits for that, and fails if the caller itself holds the branch or names another isolation level.
     ///
     /// # Errors
     /// See [`BranchError`]. No branch was begun.
@@ -93,8 +92,7 @@ impl<D: Driver> PostgresResource<D> {
 /// As in a local transaction, a statement that is still running then is part of the work. So return an error after a timeout.
 ///
 /// Do not send `COMMIT` or `ROLLBACK` yourself: the branch then votes no. After a `ROLLBACK`, writes fail. A `COMMIT`
-/// fails in strict mode, or if the resource is [guarded](PostgresResource::guarded); otherwise what you committed stays, and the outcome is
-/// [heuristic](crate::TransactionError::Heuristic). For a
+/// fails too. For a
 /// savepoint, use a nested transaction of sqlx, SeaORM or Diesel, but not of tokio-postgres, which would commit.
 /// If the future of a nested begin is dropped half-way,
 /// sqlx 0.9 rolls back the whole local transaction. Drop the branch in that case; it votes no.

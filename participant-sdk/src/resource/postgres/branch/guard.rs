@@ -1,24 +1,21 @@
 //! Keeps a service from committing a branch's local transaction by itself, which would break atomicity. Drivers do not
-//! let us inspect what the service sends, so the server must refuse it. There are three guards:
+//! let us inspect what the service sends, so the server must refuse it. There are two guards:
 //!
 //! * **Against COMMIT.** We declare the *guard cursor*: a cursor WITH HOLD whose query fails. The server runs that
 //!   query at COMMIT, gets the error, and rolls back. It also refuses `PREPARE TRANSACTION` while the cursor is open.
 //!   The price is that declaring the cursor takes the transaction's snapshot, as would any other statement that can
-//!   make a COMMIT fail. After that, the service's own `SET TRANSACTION ISOLATION LEVEL` would fail, so not every
-//!   branch gets the cursor. Above READ COMMITTED the transaction keeps that snapshot, so the cursor is declared as
+//!   make a COMMIT fail. After that, the service's own `SET TRANSACTION ISOLATION LEVEL` would fail.
+//!   Above READ COMMITTED the transaction keeps that snapshot, so the cursor is declared as
 //!   late as possible: when the service first borrows the connection for work that may write.
 //! * **Against writes after a ROLLBACK.** If the service rolls back, each of its later statements would commit by
 //!   itself. So the session's default is set to read-only before the branch, and the branch's first statement resets
 //!   it. A COMMIT or PREPARE keeps the reset, while a rollback undoes it and leaves the session read-only. This guard
 //!   takes no snapshot. An [owned](crate::resource::postgres::owned) session is read-only by default all the time, and
 //!   only the transaction of its branch may write.
-//! * **Detecting a COMMIT that was not refused.** If the service has committed, the reset above is permanent. So the
-//!   setting is off after our rollback, when it should be on. If the session cannot be made read-only in this way, the
-//!   setting `pactum.rolled_back` is used for this detection alone.
 
 use super::settings::{Before, session_settings};
 use super::then::unlock_all;
-use crate::resource::options::{BeginOptions, Isolation};
+use crate::resource::options::BeginOptions;
 use crate::resource::postgres::driver::Session;
 use crate::resource::postgres::sessions::sql::{Sql, one_row};
 
@@ -60,12 +57,10 @@ pub(crate) enum Cursor {
     InPart,
 }
 
-/// Runs after the rollback, on a session that is borrowed from the service's pool. The first column tells whether the
-/// service had committed by itself, from the setting named in `$2` (see [`Guard::mark`]). The second tells whether the
-/// server accepts writes: it may be read-only, or a standby after a failover. If `$1` is true, the query also makes the
-/// session writable again.
-const AFTER_ROLLBACK: &str = "SELECT (current_setting($2::text, true) <> 'on')::text, \
-     (NOT (CASE WHEN $1::text::bool \
+/// Runs after the rollback, on a session that is borrowed from the service's pool. Tells whether the server accepts
+/// writes: it may be read-only, or a standby after a failover. If `$1` is true, the query also makes the session
+/// writable again.
+const AFTER_ROLLBACK: &str = "SELECT (NOT (CASE WHEN $1::text::bool \
      THEN set_config('default_transaction_read_only', NULL, false) \
      ELSE current_setting('default_transaction_read_only') END::bool OR pg_is_in_recovery()))::text";
 
@@ -87,6 +82,11 @@ pub(crate) const UNLOCK_SESSION: &str = "BEGIN; RESET default_transaction_read_o
 /// `COMMIT AND CHAIN` saves that setting and starts a transaction with the options of the BEGIN, which may still write.
 pub(crate) const LOCK_SESSION: &str = "; SET default_transaction_read_only = on; COMMIT AND CHAIN";
 
+/// Follows the BEGIN on a borrowed session. It commits the read-only default, and then resets it in the chained
+/// transaction, which has the options of the BEGIN. A rollback undoes that reset.
+const LOCK_AFTER_ROLLBACK: &str =
+    "; SET default_transaction_read_only = on; COMMIT AND CHAIN; RESET default_transaction_read_only";
+
 /// The guards that apply to one branch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Guard {
@@ -94,8 +94,6 @@ pub(crate) struct Guard {
     pub(crate) commit: bool,
     /// Whether the server refuses writes after a rollback.
     after_rollback: bool,
-    /// Whether the branch may write and has no guard cursor, so that a COMMIT by the service would succeed.
-    pub(crate) may_commit_alone: bool,
     /// The hash of the session's settings before the branch. It is set only for an owned session that we keep read-only
     /// by default.
     owned_settings: Option<i64>,
@@ -104,8 +102,6 @@ pub(crate) struct Guard {
 /// The state of a session after a rollback.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AfterRollback {
-    /// Whether the service had committed the transaction by itself.
-    pub(crate) has_committed: bool,
     pub(crate) takes_writes: bool,
     /// Whether the session's settings are as before the branch. This is false only on an owned session, if the service
     /// has ended the transaction by itself and then changed a setting.
@@ -113,34 +109,17 @@ pub(crate) struct AfterRollback {
 }
 
 impl Guard {
-    /// Chooses the guards. `asked` is true if the user has made the resource
-    /// [guarded](crate::resource::postgres::PostgresResource::guarded).
-    pub(crate) fn new(options: BeginOptions, asked: bool, before: Before, is_owned: bool) -> Self {
-        // The guard cursor takes the transaction's snapshot early. That does no harm if the service has chosen READ
-        // COMMITTED in the options. The service then needs no `SET TRANSACTION`, and each statement gets a new snapshot
-        // anyway.
-        let is_harmless = options.isolation == Some(Isolation::ReadCommitted);
+    pub(crate) fn new(options: BeginOptions, before: Before, is_owned: bool) -> Self {
         let writes = options.may_write();
-        let commit = writes && (asked || is_harmless);
         Self {
-            commit,
+            commit: writes,
             after_rollback: writes && before.writes_by_default,
-            may_commit_alone: writes && !commit,
             owned_settings: (is_owned && before.writes_by_default).then_some(before.settings),
         }
     }
 
     pub(crate) fn is_on_owned_session(self) -> bool {
         self.owned_settings.is_some()
-    }
-
-    /// The name of the setting that shows how the transaction ended: it is on after a rollback, and off after a commit.
-    fn mark(self) -> Option<&'static str> {
-        if self.after_rollback {
-            Some("default_transaction_read_only")
-        } else {
-            self.may_commit_alone.then_some("pactum.rolled_back")
-        }
     }
 
     /// The statements that must precede BEGIN. They lift an owned session's read-only default for a branch that may
@@ -155,14 +134,11 @@ impl Guard {
 
     /// Appends the guard statements that follow BEGIN. The guard cursor is sent separately.
     pub(crate) fn set(self, sql: Sql) -> Sql {
-        match self.mark() {
-            None => sql,
-            Some(_) if self.is_on_owned_session() => sql.text(LOCK_SESSION),
-            // Turn the setting `mark` on and commit that. Then reset it in the chained transaction, which has the
-            // options of the BEGIN. A rollback undoes the reset, so the setting is on again after a rollback, and off
-            // after a commit.
-            Some(mark) => sql.text("; SET ").text(mark).text(" = on; COMMIT AND CHAIN; RESET ").text(mark),
-        }
+        sql.text(match (self.after_rollback, self.is_on_owned_session()) {
+            (false, _) => "",
+            (true, true) => LOCK_SESSION,
+            (true, false) => LOCK_AFTER_ROLLBACK,
+        })
     }
 
     /// Checks a session after its branch was rolled back. On a borrowed session, this also removes the read-only
@@ -174,12 +150,12 @@ impl Guard {
         if let Some(settings) = self.owned_settings {
             let row = one_row(session, OWNED_AFTER_ROLLBACK, &[]).await?;
             let is_unchanged = row.get::<i64>(0)? == settings;
-            return Ok(AfterRollback { has_committed: false, takes_writes: row.get(1)?, is_unchanged });
+            return Ok(AfterRollback { takes_writes: row.get(1)?, is_unchanged });
         }
 
         let was_made_read_only = self.after_rollback.to_string();
-        let row = one_row(session, AFTER_ROLLBACK, &[Some(&was_made_read_only), self.mark()]).await?;
-        Ok(AfterRollback { has_committed: row.is(0, "true"), takes_writes: row.get(1)?, is_unchanged: true })
+        let row = one_row(session, AFTER_ROLLBACK, &[Some(&was_made_read_only)]).await?;
+        Ok(AfterRollback { takes_writes: row.get(0)?, is_unchanged: true })
     }
 
     /// The SQL that closes the guard cursor. The message that prepares or commits the branch must start with it.

@@ -271,7 +271,6 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
         }
         let is_stale = is_repeatable_read
             && !work.is_read_only
-            && inner.is_strict()
             && (work.was_begun_early || one_row(session, HAS_TABLE_LOCK, &[]).await?.get(0)?);
         // With a standby, a commit is certain only on a connection that shows warnings.
         let may_be_last = fits_record && (!saw(&row.get::<String>(9)?) || inner.own_is_like_pool || is_lent);

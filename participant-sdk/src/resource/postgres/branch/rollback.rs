@@ -4,11 +4,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use pactum_core::id::PreparedName;
-use pactum_timers::sdk::{CANCEL_PATIENCE, CANCEL_QUEUE_MAX, ROLLBACK_PATIENCE, ROLLBACK_TIME_MAX};
+use pactum_timers::sdk::{CANCEL_QUEUE_MAX, ROLLBACK_PATIENCE, ROLLBACK_TIME_MAX};
 
 use super::guard::Guard;
-use super::manual_end::is_busy_outside;
-use crate::lone_commit::{Reporter, State};
 use crate::resource::limits::{limited, prompt};
 use crate::resource::pool::{Doubtful, RollBack};
 use crate::resource::postgres::driver::{Pooled, ServicePool};
@@ -29,21 +27,8 @@ pub(super) struct PlainRollback {
     pub(super) name: PreparedName,
     pub(super) cancelling: Arc<Cancelling>,
     pub(super) guard: Guard,
-    pub(super) reporter: Option<Reporter>,
     /// Whether the session must be closed after the rollback, instead of being reused.
     pub(super) is_spoiled: bool,
-}
-
-impl PlainRollback {
-    async fn suspects_commit(&self) -> bool {
-        let Some(reporter) = &self.reporter else { return false };
-        tokio::time::sleep(CANCEL_PATIENCE.get()).await;
-        let is_suspected = is_busy_outside(&self.monitoring, &self.name).await;
-        if is_suspected {
-            reporter.found(State::Suspected, &self.name);
-        }
-        is_suspected
-    }
 }
 
 impl RollBack for PlainRollback {
@@ -55,21 +40,14 @@ impl RollBack for PlainRollback {
     async fn roll_back(self, mut ending: Doubtful<Box<dyn Pooled>>) -> bool {
         self.cancelling.over().await;
         let session = &mut **ending.session();
-        let was_interrupted = session.is_interrupted();
         let mut rolled_back = Box::pin(async {
-            let rolled_back = session.roll_back().await;
-            if rolled_back.is_err() {
-                // Roll back again, because the error may belong to an interrupted statement of the service. The session
-                // will be closed anyway, but we must first check whether the service has committed by itself.
+            if let Err(error) = session.roll_back().await {
+                // The error may belong to an interrupted statement of the service. The session will be closed anyway,
+                // but a second rollback releases its locks before this returns.
                 session.execute("ROLLBACK").await?;
+                return Err(error.into());
             }
-
-            let after = self.guard.check_after_rollback(session).await?;
-            if let Some(reporter) = self.reporter.as_ref().filter(|_| after.has_committed) {
-                reporter.found(State::Committed, &self.name);
-            }
-            rolled_back?;
-            Ok(after)
+            self.guard.check_after_rollback(session).await
         });
 
         // If the rollback is slow, it probably waits behind a statement that the service has abandoned. Cancel that
@@ -81,10 +59,7 @@ impl RollBack for PlainRollback {
             answer
         } else {
             is_spoiled |= Box::pin(cancel_abandoned(&self.monitoring, &self.name)).await;
-            tokio::select! {
-                answer = limited(ROLLBACK_TIME_MAX.get(), rolled_back) => answer,
-                true = Box::pin(self.suspects_commit()), if was_interrupted => return false,
-            }
+            limited(ROLLBACK_TIME_MAX.get(), rolled_back).await
         };
         let Ok(after) = answer else { return false };
 

@@ -47,7 +47,7 @@ impl<D: Driver> PostgresResource<D> {
     /// has the database's error. If the transaction has also
     /// [begun](Self::begin) work in this database, the statements run after that work, on its connection.
     ///
-    /// In [strict mode](crate#strict-mode), drop a branch of this database before this call. Later work sees the statements' rows
+    /// Drop a branch of this database before this call. Later work sees the statements' rows
     /// and has their locks, so they are only faster as the application's last work. They run before the next `begin` or call. In
     /// a called service, while you hold another branch, and with the hooks described below, they run at once.
     ///
@@ -83,11 +83,6 @@ fn declare<'a>(
             return Err(BranchError::NotEnlisted(enlister.refuse_in_drain(&inner.name)));
         }
         context.note_task();
-        if !enlister.is_strict() {
-            catch_up(inner, context).await?;
-            let key = enlist(inner, context, &enlister).await?;
-            return inner.declared.add(&key, statements).then_some(()).ok_or_else(BranchError::ended);
-        }
         if may_wait(inner, context).await? {
             catch_up(inner, context).await?;
             let key = enlist(inner, context, &enlister).await?;
@@ -104,7 +99,7 @@ fn declare<'a>(
     })
 }
 
-/// Whether the statements of a strict program could run at the vote, with the same effect as now.
+/// Whether the statements could run at the vote, with the same effect as now.
 async fn may_wait(inner: &Inner, context: &Context) -> Result<bool, BranchError> {
     let hooked = &inner.declared.hooked;
     // These need the local transaction of a `begin`.

@@ -61,7 +61,6 @@ impl TransactionError {
     /// ```
     pub fn sql_error(&self) -> Option<SqlError> {
         match self {
-            Self::Failed(error) => SqlError::find(&**error),
             Self::Aborted { reason, .. } => SqlError::of(reason),
             Self::Begin(_) | Self::Commit(_) | Self::Heuristic { .. } => None,
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pactum::Cluster;
 use pactum_core::id::{BranchId, Gid, Incarnation, InstanceId, PreparedName, TransactionId};
-use pactum_sandbox::PostgresServer;
+use pactum_postgres_server::PostgresServer;
 use pactum_terminal::{Context as _, Failure};
 use sqlx::{AssertSqlSafe, Connection as _, Row as _};
 use tokio::task::JoinSet;

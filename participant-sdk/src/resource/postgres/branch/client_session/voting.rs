@@ -86,7 +86,7 @@ pub(super) async fn vote(
 ) -> Result<(Prepared, Left), AbortReason> {
     let is_alone = position == Position::Alone;
     let may_be_last = position != Position::Any && inner.last_branches().is_some();
-    let may_be_stale = admitted.isolation == Isolation::RepeatableRead && inner.is_strict();
+    let may_be_stale = admitted.isolation == Isolation::RepeatableRead;
     if !(is_alone || may_be_last || may_be_stale || admitted.is_read_only) {
         return prepare_at_once(inner, session, branch, admitted).await;
     }

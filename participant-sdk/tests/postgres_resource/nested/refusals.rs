@@ -1,4 +1,4 @@
-//! What strict mode refuses.
+//! Programs that would commit only a part of their work get an error.
 
 use std::time::Duration;
 
@@ -9,8 +9,32 @@ use pactum_timers::sdk::TASKS_PATIENCE;
 use super::*;
 
 #[tokio::test]
+async fn an_abort_is_an_error_of_commit_and_of_submit() {
+    const TWICE: &str = "INSERT INTO later VALUES (1), (1)";
+    let shop = Shop::start().await;
+    shop.banks[INNER].run("CREATE TABLE later (id int UNIQUE DEFERRABLE INITIALLY DEFERRED)").await;
+    let written = async || {
+        let tx = shop.pactum.begin().await.unwrap();
+        shop.send(OUTER, tx.context(), INSERT).await.unwrap();
+        shop.send(INNER, tx.context(), TWICE).await.unwrap();
+        tx
+    };
+    shop.assert_refused(written().await.commit().await.map_err(Into::into), "later_id_key").await;
+    let outcome = written().await.commit().outcome().await.unwrap();
+    assert!(outcome.abort_reason().unwrap().to_string().contains("later_id_key"), "{outcome:?}");
+
+    let later = pactum::PostgresResource::new("later", pool(&shop.banks[INNER].url, 2)).unwrap();
+    let later = later
+        .operation("twice", |session, _| Box::pin(async { Ok(session.execute(TWICE).await.map(drop)?) }));
+    shop.pactum.attach(later).await.unwrap();
+    let submit = || shop.pactum.submit().operation("later", "twice", "");
+    shop.assert_refused(submit().await.map_err(Into::into), "later_id_key").await;
+    assert!(!submit().outcome().await.unwrap().is_committed());
+}
+
+#[tokio::test]
 async fn a_commit_by_hand_has_no_effect() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let script = "BEGIN; INSERT INTO ledger VALUES (1, 0); COMMIT";
     shop.assert_refused(shop.pactum.atomic(async |_| shop.joined(script).await).await, "do not commit here")
         .await;
@@ -19,7 +43,7 @@ async fn a_commit_by_hand_has_no_effect() {
 #[tokio::test]
 async fn work_that_would_miss_own_writes_aborts_even_if_the_error_is_ignored() {
     end_waits_for_turns();
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let orders = &shop.resources[OUTER];
     for options in [BeginOptions::new(), BeginOptions::new().read_only()] {
         let done = shop.pactum.atomic(async |tx| {
@@ -35,32 +59,18 @@ async fn work_that_would_miss_own_writes_aborts_even_if_the_error_is_ignored() {
 }
 
 #[tokio::test]
-async fn without_strict_mode_the_oldest_work_is_continued() {
-    let shop = Shop::lenient().await;
-    for _ in 0..12 {
-        let done = shop.pactum.atomic(async |_| {
-            shop.joined(INSERT).await?;
-            tokio::try_join!(shop.joined("TABLE ledger"), shop.joined("TABLE ledger"))?;
-            shop.joined(ADD).await
-        });
-        shop.assert_committed(done.await, &[1]).await;
-        shop.banks[OUTER].run("DELETE FROM ledger").await;
-    }
-}
-
-#[tokio::test]
 async fn a_helper_is_joined_or_refused() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let tx = shop.pactum.begin().await.unwrap();
     shop.assert_refused(shop.joined(INSERT).await, "no transaction to join").await;
     shop.joined(INSERT).with(&tx).await.unwrap();
-    tx.commit().or_fail().await.unwrap();
+    tx.commit().await.unwrap();
     assert_eq!(shop.amounts(OUTER).await, [0]);
 }
 
 #[tokio::test]
 async fn a_transaction_inside_another_must_be_called_independent() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let write = async |_| shop.joined(INSERT).await;
     shop.assert_refused(
         shop.pactum.atomic(async |_| shop.pactum.atomic(write).await).await,
@@ -78,7 +88,7 @@ async fn a_transaction_inside_another_must_be_called_independent() {
 #[tokio::test]
 async fn a_task_that_nobody_waits_for_keeps_the_rest_from_committing() {
     TASKS_PATIENCE.set(Duration::from_millis(50));
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let done = shop.pactum.atomic(async |tx| {
         tokio::spawn(std::future::pending::<()>().with(&tx));
         shop.joined(INSERT).await
@@ -88,7 +98,7 @@ async fn a_task_that_nobody_waits_for_keeps_the_rest_from_committing() {
 
 #[tokio::test]
 async fn a_table_lock_that_comes_after_the_snapshot_is_refused() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let run = |sql: &'static str| {
         let orders = &shop.resources[OUTER];
         shop.pactum.atomic(async move |tx| -> Done {
@@ -103,7 +113,7 @@ async fn a_table_lock_that_comes_after_the_snapshot_is_refused() {
 
 #[tokio::test]
 async fn a_snapshot_that_is_older_than_the_outer_lock_is_refused() {
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let run = |is_early: bool| {
         let [orders, stock] = &shop.resources;
         shop.pactum.atomic(async move |tx| -> Done {
@@ -125,7 +135,7 @@ async fn a_snapshot_that_is_older_than_the_outer_lock_is_refused() {
 #[tokio::test]
 async fn at_commit_cannot_stand_inside_a_savepoint() {
     end_waits_for_turns();
-    let shop = Shop::strict().await;
+    let shop = Shop::start().await;
     let orders = &shop.resources[OUTER];
     let in_savepoint = shop.pactum.atomic(async |tx| {
         let mut order = orders.begin(&tx).await?;

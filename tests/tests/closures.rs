@@ -41,7 +41,7 @@ struct Shop {
 impl Shop {
     async fn open() -> (Self, Databases, Faults) {
         let databases = Databases::create().await;
-        let (pactum, faults) = testing::start().await.unwrap();
+        let (pactum, faults) = testing::start_strict().await.unwrap();
         (Self { banks: attach(&pactum, &databases).await, pactum }, databases, faults)
     }
 
@@ -55,7 +55,7 @@ impl Shop {
     /// Borrows one value, changes another, and consumes a third that cannot be cloned.
     async fn order(&self, key: &str, seen: &mut Vec<String>) -> Result<(), ShopError> {
         let (sender, _receiver) = tokio::sync::oneshot::channel();
-        let ordered = self.pactum.transaction_once(async |tx| {
+        let ordered = self.pactum.atomic_once(async |tx| {
             self.write(&tx, key).await?;
             seen.push(key.to_owned());
             sender.send(()).unwrap();
@@ -74,7 +74,7 @@ async fn once(State(shop): State<Shop>, Path(key): Path<String>) -> StatusCode {
 
 async fn retrying(State(shop): State<Shop>, Path(key): Path<String>) -> StatusCode {
     let pactum = shop.pactum.clone();
-    let ordered = pactum.transaction_retrying(async move |tx| {
+    let ordered = pactum.atomic(async move |tx| {
         shop.write(&tx, &key).await?;
         if key == "bad" { Err(ShopError::SoldOut(key)) } else { Ok(()) }
     });
@@ -120,7 +120,7 @@ async fn a_spawned_task_can_use_anyhow() {
         let shop = shop.clone();
         tokio::spawn(async move {
             let mut runs = 0;
-            let ordered = shop.pactum.begin().name("order").run_once(async |tx| {
+            let ordered = shop.pactum.begin().name("order").atomic_once(async |tx| {
                 runs += 1;
                 shop.write(&tx, key).await?;
                 anyhow::ensure!(key != "bad", "sold out");
@@ -155,7 +155,7 @@ where
         shop.write(&tx, &keys.pop().unwrap()).await.unwrap();
         if runs.fetch_add(1, Relaxed) == 0 { Err(wrap(conflict(shop, &tx).await)) } else { Ok(()) }
     };
-    shop.pactum.transaction_retrying(work).await.ok();
+    shop.pactum.atomic(work).await.ok();
     runs.load(Relaxed)
 }
 
@@ -183,7 +183,7 @@ async fn a_conflict_is_found_in_each_kind_of_error() {
 #[tokio::test]
 async fn a_closure_that_runs_once_returns_its_conflict() {
     let (shop, databases, _) = Shop::open().await;
-    let ordered = shop.pactum.transaction_once(async |tx| -> Result<(), ShopError> {
+    let ordered = shop.pactum.atomic_once(async |tx| -> Result<(), ShopError> {
         shop.write(&tx, "a").await?;
         Err(conflict(&shop, &tx).await.into())
     });
@@ -192,19 +192,18 @@ async fn a_closure_that_runs_once_returns_its_conflict() {
 }
 
 #[tokio::test]
-async fn a_closure_that_joins_once_ends_as_the_outer_one() {
+async fn a_closure_that_participates_ends_as_the_outer_one() {
     let (shop, databases, _) = Shop::open().await;
     let spawned = tokio::spawn(async move {
         let part = async |key: String| {
-            let joined = shop.pactum.join_once(async |tx| {
+            let joined = shop.pactum.participate(async |tx| {
                 shop.write(&tx, &key).await?;
                 if key == "bad" { Err(ShopError::SoldOut(key)) } else { Ok(()) }
             });
             joined.await
         };
-        part("alone".into()).await.unwrap();
-        shop.pactum.transaction_once(async |_| part("inside".into()).await).await.unwrap();
-        let ignored = shop.pactum.transaction_once(async |_| {
+        shop.pactum.atomic_once(async |_| part("inside".into()).await).await.unwrap();
+        let ignored = shop.pactum.atomic_once(async |_| {
             part("before".into()).await?;
             assert!(matches!(part("bad".into()).await, Err(ShopError::SoldOut(_))));
             Ok(())
@@ -212,7 +211,7 @@ async fn a_closure_that_joins_once_ends_as_the_outer_one() {
         assert_eq!(status(&ignored.await), StatusCode::CONFLICT);
     });
     spawned.await.unwrap();
-    for (key, committed) in [("alone", true), ("inside", true), ("before", false), ("bad", false)] {
+    for (key, committed) in [("inside", true), ("before", false), ("bad", false)] {
         assert_eq!(databases.settled(key).await, committed, "{key}");
     }
 }

@@ -1,7 +1,6 @@
 //! Transactions as a closure, against a scripted coordinator: when the closure runs again, and when not.
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::script::{
@@ -11,19 +10,20 @@ use pactum::{AbortKind, AbortReason, BoxError, Certainty, CommitError, Context, 
 use pactum_core::coordinator::TransactionOutcome;
 use pactum_proto::v1::pipeline_call::Call;
 
-async fn lenient(coordinator: &Coordinator) -> pactum::Pactum {
-    let builder = coordinator.on_network(pactum::Pactum::builder([coordinator.address.as_str()]));
+async fn connect(coordinator: &Coordinator) -> pactum::Pactum {
+    let builder = coordinator.on_network(pactum::Pactum::builder_strict([coordinator.address.as_str()]));
     builder.grace(SHORT).connect_timeout(crate::script::LONG).connect().await.unwrap()
 }
 
 /// Runs a transaction with one branch. Returns how often the closure ran, and the result.
 async fn run(coordinator: &Coordinator) -> (usize, Result<&'static str, TransactionError>) {
-    let pactum = lenient(coordinator).await;
+    let pactum = connect(coordinator).await;
     let runs = AtomicUsize::new(0);
     let end = pactum
         .begin()
+        .independent()
         .timeout(SHORT)
-        .run(async |tx| {
+        .atomic(async |tx| {
             runs.fetch_add(1, Ordering::Relaxed);
             tx.record_enlisted(branch(1));
             Ok("value")
@@ -76,7 +76,7 @@ async fn with_one_branch(tx: Context) -> Result<(), BoxError> {
 async fn runs_that_lose_a_deadlock_keep_their_age_and_do_not_count() {
     let coordinator =
         Coordinator::start(|number, _| if number < 12 { deadlock("it waited") } else { committed() }).await;
-    coordinator.connect().await.transaction(with_one_branch).await.unwrap();
+    coordinator.connect().await.atomic(with_one_branch).await.unwrap();
     let gids = gids(&coordinator.calls());
     let ages: BTreeSet<_> = gids.iter().map(|gid| gid.as_uuid().as_u64_pair().0).collect();
     assert_eq!((gids.len(), ages.len()), (13, 1));
@@ -95,9 +95,9 @@ async fn a_deadlock_with_itself_counts_and_a_closure_that_runs_once_is_not_repea
         deadlock(if number == 0 { "it waited" } else { "the transaction waits for itself in bank-a" })
     })
     .await;
-    pactum.transaction_once(with_one_branch).await.unwrap_err();
+    pactum.atomic_once(with_one_branch).await.unwrap_err();
     assert_eq!(coordinator.calls().len(), 1);
-    pactum.transaction(with_one_branch).await.unwrap_err();
+    pactum.atomic(with_one_branch).await.unwrap_err();
     assert_eq!(coordinator.calls().len(), 6);
 }
 
@@ -105,7 +105,7 @@ async fn a_deadlock_with_itself_counts_and_a_closure_that_runs_once_is_not_repea
 async fn the_loser_of_a_deadlock_is_not_repeated_if_a_transaction_inside_may_have_committed() {
     let silent = Coordinator::simulated(|_, _| Reply::Silence);
     let coordinator = Coordinator::simulated(|_, _| deadlock("it waited"));
-    let pactum = lenient(&coordinator).await;
+    let pactum = connect(&coordinator).await;
     let outer = pactum.atomic(async |tx| {
         tx.record_enlisted(branch(1));
         run(&silent).await.1
@@ -135,8 +135,8 @@ async fn an_unknown_outcome_is_told_and_the_closure_never_runs_again() {
 #[tokio::test]
 async fn a_closure_that_returns_an_error_aborts_and_the_error_comes_back() {
     let (coordinator, pactum) = connected(|_, _| aborted(AbortKind::Requested)).await;
-    let end: Result<(), _> = pactum
-        .transaction(async |tx| {
+    let end: Result<(), BoxError> = pactum
+        .atomic(async |tx| {
             tx.record_enlisted(branch(1));
             Err("out of stock")?
         })
@@ -158,10 +158,10 @@ async fn a_transaction_can_be_spawned_and_use_what_is_around_it() {
     let handler = movable(async move {
         let name = &order;
         pactum
-            .transaction(async |tx| {
+            .atomic(async |tx| {
                 tx.record_enlisted(branch(1));
                 tokio::task::yield_now().await;
-                Ok(format!("{name} in {}", tx.id()))
+                Ok::<_, BoxError>(format!("{name} in {}", tx.id()))
             })
             .await
     });
