@@ -4,8 +4,7 @@
 #           ticket  look at it in working hours
 #
 # PactumProblem fires for everything that `pactum problem list` shows. Many other alerts are symptoms of these problems, and
-# alertmanager.yaml keeps them from calling a person again. They also work with coordinators of version 0.3.0, which have no
-# list of problems.
+# alertmanager.yaml keeps them from calling a person again.
 #
 # The delays assume that participants finish within a second. There is no delay for what always needs an operator,
 # such as a heuristic outcome or a log that went back in time.
@@ -114,13 +113,8 @@ groups:
           description: No participant of the resource is connected. Its prepared branches hold locks until one is.
           runbook: docs/monitoring/runbooks.md#alert-pactum-participant-away
 
-      # Here and below, the last part of the rule fires for 15 minutes after an event that no coordinator lists as a problem.
-      # That is so with version 0.3.0.
       - alert: PactumHeuristicOutcome
-        expr: >-
-          pactum:problem_age_seconds:alerting{kind="heuristic"}
-          or (sum by (kind) (increase(pactum_heuristic_total[15m])) > 0
-            unless on () max_over_time(pactum_problem_age_seconds{kind="heuristic"}[15m]))
+        expr: pactum:problem_age_seconds:alerting{kind="heuristic"}
         labels: { severity: page }
         annotations:
           summary: "A branch ended without the decision: {{ or $labels.part $labels.kind }}{{ with $labels.host }} on {{ . }}{{ end }}"
@@ -141,8 +135,6 @@ groups:
         expr: >-
           (pactum:problem_age_seconds:alerting{kind="rows_suspect"} and on () increase(pactum_commits_out_of_order_total[15m]) > 0)
           or (pactum:problem_age_seconds:alerting{kind="rows_suspect"} and on (part) ALERTS{alertname="PactumCommitOutOfOrder"})
-          or (increase(pactum_commits_out_of_order_total[15m]) > 0
-            unless on () max_over_time(pactum_problem_age_seconds{kind="rows_suspect"}[15m]))
         labels: { severity: page }
         annotations:
           summary: >-
@@ -154,6 +146,7 @@ groups:
       - record: pactum:gateway_escapes:increase15m
         expr: sum by (instance, database) (increase(pactum_gateway_branches_total{result="escaped"}[15m])) > 0
 
+      # The last part fires for 15 minutes if the gateway could not tell a coordinator, so that no problem is listed.
       - alert: PactumBranchEscaped
         expr: >-
           (pactum:problem_age_seconds:alerting{kind="rows_suspect"} and on (part) (
@@ -243,10 +236,7 @@ groups:
           runbook: docs/monitoring/runbooks.md#alert-pactum-recovery-stuck
 
       - alert: PactumViolation
-        expr: >-
-          pactum:problem_age_seconds:alerting{kind="violation"}
-          or (increase(pactum_violations_total[15m]) > 0
-            unless on () max_over_time(pactum_problem_age_seconds{kind="violation"}[15m]))
+        expr: pactum:problem_age_seconds:alerting{kind="violation"}
         labels: { severity: page }
         annotations:
           summary: "{{ or $labels.part $labels.instance }} noticed a violation of the protocol"

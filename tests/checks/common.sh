@@ -7,17 +7,9 @@ checkout=$PWD
 # The test kit, for the Pythons that tests/python/environment has not made.
 export PYTHONPATH=$PWD/tests/python${PYTHONPATH:+:$PYTHONPATH}
 
-# The released commits, oldest first.
+# The commit of the last release, 0.6.0.
 # shellcheck disable=SC2034
-releases=(
-    77d2a7687a6368c89e99d527ef2aabd0cd9790bf
-    9d839cd00edec90bf7bd5ffb16b6c7f8b18460b8
-    66e5c0ed609cc23dd15b6942ccbbe6d1b5269cd8
-    8966cad9a4ed287305a22c145ac0562199737b6e # 0.2.0
-    80611ac40a5da55ba0077184f806a3fb461eac4b # 0.3.0
-    ddb31719d49de3a7cf36eb9a32713d537e7836dc # 0.4.0
-    5f9cbd7d7646395e967eb998a808c2bd1c834a7a # 0.5.0
-)
+release=002ed6c8bad2fb0fb36fc7f400adb2b122a8a418
 target=$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
 
 # Options for a call of cargo that links nothing.
@@ -103,12 +95,11 @@ use_profiles_of_checkout() {
     sed -n '/^\[profile/,$p' "$checkout/Cargo.toml" >>Cargo.toml
 }
 
-# build_release COMMIT: builds the programs that the layers need of a release, and keeps them in $target/released/COMMIT.
-# pactum-tests-role plays a coordinator or a bank. Only the newest release also needs the gauntlet and the command.
+# Builds the programs that the layers need of the last release, and keeps them in $target/released/$release.
+# pactum-tests-role plays a coordinator or a bank.
 build_release() {
-    local programs=(pactum-tests-role)
-    [ "$1" != "${releases[-1]}" ] || programs+=(gauntlet pactum)
-    [ -x "$target/released/$1/${programs[-1]}" ] || in_release "$1" keep_programs "$target/released/$1" "${programs[@]}"
+    local folder=$target/released/$release
+    [ -x "$folder/pactum" ] || in_release "$release" keep_programs "$folder" pactum-tests-role gauntlet pactum
 }
 
 # keep_programs FOLDER PROGRAM...: builds these programs from the current directory, and moves them into the folder.

@@ -4,7 +4,7 @@ Each *run* starts a test deployment from tests/traffic, adds a relay and light l
 Alertmanager watch it (monitoring.py). The run then causes one incident (cases.py), or only restarts processes, and
 checks which alerts fire (runs.py). No timer is shortened.
 
-rules.yaml tests the alerts for cases that these runs cannot produce, such as a coordinator of version 0.3.0.
+rules.yaml tests the alerts for cases that these runs cannot produce, such as an event that no coordinator has heard of.
 `tests/checks/incidents --help` says how to run the tests.
 """
 

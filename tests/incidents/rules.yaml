@@ -5,21 +5,15 @@ rule_files:
 evaluation_interval: 15s
 
 tests:
-  - name: with version 0.3.0, an event raises its alert for 15 minutes
+  - name: an escaped branch that no coordinator lists raises its alert for 15 minutes
     interval: 1m
     input_series:
       - { series: 'pactum_build_info{instance="a"}', values: 1x30 }
-      - { series: 'pactum_heuristic_total{instance="a",kind="mixed"}', values: 0 0 1x28 }
-      - { series: 'pactum_commits_out_of_order_total{instance="a"}', values: 0 0 1x28 }
-      - { series: 'pactum_violations_total{instance="a"}', values: 0 0 1x28 }
       - { series: 'pactum_gateway_branches_total{instance="g",database="stock",result="escaped"}', values: 0 0 1x28 }
     promql_expr_test:
       - expr: &firing count without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 14m
         exp_samples:
-          - { labels: '{alertname="PactumHeuristicOutcome",severity="page",kind="mixed"}', value: 1 }
-          - { labels: '{alertname="PactumCommitOutOfOrder",severity="page",instance="a"}', value: 1 }
-          - { labels: '{alertname="PactumViolation",severity="page",instance="a"}', value: 1 }
           - { labels: '{alertname="PactumBranchEscaped",severity="page",instance="g",database="stock"}', value: 1 }
       - { expr: *firing, eval_time: 20m }
     alert_rule_test:

@@ -33,7 +33,7 @@ class Tickets:
 
 if __name__ == "__main__":
     tickets = pactum.Store("tickets", Tickets())
-    pactum.connect(*os.environ["COORDINATORS"].split(","), databases=[tickets], strict=True)
+    pactum.connect(*os.environ["COORDINATORS"].split(","), databases=[tickets])
     while True:
         with contextlib.suppress(pactum.Aborted, pactum.Refused, pactum.OutcomeUnknown), pactum.transaction():
             tickets.add(None)
