@@ -28,9 +28,9 @@ use tonic::transport::server::Connected;
 
 use crate::access::Place;
 
-/// A connection must send this many bytes in time. A server needs them to tell HTTP/2 from HTTP/1.1, and only then do the
-/// limits of these protocols apply: pings, and 30 s for the head of a request.
-const OPENING_BYTES: usize = 24;
+/// The beginning of an HTTP/2 connection. Any connection must send so many bytes in time. A server needs them to tell HTTP/2
+/// from HTTP/1.1, and only then do the limits of these protocols apply: pings, and 30 s for the head of a request.
+const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Pause after a failed accept, which mostly means that file descriptors ran out. It avoids a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -112,8 +112,18 @@ pub(crate) struct Connection {
 
 /// The bytes with which a connection begins.
 struct Opening {
-    missing: usize,
+    bytes: [u8; PREFACE.len()],
+    /// How many of them have come, and how many the server has got.
+    read: usize,
+    passed: usize,
     until: Pin<Box<Sleep>>,
+}
+
+impl Opening {
+    /// Such bytes wait for the rest, since hyper would refuse them as a malformed request of HTTP/1.1.
+    fn is_part_of_preface(&self) -> bool {
+        self.read < PREFACE.len() && PREFACE.starts_with(&self.bytes[..self.read])
+    }
 }
 
 /// Bytes in both directions.
@@ -125,7 +135,8 @@ impl Connection {
     /// `within` is the time for the first bytes.
     fn new(stream: impl AsyncRead + AsyncWrite + Send + 'static, peer: Peer, within: Duration) -> Self {
         let until = Box::pin(tokio::time::sleep(within));
-        Self { stream: Box::pin(stream), peer, opening: Some(Opening { missing: OPENING_BYTES, until }) }
+        let opening = Opening { bytes: [0; _], read: 0, passed: 0, until };
+        Self { stream: Box::pin(stream), peer, opening: Some(opening) }
     }
 
     /// Who is at the other end.
@@ -238,17 +249,26 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        let read = self.stream.as_mut().poll_read(context, buffer);
-        if let Some(opening) = &mut self.opening {
-            opening.missing = opening.missing.saturating_sub(buffer.filled().len() - before);
-            if opening.missing == 0 {
-                self.opening = None;
-            } else if read.is_pending() && opening.until.as_mut().poll(context).is_ready() {
-                return Poll::Ready(Err(late("no data arrived in time")));
+        let Self { stream, opening: Some(opening), .. } = &mut *self else {
+            return self.stream.as_mut().poll_read(context, buffer);
+        };
+        while opening.passed == opening.read || opening.is_part_of_preface() {
+            let mut rest = ReadBuf::new(&mut opening.bytes[opening.read..]);
+            if stream.as_mut().poll_read(context, &mut rest)?.is_pending() {
+                return opening.until.as_mut().poll(context).map(|()| Err(late("no data arrived in time")));
             }
+            if rest.filled().is_empty() {
+                break;
+            }
+            opening.read += rest.filled().len();
         }
-        read
+        let end = opening.read.min(opening.passed + buffer.remaining());
+        buffer.put_slice(&opening.bytes[opening.passed..end]);
+        opening.passed = end;
+        if end == PREFACE.len() {
+            self.opening = None;
+        }
+        Poll::Ready(Ok(()))
     }
 }
 

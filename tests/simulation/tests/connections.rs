@@ -75,6 +75,21 @@ fn a_connection_without_a_call_is_closed() {
 }
 
 #[test]
+fn the_preface_of_http_2_may_arrive_in_pieces() {
+    const SETTINGS: u8 = 4;
+    beside_a_coordinator(async || {
+        let mut stream = TcpStream::connect(("coordinator", PUBLIC_PORT)).await.unwrap();
+        for piece in ["PRI * HTTP/2", ".0\r\n\r\nSM", "\r\n\r\n"] {
+            stream.write_all(piece.as_bytes()).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        let mut frame = [0; 4];
+        stream.read_exact(&mut frame).await.unwrap();
+        assert_eq!(frame[3], SETTINGS, "{frame:?}");
+    });
+}
+
+#[test]
 fn a_call_that_takes_long_keeps_its_connection() {
     beside_a_coordinator(async || {
         // The participant is missing, and the coordinator waits for it.
