@@ -269,7 +269,9 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
             let query = xid_if_needed(&work, still_read_only, may_have_written);
             xid = one_row(session, query, &[]).await?.optional(0)?;
         }
+        // A client of the gateway may lock before it joins, and the gateway refuses a later lock itself.
         let is_stale = is_repeatable_read
+            && !is_lent
             && !work.is_read_only
             && (work.was_begun_early || one_row(session, HAS_TABLE_LOCK, &[]).await?.get(0)?);
         // With a standby, a commit is certain only on a connection that shows warnings.

@@ -12,7 +12,6 @@ use tokio::time::timeout_at;
 use super::admission::{Admitted, time_max};
 use crate::resource::lent::early_votes::Slot;
 use crate::resource::limits::bounded;
-use crate::resource::options::Isolation;
 use crate::resource::postgres::branch::prepare;
 use crate::resource::postgres::branch::probe::{self, Probe, Work, before_the_end};
 use crate::resource::postgres::branch::settings::session_settings;
@@ -86,8 +85,7 @@ pub(super) async fn vote(
 ) -> Result<(Prepared, Left), AbortReason> {
     let is_alone = position == Position::Alone;
     let may_be_last = position != Position::Any && inner.last_branches().is_some();
-    let may_be_stale = admitted.isolation == Isolation::RepeatableRead;
-    if !(is_alone || may_be_last || may_be_stale || admitted.is_read_only) {
+    if !(is_alone || may_be_last || admitted.is_read_only) {
         return prepare_at_once(inner, session, branch, admitted).await;
     }
     let work = Work {
