@@ -26,10 +26,10 @@ def minimums(*, full: bool) -> dict[str, dict[str, int]]:
     return layers
 
 
-def judge(layer: str, sums: Counter[str], *, full: bool) -> list[str]:
+def judge(layer: str, sums: Counter[str], due: dict[str, int]) -> list[str]:
     """Prints a layer's counters beside their minimums. Returns a sentence for each that is too low."""
     problems = []
-    for counter, minimum in minimums(full=full).get(layer, {}).items():
+    for counter, minimum in due.items():
         print(f"{layer + '.' + counter:<40} {sums[counter]:>12}   at least {minimum}")
         if sums[counter] < minimum:
             problems.append(f"{layer}.{counter} is {sums[counter]}, and {GATE} asks for {minimum}")

@@ -78,7 +78,7 @@ def run(name: str, layer: Layer, seed: int, reports: Path, in_background: bool =
         commit, began = current_commit(), time.monotonic()
         status = subprocess.call(shell(command, log, in_background), env=environment)
         sums = counters.executed(Path(environment["PACTUM_EVIDENCE"]).read_text(), whole)
-    problems = counters.judge(whole, sums, full=name == whole)
+    problems = counters.judge(whole, sums, counters.minimums(full=name == whole).get(whole, {}))
     passed, seconds = not status and not problems, round(time.monotonic() - began)
     print(*problems, f"{name}: {'ok' if passed else 'FAILED'} after {seconds} s", sep="\n")
     lines = log.read_text(errors="replace").splitlines()

@@ -172,7 +172,7 @@ SOAK = {
         "serial_daring": 10,
         "gateway": 15,
         "repetitions": 30,
-        "scenarios": 10,
+        "scenarios": 30,
     },
     **{"sql_mutants": 10, "ways_mutant": 60, "combined_mutant": 45, "serial_mutant": 5},
     # Kills and failovers

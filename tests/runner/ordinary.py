@@ -64,16 +64,17 @@ def find_jobs(words: Sequence[str]) -> list[jobs.Job]:
     return sorted((job for job in found if any(plan.answers(job, word) for word in words)), key=plan.rank)
 
 
-def must_count(layer: str, selected: Sequence[jobs.Job], words: Sequence[str]) -> bool:
-    """Whether the run must reach a layer's minimums."""
+def must_count(layer: str, counter: str, selected: Sequence[jobs.Job], words: Sequence[str]) -> bool:
+    """Whether the run must reach a counter's minimum."""
     if layer in plan.ONLY_IN_FULL:
         return False
-    if f"system/{layer}" in plan.SCENARIOS and ("rest" in words or "scenarios" in words):
+    names = plan.counting_jobs(layer, counter)
+    if any(name in plan.SCENARIOS for name in names) and ("rest" in words or "scenarios" in words):
         return "scenarios" in words
     if "quick" in words or "rest" in words:
         return (layer in quick.LAYERS) == ("quick" in words)
     whole = [job for job in selected if any(plan.is_selected(job.name, word) for word in words)]
-    return "all" in words or "tests" in words or any(plan.counts_for(job.name, layer) for job in whole)
+    return "all" in words or "tests" in words or any(job.name in names for job in whole)
 
 
 def run(selected: Sequence[jobs.Job], logs: Path, words: Sequence[str]) -> tuple[list[jobs.Result], list[str]]:
@@ -86,9 +87,9 @@ def run(selected: Sequence[jobs.Job], logs: Path, words: Sequence[str]) -> tuple
                 print(line(result))
         problems = [f"the tests left {name} behind" for name in workspace.left_behind(environment["TMPDIR"])]
         lines = Path(environment["PACTUM_EVIDENCE"]).read_text()
-    for layer in counters.minimums(full=False):
-        if must_count(layer, selected, words):
-            problems += counters.judge(layer, counters.executed(lines, layer), full=False)
+    for layer, minimums in counters.minimums(full=False).items():
+        due = {counter: least for counter, least in minimums.items() if must_count(layer, counter, selected, words)}
+        problems += counters.judge(layer, counters.executed(lines, layer), due)
     return results, problems
 
 

@@ -30,28 +30,40 @@ GROUPS = {
     "conformance": ["*/conformance", "conformance/*"],
     "bench": ["cli/bench_*", "bench/*"],
     "cli": ["cli/*", "demo/*", "documents/*", "terminal/*"],
-    "ways": ["system/ways", "system/serial"],
+    "ways": ["system/ways*", "system/serial"],
     "gauntlet": ["system/*gauntlet", "system/rolling_kill"],
     "system": ["system/*"],
     "examples": ["examples/*"],
     "tools": ["*"],
 }
 
-#: Long jobs that `.ci/run` leaves out to save time. Every release must pass them. Each also belongs to one of the
-#: groups above. The runbooks for a full disk and for sinks with TLS are not listed, because they are cheap.
+#: Long jobs that `.ci/run` leaves out to save time. A soak draws them, and every release must pass them. Each also
+#: belongs to one of the groups above.
 SCENARIOS = [
+    # The operators' procedures
     *(f"cli/runbooks.{name}" for name in ("backup", "restore", "move", "replacement", "snapshots", "tools")),
     *(f"cli/runbooks.{name}" for name in ("failover", "two_primaries", "outages", "order", "on_call")),
-    *(f"system/{module}" for module in ("conformance", "console", "sql_mutants")),
-    *(f"system/{module}" for module in ("effects_gauntlet", "keys_gauntlet", "rolling_kill")),
+    *(f"cli/{module}" for module in ("backup", "restore", "publications", "demo", "bench_floors", "bench_transfer")),
+    *(f"system/{module}" for module in ("conformance", "console", "resource_restore")),
+    # A log on several servers. CI keeps a sample of its model, and system/log_majority.
+    *("coordinator/decision_log_majority", "cli/log_servers"),
+    # Seeded runs and mutants. CI keeps the simulation of the core, one gauntlet, and all situations of the ways.
+    *(f"system/{module}" for module in ("effects_gauntlet", "keys_gauntlet", "rolling_kill", "serial", "sql_mutants")),
+    *("system/ways.seeded", "simulation/full_stack"),
+    # CI keeps each package's linters, and the tests in `CLIENT_CORE`.
+    *("clients/*.more", "clients/together", "clients/mariadb"),
 ]
 
 #: The packages that tests/frameworks judges.
 CLIENT_PACKAGES = ["spring", "go", "node", "sqlalchemy"]
 
+#: The files of tests/frameworks that the job `clients/PACKAGE` runs. `clients/PACKAGE.more` runs the others.
+CLIENT_CORE = ["test_packages.py", "test_blocks.py", "test_adoption.py"]
+
 #: How many tests of a job that waits run at once, if not three.
 THREADS = {
     "system/ways": 4,
+    "system/ways.seeded": 4,
     "system/crash_points": 5,
     "system/embedded": 5,
     "system/log_failover": 5,
@@ -70,7 +82,7 @@ ONLY_IN_FULL = ["gateway_gauntlet", "last_branch_gauntlet", "majority_gauntlet"]
 
 #: The longest jobs. They begin first, so that none of them runs alone at the end.
 FIRST = [
-    "system/ways",
+    "system/ways*",
     "system/conformance",
     "system/console",
     "cli/runbooks.*",
@@ -129,10 +141,11 @@ def rank(job: Job) -> tuple[bool, int]:
 ON_MARIADB = ["--client=go", "--client=sqlalchemy", "test_mysql.py", "test_blocks.py", "test_services.py"]
 
 
-def counts_for(name: str, layer: str) -> bool:
-    """Whether a job writes the counters of a layer. A sample of the cuts runs in the job of the ways."""
-    folder, _, module = name.partition("/")
-    return folder in ("checks", "simulation", "system") and module == ("ways" if layer == "cuts" else layer)
+def counting_jobs(layer: str, counter: str) -> list[str]:
+    """The names that the job which writes this counter may have."""
+    if layer == "cuts" or (layer == "ways" and counter != "situations"):
+        return ["system/ways.seeded"]
+    return [f"{folder}/{layer}" for folder in ("checks", "simulation", "system")]
 
 
 def checks(python: Path) -> list[Job]:
@@ -140,8 +153,10 @@ def checks(python: Path) -> list[Job]:
     ruff, mypy = str(python / "ruff"), [str(python / "mypy"), "--strict", "--cache-dir", str(python.parent / "mypy")]
     interpreter = [str(python / "python"), "-B"]
     clients = ["env", f"PACTUM={python.parents[1] / 'debug/pactum'}", "tests/frameworks/run", "--first-variants"]
+    more = [f"--ignore={file}" for file in CLIENT_CORE]
     return [
-        *(Job(f"clients/{name}", [*clients, "--client", name], Lane.WAITS) for name in CLIENT_PACKAGES),
+        *(Job(f"clients/{name}", [*clients, "--client", name, *CLIENT_CORE], Lane.WAITS) for name in CLIENT_PACKAGES),
+        *(Job(f"clients/{name}.more", [*clients, "--client", name, *more], Lane.WAITS) for name in CLIENT_PACKAGES),
         Job("clients/together", [*clients, "-k", "all_languages"], Lane.WAITS),
         Job("clients/mariadb", [*clients, "--mysql=mariadb", *ON_MARIADB], Lane.WAITS),
         # It comes before clippy, since it would wait for cargo's lock until that has ended.
@@ -179,6 +194,8 @@ def job_name(program: str, test: str) -> str:
         return program
     module, _, rest = test.partition("::")
     name = f"{program}/{module}"
+    if name == "system/ways" and not rest.endswith("situations"):
+        return f"{name}.seeded"
     return f"{name}.{rest.removeprefix('r#')}" if name in SPLIT else name
 
 
