@@ -1,3 +1,5 @@
+import datetime
+
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from pactum.v1 import participants_pb2 as _participants_pb2
@@ -7,7 +9,8 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -117,7 +120,7 @@ class GetServerInfoResponse(_message.Message):
     log_doubted: int
     log_problem: str
     log_servers: _containers.RepeatedCompositeFieldContainer[LogServer]
-    def __init__(self, version: _Optional[str] = ..., cluster: _Optional[str] = ..., incarnation: _Optional[bytes] = ..., log: _Optional[str] = ..., log_available: bool = ..., transactions_open: _Optional[int] = ..., participants_attached: _Optional[int] = ..., uptime: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., floor: _Optional[bytes] = ..., coordinators: _Optional[_Iterable[_Union[_transactions_pb2.Coordinator, _Mapping]]] = ..., log_replication: _Optional[_Union[LogReplication, _Mapping]] = ..., log_doubted: _Optional[int] = ..., log_problem: _Optional[str] = ..., log_servers: _Optional[_Iterable[_Union[LogServer, _Mapping]]] = ...) -> None: ...
+    def __init__(self, version: _Optional[str] = ..., cluster: _Optional[str] = ..., incarnation: _Optional[bytes] = ..., log: _Optional[str] = ..., log_available: _Optional[bool] = ..., transactions_open: _Optional[int] = ..., participants_attached: _Optional[int] = ..., uptime: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., floor: _Optional[bytes] = ..., coordinators: _Optional[_Iterable[_Union[_transactions_pb2.Coordinator, _Mapping]]] = ..., log_replication: _Optional[_Union[LogReplication, _Mapping]] = ..., log_doubted: _Optional[int] = ..., log_problem: _Optional[str] = ..., log_servers: _Optional[_Iterable[_Union[LogServer, _Mapping]]] = ...) -> None: ...
 
 class LogServer(_message.Message):
     __slots__ = ("address", "down_for", "problem", "without_vote")
@@ -129,7 +132,7 @@ class LogServer(_message.Message):
     down_for: _duration_pb2.Duration
     problem: str
     without_vote: int
-    def __init__(self, address: _Optional[str] = ..., down_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., problem: _Optional[str] = ..., without_vote: _Optional[int] = ...) -> None: ...
+    def __init__(self, address: _Optional[str] = ..., down_for: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., problem: _Optional[str] = ..., without_vote: _Optional[int] = ...) -> None: ...
 
 class LogReplication(_message.Message):
     __slots__ = ("configured", "required", "confirmed", "visible")
@@ -141,7 +144,7 @@ class LogReplication(_message.Message):
     required: int
     confirmed: int
     visible: bool
-    def __init__(self, configured: _Optional[str] = ..., required: _Optional[int] = ..., confirmed: _Optional[int] = ..., visible: bool = ...) -> None: ...
+    def __init__(self, configured: _Optional[str] = ..., required: _Optional[int] = ..., confirmed: _Optional[int] = ..., visible: _Optional[bool] = ...) -> None: ...
 
 class GetWaitingRequest(_message.Message):
     __slots__ = ("try_commit", "look_anew")
@@ -149,7 +152,7 @@ class GetWaitingRequest(_message.Message):
     LOOK_ANEW_FIELD_NUMBER: _ClassVar[int]
     try_commit: bool
     look_anew: bool
-    def __init__(self, try_commit: bool = ..., look_anew: bool = ...) -> None: ...
+    def __init__(self, try_commit: _Optional[bool] = ..., look_anew: _Optional[bool] = ...) -> None: ...
 
 class GetWaitingResponse(_message.Message):
     __slots__ = ("summary", "concern", "waiting", "totals", "transactions_in_doubt", "at_least", "in_doubt_oldest", "prepared")
@@ -169,7 +172,7 @@ class GetWaitingResponse(_message.Message):
     at_least: bool
     in_doubt_oldest: _duration_pb2.Duration
     prepared: _containers.RepeatedCompositeFieldContainer[PreparedTotal]
-    def __init__(self, summary: _Optional[str] = ..., concern: _Optional[_Union[Concern, str]] = ..., waiting: _Optional[_Iterable[_Union[Waiting, _Mapping]]] = ..., totals: _Optional[_Iterable[_Union[WaitingTotal, _Mapping]]] = ..., transactions_in_doubt: _Optional[int] = ..., at_least: bool = ..., in_doubt_oldest: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., prepared: _Optional[_Iterable[_Union[PreparedTotal, _Mapping]]] = ...) -> None: ...
+    def __init__(self, summary: _Optional[str] = ..., concern: _Optional[_Union[Concern, str]] = ..., waiting: _Optional[_Iterable[_Union[Waiting, _Mapping]]] = ..., totals: _Optional[_Iterable[_Union[WaitingTotal, _Mapping]]] = ..., transactions_in_doubt: _Optional[int] = ..., at_least: _Optional[bool] = ..., in_doubt_oldest: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., prepared: _Optional[_Iterable[_Union[PreparedTotal, _Mapping]]] = ...) -> None: ...
 
 class GetHistoryRequest(_message.Message):
     __slots__ = ()
@@ -181,7 +184,7 @@ class GetHistoryResponse(_message.Message):
     SAMPLES_FIELD_NUMBER: _ClassVar[int]
     period: _duration_pb2.Duration
     samples: _containers.RepeatedCompositeFieldContainer[HistorySample]
-    def __init__(self, period: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., samples: _Optional[_Iterable[_Union[HistorySample, _Mapping]]] = ...) -> None: ...
+    def __init__(self, period: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., samples: _Optional[_Iterable[_Union[HistorySample, _Mapping]]] = ...) -> None: ...
 
 class HistorySample(_message.Message):
     __slots__ = ("committed", "aborted", "in_doubt", "commit_p50", "commit_p99", "log_p50", "log_p99")
@@ -199,7 +202,7 @@ class HistorySample(_message.Message):
     commit_p99: _duration_pb2.Duration
     log_p50: _duration_pb2.Duration
     log_p99: _duration_pb2.Duration
-    def __init__(self, committed: _Optional[int] = ..., aborted: _Optional[int] = ..., in_doubt: _Optional[int] = ..., commit_p50: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., commit_p99: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., log_p50: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., log_p99: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, committed: _Optional[int] = ..., aborted: _Optional[int] = ..., in_doubt: _Optional[int] = ..., commit_p50: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., commit_p99: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., log_p50: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., log_p99: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Waiting(_message.Message):
     __slots__ = ("kind", "concern", "age", "id", "resources", "cluster", "count", "text", "next", "branches_only")
@@ -223,7 +226,7 @@ class Waiting(_message.Message):
     text: str
     next: str
     branches_only: bool
-    def __init__(self, kind: _Optional[_Union[WaitingKind, str]] = ..., concern: _Optional[_Union[Concern, str]] = ..., age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., resources: _Optional[_Iterable[str]] = ..., cluster: _Optional[str] = ..., count: _Optional[int] = ..., text: _Optional[str] = ..., next: _Optional[str] = ..., branches_only: bool = ...) -> None: ...
+    def __init__(self, kind: _Optional[_Union[WaitingKind, str]] = ..., concern: _Optional[_Union[Concern, str]] = ..., age: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., resources: _Optional[_Iterable[str]] = ..., cluster: _Optional[str] = ..., count: _Optional[int] = ..., text: _Optional[str] = ..., next: _Optional[str] = ..., branches_only: _Optional[bool] = ...) -> None: ...
 
 class WaitingTotal(_message.Message):
     __slots__ = ("kind", "count", "oldest", "concern")
@@ -235,7 +238,7 @@ class WaitingTotal(_message.Message):
     count: int
     oldest: _duration_pb2.Duration
     concern: Concern
-    def __init__(self, kind: _Optional[_Union[WaitingKind, str]] = ..., count: _Optional[int] = ..., oldest: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., concern: _Optional[_Union[Concern, str]] = ...) -> None: ...
+    def __init__(self, kind: _Optional[_Union[WaitingKind, str]] = ..., count: _Optional[int] = ..., oldest: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., concern: _Optional[_Union[Concern, str]] = ...) -> None: ...
 
 class PreparedTotal(_message.Message):
     __slots__ = ("resource", "count", "at_least", "oldest")
@@ -247,7 +250,7 @@ class PreparedTotal(_message.Message):
     count: int
     at_least: bool
     oldest: _duration_pb2.Duration
-    def __init__(self, resource: _Optional[str] = ..., count: _Optional[int] = ..., at_least: bool = ..., oldest: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, resource: _Optional[str] = ..., count: _Optional[int] = ..., at_least: _Optional[bool] = ..., oldest: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Transaction(_message.Message):
     __slots__ = ("id", "state", "details", "age", "decided_at", "reason", "branches", "waits_for", "next_attempt_in", "heuristic", "steps", "driven_by", "time_left", "locks")
@@ -279,7 +282,7 @@ class Transaction(_message.Message):
     driven_by: str
     time_left: _duration_pb2.Duration
     locks: _containers.RepeatedCompositeFieldContainer[LockDependency]
-    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., state: _Optional[_Union[TransactionState, str]] = ..., details: _Optional[_Union[_types_pb2.Details, _Mapping]] = ..., age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., decided_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., reason: _Optional[_Union[_types_pb2.AbortReason, _Mapping]] = ..., branches: _Optional[_Iterable[_Union[BranchStatus, _Mapping]]] = ..., waits_for: _Optional[str] = ..., next_attempt_in: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., heuristic: _Optional[_Union[_types_pb2.BranchOutcome, str]] = ..., steps: _Optional[_Iterable[_Union[TransactionStep, _Mapping]]] = ..., driven_by: _Optional[str] = ..., time_left: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., locks: _Optional[_Iterable[_Union[LockDependency, _Mapping]]] = ...) -> None: ...
+    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., state: _Optional[_Union[TransactionState, str]] = ..., details: _Optional[_Union[_types_pb2.Details, _Mapping]] = ..., age: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., decided_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., reason: _Optional[_Union[_types_pb2.AbortReason, _Mapping]] = ..., branches: _Optional[_Iterable[_Union[BranchStatus, _Mapping]]] = ..., waits_for: _Optional[str] = ..., next_attempt_in: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., heuristic: _Optional[_Union[_types_pb2.BranchOutcome, str]] = ..., steps: _Optional[_Iterable[_Union[TransactionStep, _Mapping]]] = ..., driven_by: _Optional[str] = ..., time_left: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., locks: _Optional[_Iterable[_Union[LockDependency, _Mapping]]] = ...) -> None: ...
 
 class LockDependency(_message.Message):
     __slots__ = ("resource", "waiting", "transaction", "session", "known_for")
@@ -293,7 +296,7 @@ class LockDependency(_message.Message):
     transaction: bytes
     session: str
     known_for: _duration_pb2.Duration
-    def __init__(self, resource: _Optional[str] = ..., waiting: _Optional[bytes] = ..., transaction: _Optional[bytes] = ..., session: _Optional[str] = ..., known_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, resource: _Optional[str] = ..., waiting: _Optional[bytes] = ..., transaction: _Optional[bytes] = ..., session: _Optional[str] = ..., known_for: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class TransactionStep(_message.Message):
     __slots__ = ("at", "step", "branch", "detail")
@@ -305,7 +308,7 @@ class TransactionStep(_message.Message):
     step: str
     branch: int
     detail: str
-    def __init__(self, at: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., step: _Optional[str] = ..., branch: _Optional[int] = ..., detail: _Optional[str] = ...) -> None: ...
+    def __init__(self, at: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., step: _Optional[str] = ..., branch: _Optional[int] = ..., detail: _Optional[str] = ...) -> None: ...
 
 class BranchStatus(_message.Message):
     __slots__ = ("branch", "vote", "evidence", "outcome", "attempts", "last_error", "attached", "report", "next_attempt_in")
@@ -327,7 +330,7 @@ class BranchStatus(_message.Message):
     attached: bool
     report: BranchReport
     next_attempt_in: _duration_pb2.Duration
-    def __init__(self, branch: _Optional[_Union[_types_pb2.Branch, _Mapping]] = ..., vote: _Optional[str] = ..., evidence: _Optional[_Union[_types_pb2.Evidence, _Mapping]] = ..., outcome: _Optional[_Union[_types_pb2.BranchOutcome, str]] = ..., attempts: _Optional[int] = ..., last_error: _Optional[str] = ..., attached: bool = ..., report: _Optional[_Union[BranchReport, _Mapping]] = ..., next_attempt_in: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, branch: _Optional[_Union[_types_pb2.Branch, _Mapping]] = ..., vote: _Optional[str] = ..., evidence: _Optional[_Union[_types_pb2.Evidence, _Mapping]] = ..., outcome: _Optional[_Union[_types_pb2.BranchOutcome, str]] = ..., attempts: _Optional[int] = ..., last_error: _Optional[str] = ..., attached: _Optional[bool] = ..., report: _Optional[_Union[BranchReport, _Mapping]] = ..., next_attempt_in: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class BranchReport(_message.Message):
     __slots__ = ("answered", "problem", "finding")
@@ -337,7 +340,7 @@ class BranchReport(_message.Message):
     answered: bool
     problem: str
     finding: _participants_pb2.BranchFinding
-    def __init__(self, answered: bool = ..., problem: _Optional[str] = ..., finding: _Optional[_Union[_participants_pb2.BranchFinding, _Mapping]] = ...) -> None: ...
+    def __init__(self, answered: _Optional[bool] = ..., problem: _Optional[str] = ..., finding: _Optional[_Union[_participants_pb2.BranchFinding, _Mapping]] = ...) -> None: ...
 
 class ListTransactionsRequest(_message.Message):
     __slots__ = ("page_size", "page_token", "state", "in_doubt", "older_than", "finished", "filter")
@@ -355,7 +358,7 @@ class ListTransactionsRequest(_message.Message):
     older_than: _duration_pb2.Duration
     finished: bool
     filter: str
-    def __init__(self, page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., state: _Optional[_Union[TransactionState, str]] = ..., in_doubt: bool = ..., older_than: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., finished: bool = ..., filter: _Optional[str] = ...) -> None: ...
+    def __init__(self, page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., state: _Optional[_Union[TransactionState, str]] = ..., in_doubt: _Optional[bool] = ..., older_than: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., finished: _Optional[bool] = ..., filter: _Optional[str] = ...) -> None: ...
 
 class ListTransactionsResponse(_message.Message):
     __slots__ = ("transactions", "next_page_token")
@@ -371,7 +374,7 @@ class InspectTransactionRequest(_message.Message):
     EXAMINE_FIELD_NUMBER: _ClassVar[int]
     gid: str
     examine: bool
-    def __init__(self, gid: _Optional[str] = ..., examine: bool = ...) -> None: ...
+    def __init__(self, gid: _Optional[str] = ..., examine: _Optional[bool] = ...) -> None: ...
 
 class InspectTransactionResponse(_message.Message):
     __slots__ = ("transaction",)
@@ -403,7 +406,7 @@ class WatchTransactionsResponse(_message.Message):
     MORE_FIELD_NUMBER: _ClassVar[int]
     transactions: _containers.RepeatedCompositeFieldContainer[Transaction]
     more: bool
-    def __init__(self, transactions: _Optional[_Iterable[_Union[Transaction, _Mapping]]] = ..., more: bool = ...) -> None: ...
+    def __init__(self, transactions: _Optional[_Iterable[_Union[Transaction, _Mapping]]] = ..., more: _Optional[bool] = ...) -> None: ...
 
 class GetConfigRequest(_message.Message):
     __slots__ = ()
@@ -441,7 +444,7 @@ class GetLogStatusResponse(_message.Message):
     clock_difference: _duration_pb2.Duration
     incarnations: _containers.RepeatedCompositeFieldContainer[IncarnationStatus]
     servers: _containers.RepeatedCompositeFieldContainer[LogServer]
-    def __init__(self, facts: _Optional[_Iterable[_Union[Fact, _Mapping]]] = ..., write_latency: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., clock_difference: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., incarnations: _Optional[_Iterable[_Union[IncarnationStatus, _Mapping]]] = ..., servers: _Optional[_Iterable[_Union[LogServer, _Mapping]]] = ...) -> None: ...
+    def __init__(self, facts: _Optional[_Iterable[_Union[Fact, _Mapping]]] = ..., write_latency: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., clock_difference: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., incarnations: _Optional[_Iterable[_Union[IncarnationStatus, _Mapping]]] = ..., servers: _Optional[_Iterable[_Union[LogServer, _Mapping]]] = ...) -> None: ...
 
 class Fact(_message.Message):
     __slots__ = ("name", "value")
@@ -465,7 +468,7 @@ class IncarnationStatus(_message.Message):
     ended_at: _timestamp_pb2.Timestamp
     recovered: bool
     doubted: bool
-    def __init__(self, incarnation: _Optional[bytes] = ..., address: _Optional[str] = ..., started_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., ended_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., recovered: bool = ..., doubted: bool = ...) -> None: ...
+    def __init__(self, incarnation: _Optional[bytes] = ..., address: _Optional[str] = ..., started_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., ended_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., recovered: _Optional[bool] = ..., doubted: _Optional[bool] = ...) -> None: ...
 
 class ListBranchesRequest(_message.Message):
     __slots__ = ("resource", "stuck", "limit")
@@ -475,7 +478,7 @@ class ListBranchesRequest(_message.Message):
     resource: str
     stuck: bool
     limit: int
-    def __init__(self, resource: _Optional[str] = ..., stuck: bool = ..., limit: _Optional[int] = ...) -> None: ...
+    def __init__(self, resource: _Optional[str] = ..., stuck: _Optional[bool] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class ListBranchesResponse(_message.Message):
     __slots__ = ("branches", "problems")
@@ -533,7 +536,7 @@ class Heuristic(_message.Message):
     outcome: _types_pb2.BranchOutcome
     recorded_at: _timestamp_pb2.Timestamp
     decision: _types_pb2.BranchOutcome
-    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[_Union[_types_pb2.Branch, _Mapping]] = ..., outcome: _Optional[_Union[_types_pb2.BranchOutcome, str]] = ..., recorded_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., decision: _Optional[_Union[_types_pb2.BranchOutcome, str]] = ...) -> None: ...
+    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[_Union[_types_pb2.Branch, _Mapping]] = ..., outcome: _Optional[_Union[_types_pb2.BranchOutcome, str]] = ..., recorded_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., decision: _Optional[_Union[_types_pb2.BranchOutcome, str]] = ...) -> None: ...
 
 class Act(_message.Message):
     __slots__ = ("retry", "resolve", "overrule", "forget", "release", "drain", "resume")
@@ -575,7 +578,7 @@ class OverruleAct(_message.Message):
     resource: str
     branch: int
     commit: bool
-    def __init__(self, gid: _Optional[str] = ..., resource: _Optional[str] = ..., branch: _Optional[int] = ..., commit: bool = ...) -> None: ...
+    def __init__(self, gid: _Optional[str] = ..., resource: _Optional[str] = ..., branch: _Optional[int] = ..., commit: _Optional[bool] = ...) -> None: ...
 
 class ForgetAct(_message.Message):
     __slots__ = ("gid",)
@@ -756,4 +759,4 @@ class Participant(_message.Message):
     branches_open: int
     draining: bool
     settings: _containers.ScalarMap[str, str]
-    def __init__(self, resource: _Optional[str] = ..., instance: _Optional[bytes] = ..., identity: _Optional[str] = ..., marker: bool = ..., peer: _Optional[str] = ..., version: _Optional[str] = ..., attached_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., branches_open: _Optional[int] = ..., draining: bool = ..., settings: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    def __init__(self, resource: _Optional[str] = ..., instance: _Optional[bytes] = ..., identity: _Optional[str] = ..., marker: _Optional[bool] = ..., peer: _Optional[str] = ..., version: _Optional[str] = ..., attached_for: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., branches_open: _Optional[int] = ..., draining: _Optional[bool] = ..., settings: _Optional[_Mapping[str, str]] = ...) -> None: ...

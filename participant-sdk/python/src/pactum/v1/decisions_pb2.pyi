@@ -2,7 +2,8 @@ from pactum.v1 import types_pb2 as _types_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -12,7 +13,7 @@ class GetDecidedRequest(_message.Message):
     WITH_BRANCHES_FIELD_NUMBER: _ClassVar[int]
     ids: _containers.RepeatedCompositeFieldContainer[_types_pb2.TransactionId]
     with_branches: bool
-    def __init__(self, ids: _Optional[_Iterable[_Union[_types_pb2.TransactionId, _Mapping]]] = ..., with_branches: bool = ...) -> None: ...
+    def __init__(self, ids: _Optional[_Iterable[_Union[_types_pb2.TransactionId, _Mapping]]] = ..., with_branches: _Optional[bool] = ...) -> None: ...
 
 class GetDecidedResponse(_message.Message):
     __slots__ = ("committed", "unclear")

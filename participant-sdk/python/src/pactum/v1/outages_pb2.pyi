@@ -1,7 +1,8 @@
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -31,7 +32,7 @@ class GetStalledResponse(_message.Message):
     HAS_OUTAGES_FIELD_NUMBER: _ClassVar[int]
     stalled: _containers.RepeatedCompositeFieldContainer[StalledTransaction]
     has_outages: bool
-    def __init__(self, stalled: _Optional[_Iterable[_Union[StalledTransaction, _Mapping]]] = ..., has_outages: bool = ...) -> None: ...
+    def __init__(self, stalled: _Optional[_Iterable[_Union[StalledTransaction, _Mapping]]] = ..., has_outages: _Optional[bool] = ...) -> None: ...
 
 class StalledTransaction(_message.Message):
     __slots__ = ("gid", "outage")

@@ -1,3 +1,5 @@
+import datetime
+
 from google.protobuf import duration_pb2 as _duration_pb2
 from pactum.v1 import transactions_pb2 as _transactions_pb2
 from pactum.v1 import types_pb2 as _types_pb2
@@ -5,7 +7,8 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -91,7 +94,7 @@ class Registration(_message.Message):
     marker: bool
     settings: _containers.ScalarMap[str, str]
     replaces: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, resource: _Optional[str] = ..., identity: _Optional[str] = ..., marker: bool = ..., settings: _Optional[_Mapping[str, str]] = ..., replaces: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, resource: _Optional[str] = ..., identity: _Optional[str] = ..., marker: _Optional[bool] = ..., settings: _Optional[_Mapping[str, str]] = ..., replaces: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Enlist(_message.Message):
     __slots__ = ("call_id", "id", "branch", "time_left")
@@ -103,7 +106,7 @@ class Enlist(_message.Message):
     id: _types_pb2.TransactionId
     branch: _types_pb2.Branch
     time_left: _duration_pb2.Duration
-    def __init__(self, call_id: _Optional[int] = ..., id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[_Union[_types_pb2.Branch, _Mapping]] = ..., time_left: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, call_id: _Optional[int] = ..., id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[_Union[_types_pb2.Branch, _Mapping]] = ..., time_left: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Vote(_message.Message):
     __slots__ = ("id", "branch", "commit", "read_only", "abort")
@@ -117,7 +120,7 @@ class Vote(_message.Message):
     commit: _types_pb2.Evidence
     read_only: bool
     abort: _types_pb2.AbortReason
-    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[_Union[_types_pb2.Branch, _Mapping]] = ..., commit: _Optional[_Union[_types_pb2.Evidence, _Mapping]] = ..., read_only: bool = ..., abort: _Optional[_Union[_types_pb2.AbortReason, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[_Union[_types_pb2.Branch, _Mapping]] = ..., commit: _Optional[_Union[_types_pb2.Evidence, _Mapping]] = ..., read_only: _Optional[bool] = ..., abort: _Optional[_Union[_types_pb2.AbortReason, _Mapping]] = ...) -> None: ...
 
 class Finished(_message.Message):
     __slots__ = ("id", "branch", "outcome")
@@ -153,7 +156,7 @@ class RegisterAnswer(_message.Message):
     aborted: _types_pb2.AbortReason
     unknown: bool
     forgotten: bool
-    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[_Union[_types_pb2.Branch, _Mapping]] = ..., committed: bool = ..., aborted: _Optional[_Union[_types_pb2.AbortReason, _Mapping]] = ..., unknown: bool = ..., forgotten: bool = ...) -> None: ...
+    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[_Union[_types_pb2.Branch, _Mapping]] = ..., committed: _Optional[bool] = ..., aborted: _Optional[_Union[_types_pb2.AbortReason, _Mapping]] = ..., unknown: _Optional[bool] = ..., forgotten: _Optional[bool] = ...) -> None: ...
 
 class Inquiry(_message.Message):
     __slots__ = ("id", "branch", "evidence")
@@ -179,7 +182,7 @@ class Examined(_message.Message):
     problem: str
     more: bool
     others: _containers.RepeatedCompositeFieldContainer[OtherCluster]
-    def __init__(self, call_id: _Optional[int] = ..., resource: _Optional[str] = ..., findings: _Optional[_Iterable[_Union[BranchFinding, _Mapping]]] = ..., problem: _Optional[str] = ..., more: bool = ..., others: _Optional[_Iterable[_Union[OtherCluster, _Mapping]]] = ...) -> None: ...
+    def __init__(self, call_id: _Optional[int] = ..., resource: _Optional[str] = ..., findings: _Optional[_Iterable[_Union[BranchFinding, _Mapping]]] = ..., problem: _Optional[str] = ..., more: _Optional[bool] = ..., others: _Optional[_Iterable[_Union[OtherCluster, _Mapping]]] = ...) -> None: ...
 
 class OtherCluster(_message.Message):
     __slots__ = ("cluster", "count", "oldest")
@@ -189,7 +192,7 @@ class OtherCluster(_message.Message):
     cluster: str
     count: int
     oldest: _duration_pb2.Duration
-    def __init__(self, cluster: _Optional[str] = ..., count: _Optional[int] = ..., oldest: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, cluster: _Optional[str] = ..., count: _Optional[int] = ..., oldest: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class BranchFinding(_message.Message):
     __slots__ = ("id", "branch", "presence", "evidence", "prepared_for", "locks", "blocked", "pinned_transactions", "note")
@@ -211,7 +214,7 @@ class BranchFinding(_message.Message):
     blocked: _containers.RepeatedCompositeFieldContainer[BlockedSession]
     pinned_transactions: int
     note: str
-    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[int] = ..., presence: _Optional[_Union[BranchPresence, str]] = ..., evidence: _Optional[_Union[_types_pb2.Evidence, _Mapping]] = ..., prepared_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., locks: _Optional[int] = ..., blocked: _Optional[_Iterable[_Union[BlockedSession, _Mapping]]] = ..., pinned_transactions: _Optional[int] = ..., note: _Optional[str] = ...) -> None: ...
+    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[int] = ..., presence: _Optional[_Union[BranchPresence, str]] = ..., evidence: _Optional[_Union[_types_pb2.Evidence, _Mapping]] = ..., prepared_for: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., locks: _Optional[int] = ..., blocked: _Optional[_Iterable[_Union[BlockedSession, _Mapping]]] = ..., pinned_transactions: _Optional[int] = ..., note: _Optional[str] = ...) -> None: ...
 
 class BlockedSession(_message.Message):
     __slots__ = ("pid", "user", "application", "waits")
@@ -223,7 +226,7 @@ class BlockedSession(_message.Message):
     user: str
     application: str
     waits: _duration_pb2.Duration
-    def __init__(self, pid: _Optional[int] = ..., user: _Optional[str] = ..., application: _Optional[str] = ..., waits: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, pid: _Optional[int] = ..., user: _Optional[str] = ..., application: _Optional[str] = ..., waits: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class OverruleAnswer(_message.Message):
     __slots__ = ("call_id", "presence", "problem")
@@ -259,7 +262,7 @@ class Draining(_message.Message):
     __slots__ = ("draining",)
     DRAINING_FIELD_NUMBER: _ClassVar[int]
     draining: bool
-    def __init__(self, draining: bool = ...) -> None: ...
+    def __init__(self, draining: _Optional[bool] = ...) -> None: ...
 
 class AttachResponse(_message.Message):
     __slots__ = ("messages",)
@@ -315,7 +318,7 @@ class Prepare(_message.Message):
     operation: _transactions_pb2.Operation
     time_left: _duration_pb2.Duration
     traceparent: str
-    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[_Union[_types_pb2.Branch, _Mapping]] = ..., one_phase: bool = ..., operation: _Optional[_Union[_transactions_pb2.Operation, _Mapping]] = ..., time_left: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., traceparent: _Optional[str] = ...) -> None: ...
+    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[_Union[_types_pb2.Branch, _Mapping]] = ..., one_phase: _Optional[bool] = ..., operation: _Optional[_Union[_transactions_pb2.Operation, _Mapping]] = ..., time_left: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., traceparent: _Optional[str] = ...) -> None: ...
 
 class Commit(_message.Message):
     __slots__ = ("id", "branch", "evidence")
@@ -357,7 +360,7 @@ class InquiryAnswer(_message.Message):
     abort: bool
     wait: bool
     quarantine: bool
-    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[int] = ..., commit: _Optional[_Union[_types_pb2.Evidence, _Mapping]] = ..., abort: bool = ..., wait: bool = ..., quarantine: bool = ...) -> None: ...
+    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[int] = ..., commit: _Optional[_Union[_types_pb2.Evidence, _Mapping]] = ..., abort: _Optional[bool] = ..., wait: _Optional[bool] = ..., quarantine: _Optional[bool] = ...) -> None: ...
 
 class Examine(_message.Message):
     __slots__ = ("call_id", "resource", "branches", "limit")
@@ -393,13 +396,13 @@ class Overrule(_message.Message):
     branch: _types_pb2.Branch
     evidence: _types_pb2.Evidence
     commit: bool
-    def __init__(self, call_id: _Optional[int] = ..., id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[_Union[_types_pb2.Branch, _Mapping]] = ..., evidence: _Optional[_Union[_types_pb2.Evidence, _Mapping]] = ..., commit: bool = ...) -> None: ...
+    def __init__(self, call_id: _Optional[int] = ..., id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branch: _Optional[_Union[_types_pb2.Branch, _Mapping]] = ..., evidence: _Optional[_Union[_types_pb2.Evidence, _Mapping]] = ..., commit: _Optional[bool] = ...) -> None: ...
 
 class SetDraining(_message.Message):
     __slots__ = ("draining",)
     DRAINING_FIELD_NUMBER: _ClassVar[int]
     draining: bool
-    def __init__(self, draining: bool = ...) -> None: ...
+    def __init__(self, draining: _Optional[bool] = ...) -> None: ...
 
 class Refused(_message.Message):
     __slots__ = ("kind", "id", "branch", "error")

@@ -1,10 +1,13 @@
+import datetime
+
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from pactum.v1 import types_pb2 as _types_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -16,7 +19,7 @@ class BeginRequest(_message.Message):
     details: _types_pb2.Details
     timeout: _duration_pb2.Duration
     request_id: str
-    def __init__(self, details: _Optional[_Union[_types_pb2.Details, _Mapping]] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[str] = ...) -> None: ...
+    def __init__(self, details: _Optional[_Union[_types_pb2.Details, _Mapping]] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class BeginResponse(_message.Message):
     __slots__ = ("id", "context")
@@ -50,7 +53,7 @@ class SubmitRequest(_message.Message):
     details: _types_pb2.Details
     timeout: _duration_pb2.Duration
     wait: _types_pb2.Wait
-    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., operations: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ..., details: _Optional[_Union[_types_pb2.Details, _Mapping]] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., wait: _Optional[_Union[_types_pb2.Wait, str]] = ...) -> None: ...
+    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., operations: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ..., details: _Optional[_Union[_types_pb2.Details, _Mapping]] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., wait: _Optional[_Union[_types_pb2.Wait, str]] = ...) -> None: ...
 
 class SubmitResponse(_message.Message):
     __slots__ = ("outcome",)
@@ -70,7 +73,7 @@ class CommitRequest(_message.Message):
     wait: _types_pb2.Wait
     details: _types_pb2.Details
     timeout: _duration_pb2.Duration
-    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branches: _Optional[_Iterable[_Union[_types_pb2.Branch, _Mapping]]] = ..., wait: _Optional[_Union[_types_pb2.Wait, str]] = ..., details: _Optional[_Union[_types_pb2.Details, _Mapping]] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., branches: _Optional[_Iterable[_Union[_types_pb2.Branch, _Mapping]]] = ..., wait: _Optional[_Union[_types_pb2.Wait, str]] = ..., details: _Optional[_Union[_types_pb2.Details, _Mapping]] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class CommitResponse(_message.Message):
     __slots__ = ("outcome",)
@@ -152,7 +155,7 @@ class Welcome(_message.Message):
     features: _containers.RepeatedScalarFieldContainer[_types_pb2.Feature]
     log_clock: _timestamp_pb2.Timestamp
     gid_mark: bytes
-    def __init__(self, cluster: _Optional[str] = ..., incarnation: _Optional[bytes] = ..., floor: _Optional[bytes] = ..., coordinators: _Optional[_Iterable[_Union[Coordinator, _Mapping]]] = ..., features: _Optional[_Iterable[_Union[_types_pb2.Feature, str]]] = ..., log_clock: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., gid_mark: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, cluster: _Optional[str] = ..., incarnation: _Optional[bytes] = ..., floor: _Optional[bytes] = ..., coordinators: _Optional[_Iterable[_Union[Coordinator, _Mapping]]] = ..., features: _Optional[_Iterable[_Union[_types_pb2.Feature, str]]] = ..., log_clock: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., gid_mark: _Optional[bytes] = ...) -> None: ...
 
 class Coordinator(_message.Message):
     __slots__ = ("incarnation", "address")

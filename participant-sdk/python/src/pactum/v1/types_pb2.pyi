@@ -1,9 +1,12 @@
+import datetime
+
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -126,7 +129,7 @@ class Branch(_message.Message):
     resource: str
     instance: bytes
     marker: bool
-    def __init__(self, id: _Optional[int] = ..., resource: _Optional[str] = ..., instance: _Optional[bytes] = ..., marker: bool = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., resource: _Optional[str] = ..., instance: _Optional[bytes] = ..., marker: _Optional[bool] = ...) -> None: ...
 
 class Evidence(_message.Message):
     __slots__ = ("execution", "anchor")
@@ -158,7 +161,7 @@ class Outcome(_message.Message):
     read_only: bool
     unfinished: _containers.RepeatedCompositeFieldContainer[Branch]
     heuristic: BranchOutcome
-    def __init__(self, state: _Optional[_Union[OutcomeState, str]] = ..., reason: _Optional[_Union[AbortReason, _Mapping]] = ..., read_only: bool = ..., unfinished: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ..., heuristic: _Optional[_Union[BranchOutcome, str]] = ...) -> None: ...
+    def __init__(self, state: _Optional[_Union[OutcomeState, str]] = ..., reason: _Optional[_Union[AbortReason, _Mapping]] = ..., read_only: _Optional[bool] = ..., unfinished: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ..., heuristic: _Optional[_Union[BranchOutcome, str]] = ...) -> None: ...
 
 class Details(_message.Message):
     __slots__ = ("name", "labels", "traceparent")
@@ -189,4 +192,4 @@ class CallError(_message.Message):
     reason: str
     pactum_code: str
     retry_after: _duration_pb2.Duration
-    def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., reason: _Optional[str] = ..., pactum_code: _Optional[str] = ..., retry_after: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., reason: _Optional[str] = ..., pactum_code: _Optional[str] = ..., retry_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
