@@ -237,19 +237,17 @@ def test_the_guard_lets_other_statements_pass(shop: Shop, orders: Database) -> N
     assert orders.keys() == ["; commit"] * 2
 
 
-@pytest.mark.parametrize("join", [None, False, True])
-def test_a_transaction_inside_another(join: bool | None, shop: Shop, orders: Database, recwarn: Any) -> None:
+@pytest.mark.parametrize("join", [False, True])
+def test_a_transaction_inside_another(join: bool, shop: Shop, orders: Database) -> None:
     with pytest.raises(KeyError), pactum.transaction():
         with pactum.transaction(join=join), shop.orders.begin() as order:
             add(order, "a")
         raise KeyError
     assert orders.keys() == ["a"] * (not join)
-    warned = [warning.filename for warning in recwarn if "join=True" in str(warning.message)]
-    assert warned == [__file__] * (join is None)
 
 
 def test_a_joined_block_that_fails_aborts_all(shop: Shop, orders: Database) -> None:
-    with pytest.raises(pactum.Aborted, match="KeyError"), pactum.transaction(join=True):
+    with pytest.raises(pactum.Aborted, match="KeyError"), pactum.transaction():
         with pytest.raises(KeyError), pactum.transaction(join=True):
             write(shop.orders, "a")
             raise KeyError

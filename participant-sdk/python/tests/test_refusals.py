@@ -26,6 +26,10 @@ def test_a_block_is_joined_or_refused(postgres: pactum.Postgres, orders: Databas
         pass
     with pytest.raises(pactum.Refused, match="is open already"), pactum.transaction(), pactum.transaction():
         write(postgres, "alone")
+    with pytest.raises(pactum.Aborted, match="is open already"), pactum.transaction():
+        write(postgres, "half")
+        with pytest.raises(pactum.Refused), pactum.transaction():
+            pass
     with pactum.transaction(), pactum.transaction(join=False), postgres.begin() as order:
         add(order, "a")
     assert orders.keys() == ["a"]

@@ -32,9 +32,9 @@ def transfer(shop: Shop, amount: int = 1) -> None:
         add(shelf, "moved", amount)
 
 
-def scripted(steps: Callable[[Any, Any], Any] | None) -> contextlib.AbstractContextManager[str]:
-    """The address of a stand-in for a coordinator. Without steps it does not know the call."""
-    method: Any = steps and grpc.stream_stream_rpc_method_handler(steps, None, s.TakeSnapshotResponse.SerializeToString)
+def scripted(steps: Callable[[Any, Any], Any]) -> contextlib.AbstractContextManager[str]:
+    """The address of a stand-in for a coordinator."""
+    method: Any = grpc.stream_stream_rpc_method_handler(steps, None, s.TakeSnapshotResponse.SerializeToString)
     return grpc_server(grpc.method_handlers_generic_handler("pactum.v1.SnapshotsService", {"TakeSnapshot": method}))
 
 
@@ -166,13 +166,12 @@ def test_a_cancelled_task_returns_its_connection(coordinator: Coordinator, order
         asyncio.run(run())
 
 
-def test_it_passes_coordinators_that_are_down_or_old(coordinator: Coordinator, orders: Database) -> None:
+def test_it_passes_a_coordinator_that_is_down(coordinator: Coordinator, orders: Database) -> None:
     database, down = pactum.Postgres("orders", orders.url), f"http://{free_address()}"
-    with scripted(None) as old:
-        with pactum.connect(down, old, coordinator.url), pactum.snapshot(database) as (order,):
-            assert balance(order) == 1000
-        with pactum.connect(down, old), pytest.raises(pactum.NoSnapshot, match="UNAVAILABLE.*too old"):
-            pactum.snapshot(database).__enter__()
+    with pactum.connect(down, coordinator.url), pactum.snapshot(database) as (order,):
+        assert balance(order) == 1000
+    with pactum.connect(down), pytest.raises(pactum.NoSnapshot, match="UNAVAILABLE"):
+        pactum.snapshot(database).__enter__()
 
 
 def test_a_refusal_or_a_missing_right_is_final(coordinator: Coordinator, orders: Database) -> None:

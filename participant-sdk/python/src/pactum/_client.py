@@ -275,9 +275,12 @@ class Transaction:
         if outer is None or outer._ended:
             return None
         if self._join is None:
-            raise Refused(
+            nested = (
                 "a transaction is open already: pass join=True to take part in it, or join=False to commit separately"
             )
+            # Otherwise a caller that catches the error would commit without this block's work.
+            outer._join_failed(Failure(nested))
+            raise Refused(nested)
         if self._join:
             self._joined = outer
             outer._joined.add(self)
