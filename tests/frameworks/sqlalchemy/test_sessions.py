@@ -208,7 +208,7 @@ def test_the_sessions_of_a_service_commit_and_roll_back_as_usual(shop, stage):
     stage.expect([1, 3], [1, 3])
 
 
-def test_a_service_writes_through_another_engine_only_if_that_is_independent(shop, stage):
+def test_a_service_uses_another_engine_only_if_that_is_independent(shop, stage):
     other = create_engine("sqlite://")
     Third.metadata.create_all(other)
 
@@ -222,6 +222,9 @@ def test_a_service_writes_through_another_engine_only_if_that_is_independent(sho
 
     with pytest.raises(Aborted, match="independent="):
         serve(shop, stage, work)
+    # A SELECT may write too.
+    with pytest.raises(Refused, match="independent="), other.connect() as connection:
+        serve(shop, stage, lambda: connection.scalar(select(Third)))
     stage.expect()
 
     shop.Session = sessionmaker(binds=shop.binds)

@@ -35,7 +35,7 @@ def listen() -> None:
     event.listen(Session, "before_attach", before_attach)
 
 
-def refuse_bypass(engine: Engine, *, may_write: bool) -> None:
+def refuse_bypass(engine: Engine) -> None:
     """Refuses work that a called service does outside of its caller's transaction."""
     transaction = current.get()
     if not transaction or transaction.databases.is_independent(engine):
@@ -43,7 +43,8 @@ def refuse_bypass(engine: Engine, *, may_write: bool) -> None:
     if transaction.databases.covers(engine):
         transaction.check()
         transaction.refuse("another session or connection would commit alone: use a new session of commit_together()")
-    if may_write and not transaction.is_over:
+    # A SELECT can write too, in a function or a WITH.
+    if not transaction.is_over:
         transaction.refuse(
             f"a statement in {engine.url} would commit alone: add that engine to the binds of your session, "
             "or list it in independent="
@@ -53,7 +54,7 @@ def refuse_bypass(engine: Engine, *, may_write: bool) -> None:
 def before_attach(session: Session, instance: object) -> None:
     if current.get() and not isinstance(link_of(session), ServiceLink):
         with suppress(UnboundExecutionError):
-            refuse_bypass(session.get_bind(object_mapper(instance)).engine, may_write=False)
+            refuse_bypass(session.get_bind(object_mapper(instance)).engine)
 
 
 def clause_of(context: Any) -> object:
@@ -66,12 +67,12 @@ def is_select(context: Any) -> bool:
 
 def before_statement(connection: Connection, _cursor: Any, _sql: str, _values: Any, context: Any, _many: bool) -> None:
     if context is None or OWNER not in context.execution_options:
-        return refuse_bypass(connection.engine, may_write=not is_select(context))
+        return refuse_bypass(connection.engine)
     transaction: Transaction | None = context.execution_options[OWNER]
     if transaction is None:
         return
     if not transaction.is_joined:
-        refuse_bypass(connection.engine, may_write=not is_select(context))
+        refuse_bypass(connection.engine)
     if not transaction.is_watched():
         return
 
