@@ -70,7 +70,7 @@ func (r *sqlRouter) send(ctx context.Context, use func(context.Context, sqlTarge
 		return nil, use(ctx, r.localTx)
 	case b == nil:
 		return nil, r.borrow(ctx, func() error { return use(ctx, r.borrowed) })
-	case r.borrowed != nil && b.transaction.isStrict:
+	case r.borrowed != nil:
 		return nil, b.transaction.lockAndFail(errForeignConn)
 	}
 

@@ -17,10 +17,7 @@ import httpx
 
 import pactum
 
-#: Whether the SDK under test supports the HTTP header `pactum-aborted`. Version 0.2.0 does not.
-KNOWS_ABORTED = hasattr(pactum.Context, "response_headers")
-
-#: The arguments of `pactum.transaction`. Released versions do not know `waiting_rule`.
+#: The arguments of `pactum.transaction`.
 OPTIONS: dict[str, Any] = {"waiting_rule": False} if os.environ.get("WAITING_RULE") == "off" else {}
 
 
@@ -89,7 +86,7 @@ class Interpreter:
         url, work = step["url"], {"steps": step["steps"], "values": values}
         if by_hand:
             response = await _result(self.plain.post(url, json=work, headers={"pactum-context": by_hand.header()}))
-            names = ["pactum-enlisted", "pactum-aborted"] if KNOWS_ABORTED else ["pactum-enlisted"]
+            names = ["pactum-enlisted", "pactum-aborted"]
             by_hand.record(*map(response.headers.get_list, names))
         else:
             response = await _result(self.carrying.post(url, json=work))

@@ -16,7 +16,7 @@ from traffic.shops.workers import WORKERS, serve
 
 import pactum
 
-from .interpreter import KNOWS_ABORTED, Interpreter, without_loop
+from .interpreter import Interpreter, without_loop
 
 DATABASES = json.loads(os.environ["DATABASES"])
 IS_ASYNC = DATABASES[0][1] == "asyncio"
@@ -35,7 +35,7 @@ async def answer(path: str, header: str, body: bytes) -> tuple[int, list[tuple[s
 
 
 def uses_middleware(path: str) -> bool:
-    return path != "/by_hand" or not KNOWS_ABORTED
+    return path != "/by_hand"
 
 
 def parts(request: Any) -> tuple[str, str, bytes]:

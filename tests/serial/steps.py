@@ -128,8 +128,7 @@ class Handler:
     def _act(self, action: Action) -> Iterator[Step]:
         name, only_reads = action.database, action.kind in ("read", "glance")
 
-        # Make `at_commit` more likely for a service's last statement, because the SDK of version 0.2.0 allows
-        # `at_commit` only for that statement.
+        # Make `at_commit` more likely for a service's last statement.
         is_last = all(self.writer.owners[later.database] != self.service for later in self.writer.left)
         if self._may_declare(action) and self.dice.random() < (0.6 if is_last else self.declares):
             self.writer.has_declared = True

@@ -327,7 +327,7 @@ fn heuristics_and_participants_have_these_fields() {
         "draining": true,
         "settings": { "max_prepared_transactions": "64" },
         "host": null,
-        "problems": null,
+        "problems": [],
     });
     let list = document(&server, &["participant", "list"], 0);
     assert_eq!(list["participants"][0], wanted);

@@ -112,7 +112,8 @@ export class Block {
     }
 
     for (let inner = this.#child; inner; inner = inner.#child) {
-      inner.#irreversible = "an outer block has worked at the same time: put all that work into one nested transaction()";
+      inner.#irreversible =
+        "an outer block has worked at the same time: put all that work into one nested transaction()";
     }
   }
 

@@ -7,12 +7,11 @@ export { joinCaller } from "./middleware";
 export { type Outcome, outcome } from "./outcome";
 export { wrapDriver, wrapPool } from "./pool";
 export { wrapPrisma } from "./prisma";
+/** @internal */
+export { atomic } from "./removed";
 export { afterCommit, type BlockOptions, transaction } from "./run";
 export { outside } from "./scope";
 export { wrapSequelize } from "./sequelize";
 export { independent } from "./strays";
 export { withoutGateway } from "./testing";
 export type { Isolation } from "./transaction";
-
-/** @internal */
-export { atomic } from "./run";

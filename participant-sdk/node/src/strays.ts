@@ -67,7 +67,7 @@ function refusalOf(client: Client, statement: unknown): unknown {
   if (!block?.isOpen || controlOf(Object(statement).text ?? statement)) return;
   const problem =
     `a statement in the database "${client.database}" is no part of the block, and would commit alone: ` +
-      "wrap its pool as the README of pactum-pg shows, or use independent(pool) or outside()";
+    "wrap its pool as the README of pactum-pg shows, or use independent(pool) or outside()";
   return block.transaction.doom(new UsageError(problem));
 }
 

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use pactum::participant::{EnlistError, Participant};
+use pactum::participant::EnlistError;
 use pactum::{BranchId, Context, ResourceName};
 use pactum_proto::error::{ErrorCode, call_error};
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as ToParticipant;
 
-use crate::participant::coordinator::{Coordinator, Stream, prepare_operation};
+use crate::participant::coordinator::{Coordinator, Stream};
 use crate::participant::memory::{Held, Memory};
 use crate::participant::{OWNER, World, context, id, participant, participant_of_both, until_attached};
 
@@ -158,29 +158,4 @@ async fn open_work_is_ended_at_the_deadline() {
     assert_eq!(added.unwrap().id, BRANCH);
     world.bank.until(|calls| calls == ["abort"]).await;
     assert_eq!(world.bank.held(BRANCH), Some(Held::Aborted));
-}
-
-/// The scripted coordinator names no features, so it would commit the later write first.
-#[tokio::test]
-async fn strict_mode_refuses_a_second_branch_beside_an_old_coordinator() {
-    let bank = Memory::new("bank-a");
-    let mut coordinator = Coordinator::start().await;
-    let builder = Participant::builder_strict([coordinator.address.clone()]);
-    let _participant = builder.resource(bank.clone()).start().await.unwrap();
-    let mut stream = coordinator.welcome(OWNER).await;
-    let context = context(OWNER);
-    let enlister = bank.enlister();
-    let (first, _) =
-        tokio::join!(enlister.enlist(&context, bank.resource_name(), BRANCH), stream.accept_enlist());
-    let second = enlister.enlist(&context, bank.resource_name(), BranchId::new(5)).await;
-    assert!(second.unwrap_err().to_string().contains("upgrade the coordinator"));
-
-    let submitted = id(OWNER).into();
-    let mut branch: v1::Branch = first.unwrap().into();
-    for is_second in [false, true] {
-        branch.id += 10;
-        stream.send([prepare_operation(&submitted, &branch, "debit")]).await;
-        let vote = format!("{:?}", stream.vote().await);
-        assert_eq!(vote.contains("upgrade the coordinator"), is_second, "{vote}");
-    }
 }

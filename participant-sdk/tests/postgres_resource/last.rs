@@ -197,12 +197,18 @@ async fn a_branch_that_does_not_fit_is_prepared() {
     let shop = Shop::open(0).await;
     shop.banks[0].run("CREATE ROLE not_for_logs; GRANT ALL ON ledger TO not_for_logs").await;
     let role = "SELECT set_config('role', 'not_for_logs', true)";
-    for (key, declared, first) in
-        [(1, false, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"), (2, false, role), (3, true, role)]
-    {
-        shop.commit(key, declared, first).await.unwrap();
-        assert!(!shop.was_last(key).await, "{first}");
+    for (key, declared) in [(2, false), (3, true)] {
+        shop.commit(key, declared, role).await.unwrap();
+        assert!(!shop.was_last(key).await);
     }
+    let repeatable = shop.pactum.begin().atomic_boxed(async |tx| {
+        shop.resources[1].at_commit(&tx, Statement::new("INSERT INTO ledger (key) VALUES (1)")).await?;
+        let mut branch = shop.resources[0].begin_with(&tx, BeginOptions::new().repeatable_read()).await?;
+        sqlx::raw_sql("INSERT INTO ledger (key) VALUES (1)").execute(&mut *branch).await?;
+        Ok(())
+    });
+    repeatable.await.unwrap();
+    assert!(!shop.was_last(1).await);
     let witnessed = Shop::with(Bank::open_with_marker().await, PostgresResource::witnessed).await;
     witnessed.commit(1, false, NOTHING).await.unwrap();
     assert!(!witnessed.was_last(1).await);
@@ -299,6 +305,9 @@ async fn a_copy_of_the_logs_database_gets_no_decision() {
 /// Each happens after the branch's vote, while the other branch waits for a lock.
 #[tokio::test]
 async fn an_abort_the_fence_the_floor_or_a_lost_session_keeps_work_and_decision_out() {
+    const GATE: &str = "CREATE TABLE gate (); \
+        CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM FROM gate; RETURN NULL; END'; \
+        CREATE CONSTRAINT TRIGGER pass AFTER INSERT ON ledger INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION pass()";
     let harms = [
         "INSERT INTO pactum.decisions (gid, incarnation, number, decision, reason_kind, reason_message) \
          VALUES (GID, OWNER, 0, 'abort', 'resolved', 'by hand')",
@@ -308,8 +317,9 @@ async fn an_abort_the_fence_the_floor_or_a_lost_session_keeps_work_and_decision_
     ];
     for (harm, declared) in harms.into_iter().flat_map(|harm| [(harm, false), (harm, true)]) {
         let shop = Shop::open(0).await;
+        shop.banks[1].run(GATE).await;
         let mut blocker = shop.banks[1].outside.begin().await.unwrap();
-        blocker.run("LOCK ledger").await;
+        blocker.run("LOCK gate").await;
         let (told, id) = tokio::sync::oneshot::channel();
         let committing = shop.pactum.atomic_once(async |tx| {
             told.send(tx.id()).unwrap();

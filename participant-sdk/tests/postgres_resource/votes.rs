@@ -62,7 +62,8 @@ async fn a_transaction_ended_by_its_user_votes_no() {
             }
             let (branch, mut work) = bank.work().await;
             let xid = xid(&mut work).await;
-            work.run(ended).await;
+            // Without the guard cursor, the server does not refuse a COMMIT.
+            work.run(&format!("CLOSE ALL; {ended}")).await;
             let reason = no_vote(&bank, &branch, work, xid, look).await;
             assert_eq!(reason.kind, AbortKind::LocalFailure, "{ended}: {reason}");
             assert_eq!(bank.prepared_count().await, 0, "{ended}");
@@ -206,7 +207,6 @@ async fn what_postgresql_cannot_prepare_votes_no_with_the_reason() {
         "CREATE TEMPORARY TABLE t (x int)",
         "NOTIFY somebody; INSERT INTO ledger (key) VALUES (1)",
         "LISTEN something; INSERT INTO ledger (key) VALUES (1)",
-        "DECLARE c CURSOR WITH HOLD FOR SELECT 1; INSERT INTO ledger (key) VALUES (1)",
     ] {
         let (branch, mut work) = bank.work().await;
         work.run(statement).await;

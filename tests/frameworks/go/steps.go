@@ -71,7 +71,7 @@ func (p program) step(ctx context.Context, s step) (err error) {
 	case "once":
 		return client.Run(ctx, func(ctx context.Context) error { return p.run(ctx, s.Steps) })
 	case "stray":
-		return p.databases[s.DB].exec(p.outer, s.Text)
+		return p.databases[s.DB].exec(context.Background(), s.Text)
 	case "transaction":
 		// Inside a block, wrap the Tx in a nested block, so that a rollback also undoes the work in other databases. A
 		// Tx alone cannot do that, because it has no context.Context that other statements could use.

@@ -195,7 +195,7 @@ test("each form of a transaction of Knex takes part", async () => {
     await orders.transaction((trx) => void both(3).then(trx.commit, trx.rollback));
     await orders.batchInsert("notes", [{ n: 4 }]);
     await assert.rejects(
-      orders.transaction(() => both(5), { isolationLevel: "serializable" }),
+      orders.transaction((trx) => order(5).transacting(trx), { isolationLevel: "serializable" }),
       /isolation/,
     );
   });

@@ -9,8 +9,7 @@ import * as pactum from "pactum-pg";
 import pg from "pg";
 import { settings } from "./variants.mjs";
 
-const { independent, outside, transaction, withoutGateway, wrapDriver, wrapPool, wrapPrisma, wrapSequelize } =
-  pactum;
+const { independent, outside, transaction, withoutGateway, wrapDriver, wrapPool, wrapPrisma, wrapSequelize } = pactum;
 
 // The libraries are loaded without their types, whose check would take longer than these tests.
 const require = createRequire(import.meta.url);
@@ -19,7 +18,7 @@ const { Kysely, PostgresDialect } = require("kysely");
 const { PrismaClient } = require("../prisma");
 const { PrismaPg } = require("@prisma/adapter-pg");
 const { default: prisma8 } = require("@prisma/orm-postgres/runtime");
-const { defineContract } = require("@prisma/orm-postgres/contract-builder");
+const { defineContract, postgres15, postgresDriver } = require("@prisma/orm-postgres/contract-builder");
 const { DataTypes, Sequelize } = require("sequelize");
 const { DataSource, EntitySchema } = require("typeorm");
 type Untyped = ReturnType<typeof require>;
@@ -82,7 +81,8 @@ const libraries: Record<string, (database: string, isWrapped: boolean) => Promis
   },
 
   async Prisma8(database, isWrapped) {
-    const contract = defineContract({}, ({ field, model, type }: Untyped) => ({
+    const requiredCapabilities = [...postgres15, ...postgresDriver];
+    const contract = defineContract({ requiredCapabilities }, ({ field, model, type }: Untyped) => ({
       models: { notes: model("notes", { fields: { n: field.column(type.Int()).id() } }) },
     }));
     const pool = newPool(database);

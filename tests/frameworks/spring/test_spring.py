@@ -141,6 +141,11 @@ def test_the_application_says_what_get_connection_means(variant, stage, meaning,
         stage.expect([4], [4, 6] if meaning == "join" else [4, 5, 6])
         assert "ERROR" not in app.printed()
 
+        if meaning == "savepoint":
+            update = stock("own_transaction", 0) | {"text": "UPDATE notes SET n = n + 10"}
+            app.run(once(stock("stray", 7), update, caught(stock("own_transaction", -1)), write("orders", 7)))
+            stage.expect([4, 7], [14, 15, 16, 17])
+
 
 @pytest.mark.postgres("stock")
 def test_a_caught_error_fails_only_a_transaction_that_may_have_written(app):
@@ -172,16 +177,6 @@ def test_a_write_after_a_change_of_the_routing_key_is_refused(app, stage):
         app.run(once(first, step("shard", insert("shards", 2), db="third")))
     app.run(once(first, step("shard", read, db="third"), insert("shards", 2)))
     stage.expect(fourth=[1, 2])
-
-
-def test_an_own_transaction_after_joined_work_is_a_savepoint(app, stage):
-    def own(text):
-        return sql("stock", text) | {"op": "own_transaction"}
-
-    stray = insert("stock", 1) | {"op": "stray"}
-    work = stray, own("UPDATE notes SET n = 2"), caught(own("UPDATE notes SET n = -1")), write("orders", 2)
-    app.run(caught(atomic(*work, RAISE)), atomic(*work))
-    stage.expect([2], [2])
 
 
 @pytest.mark.postgres("stock")

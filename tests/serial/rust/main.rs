@@ -1,8 +1,5 @@
 //! An HTTP service that runs the random test programs of `tests/serial` with the Rust SDK. `tests/serial/__init__.py`
 //! describes its requests and its environment variables.
-//!
-//! `tests/serial/build.sh` also builds this service with released versions of the SDK, so it must not use
-//! `pactum_tests`.
 
 mod borrowed;
 mod databases;

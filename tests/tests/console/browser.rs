@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use fantoccini::actions::{InputSource, KeyAction, KeyActions};
 use fantoccini::elements::Element;
 use fantoccini::wd::WebDriverCompatibleCommand;
 use fantoccini::{Client, ClientBuilder, Locator};
@@ -238,7 +239,10 @@ impl Browser {
 
     /// Presses a key on the page itself.
     pub(crate) async fn press(&self, key: &str) {
-        self.client.active_element().await.unwrap().send_keys(key).await.unwrap();
+        // Keys that are sent to an element would fail if the page has just replaced it.
+        let strokes = key.chars().flat_map(|value| [KeyAction::Down { value }, KeyAction::Up { value }]);
+        let keys = strokes.fold(KeyActions::new(String::from("keyboard")), InputSource::then);
+        self.client.perform_actions(keys).await.unwrap();
     }
 
     /// Runs a script in the page.

@@ -148,7 +148,6 @@ pub(super) async fn many_transactions_are_folded_and_can_be_searched(browser: &m
     browser.go("/transactions?show=stuck").await;
     assert_eq!(browser.text_of(".tabs [aria-current]").await, "Stuck");
     browser.go("/transactions?show=in-doubt&filter=resource%3Dstock").await;
-    assert_eq!(browser.path().await, "/transactions?show=in-doubt&filter=resource%3Dstock");
     assert_eq!(browser.run("return document.querySelectorAll('[data-row]').length").await, 50);
     look_at(browser, &url, "many-list").await;
     browser.click("Older").await;

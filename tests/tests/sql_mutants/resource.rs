@@ -165,8 +165,9 @@ async fn a_yes_vote_keeps_what_was_checked(front: &Front, end: &'static str) -> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn preparing_without_a_guard_is_caught() {
-    // On an owned session this mutant changes nothing, since the message's CLOSE ALL fails first.
-    caught("no guard before PREPARE TRANSACTION", &[NO_GUARD], async |front: &Front| {
+    // In a failed transaction, the message's CLOSE ALL is a guard too.
+    let mutant = [NO_GUARD, Rule::Replace("CLOSE ALL; ", "")];
+    caught("no guard before PREPARE TRANSACTION", &mutant, async |front: &Front| {
         a_yes_vote_keeps_what_was_checked(front, "select 1 / 0").await
     })
     .await;

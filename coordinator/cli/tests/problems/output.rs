@@ -119,16 +119,3 @@ fn an_action_is_planned_and_only_the_option_confirms_it() {
     assert_eq!(sent, [[id, "retry", "by hand"], [id, "unblock", "test"]]);
     assert!(acts.iter().all(|act| act.plan_hash == "5f".repeat(32) && act.who.contains('@')), "{acts:?}");
 }
-
-#[test]
-fn an_older_coordinator_is_asked_what_waits() {
-    let server = Server::start();
-    let status = server.ask(&["status"]).exits(0);
-    assert!(status.stdout.starts_with("coordinator "), "{status:?}");
-    for command in ["status", "check", "doctor"] {
-        server.ask(&[command]).prints("waits for votes of bank-c");
-    }
-    assert!(server.ask(&["check", "-o", "json"]).json()["problems"].is_null());
-
-    server.ask(&["problem", "list"]).exits(1).says("older coordinator");
-}

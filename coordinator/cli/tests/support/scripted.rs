@@ -42,23 +42,23 @@ pub(crate) struct Seen {
 }
 
 impl Server {
-    /// Starts a server that has no list of problems, like an older coordinator.
+    /// Starts a server at which transactions wait, and that lists no problem.
     pub(crate) fn start() -> Self {
-        Self::serve(false)
+        Self::serve(v1::GetOverviewResponse { waiting: Some(samples::waiting()), ..Default::default() })
     }
 
     /// Starts a server that has the problems of [`samples::overview`].
     pub(crate) fn with_problems() -> Self {
-        Self::serve(true)
+        Self::serve(samples::overview())
     }
 
-    fn serve(has_problems: bool) -> Self {
+    fn serve(overview: v1::GetOverviewResponse) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         listener.set_nonblocking(true).unwrap();
         let seen = Arc::new(Mutex::new(Seen::default()));
         let scripted = Scripted { seen: Arc::clone(&seen), audit: audit() };
-        let problems = has_problems.then(|| ProblemsServiceServer::new(ScriptedProblems(Arc::clone(&seen))));
+        let problems = ScriptedProblems { seen: Arc::clone(&seen), overview };
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
@@ -66,7 +66,7 @@ impl Server {
                 let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
                 tonic::transport::Server::builder()
                     .add_service(AdminServiceServer::new(scripted))
-                    .add_optional_service(problems)
+                    .add_service(ProblemsServiceServer::new(problems))
                     .serve_with_incoming(incoming)
                     .await
                     .unwrap();

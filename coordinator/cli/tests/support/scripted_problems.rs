@@ -10,15 +10,20 @@ use tonic::{Request, Response, Status};
 use super::samples;
 use super::scripted::Seen;
 
-pub(super) struct ScriptedProblems(pub(super) Arc<Mutex<Seen>>);
+pub(super) struct ScriptedProblems {
+    pub(super) seen: Arc<Mutex<Seen>>,
+    pub(super) overview: v1::GetOverviewResponse,
+}
 
 #[tonic::async_trait]
 impl ProblemsService for ScriptedProblems {
     async fn get_overview(
         &self,
-        _: Request<v1::GetOverviewRequest>,
+        request: Request<v1::GetOverviewRequest>,
     ) -> Result<Response<v1::GetOverviewResponse>, Status> {
-        Ok(Response::new(samples::overview()))
+        let token = request.metadata().get("authorization").map(|token| token.to_str().unwrap().to_owned());
+        self.seen.lock().unwrap().authorization.push(token);
+        Ok(Response::new(self.overview.clone()))
     }
 
     async fn plan_problem_act(
@@ -33,7 +38,7 @@ impl ProblemsService for ScriptedProblems {
         &self,
         request: Request<v1::PerformProblemActRequest>,
     ) -> Result<Response<v1::PerformProblemActResponse>, Status> {
-        self.0.lock().unwrap().problem_acts.push(request.into_inner());
+        self.seen.lock().unwrap().problem_acts.push(request.into_inner());
         Ok(Response::new(v1::PerformProblemActResponse {
             summary: "done as planned".into(),
             audit_number: 12,

@@ -14,7 +14,7 @@ pub(super) fn describe(
     root.describe(name, &[("login", login), ("application", application)]);
 }
 
-/// Unlike the setting, a comment costs the client no round trip. Older gateways ignore it.
+/// Unlike the setting, a comment costs the client no round trip.
 pub(super) fn name_in_comment(call: &[u8]) -> Option<&str> {
     let (_, rest) = str::from_utf8(call).ok()?.split_once("/* pactum.name=")?;
     Some(rest.split_once("*/")?.0.trim())

@@ -1,11 +1,8 @@
-//! Explores how PostgreSQL's locks and snapshots fence a last branch, beside one of a released version. The floor works in the
-//! same way, with its own table.
+//! Explores how PostgreSQL's locks and snapshots fence a last branch. The floor works in the same way, with its own table.
 
 use stateright::{Checker, Model, Property};
 
-use self::Step::{
-    Commit, EndIncarnation, LockExclusive, LockRowShare, ReadFence, ReadFenceForShare, Snapshot,
-};
+use self::Step::{Commit, EndIncarnation, LockExclusive, LockRowShare, ReadFence, Snapshot};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
@@ -14,14 +11,11 @@ enum Step {
     Snapshot,
     /// As of the snapshot.
     ReadFence,
-    /// Waits for an UPDATE, and sees its result.
-    ReadFenceForShare,
     EndIncarnation,
     Commit,
 }
 
 const LAST_BRANCH: &[Step] = &[LockRowShare, Snapshot, ReadFence, Commit];
-const RELEASED_LAST_BRANCH: &[Step] = &[Snapshot, LockRowShare, ReadFenceForShare, Commit];
 const TAKEOVER: &[Step] = &[LockExclusive, EndIncarnation, Commit];
 
 const FENCED: &str = "no commit is written after its incarnation has ended";
@@ -71,8 +65,7 @@ impl Model for Programs {
         let conflicts: &[Step] = match step {
             LockRowShare => &[LockExclusive],
             LockExclusive => &[LockExclusive, LockRowShare],
-            ReadFenceForShare => &[EndIncarnation],
-            EndIncarnation => &[EndIncarnation, ReadFenceForShare],
+            EndIncarnation => &[EndIncarnation],
             Snapshot | ReadFence | Commit => &[],
         };
         session.done += 1;
@@ -81,10 +74,9 @@ impl Model for Programs {
             _ if self.is_locked(server, conflicts) => return None,
             Snapshot => session.sees_the_end = server.has_ended,
             ReadFence if session.sees_the_end => session.done = steps.len(),
-            ReadFenceForShare if server.has_ended => session.done = steps.len(),
             Commit if steps.contains(&EndIncarnation) => next.has_ended = true,
             Commit => next.commits[usize::from(server.has_ended)] += 1,
-            LockRowShare | LockExclusive | ReadFence | ReadFenceForShare | EndIncarnation => {}
+            LockRowShare | LockExclusive | ReadFence | EndIncarnation => {}
         }
         Some(next)
     }
@@ -100,8 +92,8 @@ impl Model for Programs {
 }
 
 #[test]
-fn the_table_lock_fences_beside_a_released_version() {
-    Programs([LAST_BRANCH, LAST_BRANCH, RELEASED_LAST_BRANCH, TAKEOVER])
+fn the_table_lock_fences_last_branches() {
+    Programs([LAST_BRANCH, LAST_BRANCH, LAST_BRANCH, TAKEOVER])
         .checker()
         .spawn_bfs()
         .join()
@@ -116,7 +108,7 @@ fn each_faulty_variant_is_caught() {
         (LAST_BRANCH, &[EndIncarnation, Commit]),
     ];
     for (branch, takeover) in variants {
-        let checked = Programs([branch, branch, RELEASED_LAST_BRANCH, takeover]).checker().spawn_bfs().join();
+        let checked = Programs([branch, branch, branch, takeover]).checker().spawn_bfs().join();
         assert!(checked.discovery(FENCED).is_some(), "{branch:?} {takeover:?}");
     }
 }
