@@ -144,7 +144,7 @@ def test_the_application_says_what_get_connection_means(variant, stage, meaning,
         if meaning == "savepoint":
             update = stock("own_transaction", 0) | {"text": "UPDATE notes SET n = n + 10"}
             app.run(once(stock("stray", 7), update, caught(stock("own_transaction", -1)), write("orders", 7)))
-            stage.expect([4, 7], [14, 15, 16, 17])
+            stage.expect([7], [17])
 
 
 @pytest.mark.postgres("stock")
