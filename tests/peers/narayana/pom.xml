@@ -22,12 +22,12 @@
     <dependency>
       <groupId>io.agroal</groupId>
       <artifactId>agroal-pool</artifactId>
-      <version>3.3</version>
+      <version>3.2.1</version>
     </dependency>
     <dependency>
       <groupId>io.agroal</groupId>
       <artifactId>agroal-narayana</artifactId>
-      <version>3.3</version>
+      <version>3.2.1</version>
     </dependency>
     <dependency>
       <groupId>org.postgresql</groupId>
