@@ -374,8 +374,10 @@ async fn every_metric_that_is_written_about_exists_and_every_one_that_exists_is_
     for series in regex::Regex::new(r"\bpactum:[a-z0-9_:]+").unwrap().find_iter(&asked.join(" ")) {
         assert!(rules.iter().any(|rule| rule.record == series.as_str()), "{}", series.as_str());
     }
-    // These ask only for Prometheus's own series, or for a gateway's, which tests/runbooks/test_order.py checks.
-    asked.retain(|query| !query.starts_with("up{") && query != "pactum:problem_age_seconds:alerting");
+    // These ask only for a recorded series, for Prometheus's own, or for a gateway's, which
+    // tests/runbooks/test_order.py checks.
+    let recorded = regex::Regex::new(r#"^pactum:problem_age_seconds:alerting(\{kind="\w+"\})?$"#).unwrap();
+    asked.retain(|query| !query.starts_with("up{") && !recorded.is_match(query));
     asked.retain(|query| !query.contains("pactum_gateway_branches_total"));
     let of_alerts = asked.len();
     queries(&serde_json::from_str(&written("monitoring/dashboard.json")).unwrap(), &mut asked);
