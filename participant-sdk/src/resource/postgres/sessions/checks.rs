@@ -80,7 +80,13 @@ pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
         pooler::check::<PgConnection>(&inner.name, &inner.own.connect_options()).await?;
     }
     let mut control = inner.control().await?;
-    let asked = bounded(ask(inner, control.session())).await;
+    let mut asked = bounded(ask(inner, control.session())).await;
+    // A restart has ended this connection while it was idle. That says nothing about the server that runs now.
+    if asked.as_ref().is_err_and(was_ended) {
+        drop(control);
+        control = inner.control().await?;
+        asked = bounded(ask(inner, control.session())).await;
+    }
     match asked {
         Ok(registration) => {
             control.answered();
@@ -95,6 +101,12 @@ pub(crate) async fn check(inner: &Inner) -> Result<Registration, HookError> {
         }
         Err(error) => Err(unsettled(&format!("checking the database of resource {}", inner.name), &error)),
     }
+}
+
+/// Whether `error` says that the server had ended the connection.
+fn was_ended(error: &sqlx::Error) -> bool {
+    matches!(error, sqlx::Error::Io(error) if error.kind() != std::io::ErrorKind::TimedOut)
+        || super::sql::code(error).as_deref() == Some("57P01")
 }
 
 /// The hook `why_unfit`. It logs in again, because an open session outlasts a revoked login and changed defaults.
