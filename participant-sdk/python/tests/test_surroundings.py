@@ -54,7 +54,7 @@ def hosts(database: Database, *ports: int, **more: str) -> str:
     return make_conninfo(database.url, host=host, port=port, connect_timeout=PATIENCE, **more)
 
 
-def test_a_setting_does_not_reach_the_next_transaction(coordinator: Coordinator, orders: Database) -> None:
+def test_a_connection_returns_as_it_was(coordinator: Coordinator, orders: Database) -> None:
     def run(statement: str) -> tuple[int, str]:
         with pactum.transaction(), database.begin() as order:
             path = order.execute("show search_path").fetchall()[0][0]
@@ -65,16 +65,22 @@ def test_a_setting_does_not_reach_the_next_transaction(coordinator: Coordinator,
         first = run("set local search_path = tenant")
         with pytest.raises(psycopg.errors.DivisionByZero):
             run("set search_path = tenant; select 1 / 0")
-        # The connection is used again until a setting stays. PREPARE TRANSACTION makes it stay.
-        assert run("set search_path = tenant") == first
-        assert run("select")[1] == first[1]
+        assert run("select") == first
+        eventually(lambda: not orders.run(f"select 1 from pg_locks where locktype = 'advisory' and pid = {first[0]}"))
 
 
-def test_shorter_time_limits_are_kept(coordinator: Coordinator, orders: Database) -> None:
-    url = make_conninfo(orders.url, options="-c statement_timeout=20s -c lock_timeout=2h")
-    with pooled(coordinator, orders.url, url) as database, pactum.transaction(timeout=600), database.begin() as order:
-        limits = "select current_setting('statement_timeout'), current_setting('lock_timeout')::interval < '10 min'"
-        assert order.execute(limits).fetchall() == [("20s", True)]
+def test_a_block_keeps_its_settings_and_ends_at_the_deadline(coordinator: Coordinator, orders: Database) -> None:
+    url = make_conninfo(orders.url, options="-c lock_timeout=2h", application_name="checkout")
+    names = ["statement_timeout", "lock_timeout", "application_name"]
+    with pooled(coordinator, orders.url, url) as database:
+        with pactum.transaction(), database.begin() as order:
+            assert [order.execute(f"show {name}".encode()).fetchall()[0][0] for name in names] == [
+                "0",
+                "2h",
+                "checkout",
+            ]
+        with pytest.raises(psycopg.errors.QueryCanceled), pactum.transaction(timeout=2), database.begin() as order:
+            order.execute("select pg_sleep(3600)")
 
 
 def test_a_pooler_is_found_if_another_client_frees_a_session_during_the_check(orders: Database) -> None:

@@ -348,7 +348,7 @@ def test_a_commit_inside_the_block_is_noticed(shop: Shop, orders: Database) -> N
     with pytest.raises(pactum.PactumError, match="do not call commit"), pactum.transaction():
         with shop.orders.begin() as order:
             add(order, "a")
-            unguarded(order, "close all; commit; begin")
+            psycopg.ClientCursor(order).execute("close all; commit; begin")
             add(order, "b")
     assert orders.keys() == ["a"]
 

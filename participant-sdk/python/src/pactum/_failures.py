@@ -11,16 +11,16 @@ class Failures:
         #: One failure that would page and one that would warn, so that frequent warnings cannot hide the other.
         self._kept: dict[bool, tuple[FailureKind, str]] = {}
 
-    def note(self, error: BaseException | None, *, is_past_lock_limit: bool = False) -> None:
+    def note(self, error: BaseException | None, *, is_late: bool = False) -> None:
         """A statement or login of the application has ended, perhaps with an error of the database.
 
-        Pactum limits lock waits, and no error says whose limit it was. So a failure after that limit is Pactum's.
+        Pactum cancels a statement at the deadline. So a failure that `is_late` is Pactum's.
         """
         if isinstance(error, psycopg.Error):
             code = error.sqlstate or ""
             text = f"{short(error.diag.message_primary, 400)} (SQLSTATE {code})" if code else short(error)
-            kind = FAILURE_KIND_PACTUM if is_past_lock_limit else FAILURE_KIND_APPLICATION
-            self._kept.setdefault(is_past_lock_limit or code.startswith("53"), (kind, text))
+            kind = FAILURE_KIND_PACTUM if is_late else FAILURE_KIND_APPLICATION
+            self._kept.setdefault(is_late or code.startswith("53"), (kind, text))
 
     def note_refusal(self, why: str) -> None:
         self._kept.setdefault(True, (FAILURE_KIND_PACTUM, why))

@@ -1,6 +1,6 @@
 """Refuses to end a branch's local transaction while the service has its connection.
 
-The connection's `commit`, `rollback` and `close` raise, and so does a statement that would commit. The guard sends
+The connection's `commit`, `rollback` and `close` raise, and so does a statement that would end it. The guard sends
 nothing to the server. So the service's own first query takes the snapshot, as in a local transaction.
 
 The guard also lets the work catch up before each statement.
@@ -48,6 +48,9 @@ class Guard:
         self._connection, self._work = connection, work
         #: The error that has made the local transaction fail. The service may have caught it.
         self.error: psycopg.Error | None = None
+        #: Whether nothing was sent past `before`, as with a cursor of another class.
+        self.has_read_all = True
+        self._running = 0
         #: The generators that `stream` has returned. One that is left early keeps the connection until it is closed.
         self.streams: WeakSet[Any] = WeakSet()
         # psycopg passes each exchange with the server to `wait`, for all classes of cursors, COPY and pipelines.
@@ -97,6 +100,7 @@ class Guard:
 
     def _wait(self, *args: Any, **options: Any) -> Any:
         if self._may_send_statement():
+            self.has_read_all &= self._running > 0
             complete(self._work.catch_up(in_loop=False))
             self._work.note_use()
         try:
@@ -106,6 +110,7 @@ class Guard:
 
     async def _wait_async(self, *args: Any, **options: Any) -> Any:
         if self._may_send_statement():
+            self.has_read_all &= self._running > 0
             await self._work.catch_up(in_loop=True)
             self._work.note_use()
         try:
@@ -133,10 +138,12 @@ class Guard:
 
     def __enter__(self) -> None:
         """Surrounds a statement of the service."""
+        self._running += 1
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        self._running -= 1
         self._work.name_outage(error)
-        self._work.database._availability.failures.note(error, is_past_lock_limit=self._work.is_past_lock_limit)
+        self._work.database._availability.failures.note(error, is_late=not self._work.time_left)
         if not isinstance(error, psycopg.errors.InFailedSqlTransaction | GeneratorExit):
             self.error = error if isinstance(error, psycopg.Error) else None
         if self._connection.pgconn.transaction_status == TransactionStatus.IDLE:

@@ -19,12 +19,13 @@ from ._context import Context
 from ._exchange import row_of
 from ._failure import Failure, is_conflict
 from ._guard import ADVICE, Guard
+from ._limit import alarms
 from ._log import log
-from ._session import LIMITS, Found, Session
+from ._session import Found, Session, milliseconds
 from ._threads import Threads, result_of
 from ._turn import Turn
 from ._uses import Uses
-from ._work import LOCK_SHARE, Work
+from ._work import Work
 from .errors import PactumError
 from .v1.types_pb2 import Evidence
 
@@ -35,13 +36,7 @@ if TYPE_CHECKING:
 #: How long after the deadline the server ends an abandoned session. This leaves time for an Abort on its way.
 _GRACE = 5
 
-
-def _milliseconds(seconds: float) -> int:
-    return max(1, round(seconds * 1000))  # 0 means no limit.
-
-
-def _limits(seconds: list[float]) -> dict[str, object]:
-    return dict(zip(LIMITS, map(_milliseconds, seconds), strict=True))
+_IDLE_LIMIT = "idle_in_transaction_session_timeout"
 
 
 class LocalWork(Work[Session]):
@@ -68,7 +63,7 @@ class LocalWork(Work[Session]):
 
     @property
     def answer_wait(self) -> float:
-        """The server ends a statement at the deadline, so a longer silence means a dead connection."""
+        """A statement is cancelled at the deadline, so a longer silence means a dead connection."""
         return self.time_left + _GRACE
 
     # ---- for blocks ----------------------------------------------------------------------------
@@ -160,13 +155,8 @@ class LocalWork(Work[Session]):
                     checking.result()
             else:
                 self.database.own.note_host(session.connection)
-            left = self.time_left
-            limits = [left * LOCK_SHARE, left + _GRACE, left]
-            settings: dict[str, object] = {
-                "pactum.branch": self.name,
-                "application_name": self._session_name(),
-                **_limits(limits),
-            }
+            idle = self.time_left + _GRACE
+            settings: dict[str, object] = {"pactum.branch": self.name, _IDLE_LIMIT: milliseconds(idle)}
             # In a transaction that the pool has begun, the look at the session takes the snapshot.
             has_snapshot = session.connection.pgconn.transaction_status != TransactionStatus.IDLE
             found = await self._begin_with(session, settings, has_snapshot, patience or self.answer_wait)
@@ -175,9 +165,9 @@ class LocalWork(Work[Session]):
             if patience and (not found.takes_writes or survey.is_former(found.place)):
                 return session.release(close=True)
             survey.refuse_former(found.place)
-            shorter = [min(ours, usual or ours) for ours, usual in zip(limits, found.limits, strict=True)]
-            if shorter != limits:
-                shorten = self.database.own.statistics.set_local(_limits(shorter), has_snapshot=has_snapshot)
+            if 0 < found.idle_limit < idle:
+                usual = {_IDLE_LIMIT: milliseconds(found.idle_limit)}
+                shorten = self.database.own.statistics.set_local(usual, has_snapshot=has_snapshot)
                 await session.send(shorten, self.answer_wait)
         except BaseException as error:
             session.release(close=True)
@@ -187,23 +177,20 @@ class LocalWork(Work[Session]):
                 return
             raise
         self._use(session)
+        alarms.add(self, self.time_left, lambda: self._threads.submit(self.stop, "its deadline has passed"))
 
     async def _begin_with(self, session: Session, values: dict[str, object], has_snapshot: bool, wait: float) -> Found:
         statistics = self.database.own.statistics
         pauses = statistics.may_pause and not has_snapshot
         try:
-            return await session.begin(statistics.set_local(values, has_snapshot=has_snapshot), wait)
+            return await session.begin(self.name, statistics.set_local(values, has_snapshot=has_snapshot), wait)
         except psycopg.errors.InsufficientPrivilege:
             if not pauses:
                 raise
         # The pool has another role than our own connections.
         statistics.refused()
-        await session.send("ROLLBACK", wait)
-        return await session.begin(statistics.set_local(values, has_snapshot=False), wait)
-
-    def _session_name(self) -> str:
-        _, gid, branch = self.name.rsplit(":", 2)
-        return f"pactum {gid} {branch}"
+        await session.send(f"ROLLBACK; SELECT {session.unmark()}", wait)
+        return await session.begin(self.name, statistics.set_local(values, has_snapshot=False), wait)
 
     def replace(self, session: Session) -> None:
         """Goes on with another object for the same connection: one for threads instead of asyncio, or the reverse."""
@@ -224,10 +211,7 @@ class LocalWork(Work[Session]):
         self.session = session
 
     def is_intact(self) -> bool:
-        """Whether `check` needs no statement. Does not block.
-
-        The session has its name only until the local transaction ends, and the server reports each change of it.
-        """
+        """Whether `check` needs no statement, because the guard has read all of the service's. Does not block."""
         session = self.session
         return (
             self.failure is None
@@ -235,7 +219,8 @@ class LocalWork(Work[Session]):
             and session.connection.pgconn.transaction_status == TransactionStatus.INTRANS
             and not session.connection.pgconn.pipeline_status
             and not session.connection.lock.locked()
-            and session.reported(b"application_name") == self._session_name()
+            and session.guard is not None
+            and session.guard.has_read_all
         )
 
     def check(self) -> None:
@@ -247,6 +232,7 @@ class LocalWork(Work[Session]):
             # A query would take the snapshot.
             (result,) = self.session.run("SHOW pactum.branch", self.answer_wait)
             if row_of(result) != [self.name]:
+                self._interrupted = True
                 raise PactumError(
                     f"the local transaction in {self.database.name} was ended inside the block, and what was committed "
                     f"there stays: {ADVICE}"
@@ -297,6 +283,7 @@ class LocalWork(Work[Session]):
                 return
             session, self.session = self.session, None
             self._rolling_back.acquire(blocking=False)
+        alarms.remove(self)
         if session.blocks_its_loop():
             self._threads.submit(self._roll_back, session)
         else:
@@ -331,19 +318,21 @@ class LocalWork(Work[Session]):
         if self._inside:
             return None
 
+        alarms.remove(self)
         session, self.session = self.session, None
         return session
 
     def prepare(self) -> Evidence | Failure:
-        session, close = self.take(), True
+        session = self.take()
         if isinstance(session, Failure):
             return session
         try:
-            evidence = self.database.prepare(self.name, session, self.answer_wait)
-            close = False
-            return evidence
-        finally:
-            session.release(close=close)
+            evidence = self.database.prepare(self.name, session, self.time_left, self.answer_wait)
+        except BaseException:
+            session.release(close=True)
+            raise
+        self.database._held.hold(self.name, session, self._threads)
+        return evidence
 
     def stop(self, problem: str) -> Failure:
         """Makes sure that the work never commits, and ends its running statement. Returns why."""

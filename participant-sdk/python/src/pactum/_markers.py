@@ -16,6 +16,7 @@ from typing import Any, LiteralString
 import psycopg
 
 from ._control import ANSWER_WAIT, HookError, OwnConnections, Warnings, ask
+from ._ending import as_role
 from ._exchange import Results, exchange, literal, row_of
 from ._log import log
 from ._session import Session
@@ -160,11 +161,10 @@ class Markers:
 
         # The second message repeats the SQL `checks`, because the service could have used the connection since the
         # first.
-        as_login = f"SET LOCAL SESSION AUTHORIZATION DEFAULT; SET LOCAL ROLE {self._role}; "
-        mark = "" if is_read_only else f"{as_login}{_about(name, _MARK)}; "
+        mark = "" if is_read_only else as_role(self._role, _about(name, _MARK))
         with Warnings(session.connection) as warnings:
-            after = session.run(f"{checks}{mark}COMMIT; SELECT {session.leaving()}", wait)[-1]
-        session.left(*row_of(after))
+            session.run(f"{checks}{mark}COMMIT; SELECT {session.unmark()}", wait)
+        session.has_ended = True
         _refuse_warned(warnings)
 
         if is_read_only and self._propose(name, committed=True)[0] != "t":

@@ -539,7 +539,8 @@ class Participant:
 
         branch.may_have_committed, close = True, True
         try:
-            work.database.commit_in_one_phase(self._name(asked.id, asked.branch.id), session, work.answer_wait)
+            name = self._name(asked.id, asked.branch.id)
+            work.database.commit_in_one_phase(name, session, work.time_left, work.answer_wait)
             close = False
             return None
         except (psycopg.Error, HookError, PactumError) as error:

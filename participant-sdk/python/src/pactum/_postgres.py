@@ -21,12 +21,14 @@ from ._branch import BranchWork
 from ._channel import short
 from ._context import Context, current, required
 from ._control import ANSWER_WAIT, HISTORY, SYNCHRONOUS, HookError, OwnConnections, Warnings, ask, refuse_withheld
+from ._ending import NOT_THE_BRANCH, last_checks, role_for_prepare
 from ._exchange import exchange, literal, row_of
 from ._failure import Failure
+from ._held import Held
 from ._log import log
 from ._lost import COMMITS_MAX, Commits
 from ._markers import Markers, install_sql
-from ._session import AsyncPool, Pool, Session
+from ._session import AsyncPool, Pool, Session, milliseconds
 from .errors import Refused
 from .v1.participants_pb2 import Registration
 from .v1.types_pb2 import (
@@ -60,21 +62,9 @@ _REPLACES_MAX, _SETTING_BYTES_MAX = 16, 256
 #: Other spellings are not ours.
 _NAME = re.compile(r"pactum:[a-z0-9._-]+:[0-9a-f]{32}:[0-9a-f]{32}:[0-9a-f]{16}", re.ASCII)
 
-#: No setting has this name. To read it is an error, which ends the message before its PREPARE or COMMIT.
-_NOT_THE_BRANCH = "pactum: this is not the branch"
-
-#: They precede PREPARE or COMMIT, whose wait for a standby must not be cancelled: it would succeed with a warning.
-_LAST_CHECKS = (
-    # A cursor WITH HOLD could not be prepared.
-    "SET CONSTRAINTS ALL IMMEDIATE; CLOSE ALL; {pause}SET LOCAL ROLE {role}; {pause}SELECT "
-    "current_setting(CASE WHEN current_setting('pactum.branch', true) = {name} AND current_user = {owner} "
-    f"THEN 'pactum.branch' ELSE '{_NOT_THE_BRANCH}' END), set_config('statement_timeout', '0', true), "
-    f"set_config('client_min_messages', 'warning', true), {SYNCHRONOUS}true); "
-)
-
 _PREPARE = (
     "SELECT pg_current_xact_id_if_assigned(), pg_current_xact_id(); "
-    "PREPARE TRANSACTION {name}; SELECT " + FLUSHED + ", {leaving}"
+    "PREPARE TRANSACTION {name}; SELECT " + FLUSHED + ", {unmark}"
 )
 
 _CHECK: LiteralString = """
@@ -191,6 +181,8 @@ class Postgres:
         self._markers = Markers(name, self.own, self._role_quoted, is_wanted=one_phase)
         #: The roles whose branches its own connections can end.
         self._owners: set[str] = set()
+        self._login = ""
+        self._held = Held()
         self._participant: Participant | None = None
         self._commits = Commits()
         self._availability = Availability()
@@ -249,13 +241,14 @@ class Postgres:
 
     def forget(self) -> None:
         """Leaves everything to the parent process, after a fork."""
-        self._participant, self._commits = None, Commits()
+        self._participant, self._commits, self._held = None, Commits(), Held()
         self._availability = Availability()
         self.own.forget()
 
     def close(self) -> None:
         """Closes the idle connections."""
         self._participant, self.own.keeps = None, False
+        self._held.close()
         self.own.survey.stop()
         self.own.close_idle()
 
@@ -313,16 +306,18 @@ class Postgres:
         marker = bool(self._markers.are_usable)
         return Registration(resource=self.name, identity=identity, marker=marker, settings=settings, replaces=replaces)
 
-    def prepare(self, name: str, session: Session, wait: float) -> Evidence:
-        """Prepares a branch. Raises if it is not certainly prepared and durable."""
-        query = _PREPARE.format(name=literal(name), leaving=session.leaving())
-        with self._last_checks(name, session) as checks, Warnings(session.connection) as warnings:
-            *_, ready, prepared, after = session.run(checks + query, wait)
+    def prepare(self, name: str, session: Session, left: float, wait: float) -> Evidence:
+        """Prepares a branch that has `left` seconds to its deadline. Raises unless it is prepared and durable."""
+        query = _PREPARE.format(name=literal(name), unmark=session.unmark())
+        with self._last_checks(name, session, left) as checks, Warnings(session.connection) as warnings:
+            # Either of the two roles may be the one with the right to pause.
+            role = role_for_prepare(self._owner(session), self._login) + self.own.statistics.pause
+            *_, ready, prepared, after = session.run(checks + role + query, wait)
         # In a failed transaction PREPARE TRANSACTION succeeds, and rolls back.
         if prepared.command_status != b"PREPARE TRANSACTION":
             raise HookError(f"PostgreSQL answered PREPARE TRANSACTION with {prepared.command_status!r}")
-        *anchor, unchanged = row_of(after)
-        session.left(unchanged)
+        *anchor, _ = row_of(after)
+        session.has_ended = True
         if warnings:
             with self.control() as connection:
                 self._make_durable(connection)
@@ -330,25 +325,25 @@ class Postgres:
         text = str(Anchor.of(*anchor))
         return Evidence(execution=xid, anchor=text if xid_of_work else spelling.anchor_without_writes(text))
 
-    def commit_in_one_phase(self, name: str, session: Session, wait: float) -> None:
+    def commit_in_one_phase(self, name: str, session: Session, left: float, wait: float) -> None:
         """Commits the only branch of a transaction. Raises if it is not certainly committed and durable."""
-        with self._last_checks(name, session) as checks:
+        with self._last_checks(name, session, left) as checks:
             self._markers.commit(name, session, checks, wait)
 
-    @contextlib.contextmanager
-    def _last_checks(self, name: str, session: Session) -> Iterator[str]:
-        """Yields the statements that precede the end of a branch's work, and explains their error."""
-        owner = self._role_name or session.reported(b"session_authorization")
-        self._ensure_can_end(owner, session.place)
+    def _owner(self, session: Session) -> str:
+        return self._role_name or session.reported(b"session_authorization")
 
-        pause = self.own.statistics.pause
+    @contextlib.contextmanager
+    def _last_checks(self, name: str, session: Session, left: float) -> Iterator[str]:
+        """Yields the statements that precede the end of a branch's work, and explains their error."""
+        self._ensure_can_end(self._owner(session), session.place)
         try:
-            yield _LAST_CHECKS.format(pause=pause, role=self._role_quoted, name=literal(name), owner=literal(owner))
+            yield self.own.statistics.pause + last_checks(name, milliseconds(left))
         except psycopg.errors.UndefinedObject as error:
-            if _NOT_THE_BRANCH not in str(error):
+            if NOT_THE_BRANCH not in str(error):
                 raise
             raise HookError(
-                "its local transaction was ended after the block, or got another user: do not use its connection there"
+                "its local transaction was ended after the block, or has run RESET ALL: do not use its connection there"
             ) from None
 
     def _ensure_can_end(self, owner: str, place: str) -> None:
@@ -362,7 +357,9 @@ class Postgres:
                 raise HookError("its pool leads to another database or server than its connection string")
         if owner not in self._owners:
             with self.control() as connection:
-                if ask(connection, "SELECT pg_has_role(session_user, %s, 'MEMBER')", [owner]) != [(True,)]:
+                query: LiteralString = "SELECT pg_has_role(session_user, %s, 'MEMBER'), session_user::text"
+                ((is_member, self._login),) = ask(connection, query, [owner])
+                if not is_member:
                     raise HookError(
                         f"the login of its connection string could not end a branch of role {owner}: grant it that "
                         "role, or pass a common one as role="
@@ -371,6 +368,7 @@ class Postgres:
 
     def commit(self, name: str, decided: Evidence, own: bool) -> BranchOutcome:
         """Commits this execution of a branch, or finds out how it ended. `own`: this process prepared it."""
+        self._held.end(name, commits=own)
         with self.control() as connection:
             if own and self._commit(connection, name, decided):
                 return BRANCH_OUTCOME_COMMITTED
@@ -438,6 +436,7 @@ class Postgres:
 
     def abort(self, name: str, prepared: Evidence | None) -> BranchOutcome:
         """Rolls a branch back, if it is prepared."""
+        self._held.end(name, commits=False)
         with self.control() as connection:
             # Most aborts are of open work. A ROLLBACK PREPARED would put an error into the server's log.
             if prepared is None and not ask(connection, "SELECT 1 FROM pg_prepared_xacts WHERE gid = %s", [name]):

@@ -20,7 +20,7 @@ from psycopg.pq import TransactionStatus
 
 from ._availability import Use
 from ._control import PLACE
-from ._exchange import Results, exchange, exchange_async, literal, row_of
+from ._exchange import Results, exchange, exchange_async, row_of
 from ._exit import has_ended
 from ._guard import Guard
 from ._limit import limited
@@ -46,28 +46,27 @@ _HAS_WRITTEN: LiteralString = "SELECT pg_current_xact_id_if_assigned() IS NOT NU
 #: How long a rollback may take before the connection is closed instead.
 _ROLLBACK_WAIT = 5.0
 
-#: The settings that change what statements mean or may do. A `SET` without `LOCAL` remains after PREPARE TRANSACTION,
-#: whatever is decided later. So a connection on which they have changed does not go back to its pool.
-_SETTINGS: LiteralString = (
-    "md5(concat_ws(chr(10), current_setting('search_path'), current_setting('role'), "
-    "current_setting('session_authorization'), current_setting('row_security'), "
-    "current_setting('session_replication_role'), current_setting('TimeZone'), current_setting('DateStyle'), "
-    "current_setting('IntervalStyle'), current_setting('default_transaction_isolation'), "
-    "current_setting('default_transaction_read_only'), current_setting('synchronous_commit'), "
-    "current_setting('statement_timeout'), current_setting('lock_timeout')))"
-)
-
-#: The time limits that a branch sets. The Rust SDK has the same list in `marks.rs`.
-LIMITS = ("lock_timeout", "idle_in_transaction_session_timeout", "statement_timeout")
-
 #: The columns of `Found`.
 _LOOK: LiteralString = (
     "SELECT NOT (pg_is_in_recovery() OR current_setting('default_transaction_read_only')::bool), "
-    "extract(epoch FROM current_setting('lock_timeout')::interval)::float8, "
     "extract(epoch FROM current_setting('idle_in_transaction_session_timeout')::interval)::float8, "
-    "extract(epoch FROM current_setting('statement_timeout')::interval)::float8, "
-    f"{_SETTINGS}, {PLACE}, pg_backend_pid()"
+    f"{PLACE}, pg_backend_pid()"
 )
+
+#: The upper 16 bits of the first advisory lock that names a session. docs/reference/protocol.md has the format.
+_MARK_TAG = 0x7050
+
+
+def milliseconds(seconds: float) -> int:
+    """The value of a time limit, for which 0 would mean none."""
+    return max(1, round(seconds * 1000))
+
+
+def _for_marks(function: str, name: str) -> str:
+    """An expression that calls `function` for each lock that names the session of this branch."""
+    digits = "".join(name.rsplit(":", 2)[1:])
+    keys = [(_MARK_TAG + place) << 48 | int(digits[place * 12 :][:12], 16) for place in range(4)]
+    return "concat(" + ", ".join(f"pg_catalog.{function}({key})" for key in keys) + ")"
 
 
 class Pool(Protocol):
@@ -90,9 +89,8 @@ class Found(NamedTuple):
     """A session before its branch."""
 
     takes_writes: bool
-    #: The seconds of each of `LIMITS`; 0 for no limit.
-    limits: list[float]
-    settings: str
+    #: Its limit for idle transactions in seconds, or 0.
+    idle_limit: float
     place: str
     process: int
 
@@ -108,8 +106,9 @@ class Session(ABC):
     guard: Guard | None = None
     use: Use | None = None
     _found: Found | None = None
-    #: Whether the session is as it was before its branch. `None` until that was asked.
-    _unchanged: bool | None = None
+    _name = ""
+    #: Whether its branch is prepared or committed, and `unmark` has run.
+    has_ended = False
 
     def __init__(self, *, pooled: bool) -> None:
         self.pooled = pooled
@@ -141,15 +140,16 @@ class Session(ABC):
         except RuntimeError:
             return False
 
-    async def begin(self, then: str, seconds: float) -> Found:
-        """Looks at the session, begins a transaction, and runs `then` in it."""
+    async def begin(self, name: str, then: str, seconds: float) -> Found:
+        """Looks at the session, gives it the branch's name, begins a transaction, and runs `then` in it."""
         between = "; "  # The pool has begun it.
         if self.connection.pgconn.transaction_status == TransactionStatus.IDLE:
             # No query runs in the new transaction, so that the service can still choose its isolation level.
             between = "; BEGIN; COMMIT; " + _begin_statement(self.connection)
-        results = await self.send(_LOOK + between + then, seconds)
-        writes, *limits, settings, place, process = row_of(results[0])
-        self._found = Found(writes == "t", [float(limit) for limit in limits], settings, place, int(process))
+        self._name = name
+        results = await self.send(f"{_LOOK}, {_for_marks('pg_advisory_lock_shared', name)}{between}{then}", seconds)
+        writes, idle_limit, place, process, _ = row_of(results[0])
+        self._found = Found(writes == "t", float(idle_limit), place, int(process))
         return self._found
 
     @property
@@ -165,24 +165,23 @@ class Session(ABC):
 
     def take_over(self, other: Session) -> None:
         """Continues the work of another object for the same connection."""
-        self._found, self.use = other._found, other.use
+        self._found, self._name, self.use = other._found, other._name, other.use
 
-    def leaving(self) -> str:
-        """An expression to run after the transaction. Pass its value to `left`."""
-        assert self._found is not None
-        return f"{_SETTINGS} = {literal(self._found.settings)}"
+    def unmark(self) -> str:
+        """An expression that takes the branch's name from the session."""
+        return _for_marks("pg_advisory_unlock_shared", self._name)
 
-    def left(self, unchanged: str) -> None:
-        """Notes the value of `leaving`."""
-        self._unchanged = unchanged == "t"
+    def withdraw(self) -> None:
+        """Takes the connection from the service. This method does not block."""
+        if self._stand_in is not None:
+            self._stand_in.pgconn = _closed()
 
     def release(self, *, close: bool = False) -> None:
-        """Rolls back what is open. Returns the connection to its pool, closed unless it is as it was before.
+        """Rolls back what is open, and returns the connection to its pool.
 
         With `close`, its event loop may call this.
         """
-        if self._stand_in is not None:
-            self._stand_in.pgconn = _closed()
+        self.withdraw()
         if self.guard is not None:
             self.guard.remove()
         try:
@@ -205,14 +204,18 @@ class Session(ABC):
 
     def _reset(self) -> bool:
         """Returns whether the connection can be used again."""
-        if self._found is None or self.connection.pgconn.transaction_status == TransactionStatus.ACTIVE:
+        # In any other state, a statement still runs, or the program has ended the transaction or gone on after it.
+        status = self.connection.pgconn.transaction_status
+        usual = [TransactionStatus.IDLE] if self.has_ended else [TransactionStatus.INTRANS, TransactionStatus.INERROR]
+        if self._found is None or status not in usual:
             return False
-        if self._unchanged is None:
+        if not self.has_ended:
+            self.run(f"ROLLBACK AND CHAIN; SELECT {self.unmark()}", _ROLLBACK_WAIT)
+            # psycopg must see a rollback, to forget its prepared statements.
             with limited(self.connection, _ROLLBACK_WAIT):
                 self._roll_back()
-            self.left(*row_of(self.run(f"SELECT {self.leaving()}", _ROLLBACK_WAIT)[0]))
         # After a switchover a new connection leads to the new primary.
-        return bool(self._unchanged) and self._found.takes_writes
+        return self._found.takes_writes
 
     def _close(self) -> None:
         self.connection.pgconn.finish()  # With some pools, close() returns it, and it stays open.

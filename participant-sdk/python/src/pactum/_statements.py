@@ -26,14 +26,11 @@ _TOKEN = {True: _token(_STANDARD), False: _token(_ESCAPED)}
 
 
 def ending(text: str, *, has_standard_strings: bool) -> str | None:
-    """Names the statement by which this text would commit work outside the global transaction, if it has one."""
+    """Names the statement by which this text would end the transaction, if it has one."""
     if not _MAY_END.search(text):
         return None
-    has_rolled_back = False
     is_in_body = False
     for statement in _statements(text, _TOKEN[has_standard_strings]):
-        if has_rolled_back:
-            return "a statement after ROLLBACK"
         match statement:
             case ["end"] if is_in_body:
                 is_in_body = False
@@ -42,7 +39,7 @@ def ending(text: str, *, has_standard_strings: bool) -> str | None:
             case ["prepare", "transaction", name, *_] if name not in ("as", "("):
                 return "PREPARE TRANSACTION"
             case ["rollback" | "abort", *rest] if "to" not in rest:
-                has_rolled_back = True
+                return "ROLLBACK"
             case ["create", "function" | "procedure", *_] | ["create", "or", "replace", "function" | "procedure", *_]:
                 is_in_body = _opens_body(statement)
     return None

@@ -17,18 +17,12 @@ from .v1.types_pb2 import Evidence
 if TYPE_CHECKING:
     from ._participant import Resource
 
-#: The type of the data that a resource needs to prepare its work, such as a store's list of changes.
-
-#: The part of the time left that a lock wait may take. So it ends before the deadline, and is reported as such.
-LOCK_SHARE = 0.9
-
 
 class Work[T](ABC):
     """The work of one transaction in one resource, from all of its requests in this process."""
 
     def __init__(self, database: Resource, context: Context) -> None:
         self.database, self._deadline = database, context._deadline
-        self._lock_limit = context._since + LOCK_SHARE * (context._deadline - context._since)
         self.id = context._id
         self._lock = threading.Lock()
         #: The tasks that were started by the requests that did this work. They are
@@ -42,11 +36,6 @@ class Work[T](ABC):
         self.is_enlisted = False
         #: Why no more work is accepted, or None while the branch is open.
         self.failure: Failure | None = None
-
-    @property
-    def is_past_lock_limit(self) -> bool:
-        """Whether a lock wait has had all the time that Pactum allows."""
-        return time.monotonic() >= self._lock_limit
 
     @property
     def time_left(self) -> float:
