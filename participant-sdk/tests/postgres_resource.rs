@@ -17,6 +17,7 @@ mod identity;
 #[cfg(feature = "embedded")]
 mod last;
 mod leases;
+mod lexer;
 mod locks;
 mod lost;
 mod marker;

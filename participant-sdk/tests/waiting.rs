@@ -226,6 +226,26 @@ async fn a_borrow_waits_with_sqlx() {
 }
 
 #[tokio::test]
+async fn the_first_query_of_a_handle_takes_the_snapshot() {
+    let (stage, borrowed) = with_sqlx().await;
+    let usual = BeginOptions::new();
+    for (options, first) in [
+        (usual.repeatable_read(), "SET LOCAL app.tenant = 'ann'"),
+        (usual.serializable(), "SET CONSTRAINTS ALL DEFERRED"),
+        (usual, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"),
+    ] {
+        let program = async |tx, sql| -> Done {
+            let counter = &borrowed.on_with(&tx, options);
+            counter.execute(first).await?;
+            stage.locks.on(&tx).execute(TOUCH).await?;
+            counter.execute("LOCK TABLE marks IN ACCESS SHARE MODE").await?;
+            Ok(counter.execute(sql).await.map(drop)?)
+        };
+        stage.check(first, program).await;
+    }
+}
+
+#[tokio::test]
 async fn only_a_transaction_that_declines_the_rule_reads_old_rows() {
     let (stage, counter) = with_sqlx().await;
     let with_handles = async |tx: Context, sql: &'static str| -> Done {

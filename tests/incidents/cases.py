@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import psycopg
 from kit import ENVIRONMENT, ROOT, cleanup, start, temporary_directory, until
-from runbooks.servers import connect
+from runbooks.servers import connect, escape
 from traffic.events import OtherPrograms, outage
 
 from .monitoring import Labels
@@ -130,8 +130,9 @@ def commit_is_out_of_order(scene: Scene) -> Incident:
 
 def branch_escapes(scene: Scene) -> Incident:
     with connect(scene.nodes[0].port, "stock", "shop") as client, contextlib.suppress(psycopg.Error):
-        for statement in "BEGIN", "SELECT pactum.begin()", f"INSERT INTO sales VALUES ({HELD})", "CLOSE ALL; COMMIT":
+        for statement in "BEGIN", "SELECT pactum.begin()", f"INSERT INTO sales VALUES ({HELD})":
             client.execute(statement)
+        escape(client)
 
     return Incident(problem("rows_suspect", "stock", "PactumBranchEscaped"), dismiss_suspect_rows, restarts_nodes=True)
 

@@ -110,3 +110,10 @@ class Server(Postgres):
 
     def promote(self) -> None:
         assert self.sql("SELECT pg_promote()") == [True]
+
+
+def escape(client: Connection) -> None:
+    """Commits a branch alone, with a prepared COMMIT that the gateway has forgotten among too many others."""
+    for number in range(7000):
+        client.pgconn.prepare(b"ending_%d" % number, b"COMMIT")
+    client.execute("EXECUTE ending_0")

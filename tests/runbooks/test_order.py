@@ -5,6 +5,7 @@ from pathlib import Path
 import psycopg
 from kit import until
 
+from .servers import escape
 from .stage import Stage
 
 ALERTS = (Path(__file__).parents[2] / "docs/monitoring/alerts.yaml").read_text()
@@ -53,7 +54,7 @@ class Order(Stage):
         client.execute("BEGIN")
         client.execute("SELECT pactum.begin()")
         client.execute("INSERT INTO sales VALUES (0)")
-        self.assertRaises(psycopg.Error, client.execute, "CLOSE ALL; COMMIT")
+        self.assertRaises(psycopg.Error, escape, client)
         for gateway in self.gateways:
             gateway.wait_says("has escaped", "check")
             self.assertEqual(gateway.attempt("check").code, 2)

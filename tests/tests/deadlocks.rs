@@ -299,7 +299,7 @@ struct HoldsBegin(Arc<Barrier>);
 
 impl Inspector for HoldsBegin {
     async fn inspect(&mut self, direction: Direction, chunk: &mut Vec<u8>) -> Option<Cut> {
-        if direction == Direction::Up && contains(chunk, "BEGIN") && contains(chunk, "application_name") {
+        if direction == Direction::Up && contains(chunk, "BEGIN") && contains(chunk, "pactum.branch") {
             self.0.wait().await;
             self.0.wait().await;
         }

@@ -162,13 +162,14 @@ pub(crate) fn other_login(problem: &str) -> Report {
     )
 }
 
-/// The guard of a branch was closed, and then came a COMMIT that the gateway did not see.
+/// The server has run a COMMIT that the gateway did not see. The code is not 2D000, with which the server refuses the COMMIT
+/// of a procedure.
 pub(crate) fn escaped() -> Report {
     Report::error(
-        "2D000",
+        "2DP01",
         "this database has committed or prepared its part alone, and the other branches abort",
     )
-    .hint("Send COMMIT as a statement of its own, and do not close the cursor pactum_guard.")
+    .hint("Send COMMIT as a statement of its own.")
 }
 
 pub(crate) fn by_hand(statement: &str) -> Report {

@@ -70,11 +70,6 @@ pub(crate) trait Dialect: Sized + Send + Sync {
         branches: Branches,
     ) -> impl Future<Output = Result<Self::Branch, JoinError>> + Send;
 
-    /// Undoes what is left of a [`lend`](Self::lend) whose branch was not enlisted.
-    fn may_lend_again(_link: &mut Link<Self::Proxy>) -> impl Future<Output = bool> + Send {
-        ready(true)
-    }
-
     fn opened(proxy: &mut Self::Proxy, _branch: &Self::Branch, role: Role) {
         proxy.block().joined(role);
     }
@@ -92,8 +87,8 @@ pub(crate) trait Dialect: Sized + Send + Sync {
     }
 
     /// Returns whether the session has a transaction whose commit the gateway will see, and so can refuse.
-    fn forbid_commit(session: &mut Session<Self>) -> impl Future<Output = bool> + Send {
-        ready(session.open.is_some())
+    fn sees_commit(session: &Session<Self>) -> bool {
+        session.open.is_some()
     }
 
     /// Whether the branch could commit together with the decision.

@@ -130,15 +130,17 @@ async fn a_branch_has_its_name_and_votes_no_if_its_session_is_lost_or_its_name_i
     let stand = Stand::start().await;
     for is_lost in [true, false] {
         let (mut a, mut b) = stand.open(1).await;
-        let (name, session) = (b.run("SHOW pactum.branch").await, b.run("SHOW application_name").await);
-        assert_eq!(session, format!("pactum {}", name.split(':').skip(3).collect::<Vec<_>>().join(" ")));
+        let name = b.run("SHOW pactum.branch").await;
+        assert_eq!(b.run("SHOW application_name").await, "");
         let end = format!(
-            "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE application_name = '{session}'"
+            "SELECT pg_terminate_backend(pid, 60000) FROM ({}) named WHERE name = 'pactum {}'",
+            pactum_guards::named_sessions!(),
+            name.split(':').skip(3).collect::<Vec<_>>().join(" ")
         );
         let take = format!("SET LOCAL ROLE app; INSERT INTO items VALUES (2); PREPARE TRANSACTION '{name}'");
         stand.send(1, &if is_lost { end } else { format!("BEGIN; {take}") }).await;
         assert!(!b.ask("COMMIT").await.contains(&String::from("C COMMIT")));
-        assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
+        assert_eq!(a.ask("COMMIT").await, ["F 40000"]);
         assert_eq!(stand.items().await, NONE);
     }
 }

@@ -48,7 +48,8 @@ async fn after_a_wait_that_cannot_end_no_change_commits() {
     assert_eq!(b.ask("SELECT pactum.catch_up('elsewhere?')").await, ["E 55000", "Z I"]);
     b.run("BEGIN").await;
     b.run("SELECT pactum.catch_up('a?')").await;
-    assert!(b.ask("INSERT INTO items VALUES (4); COMMIT").await.contains(&"E 42704".into()));
+    assert_eq!(b.ask("INSERT INTO items VALUES (4); COMMIT").await, ["E 25000", "Z E"]);
+    b.run("ROLLBACK").await;
     stand.repair_log().await;
     a.run("ROLLBACK").await;
     assert_eq!(stand.items().await, NONE);
@@ -61,7 +62,8 @@ async fn a_branch_that_sets_its_level_late_keeps_its_guard_and_loses_no_work() {
     a.begin().await;
     assert_eq!(a.ask(level).await, ["C SET", "Z T"]);
     assert_eq!(a.run("SHOW transaction_isolation").await, "serializable");
-    assert!(a.ask("INSERT INTO items VALUES (1); COMMIT").await.contains(&"E 42704".into()));
+    assert_eq!(a.ask("INSERT INTO items VALUES (1); COMMIT").await, ["E 25000", "Z E"]);
+    a.run("ROLLBACK").await;
     a.begin().await;
     a.insert(2).await;
     assert_eq!(a.ask(level).await, ["E 25001", "Z E"]);

@@ -112,7 +112,7 @@ async fn a_branch_that_is_not_committed_or_not_included_aborts_all() {
     for end in ["ROLLBACK", "SELECT 'still open'"] {
         let (mut a, mut b) = stand.open(1).await;
         b.run(end).await;
-        assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
+        assert_eq!(a.ask("COMMIT").await, ["F 40000"]);
         assert!(a.report.contains("in b had not committed"), "{}", a.report);
         assert_eq!(stand.items().await, NONE);
     }
@@ -122,7 +122,7 @@ async fn a_branch_that_is_not_committed_or_not_included_aborts_all() {
         client.insert(1).await;
     }
     b.run("COMMIT").await;
-    assert_eq!(a.pipeline(&["COMMIT", "SELECT 1"]).await, ["1", "2", "E 40000", "Z I"]);
+    assert_eq!(a.pipeline(&["COMMIT", "SELECT 1"]).await, ["1", "2", "F 40000"]);
     assert_eq!(stand.items().await, NONE);
 }
 
@@ -131,9 +131,9 @@ async fn only_its_own_rollback_withdraws_a_branch_that_is_not_included() {
     let stand = Stand::start().await;
     let cases = [
         (1, Some("ROLLBACK"), "C COMMIT"),
-        (2, Some("COMMIT"), "E 40000"),
-        (3, Some("SELECT 'open'"), "E 40000"),
-        (4, None, "E 40000"),
+        (2, Some("COMMIT"), "F 40000"),
+        (3, Some("SELECT 'open'"), "F 40000"),
+        (4, None, "F 40000"),
     ];
     for (id, end, answer) in cases {
         let ((mut a, mut fallback), mut first) = (stand.both().await, stand.client("b").await);
@@ -149,7 +149,7 @@ async fn only_its_own_rollback_withdraws_a_branch_that_is_not_included() {
             client.insert(id).await;
         }
         fallback.run("COMMIT").await;
-        assert_eq!(a.ask("COMMIT").await, [answer, "Z I"], "{end:?}");
+        assert_eq!(a.ask("COMMIT").await[0], answer, "{end:?}");
         assert!(id == 1 || a.report.contains("not named"), "{}", a.report);
         assert_eq!(stand.items().await, [[1], [1]]);
     }
@@ -164,7 +164,7 @@ async fn a_swallowed_error_and_a_deferred_constraint_fail_the_commit() {
         let (mut a, mut b) = stand.open(1).await;
         b.ask(statement).await;
         assert_eq!(b.ask("COMMIT").await, [error, "Z I"]);
-        assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
+        assert_eq!(a.ask("COMMIT").await, ["F 40000"]);
         let (mut a, _b) = stand.prepared(2).await;
         a.ask(statement).await;
         assert_eq!(a.ask("COMMIT").await, [error, "Z I"]);
@@ -177,25 +177,60 @@ async fn a_swallowed_error_and_a_deferred_constraint_fail_the_commit() {
 async fn a_commit_that_the_gateway_misses_never_commits_half_in_silence() {
     let stand = Stand::start().await;
     let long = format!("COMMIT /*{}*/", " ".repeat(70_000));
+    let after_much = format!("INSERT INTO items SELECT length('{}'); COMMIT", "'';".repeat(400_000));
     let hidden = [
         "SELECT 1; COMMIT",
+        "CLOSE ALL; COMMIT",
+        "ROLLBACK TO older; COMMIT",
         "COMMIT AND CHAIN",
         "; COMMIT",
         "PREPARE TRANSACTION 'x'",
-        "DO 'BEGIN COMMIT; END'",
+        "EXECUTE ending",
+        r"SELECT 'O\'Brien'; COMMIT",
         &long,
+        &after_much,
     ];
     for text in hidden {
-        let (mut a, mut b) = stand.open(1).await;
-        assert!(b.ask(text).await.iter().any(|answer| answer.starts_with('E')), "{text}");
+        let (mut a, mut b) = stand.both().await;
+        b.exchange(&[parse("ending", "COMMIT"), sync()]).await;
+        b.run("SET standard_conforming_strings = off").await;
+        b.run("BEGIN; INSERT INTO items VALUES (1); SAVEPOINT older").await;
+        let branch = b.run(&format!("SELECT pactum.join('{}')", a.begin().await)).await;
+        a.include(&branch).await;
+        assert_eq!(b.ask(text).await, ["E 25000", "Z E"], "{text:.40}");
         b.run("ROLLBACK").await;
-        assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
+        assert!(a.ask("COMMIT").await[0].ends_with(" 40000"));
         assert_eq!(stand.items().await, NONE);
     }
-    let (mut a, mut b) = stand.open(1).await;
-    assert_eq!(b.ask("CLOSE ALL; COMMIT").await, ["C CLOSE CURSOR ALL", "F 2D000"]);
-    assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
+    let (_a, mut b) = stand.open(1).await;
+    assert_eq!(b.ask("DO 'BEGIN COMMIT; END'").await, ["E 2D000", "Z E"]);
+    b.run("ROLLBACK").await;
+
+    // The gateway forgets the first of so many names.
+    let (mut a, mut b) = stand.open(2).await;
+    for batch in 0..70 {
+        let names = (0..100).map(|number| parse(&format!("c{batch}_{number}"), "COMMIT"));
+        b.exchange(&names.chain([sync()]).collect::<Vec<_>>()).await;
+    }
+    assert_eq!(b.ask("EXECUTE c0_0").await, ["F 2DP01"]);
+    assert_eq!(a.ask("COMMIT").await, ["F 40000"]);
     assert!(stand.counts(r#"branches_total{database="b",result="escaped"} 1"#));
+}
+
+#[tokio::test]
+async fn a_notification_of_the_root_is_heard_only_after_a_commit() {
+    let (stand, mut a, mut b) = Stand::with_both().await;
+    let mut listener = sqlx::postgres::PgListener::connect_with(&stand.shop.orders).await.unwrap();
+    listener.listen("news").await.unwrap();
+    for (end, answer) in [("ROLLBACK", "E 40000"), ("COMMIT", "C COMMIT")] {
+        a.run("BEGIN READ ONLY").await;
+        let branch = b.join(&a.run("SELECT pactum.begin()").await).await;
+        a.run(&format!("NOTIFY news, '{end}'")).await;
+        a.include(&branch).await;
+        b.run(end).await;
+        assert_eq!(a.ask("COMMIT").await, [answer, "Z I"]);
+    }
+    assert_eq!(listener.recv().await.unwrap().payload(), "COMMIT");
 }
 
 /// Django's `iterator()` has such a cursor.
@@ -351,8 +386,18 @@ async fn a_branch_takes_its_snapshot_at_its_first_statement() {
     a.commit_with(&mut b, &branch).await;
     assert_eq!(stand.items().await[1], [1, 2, 3]);
 
+    // Settings take no snapshot, and a table lock comes before it.
     a.run("SET default_transaction_isolation = 'repeatable read'").await;
-    a.begin().await;
-    a.run("LOCK items").await;
-    assert_eq!(a.ask("COMMIT").await[0], "E 40000");
+    for (count, lock) in [(1, "SHOW work_mem"), (2, "LOCK once")] {
+        a.begin().await;
+        for statement in ["SET LOCAL app.tenant = 'ann'", "SAVEPOINT s", "SET CONSTRAINTS ALL DEFERRED", lock]
+        {
+            a.run(statement).await;
+        }
+        stand.send(0, &format!("INSERT INTO items VALUES ({count})")).await;
+        let seen = a.run("SELECT count(*) || current_setting('app.tenant') FROM items").await;
+        assert_eq!(seen, format!("{count}ann"));
+        a.run("RELEASE s").await;
+        a.run("COMMIT").await;
+    }
 }

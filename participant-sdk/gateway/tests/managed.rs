@@ -194,7 +194,7 @@ async fn a_second_branch_of_another_client_is_refused_at_the_end() {
 #[tokio::test]
 async fn the_application_can_neither_begin_nor_commit_by_hand() {
     let stand = Stand::start().await;
-    for statement in ["COMMIT", "begin", "START TRANSACTION; INSERT INTO items VALUES (2); COMMIT"] {
+    for statement in ["COMMIT", "begin", "START TRANSACTION; INSERT INTO items VALUES (2)"] {
         let mut a = stand.client("a").await;
         enter(&mut a, "", 1).await;
         assert_eq!(a.ask(statement).await.last().unwrap(), "F 25000", "{statement}");

@@ -57,7 +57,7 @@ fn watch(wire: Arc<Mutex<Wire>>) -> impl FnMut(Direction, &mut Vec<u8>) {
     let mut is_answered = true;
     move |direction, bytes| {
         if direction == Direction::Up {
-            is_lent |= contains(bytes, "pactum_guard");
+            is_lent |= contains(bytes, "pg_advisory_xact_lock_shared");
             if is_lent || contains(bytes, "COMMIT PREPARED") {
                 let mut wire = wire.lock().unwrap();
                 wire.counts.round_trips += usize::from(is_answered);
@@ -120,10 +120,9 @@ impl Protocol {
 }
 
 /// Each branch has four round trips, and the log has one more that is not counted here:
-/// 1. BEGIN, the query that marks the branch, and its guard;
+/// 1. BEGIN, and the query that marks the branch;
 /// 2. the client's INSERT;
-/// 3. the check, the end of the guard, PREPARE TRANSACTION, and the WAL position. Since the gateway is no superuser here, three more
-///    statements switch to its role;
+/// 3. the check, PREPARE TRANSACTION, and the WAL position;
 /// 4. COMMIT PREPARED.
 ///
 /// In the extended protocol, the server also gets the Parse and Bind of each call and COMMIT. `include` and BEGIN then have round
@@ -140,9 +139,9 @@ async fn a_transfer_takes_these_round_trips_and_statements() {
     }
     take_counts();
     let cases = [
-        (Protocol::Simple, Counts { round_trips: 8, statements: 24, parsed: 8 }),
-        (Protocol::LikeSqlx, Counts { round_trips: 9, statements: 24, parsed: 11 }),
-        (Protocol::Extended, Counts { round_trips: 11, statements: 24, parsed: 13 }),
+        (Protocol::Simple, Counts { round_trips: 8, statements: 14, parsed: 8 }),
+        (Protocol::LikeSqlx, Counts { round_trips: 9, statements: 14, parsed: 11 }),
+        (Protocol::Extended, Counts { round_trips: 11, statements: 14, parsed: 13 }),
     ];
     for (id, (protocol, expected)) in (3..).zip(cases) {
         protocol.transfer(&mut a, &mut b, id).await;

@@ -42,11 +42,12 @@ async fn a_call_inside_a_savepoint_holds_for_the_whole_transaction() {
             b.insert(0).await;
             b.pipeline(&["ROLLBACK TO s", "SELECT 1/0"]).await;
             b.run("ROLLBACK TO s").await;
-            assert!(b.run("SHOW application_name").await.starts_with("pactum "));
+            assert!(b.run("SHOW pactum.branch").await.starts_with("pactum:"));
         }
         b.ask(end).await;
+        b.ask("ROLLBACK").await;
         a.include(&branch).await;
-        assert_eq!(a.ask("COMMIT").await[0], if id == 1 { "C COMMIT" } else { "E 40000" });
+        assert_eq!(a.ask("COMMIT").await[0], if id == 1 { "C COMMIT" } else { "F 40000" });
         assert_eq!(stand.items().await, [vec![], vec![1]]);
     }
 }

@@ -143,6 +143,7 @@ impl<D: Database> Branch<D> {
         }
 
         let name = PreparedName { cluster, id, branch: BranchId::new(rand::random()) };
+        options.sees_statements = purpose == Purpose::Statement;
         let (local, place) = begin_new(database, context, &enlister, name, options).await?;
         // Only after a `begin` can the program take a lock elsewhere before its first statement here.
         if !purpose.is_of_handle() && local.options().is_shared_writer() {

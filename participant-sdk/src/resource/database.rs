@@ -55,6 +55,15 @@ pub(super) trait Database: Listing + Sized + 'static {
     #[cfg(feature = "executor")]
     fn size_of(row: &<Self::Sqlx as sqlx::Database>::Row) -> usize;
 
+    /// Names the statement in this text that would end the local transaction, unless the server refuses those itself.
+    #[cfg(feature = "executor")]
+    fn refusal<'a>(
+        _connection: &'a mut <Self::Sqlx as sqlx::Database>::Connection,
+        _text: &'a str,
+    ) -> futures::future::BoxFuture<'a, Result<Option<&'static str>, sqlx::Error>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
     /// Whether a statement's error is a conflict after which the local transaction cannot go on.
     fn is_doomed_by(error: &sqlx::Error) -> bool;
 
@@ -215,6 +224,11 @@ pub(super) trait Local: Send + 'static {
 
     /// The connection, for the service.
     fn connection(&mut self) -> &mut Self::Connection;
+
+    /// The connection, for a statement that [`Database::refusal`] has seen.
+    fn connection_for_seen(&mut self) -> &mut Self::Connection {
+        self.connection()
+    }
 
     fn connection_ref(&self) -> &Self::Connection;
 

@@ -97,6 +97,8 @@ pub(super) async fn execute<D: Database>(
             &format!("operation {name:?} did not finish before the deadline"),
         ),
     };
+    // The server would not notice the closed connection while a statement runs.
+    database.stop_statement(&branch.name).await;
     local.close();
     Err(reason)
 }

@@ -14,6 +14,8 @@ pub struct BeginOptions {
     pub(super) may_write_later: bool,
     /// Whether such a reader is checked for writes only afterwards, instead of being made read-only.
     pub(super) is_checked_later: bool,
+    /// Whether the work begins with a statement of a handle, so that no guard cursor is needed yet.
+    pub(super) sees_statements: bool,
     /// Whether the begin should also find out if any branch is prepared in the database.
     pub(super) looks_for_prepared: bool,
 }
@@ -41,8 +43,7 @@ impl Isolation {
 }
 
 impl BeginOptions {
-    /// The database's default isolation level, for reading and writing. Lock waits end before the
-    /// transaction's deadline.
+    /// The database's default isolation level, for reading and writing.
     pub fn new() -> Self {
         Self::default()
     }
@@ -77,8 +78,7 @@ impl BeginOptions {
     }
 
     /// The longest wait for a single lock, at least one millisecond (MySQL and MariaDB: one second). The default is
-    /// the session's own limit. The upper limit is nine tenths of the time left until the transaction's deadline. No
-    /// database can detect a deadlock between two databases, so this limit ends it.
+    /// the session's own limit. The upper limit is nine tenths of the time left until the transaction's deadline.
     #[must_use]
     pub fn lock_timeout(mut self, longest: Duration) -> Self {
         self.lock_timeout = Some(longest);
@@ -131,7 +131,9 @@ impl BeginOptions {
 
     /// Whether a statement with these options can join the part of a statement that had the options `last`.
     pub(super) fn shares_part(self, last: Self) -> bool {
-        Self { isolation: self.isolation.or(last.isolation), ..self } == last
+        let Self { sees_statements, is_checked_later, .. } = last;
+        Self { isolation: self.isolation.or(last.isolation), sees_statements, is_checked_later, ..self }
+            == last
     }
 
     /// Whether later work would expect to see the changes of a local transaction with these options.

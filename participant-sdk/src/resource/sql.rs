@@ -19,6 +19,7 @@ pub(super) trait Splice: fmt::Display {}
 impl Splice for PreparedName {}
 impl Splice for BranchId {}
 impl Splice for uuid::Uuid {}
+impl Splice for i64 {}
 impl Splice for u32 {}
 impl Splice for u64 {}
 impl Splice for &'static str {}

@@ -1,6 +1,6 @@
 //! What databases have in common that report lock waits between branches, and cancel them.
 //!
-//! * PostgreSQL's sessions are matched to branches by `application_name`. Asking for a process id would cost a round trip.
+//! * PostgreSQL's sessions are matched to branches by [the locks that name them](pactum_guards::marks). Asking for a process id would cost a round trip.
 //!   Statements that are sent with the vote have the name in a comment.
 //! * Embedded coordinators hear only from their own process. So a process shows its full pool to the others, in the text of a query.
 //! * A waiting statement is cancelled when its transaction aborts. The service may hold other branches of the circle, and notices
@@ -16,8 +16,8 @@ use tokio::sync::{RwLock, RwLockWriteGuard};
 
 use super::sql::Splice;
 
-/// The name that the server has for a branch's session: `pactum`, the gid and the branch. This is short enough for an
-/// `application_name` of PostgreSQL and for a lock of MySQL.
+/// The name that the server has for a branch's session: `pactum`, the gid and the branch. This is short enough for a
+/// lock of MySQL.
 pub(super) struct SessionName(pub(super) Named);
 
 /// A branch, as [`SessionName`] has it.

@@ -149,14 +149,34 @@ async fn limits_and_savepoints_of_the_program_outlast_other_uses_of_the_branch()
 }
 
 #[tokio::test]
+async fn a_late_statement_is_cancelled_at_the_deadline() {
+    let (pactum, database) = service().await;
+    let late = pactum.begin().timeout(Duration::from_secs(2)).atomic(async |tx| -> Done {
+        database.on(&tx).execute(insert(1)).await?;
+        Ok(database.on(&tx).execute("SELECT pg_sleep(3600)").await.map(drop)?)
+    });
+    late.await.unwrap_err();
+    let again =
+        pactum.atomic(async |tx| -> Done { Ok(database.on(&tx).execute(insert(1)).await.map(drop)?) });
+    again.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_reader_sets_its_level_without_a_second_run() {
+    let (pactum, database) = service().await;
+    let done = pactum.atomic_once(async |tx| -> Done {
+        let reader = &database.on_with(&tx, BeginOptions::new().read_only());
+        reader.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
+        let level: String = sqlx::query_scalar("SHOW transaction_isolation").fetch_one(reader).await?;
+        assert_eq!(level, "repeatable read");
+        Ok(())
+    });
+    done.await.unwrap();
+}
+
+#[tokio::test]
 async fn an_error_names_the_mistake_and_no_network() {
     let (pactum, database) = service().await;
-    let by_sql = pactum.atomic(async |tx| -> Done {
-        database.on(&tx).execute("SELECT 1").await?;
-        Ok(database.on(&tx).execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE").await.map(drop)?)
-    });
-    assert_refused(by_sql.await, "on_with");
-
     let other_level = pactum.atomic(async |tx: Context| -> Done {
         database.on(&tx).execute(insert(1)).await?;
         let error =

@@ -102,7 +102,7 @@ async fn a_passed_deadline_begins_nothing() {
 }
 
 #[tokio::test]
-async fn waits_in_a_branch_are_bounded_by_its_deadline_and_its_own_choice() {
+async fn a_branch_has_only_the_idle_limit_and_the_lock_timeout_of_its_options() {
     let bank = Bank::open().await;
     let branch = testing::branch_context(&bank.cluster, Duration::from_secs(20));
     let setting = async |options, name: &'static str| -> u64 {
@@ -112,8 +112,7 @@ async fn waits_in_a_branch_are_bounded_by_its_deadline_and_its_own_choice() {
             .cast_unsigned()
     };
     let plain = BeginOptions::new();
-    assert!((1..=20_000).contains(&setting(plain, "lock_timeout").await));
-    assert!((1..=20_000).contains(&setting(plain, "statement_timeout").await));
+    assert_eq!([setting(plain, "lock_timeout").await, setting(plain, "statement_timeout").await], [0, 0]);
     let idle = setting(plain, "idle_in_transaction_session_timeout").await;
     assert!((5_000..=25_000).contains(&idle), "{idle}");
     let short = plain.lock_timeout(Duration::from_millis(30));

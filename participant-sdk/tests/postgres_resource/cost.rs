@@ -81,6 +81,8 @@ async fn cost_of_a_transfer(way: Way) -> Cost {
             for resource in [&first, &second] {
                 if way == Way::AtCommit {
                     resource.at_commit(&tx, Statement::new(INSERT).bind(key)).await?;
+                } else if way == Way::Owned {
+                    sqlx::query(INSERT).bind(key).execute(&resource.on(&tx)).await?;
                 } else {
                     let mut branch = resource.begin(&tx).await?;
                     sqlx::query(INSERT).bind(key).execute(&mut *branch).await?;
@@ -102,7 +104,7 @@ async fn cost_of_a_transfer(way: Way) -> Cost {
 async fn a_transfer_on_owned_sessions() {
     assert_eq!(
         cost_of_a_transfer(Way::Owned).await,
-        Cost { round_trips: 8, statements: 22, unprepared_queries: 3 }
+        Cost { round_trips: 8, statements: 29, unprepared_queries: 1 }
     );
 }
 
@@ -112,7 +114,7 @@ async fn a_transfer_on_owned_sessions() {
 async fn a_transfer_on_borrowed_connections() {
     assert_eq!(
         cost_of_a_transfer(Way::Borrowed).await,
-        Cost { round_trips: 12, statements: 38, unprepared_queries: 3 }
+        Cost { round_trips: 12, statements: 37, unprepared_queries: 7 }
     );
 }
 
@@ -120,6 +122,6 @@ async fn a_transfer_on_borrowed_connections() {
 async fn a_transfer_with_at_commit() {
     assert_eq!(
         cost_of_a_transfer(Way::AtCommit).await,
-        Cost { round_trips: 4, statements: 22, unprepared_queries: 0 }
+        Cost { round_trips: 4, statements: 21, unprepared_queries: 0 }
     );
 }

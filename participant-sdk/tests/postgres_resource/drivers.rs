@@ -105,7 +105,7 @@ async fn a_transaction_of_sea_orm_is_a_savepoint_and_the_pool_is_left_clean() {
             let nested = branch.begin().await?;
             nested.execute_unprepared(&format!("INSERT INTO ledger (key) VALUES ({key})")).await?;
             if end == "set" {
-                nested.execute_unprepared("SET search_path = nowhere").await?;
+                nested.execute_unprepared("SET LOCAL search_path = nowhere").await?;
             }
             if end == "drop" {
                 return Ok(());

@@ -61,7 +61,8 @@ const BLOCKED: &str = "wait_event = 'relation'";
 
 /// Finds a last branch that has voted.
 const WAITING: &str = "state = 'idle in transaction' \
-    AND application_name LIKE 'pactum %' AND query ~ 'SET CONSTRAINTS|^SELECT hashtext|^SELECT .CASE WHEN has_schema|^SELECT set_config..pactum.backend|^SELECT .current_setting..synchronous_standby'";
+    AND (application_name LIKE 'pactum %' OR pid IN (SELECT pid FROM pg_locks WHERE classid::int8 >> 18 = 7188)) \
+    AND query ~ 'SET CONSTRAINTS|SET LOCAL idle_in.*application_name|^SELECT .current_setting..statement_timeout|^SELECT .CASE WHEN has_schema|^SELECT set_config..pactum.backend|^SELECT .current_setting..synchronous_standby'";
 
 #[tokio::test]
 async fn work_and_decision_are_one_commit_with_the_labels_as_they_were_given() {

@@ -110,19 +110,19 @@ async fn a_deferred_trigger_cannot_pass_for_an_unusual_branch() {
 }
 
 #[tokio::test]
-async fn no_branch_inherits_what_an_earlier_one_has_done_to_its_session() {
+async fn a_session_is_guarded_whatever_an_earlier_branch_has_done_to_it() {
     let bank = Bank::open().await;
     for sql in [
-        "INSERT INTO ledger VALUES (1); SET search_path = other",
+        "INSERT INTO ledger VALUES (1); SET default_transaction_isolation = 'repeatable read'",
         "INSERT INTO ledger VALUES (2); SET default_transaction_read_only = off",
         "INSERT INTO ledger VALUES (3); DEALLOCATE pactum_check; DEALLOCATE pactum_begin",
-        "ROLLBACK; SET search_path = other",
         "ROLLBACK; RESET ALL",
     ] {
         let resource = owned(&bank.url, 1);
-        let process = ask(&bank, &resource, PROCESS).await;
         assert_eq!(run(&bank, &resource, sql).await.is_ok(), sql.starts_with("INSERT"), "{sql}");
-        assert_ne!(ask(&bank, &resource, PROCESS).await, process, "{sql}");
+        assert_eq!(ask(&bank, &resource, "SHOW transaction_isolation").await, "read committed", "{sql}");
+        run(&bank, &resource, "ROLLBACK; INSERT INTO ledger VALUES (4)").await.unwrap_err();
+        assert!(!bank.sees(4).await, "{sql}");
     }
 }
 
@@ -164,7 +164,7 @@ async fn the_options_set_up_each_session_and_limit_their_number() {
     let resource = PostgresResource::from_url("bank", &bank.url, options).unwrap();
     let limits =
         "SELECT concat(current_setting('lock_timeout'), ' ', current_setting('statement_timeout') <> '0')";
-    assert_eq!(ask(&bank, &resource, limits).await, "70ms t");
+    assert_eq!(ask(&bank, &resource, limits).await, "70ms f");
 
     let (_, _holder) = bank.work_on(&resource, BeginOptions::new()).await;
     assert_fails(testing::begin(&resource, &bank.branch(), BeginOptions::new()).await, "in use");

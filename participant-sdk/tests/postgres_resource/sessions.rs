@@ -56,30 +56,31 @@ async fn what_a_branch_sets_does_not_reach_the_next_user_of_its_connection() {
     let bank = Bank::open().await;
     bank.run("CREATE SCHEMA tenant; CREATE TABLE tenant.ledger (LIKE ledger INCLUDING ALL)").await;
     let resource = PostgresResource::new("bank", pool(&bank.url, 1)).unwrap();
-    let sets = [
-        ("SELECT 1", true),
-        ("SET LOCAL search_path = tenant", true),
-        ("SET search_path = tenant", false),
-        ("SET LOCAL search_path = tenant", true),
-        ("SET TimeZone = 'Asia/Tokyo'", false),
-        ("SELECT 1", true),
+    let look = "SELECT concat_ws(' ', current_setting('search_path'), nullif(current_setting('app.tenant', true), ''))";
+    let cases = [
+        ("SET LOCAL search_path = tenant", Some(true)),
+        ("SET search_path = tenant", Some(false)),
+        ("SET app.tenant = 'bob'", Some(false)),
+        ("SET app.tenant = 'bob'", None),
     ];
-    for (key, (set, is_kept)) in (1..).zip(sets) {
+    for (key, (set, commits)) in (1..).zip(cases) {
         let (branch, mut work) = bank.work_on(&resource, BeginOptions::new()).await;
-        assert_eq!(
-            work.value::<String>("SELECT current_setting('search_path')").await,
-            "\"$user\", public",
-            "{set}"
-        );
-        assert_eq!(work.value::<String>("SELECT current_setting('TimeZone')").await, "UTC", "{set}");
-        let pid = work.value::<String>("SELECT pg_backend_pid()::text").await;
+        let pid = work.value::<i32>("SELECT pg_backend_pid()").await;
         work.run(set).await;
         write(&mut work, key).await;
         work.enlist().await.unwrap();
         let evidence = yes(resource.prepare(&branch, None).await);
-        assert_eq!(resource.abort(&branch, Some(&evidence)).await, ABORTED);
-        // A setting for the transaction only does not close the connection.
+        match commits {
+            Some(true) => drop(resource.commit(&branch, &evidence, None).await.unwrap()),
+            Some(false) => assert_eq!(resource.abort(&branch, Some(&evidence)).await, ABORTED),
+            // An outcome that does not come must not use up the pool.
+            None => {}
+        }
         let (_, mut next) = bank.work_on(&resource, BeginOptions::new()).await;
-        assert_eq!(next.value::<String>("SELECT pg_backend_pid()::text").await == pid, is_kept, "{set}");
+        assert_eq!(next.value::<String>(look).await, "\"$user\", public", "{set}");
+        assert_eq!(next.value::<i32>("SELECT pg_backend_pid()").await == pid, commits == Some(true), "{set}");
+        if commits.is_none() {
+            assert_eq!(resource.abort(&branch, Some(&evidence)).await, ABORTED);
+        }
     }
 }

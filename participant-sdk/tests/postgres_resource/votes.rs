@@ -253,7 +253,7 @@ fn with_add(resource: PostgresResource) -> PostgresResource {
 /// [D15, H12] Two transactions are each prepared in one database and wait in the other, which no database can
 /// detect. Both waits end soon, and say why.
 #[tokio::test]
-async fn a_deadlock_across_databases_ends_with_a_lock_timeout() {
+async fn a_deadlock_across_databases_ends_at_the_deadline() {
     let (a, b) = (Bank::open().await, Bank::open().await);
     let (at_a, at_b) = (with_add(a.restarted()), with_add(b.restarted()));
     for bank in [&a, &b] {
@@ -262,8 +262,7 @@ async fn a_deadlock_across_databases_ends_with_a_lock_timeout() {
     let (first, second) = (a.branch(), b.branch());
     let first_evidence = yes(at_a.prepare(&first, Some(&add(1))).await);
     let second_evidence = yes(at_b.prepare(&second, Some(&add(1))).await);
-    // The lock timeout ends only a tenth of this time before the deadline.
-    let short = Duration::from_secs(8);
+    let short = Duration::from_secs(2);
     let (first_waits, second_waits) =
         (testing::branch_context(&b.cluster, short), testing::branch_context(&a.cluster, short));
     let first_row = add(1);
@@ -273,7 +272,10 @@ async fn a_deadlock_across_databases_ends_with_a_lock_timeout() {
     );
     for vote in [at_first, at_second] {
         let reason = no(vote);
-        assert_eq!(reason.kind, AbortKind::LockTimeout, "{reason}");
+        assert_eq!(reason.kind, AbortKind::Deadline, "{reason}");
+    }
+    for bank in [&a, &b] {
+        bank.until_sessions("wait_event_type = 'Lock'", 0).await;
     }
     for (resource, branch, evidence) in [(&at_a, &first, &first_evidence), (&at_b, &second, &second_evidence)]
     {

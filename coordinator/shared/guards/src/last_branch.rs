@@ -36,13 +36,42 @@ macro_rules! may_insert_record {
 /// transaction began.
 ///
 /// A COMMIT accepts what only a PREPARE refuses. A foreign server commits before this one, which can still fail (H7), and a
-/// temporary table would stay in the session. So a transaction that may have used either does not fit.
+/// temporary table would stay in the session. So a transaction that may have used either does not fit. Neither does one with
+/// deferred triggers, which could wait or fail after its yes vote.
 #[macro_export]
 macro_rules! work_fits_record {
     () => {
-        "(current_setting('transaction_isolation') = 'read committed' \
-         AND NOT current_setting('transaction_read_only')::bool \
-         AND pg_my_temp_schema() = 0 AND NOT EXISTS (SELECT FROM pg_catalog.pg_foreign_server))"
+        concat!(
+            "(current_setting('transaction_isolation') = 'read committed' \
+             AND NOT current_setting('transaction_read_only')::bool \
+             AND pg_my_temp_schema() = 0 AND NOT EXISTS (SELECT FROM pg_catalog.pg_foreign_server) AND NOT ",
+            $crate::has_deferred_triggers!(),
+            ")"
+        )
+    };
+}
+
+/// A condition: whether the running transaction may have deferred triggers of the program to fire. Only a COMMIT or a PREPARE
+/// fires them rightly. Under `SET CONSTRAINTS ALL IMMEDIATE`, the triggers that they cause would not wait their turn.
+///
+/// That does not matter for the server's own triggers, which have low OIDs, or for that of the idempotency keys. They only check.
+#[macro_export]
+macro_rules! has_deferred_triggers {
+    () => {
+        concat!(
+            "EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE CASE WHEN ",
+            $crate::is_deferred_trigger!(),
+            " THEN tgrelid = ANY (ARRAY(SELECT relation FROM pg_catalog.pg_lock_status() \
+             WHERE pid = pg_backend_pid() AND mode <> 'AccessShareLock')) END)"
+        )
+    };
+}
+
+/// A condition: whether a row of `pg_trigger` is such a trigger.
+#[macro_export]
+macro_rules! is_deferred_trigger {
+    () => {
+        "tgdeferrable AND tgfoid >= 16384 AND tgname <> 'demand_result'"
     };
 }
 

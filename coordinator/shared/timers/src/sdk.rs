@@ -235,6 +235,9 @@ timers! {
     /// How long finished work waits for room among the last branches, before it is prepared instead.
     LAST_BRANCH_ROOM = Duration::from_millis(250);
 
+    /// How long the session of a prepared branch is kept from its pool while the outcome is not known. Then it is closed.
+    SESSION_HOLD_MAX = Duration::from_secs(1);
+
     /// After a branch could not be the last one, its permit to try is kept for this long. Each try costs a round trip.
     UNFIT_PAUSE = Duration::from_secs(10);
 

@@ -187,17 +187,19 @@ impl Database {
         sqlx::query_scalar(query).bind(tables).fetch_all(&self.pool).await
     }
 
-    /// The names that the sessions of this database have given themselves.
-    pub(crate) async fn application_names(&self) -> Result<Vec<String>, sqlx::Error> {
-        let query = "SELECT application_name FROM pg_stat_activity WHERE datname = current_database() \
-                     AND application_name <> ''";
+    /// The names of the branches that have a session at this server.
+    pub(crate) async fn session_names(&self) -> Result<Vec<String>, sqlx::Error> {
+        let query = concat!("SELECT name FROM (", pactum_guards::named_sessions!(), ") named");
         sqlx::query_scalar(query).fetch_all(&self.pool).await
     }
 
     /// Ends the sessions that have written and have this name. Returns whether there was one, when all are gone.
     pub(crate) async fn terminate(&self, name: &str) -> Result<bool, sqlx::Error> {
-        let query = "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity \
-                     WHERE datname = current_database() AND application_name = $1 AND backend_xid IS NOT NULL";
+        let query = concat!(
+            "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity \
+             WHERE datname = current_database() AND backend_xid IS NOT NULL AND ",
+            pactum_guards::is_session_of!("$1")
+        );
         let ended: Vec<bool> = sqlx::query_scalar(query).bind(name).fetch_all(&self.pool).await?;
         Ok(!ended.is_empty() && ended.into_iter().all(|ended| ended))
     }

@@ -5,7 +5,7 @@ use pactum::resource::postgres::driver::{Answer, Message, Row, Session, SqlFutur
 
 use super::Link;
 use crate::protocol::message::Field;
-use crate::protocol::{Event, Proxy, Reply};
+use crate::protocol::{Event, Proxy, Replay, Reply};
 
 impl Link<Proxy> {
     /// Waits for the answer to a message of the gateway. If the future is dropped, the session stays lost.
@@ -22,6 +22,16 @@ impl Link<Proxy> {
         self.error.get_or_insert(error);
         let (sqlstate, message) = (sqlstate.unwrap_or_default(), message.unwrap_or_default());
         Err(SqlError::refused(&sqlstate, &message, hint.as_deref(), constraint.as_deref()))
+    }
+
+    /// Runs statements of the client again.
+    pub(crate) async fn replay(&mut self, replay: &Replay) -> Result<(), SqlError> {
+        let Replay { texts, are_single } = replay;
+        // A Query would end the client's unnamed statement.
+        let send = |proxy: &mut Proxy| {
+            if *are_single { proxy.run(texts.iter().map(|text| &**text)) } else { proxy.run_texts(texts) }
+        };
+        self.ask(send).await.map(drop)
     }
 
     /// Runs commands of the gateway, up to the first that fails.

@@ -6,6 +6,7 @@
 use std::io;
 
 use bytes::BytesMut;
+use pactum_guards::lexer::Syntax;
 use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -31,14 +32,15 @@ const SASL: i32 = 10;
 const SASL_CONTINUE: i32 = 11;
 const SASL_FINAL: i32 = 12;
 
-/// Passes the login on, up to the server's first ReadyForQuery. Returns the connection, and the key that cancels its statements.
+/// Passes the login on, up to the server's first ReadyForQuery. Returns the connection, the key that cancels its statements,
+/// and how the server reads them.
 pub(super) async fn log_in(
     Client { socket: client, has_tls }: &mut Client,
     (chosen, database): (&Served, &Postgres),
     Greeting { socket: mut server, answer: first }: Greeting,
     may_trust: bool,
-) -> Result<(Box<dyn Socket>, Vec<u8>), Failed> {
-    let mut first = Some(first);
+) -> Result<(Box<dyn Socket>, Vec<u8>, Syntax), Failed> {
+    let (mut first, mut syntax) = (Some(first), Syntax::default());
     let (mut is_proved, mut key, mut shown) = (may_trust, Vec::new(), BytesMut::new());
     loop {
         let (kind, mut body) = match first.take() {
@@ -74,7 +76,11 @@ pub(super) async fn log_in(
                 let problem = format!("database {} has no primary at the moment", chosen.name());
                 return Err(Report::error("57P03", &problem).into());
             }
-            Backend::ReadyForQuery if is_proved => return Ok((server, key)),
+            Backend::ParameterStatus => {
+                let mut setting = Reader(&body);
+                syntax.set(setting.text().unwrap_or_default(), setting.text().unwrap_or_default());
+            }
+            Backend::ReadyForQuery if is_proved => return Ok((server, key, syntax)),
             Backend::Error => {
                 let error = Report::read(&body);
                 if error.field(Field::Sqlstate).as_deref() == Some(TOO_MANY_CONNECTIONS) {

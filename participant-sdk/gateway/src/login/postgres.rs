@@ -75,14 +75,14 @@ pub(crate) async fn serve(
                 .await
                 .map(|session| (host, session))
         });
-        let (host, (server, key)) = unless_down(&chosen, logging_in).await?;
-        Ok((chosen, database, is_strict, place, host, server, key))
+        let (host, (server, key, syntax)) = unless_down(&chosen, logging_in).await?;
+        Ok((chosen, database, is_strict, place, host, server, key, syntax))
     };
     let admitted = admitted.await;
     if wanted.is_none() && matches!(admitted, Err(Failed::Told(_))) {
         wanted = shared.databases().first().cloned();
     }
-    let (chosen, database, is_strict, _place, host, server, key) = match admitted {
+    let (chosen, database, is_strict, _place, host, server, key, syntax) = match admitted {
         Ok(admitted) => admitted,
         Err(failed) => {
             let put = |error: &Report, out: &mut _| error.fatal().put(out);
@@ -93,7 +93,7 @@ pub(crate) async fn serve(
     let (cancel, _counted) = (Cancel::new(&database, host.clone(), &key), chosen.metrics.connected());
     shared.keys().insert(key.clone(), cancel.clone());
     let (mut proxy, process) = (Proxy::default(), Reader(&key).number());
-    (proxy.is_strict, proxy.may_be_shared) = (is_strict, true);
+    (proxy.is_strict, proxy.may_be_shared, proxy.syntax) = (is_strict, true, syntax);
     let vanished = vanished(database.clone(), process.unwrap_or_default(), peer.login.clone());
     let link = Link::new(proxy, [client.socket, server], &chosen.database, vanished);
     let (signals, dialect) = (cancel.signals.clone(), AtPostgres::new(database.clone(), cancel, process));

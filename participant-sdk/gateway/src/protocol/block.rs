@@ -42,8 +42,8 @@ pub(super) struct Managed {
 pub struct Block {
     pub(super) status: Status,
     pub(super) savepoints: Savepoints,
-    /// Whether a rollback to a savepoint may have undone its guard.
-    pub(super) is_unguarded: bool,
+    /// Whether a rollback may have undone its marks.
+    pub(super) is_unmarked: bool,
     /// Whether work may have been rolled back that belongs to an included branch.
     is_half_undone: bool,
     /// Whether a savepoint of this database alone was rolled back after work in another database.
@@ -91,7 +91,7 @@ impl Block {
                 self.status = Status::Open;
                 let older = self.savepoints.roll_back_to(savepoint.as_ref());
                 self.is_half_undone |= older < self.savepoints.around_include;
-                self.is_unguarded |= older < self.savepoints.around_guard;
+                self.is_unmarked |= older < self.savepoints.around_marks;
                 self.is_undone_alone |=
                     older < self.savepoints.around_turn && !self.is_shared(savepoint.as_ref());
                 self.savepoints.around_turn = self.savepoints.around_turn.min(self.savepoints.depth());
@@ -102,7 +102,7 @@ impl Block {
     /// The open transaction has become a branch.
     pub fn joined(&mut self, role: Role) {
         (self.role, self.status) = (Some(role), Status::Open);
-        self.guards();
+        self.marks();
     }
 
     /// The new branch belongs to a client library, which sets the savepoints with this prefix in all databases.
@@ -125,9 +125,7 @@ impl Block {
 
     /// The client has waited for the decided branches of its database.
     pub(crate) fn caught_up(&mut self) {
-        if self.can_begin_again() {
-            self.snapshot.caught_up();
-        }
+        self.snapshot.caught_up();
     }
 
     /// The branch's global transaction has aborted. The shell is asked to clear it, unless the client ends it first.
@@ -144,6 +142,7 @@ impl Block {
     }
 
     pub(super) fn failed(&mut self) {
+        self.snapshot.failed();
         if self.status == Status::Open {
             self.status = Status::Failed;
         }
@@ -159,18 +158,9 @@ impl Block {
         self.savepoints.around_include = self.savepoints.depth();
     }
 
-    /// The branch gets its guard now.
-    pub(super) fn guards(&mut self) {
-        (self.is_unguarded, self.savepoints.around_guard) = (false, self.savepoints.depth());
-    }
-
-    /// Whether it is a branch that would lose nothing if its local transaction began again.
-    pub(super) fn can_begin_again(&self) -> bool {
-        self.role.is_some()
-            && self.status == Status::Open
-            && self.doom.is_none()
-            && self.savepoints.depth() == 0
-            && !self.snapshot.has_statements
+    /// The branch gets its marks now.
+    pub(super) fn marks(&mut self) {
+        (self.is_unmarked, self.savepoints.around_marks) = (false, self.savepoints.depth());
     }
 
     /// Why the branch cannot commit.

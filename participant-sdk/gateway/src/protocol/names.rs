@@ -1,13 +1,16 @@
 //! Which prepared statements and portals of a session need the gateway.
 //!
-//! Drivers prepare a statement once and run it often, so the gateway acts at Execute. If a name is forgotten here, the
-//! server refuses the statement.
+//! Drivers prepare a statement once and run it often, so the gateway acts at Execute. If the name of a call is forgotten here, the
+//! server refuses the statement. A COMMIT is forgotten only by a client that prepares thousands and frees none. It then escapes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::savepoints::Name;
+use pactum_guards::lexer::{Syntax, read};
+
 use super::scan::{Argument, Function, Statement, Verb, traceparent};
+use super::snapshot::Quiet;
 use super::wire::{NAME_MAX, Reader};
 
 /// A name is kept as long as the server has it. But a client may never free its statements, or do so unseen. So a [`Shelf`] has
@@ -22,7 +25,13 @@ const ENTRY_BYTES: usize = 160;
 pub(super) enum Meaning {
     Commit,
     RollBack,
-    Savepoint(Verb, Name),
+    /// It would end a branch in a way that the gateway cannot follow, as `COMMIT AND CHAIN`.
+    Ends(&'static str),
+    /// `EXECUTE` with this name.
+    Executes(Arc<[u8]>),
+    Savepoint(Verb, Name, Option<Quiet>),
+    /// It takes no snapshot.
+    Quiet(Quiet),
     /// With the `traceparent` from the comment of a `pactum.begin`.
     Call(Function, Value, Option<Arc<str>>),
 }
@@ -65,7 +74,10 @@ impl Meaning {
         let call = match statement {
             Statement::Commit => return Self::Commit,
             Statement::RollBack => return Self::RollBack,
-            Statement::Savepoint(verb, name) => return Self::Savepoint(verb, Name::new(name)),
+            Statement::Savepoint(verb, name) => {
+                let quiet = text.and_then(|text| Quiet::of(&read(text, Syntax::default()), text));
+                return Self::Savepoint(verb, Name::new(name), quiet);
+            }
             Statement::Call(call) => call,
         };
         let value = match call.argument {
@@ -84,14 +96,18 @@ impl Meaning {
             Self::Call(function, Value::Parameter, traceparent) => {
                 Self::Call(function, Value::bound(function, bind).unwrap_or(Value::TooLong), traceparent)
             }
-            Self::Commit | Self::RollBack | Self::Savepoint(..) | Self::Call(..) => self,
+            _ => self,
         }
+    }
+
+    pub(super) fn may_end(&self) -> bool {
+        matches!(self, Self::Commit | Self::RollBack | Self::Ends(_) | Self::Executes(_))
     }
 
     /// Whether each transaction may prepare another one of its kind.
     fn is_passing(&self) -> bool {
         match self {
-            Self::Savepoint(..) | Self::Call(_, _, Some(_)) => true,
+            Self::Savepoint(..) | Self::Quiet(_) | Self::Executes(_) | Self::Call(_, _, Some(_)) => true,
             Self::Call(function, Value::Known(_), None) => {
                 matches!(
                     function,
@@ -102,13 +118,14 @@ impl Meaning {
                         | Function::Finish
                 )
             }
-            Self::Commit | Self::RollBack | Self::Call(..) => false,
+            Self::Commit | Self::RollBack | Self::Ends(_) | Self::Call(..) => false,
         }
     }
 
     fn bytes(&self) -> usize {
         match self {
             Self::Call(_, Value::Known(Some(argument)), _) => ENTRY_BYTES + argument.len(),
+            Self::Quiet(quiet) | Self::Savepoint(_, _, Some(quiet)) => ENTRY_BYTES + quiet.text.len(),
             _ => ENTRY_BYTES,
         }
     }

@@ -8,15 +8,18 @@
 //! whenever the client gets an error. So both agree on the state of the transaction, and on what is skipped.
 
 mod own;
+mod reading;
 mod shortcuts;
 mod statements;
 
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use pactum_guards::lexer::Syntax;
 
 use self::own::Prepared;
 pub use self::own::Reply;
+use self::reading::LongQuery;
 use self::shortcuts::Begin;
 use self::statements::{Taken, begins_call};
 use super::block::{Block, End, Role};
@@ -26,6 +29,7 @@ use super::message::{Backend, Field, Frontend, Status};
 use super::names::Names;
 use super::savepoints::Name;
 use super::scan::{Function, Statement, scan};
+use super::snapshot::Replay;
 use super::wire::{self, Fault, HEAD, Reader, Report, put};
 
 /// The server's limits for the body of a message that carries data, and of any other.
@@ -65,12 +69,10 @@ pub enum Event {
     Clear,
     /// The gateway's own message is answered.
     Replied(Reply),
-    /// After [`Proxy::took_snapshot`]: the branch has no work yet, and its first statement has arrived.
-    FirstStatement,
-    /// A branch without work sets its level with this statement. Needs [`Proxy::level_is_set`] or [`Proxy::refuse`].
-    IsolationLevel(Arc<str>),
-    /// A rollback to a savepoint may have undone the guard of the branch.
-    Unguarded,
+    /// The branch must roll back, and run these statements in a new local transaction.
+    BeginAgain(Replay),
+    /// A rollback may have undone the settings and locks that mark the branch.
+    Unmarked,
     /// The COMMIT of a transaction that is no branch and must not write, because it is [strict](Proxy::is_strict) or
     /// could not catch up. It needs the same as a branch's.
     LocalCommit,
@@ -118,6 +120,11 @@ pub struct Proxy {
     pub(crate) may_be_shared: bool,
     /// Whether the next message of the client is a long call that has arrived in part.
     awaits_long_call: bool,
+    /// What the server has reported last.
+    pub(crate) syntax: Syntax,
+    long_query: Option<LongQuery>,
+    /// What the client gets instead of the server's error about a long Query.
+    long_refusal: Option<Report>,
     up: Rest,
     down: Rest,
     flow: Flow,
@@ -203,6 +210,11 @@ impl Proxy {
                 self.cancel_reason = None;
                 self.block.ready(Status::read(body))
             }
+            Backend::ParameterStatus => {
+                let mut setting = Reader(body);
+                self.syntax.set(setting.text().unwrap_or_default(), setting.text().unwrap_or_default());
+                None
+            }
             Backend::Error => {
                 self.note_server_failure(&owner, body);
                 self.replace_error(&owner, body);
@@ -231,7 +243,7 @@ impl Proxy {
         }
         let own = if let Owner::Refused(own) = owner { Some(&**own) } else { self.block.doom.as_ref() };
         let is_cancelled = |_: &Report| Report::read(body).field(Field::Sqlstate).as_deref() == Some("57014");
-        let cancel_reason = self.cancel_reason.take().filter(is_cancelled);
+        let cancel_reason = self.cancel_reason.take().filter(is_cancelled).or(self.long_refusal.take());
         if let Some(own) = own.or(cancel_reason.as_ref()) {
             self.down.is_hidden = Report::read(body).is("ERROR");
             if self.down.is_hidden {
@@ -268,14 +280,9 @@ impl Proxy {
         self.begin = Begin::MayBeDelayed;
     }
 
-    /// The new branch keeps one snapshot for all its statements.
-    pub fn took_snapshot(&mut self, is_serializable: bool) {
-        self.block.snapshot.taken(self.block.role == Some(Role::Joined), is_serializable);
-    }
-
-    /// Answers [`Event::IsolationLevel`].
-    pub fn level_is_set(&mut self) {
-        self.complete(b"SET\0");
+    /// The gateway's query has taken the snapshot of the new branch. `is_kept`: whether its level is above READ COMMITTED.
+    pub fn took_snapshot(&mut self, is_kept: bool) {
+        (self.block.snapshot.is_taken, self.block.snapshot.is_kept) = (true, is_kept);
     }
 
     /// The body of the held message, if that is a Query.
@@ -316,7 +323,11 @@ impl Protocol for Proxy {
             let Some((kind, length)) = wire::head(&self.from_server)? else { break };
             let needed = if matches!(
                 kind,
-                Backend::CommandComplete | Backend::ReadyForQuery | Backend::Error | Backend::Notice
+                Backend::CommandComplete
+                    | Backend::ReadyForQuery
+                    | Backend::Error
+                    | Backend::Notice
+                    | Backend::ParameterStatus
             ) || !self.flow.is_for_client()
             {
                 length.min(LOOK_MAX)
@@ -334,7 +345,7 @@ impl Protocol for Proxy {
                 return event;
             }
         }
-        while self.to_server.len() < BUFFER_MAX && self.up.pass(&mut self.from_client, &mut self.to_server) {
+        while self.to_server.len() < BUFFER_MAX && self.pass_up() {
             if self.held.is_some() || self.reply.is_some() || self.flow.is_full() || self.flow.awaits_begin()
             {
                 break;
@@ -343,28 +354,7 @@ impl Protocol for Proxy {
                 self.block.must_be_cleared = !self.settle();
                 return Ok((!self.block.must_be_cleared).then_some(Event::Clear));
             }
-            if self.block.is_unguarded && !self.flow.is_deaf() {
-                if !self.settle() {
-                    break;
-                }
-                if self.block.status == Status::Open {
-                    self.block.guards();
-                    return Ok(Some(Event::Unguarded));
-                }
-            }
             let Some((kind, length)) = wire::head(&self.from_client)? else { break };
-            if self.block.snapshot.must_be_renewed
-                && matches!(kind, Frontend::Query | Frontend::Parse | Frontend::Bind | Frontend::FunctionCall)
-                && !self.flow.is_deaf()
-            {
-                if !self.settle() {
-                    break;
-                }
-                self.block.snapshot.must_be_renewed = false;
-                if self.block.status == Status::Open {
-                    return Ok(Some(Event::FirstStatement));
-                }
-            }
             let Some(needed) = self.arrived(kind, length)? else { break };
             self.send_delayed_begin();
             let input = std::mem::take(&mut self.from_client);
@@ -382,6 +372,10 @@ impl Protocol for Proxy {
                 Taken::Waits => {
                     self.up = Rest::default();
                     break;
+                }
+                Taken::Before(event) => {
+                    self.up = Rest::default();
+                    return Ok(Some(event));
                 }
                 Taken::Held(event) => {
                     self.up.pass(&mut self.from_client, &mut self.to_server);

@@ -36,8 +36,8 @@ pub(super) struct Savepoints {
     named: Vec<Name>,
     /// How many may be older than the last `pactum.turn`, and so enclose work in another database.
     pub(super) around_turn: usize,
-    /// How many may be older than the branch's guard, and than its last `include`.
-    pub(super) around_guard: usize,
+    /// How many may be older than the branch's marks, and than its last `include`.
+    pub(super) around_marks: usize,
     pub(super) around_include: usize,
 }
 
@@ -58,7 +58,7 @@ impl Savepoints {
             Some(place) => self.named.truncate(place),
             None => self.only_count(self.depth().saturating_sub(1)),
         }
-        self.around_guard = self.around_guard.min(self.depth());
+        self.around_marks = self.around_marks.min(self.depth());
         self.around_turn = self.around_turn.min(self.depth());
         self.around_include = self.around_include.min(self.depth());
     }

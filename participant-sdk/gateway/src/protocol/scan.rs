@@ -1,7 +1,7 @@
 //! Recognises a text that is a single COMMIT, ROLLBACK, statement about a savepoint, or call of Pactum.
 //!
-//! It may miss one: the server then refuses the statement, since it has no such function, and since a branch has a guard
-//! against COMMIT. It must never see one where the server would not. So it gives up at everything that depends on a
+//! It may miss one: the server then refuses a call, since it has no such function, and the lexer refuses the end of a
+//! branch. It must never see one where the server would not. So it gives up at everything that depends on a
 //! setting or an encoding, such as a backslash in a string.
 
 use pactum_proto::headers::is_traceparent;
@@ -200,15 +200,6 @@ pub(super) fn is_begin(text: &[u8]) -> bool {
     }
     while text.sign(b",") || OTHERS.into_iter().chain(MODES).any(|word| text.word(word)) {}
     text.ends()
-}
-
-/// Whether the text is `SET TRANSACTION ISOLATION LEVEL …` alone, and if so, whether that level is REPEATABLE READ.
-pub(super) fn isolation_level(text: &[u8]) -> Option<bool> {
-    let mut text = Text(text);
-    ["set", "transaction", "isolation", "level"].into_iter().all(|word| text.word(word)).then_some(())?;
-    let is_repeatable_read = text.word("repeatable");
-    while text.sign(b",") || MODES.into_iter().any(|word| text.word(word)) {}
-    text.ends().then_some(is_repeatable_read)
 }
 
 /// The rest of a text. A method that finds nothing takes only blanks and comments.

@@ -104,7 +104,6 @@ impl<D: Dialect> Session<D> {
         if let Err(JoinError::Branch(BranchError::NotEnlisted(_))) = joined
             && let Some(Ok(other)) = begin.into_future().now_or_never()
             && other.id().incarnation != root.id().incarnation
-            && D::may_lend_again(&mut self.link).await
         {
             (joined, root) = (self.lend(other.context(), branches).await, other);
         }
@@ -159,7 +158,7 @@ impl<D: Dialect> Session<D> {
                 self.link.proxy.block().caught_up();
                 Ok(String::from("ok"))
             }
-            Err(problem) if D::forbid_commit(self).await => {
+            Err(problem) if D::sees_commit(self) => {
                 let problem = problem.replace(|letter: char| !letter.is_ascii(), "?");
                 self.link.proxy.block().behind = Some(problem.clone());
                 Ok(problem)

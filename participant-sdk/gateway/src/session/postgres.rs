@@ -6,7 +6,7 @@ use std::time::Duration;
 use pactum::application::Commit;
 use pactum::context::TIME_LEFT_MAX;
 use pactum::resource::postgres::driver::Session as _;
-use pactum::resource::postgres::{JoinError, LentBranch, Position};
+use pactum::resource::postgres::{JoinError, LentBranch, Position, Returned};
 use pactum::{AbortKind, AbortReason, CommitOrder, Context};
 use pactum_guards::session::POOLER_CURE;
 use pactum_timers::gateway::CLEAR_WITHIN;
@@ -21,13 +21,9 @@ use crate::link::Link;
 use crate::metrics::Ending;
 use crate::outcome::list;
 use crate::protocol::scan::Function;
-use crate::protocol::{ALLOW_WRITES, Event, Protocol as _, Proxy, Report, Role};
+use crate::protocol::{ALLOW_WRITES, Event, Protocol as _, Proxy, Replay, Report, Role};
 use crate::refusals;
 use crate::snapshot::snapshot;
-
-/// Makes the server refuse a COMMIT that the gateway does not see, as the guard of a branch does.
-const FORBID_COMMIT: &str = "DECLARE pactum_behind CURSOR WITH HOLD FOR \
-    SELECT pg_catalog.current_setting('pactum: this database is behind, so send COMMIT as a statement of its own')";
 
 /// What a session of PostgreSQL has beyond the common state.
 pub(crate) struct AtPostgres {
@@ -103,15 +99,9 @@ impl Dialect for AtPostgres {
         Err(JoinError::Elsewhere(problem))
     }
 
-    async fn may_lend_again(link: &mut Link<Proxy>) -> bool {
-        link.commands(&["CLOSE pactum_guard"]).await.is_ok()
-    }
-
     fn opened(proxy: &mut Proxy, branch: &LentBranch, role: Role) {
         proxy.joined(role);
-        if branch.keeps_snapshot() {
-            proxy.took_snapshot(branch.is_serializable());
-        }
+        proxy.took_snapshot(branch.keeps_snapshot());
     }
 
     fn names(branch: &LentBranch) -> [&str; 2] {
@@ -126,10 +116,8 @@ impl Dialect for AtPostgres {
         Ok(())
     }
 
-    async fn forbid_commit(session: &mut Session<Self>) -> bool {
-        let link = &mut session.link;
-        link.proxy.is_in_transaction()
-            && (link.proxy.block().behind.is_some() || link.commands(&[FORBID_COMMIT]).await.is_ok())
+    fn sees_commit(session: &Session<Self>) -> bool {
+        session.link.proxy.is_in_transaction()
     }
 
     fn could_be_last(branch: &LentBranch) -> bool {
@@ -169,7 +157,7 @@ impl Session<AtPostgres> {
                 tracing::error!(
                     database = self.served.name(),
                     transaction,
-                    "a client has closed the guard of its branch and committed it alone: the databases may disagree"
+                    "a client has committed its branch alone: the databases may disagree"
                 );
                 if let Some(open) = self.open.take() {
                     self.served.escapes.note(open.context.id());
@@ -179,37 +167,30 @@ impl Session<AtPostgres> {
                 return Break(refusals::escaped());
             }
             Event::Clear => return self.clear().await,
-            Event::FirstStatement | Event::Unguarded => {
-                let Some(Open { branch, .. }) = &self.open else { return Continue(()) };
-                let link = &mut self.link;
-                let marking =
-                    if event == Event::Unguarded { branch.mark_again(link) } else { branch.restart(link) };
-                if let Err(error) = marking.await {
+            Event::BeginAgain(replay) => return self.begin_again(&replay).await,
+            Event::Unmarked => {
+                if let Some(open) = &self.open
+                    && let Err(error) = open.branch.mark_again(&mut self.link).await
+                {
                     return Break(refusals::not_joined(&error));
                 }
             }
-            Event::IsolationLevel(statement) => return self.set_level(&statement).await,
             Event::Replied(_) => {}
         }
         Continue(())
     }
 
-    /// The call has run a query, so only a new local transaction accepts the statement.
-    async fn set_level(&mut self, statement: &str) -> Step {
-        if let Err(error) = self.link.commands(&["ROLLBACK AND CHAIN", statement]).await {
-            let Some(sent) = self.link.error.take() else {
-                return Break(refusals::unavailable(&error.to_string()));
-            };
-            self.link.proxy.refuse(sent);
-            return Continue(());
-        }
-        if let Some(open) = &self.open
-            && let Err(error) = open.branch.mark_again(&mut self.link).await
-        {
-            return Break(refusals::not_joined(&error));
-        }
-        self.link.proxy.level_is_set();
-        Continue(())
+    /// Gives a branch that has only made settings a local transaction without a snapshot.
+    async fn begin_again(&mut self, replay: &Replay) -> Step {
+        let Some(Open { branch, .. }) = &self.open else { return Continue(()) };
+        let link = &mut self.link;
+        let failed = |error: pactum::SqlError| refusals::unavailable(&error.to_string());
+        let begun = async {
+            link.commands(&["ROLLBACK AND CHAIN"]).await.map_err(failed)?;
+            branch.set_again(link).await.map_err(|error| refusals::not_joined(&error))?;
+            if replay.texts.is_empty() { Ok(()) } else { link.replay(replay).await.map_err(failed) }
+        };
+        begun.await.map_or_else(Break, Continue)
     }
 
     /// `flaw`: why the branch cannot commit.
@@ -240,7 +221,8 @@ impl Session<AtPostgres> {
             (Some(_), 1) => Position::First,
             (Some(_), _) if order == Some(CommitOrder::None) => Position::First,
             (None, _) if managed.is_some_and(Managed::commits_with_root) => Position::BesideRoot,
-            _ => Position::Any,
+            (Some(_), _) => Position::Root,
+            (None, _) => Position::Joined,
         };
         let deciding = async {
             Some(decide(order.into_iter().fold(root.take()?.commit(), Commit::order), &context).await)
@@ -254,11 +236,20 @@ impl Session<AtPostgres> {
         };
         let (ending, result) = decided.unwrap_or((Ending::Prepared, Ok(None)));
         self.served.metrics.ended(ending);
+        if returned == Returned::Open {
+            let end = if result.is_ok() { "COMMIT" } else { "ROLLBACK" };
+            let ended = timeout(CLEAR_WITHIN.get(), self.link.commands(&[end])).await;
+            // Only a transaction without other branches can still be told that it has failed.
+            if position == Position::Alone && result.is_ok() && !matches!(ended, Ok(Ok(()))) {
+                let error = self.link.error.take().unwrap_or_else(refusals::lost);
+                return self.fail_commit(error).await;
+            }
+        }
         let is_lost = self.link.is_lost() || self.link.proxy.is_in_transaction();
         match result {
             Ok(warning) => self.link.proxy.committed(warning.as_ref()),
-            // A rollback would have undone the settings, and the client expects that.
-            Err(error) if ending == Ending::Unknown || returned.has_other_settings || is_lost => {
+            // A rollback would have undone the branch's settings, and the session's next user expects that.
+            Err(error) if ending == Ending::Unknown || returned == Returned::Prepared || is_lost => {
                 return Break(error);
             }
             Err(error) => self.link.proxy.refuse(error),
@@ -270,16 +261,11 @@ impl Session<AtPostgres> {
     async fn commit_without_writes(&mut self) -> Step {
         let behind =
             self.link.proxy.block().behind.as_deref().map(|problem| refusals::aborted_for(problem, false));
-        // A rollback to a savepoint may have closed it.
-        let guard = "SELECT 1 FROM pg_catalog.pg_cursors WHERE name = 'pactum_behind'";
-        let has_guard =
-            behind.is_some() && self.link.query(guard, &[]).await.is_ok_and(|rows| !rows.is_empty());
-        let commit: &[&str] = if has_guard { &["CLOSE pactum_behind", "COMMIT"] } else { &["COMMIT"] };
         let written = self
             .link
             .query("SELECT 1 WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL", &[])
             .await;
-        if written.is_ok_and(|rows| rows.is_empty()) && self.link.commands(commit).await.is_ok() {
+        if written.is_ok_and(|rows| rows.is_empty()) && self.link.commands(&["COMMIT"]).await.is_ok() {
             self.link.proxy.committed(None);
             return Continue(());
         }

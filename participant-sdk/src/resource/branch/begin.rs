@@ -52,7 +52,7 @@ pub(super) async fn begin_new<D: Database>(
     if options.read_only && options.may_write_later {
         place.set_role(Role::Reader);
         context.note_reader();
-        options.is_checked_later = context.lessons().has(Lesson::ReaderSetsTransaction);
+        options.is_checked_later |= context.lessons().has(Lesson::ReaderSetsTransaction);
     }
 
     // Check whether the transaction has another local transaction in this database, such that one of the two would miss

@@ -2,15 +2,18 @@
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use pactum_guards::lexer::{Kind, Syntax, read};
 use sqlx::error::BoxDynError;
 use sqlx::{Database, Describe, Error, Execute, Executor, SqlStr};
 
 use super::Handle;
+use super::lending::Lent;
 use super::stream::Step;
+use crate::context::Context;
 use crate::resource::turn::Purpose;
 
 /// A query that borrows nothing, so that a task can run it.
-struct Owned<DB: Database> {
+pub(super) struct Owned<DB: Database> {
     arguments: Result<Option<DB::Arguments>, BoxDynError>,
     statement: Option<DB::Statement>,
     is_persistent: bool,
@@ -25,6 +28,24 @@ impl<DB: Database> Owned<DB> {
             is_persistent: query.persistent(),
             sql: query.sql(),
         }
+    }
+
+    /// The handle that runs it. A reader usually works inside a savepoint, where `SET TRANSACTION` would fail.
+    fn on(&self, mut handle: Handle<DB>) -> Handle<DB> {
+        let sets_mode = || read(self.sql.as_str().as_bytes(), Syntax::default()).first == Some(Kind::Mode);
+        handle.options.is_checked_later = handle.options.read_only && DB::NAME == "PostgreSQL" && sets_mode();
+        handle
+    }
+
+    /// Refuses a query that would end the local transaction. The transaction then aborts, since the program may ignore the
+    /// error, and believe that its work is undone.
+    pub(super) async fn admit(self, lent: &mut dyn Lent<DB>, context: &Context) -> Result<Self, Error> {
+        let Some(statement) = lent.refusal(self.sql.as_str()).await? else { return Ok(self) };
+        let problem = format!(
+            "{statement} is refused: do not commit here or roll back, inside a global transaction; use a savepoint"
+        );
+        context.set_rollback_only(&problem);
+        Err(Error::InvalidArgument(problem))
     }
 }
 
@@ -59,7 +80,8 @@ macro_rules! executor {
             where
                 E: 'q + Execute<'q, DB>,
             {
-                $owned(self).stream(Owned::new(query))
+                let query = Owned::new(query);
+                query.on($owned(self)).stream(query)
             }
 
             fn fetch_optional<'e, 'q: 'e, E>(self, query: E) -> BoxFuture<'e, Result<Option<DB::Row>, Error>>
@@ -67,7 +89,14 @@ macro_rules! executor {
                 E: 'q + Execute<'q, DB>,
             {
                 let query = Owned::new(query);
-                Box::pin($owned(self).run(Purpose::Statement, |lent| lent.connection().fetch_optional(query)))
+                let handle = query.on($owned(self));
+                let context = handle.context.clone();
+                Box::pin(handle.run(Purpose::Statement, |lent| {
+                    Box::pin(async move {
+                        let query = query.admit(lent, &context).await?;
+                        lent.connection().fetch_optional(query).await
+                    })
+                }))
             }
 
             fn prepare_with<'e>(

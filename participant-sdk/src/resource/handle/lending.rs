@@ -50,6 +50,10 @@ pub(in crate::resource) trait Lent<DB: sqlx::Database>: Any + Send {
 
     fn borrow(&self) -> &DB::Connection;
 
+    /// See [`Database::refusal`].
+    #[cfg(feature = "executor")]
+    fn refusal<'a>(&'a mut self, text: &'a str) -> BoxFuture<'a, Result<Option<&'static str>, sqlx::Error>>;
+
     /// See [`Branch::use_noter`].
     #[cfg(feature = "executor")]
     fn use_noter(&self) -> Box<dyn Fn() + Send>;
@@ -98,7 +102,7 @@ impl<D: Database> Reserved for Turn<D> {
 impl<D: Database> Lent<D::Sqlx> for Branch<D> {
     fn connection(&mut self) -> &mut <D::Sqlx as sqlx::Database>::Connection {
         self.note_use();
-        D::of_sqlx(self.local_for_statements().connection())
+        D::of_sqlx(self.local_for_statements().connection_for_seen())
     }
 
     fn borrow_mut(&mut self) -> &mut <D::Sqlx as sqlx::Database>::Connection {
@@ -107,6 +111,11 @@ impl<D: Database> Lent<D::Sqlx> for Branch<D> {
 
     fn borrow(&self) -> &<D::Sqlx as sqlx::Database>::Connection {
         D::of_sqlx_shared(self)
+    }
+
+    #[cfg(feature = "executor")]
+    fn refusal<'a>(&'a mut self, text: &'a str) -> BoxFuture<'a, Result<Option<&'static str>, sqlx::Error>> {
+        D::refusal(Lent::connection(self), text)
     }
 
     #[cfg(feature = "executor")]

@@ -109,20 +109,6 @@ impl<DB: Database> Handle<DB> {
         self.context.handles().note_statement(self.database.resource(), is_doomed);
         lent.hand_back();
         self.context.catch_up_where_held().await;
-        result.map_err(|error| self.explain(error))
-    }
-
-    /// Names the cure for a `SET TRANSACTION`. For a reader, `atomic` needs the server's own error, to run it again in
-    /// another way.
-    fn explain(&self, error: Error) -> Error {
-        const ACTIVE_TRANSACTION: &str = "25001";
-        let code = error.as_database_error().and_then(sqlx::error::DatabaseError::code);
-        if self.options.read_only || code.as_deref() != Some(ACTIVE_TRANSACTION) {
-            return error;
-        }
-        Error::InvalidArgument(format!(
-            "{error}. The statements of a handle run in a transaction that has begun: choose its mode with `on_with`, \
-             as in `on_with(&tx, BeginOptions::new().serializable())`"
-        ))
+        result
     }
 }

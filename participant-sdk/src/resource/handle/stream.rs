@@ -10,10 +10,11 @@ use std::task::Poll;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use pactum_timers::sdk::TASKS_PATIENCE;
-use sqlx::{Database, Either, Error, Execute, Executor};
+use sqlx::{Database, Either, Error, Executor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
+use super::executor::Owned;
 use super::lending::Lent;
 use super::statement::{Outputs, Values};
 use super::{CancelGuard, Handle};
@@ -38,10 +39,7 @@ impl<DB: Database> Handle<DB>
 where
     for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
 {
-    pub(super) fn stream(
-        self,
-        query: impl Execute<'static, DB> + 'static,
-    ) -> BoxStream<'static, Result<Step<DB>, Error>> {
+    pub(super) fn stream(self, query: Owned<DB>) -> BoxStream<'static, Result<Step<DB>, Error>> {
         Box::pin(async_stream::try_stream! {
             self.refuse_misuse()?;
             let context = self.context.clone();
@@ -68,10 +66,11 @@ where
     async fn read(
         &self,
         lent: &mut dyn Lent<DB>,
-        query: impl Execute<'static, DB> + 'static,
+        query: Owned<DB>,
         job: &Weak<Job>,
         values: &Values<Output<DB>>,
     ) -> Result<(), Error> {
+        let query = query.admit(lent, &self.context).await?;
         let note_use = lent.use_noter();
         let mut steps = lent.connection().fetch_many(query).fuse();
         let mut room = None;

@@ -2,10 +2,10 @@
 //!
 //! | Step | Files |
 //! |---|---|
-//! | begin | `begin`, `opening`, `same_database`; `client_session` if the session belongs to a client of the gateway |
-//! | work | `borrowed` is what the service holds; `guard` refuses a COMMIT by hand; `required`; `server_wait` catches up |
-//! | vote | `probe` and `settings` check the work; then `prepare`, or `last` with `deciders`, or `marker` for a single branch; `then` |
-//! | end | `finish`, with `end_command` and `end_limits`; `rollback` before the vote |
+//! | begin | `begin`, `opening`, `marks`, `settings`, `same_database`; `client_session` if the session belongs to a client of the gateway |
+//! | work | `borrowed` is what the service holds; `seen` and `guard` refuse a COMMIT by hand; `required`; `server_wait` catches up |
+//! | vote | `probe` checks the work; then `role` and `prepare`, or `last` with `deciders`, or `marker` for a single branch; `then` |
+//! | end | `finish`, with `end_command` and `end_limits`; `held` keeps the session until then; `rollback` before the vote |
 //!
 //! # What is checked, and how often
 //!
@@ -28,20 +28,19 @@
 //! | In each transaction | The fault that it prevents |
 //! |---|---|
 //! | begin: a list of the prepared branches, if another database was used | A lock there is free before the rows that it guards here are visible. |
-//! | begin: a cursor that fails at a COMMIT | The service commits one database alone. |
+//! | a raw connection: a cursor that fails at a COMMIT | The service commits one database alone. |
 //! | begin: the session becomes read-only | Statements after a ROLLBACK commit by themselves. |
-//! | begin: `application_name` | A deadlock across databases is not found, or a wait is not cancelled. |
-//! | begin: three time limits | A stopped service keeps its locks, or a wait outlasts the deadline. |
+//! | begin: locks that name the session | A deadlock across databases is not found, or a wait is not cancelled. |
+//! | begin: the limit for idle sessions | A stopped service keeps its locks. |
 //! | vote: `pactum.branch` is as the begin has set it | Another local transaction is prepared in place of the branch. |
 //! | vote: a savepoint | PREPARE reports success for a transaction that has failed or ended. |
 //! | vote: the xid, and without one the locks | A branch with effects votes read-only. |
 //! | vote: the present role | The branch belongs to a role as which it cannot be ended. |
-//! | vote: a hash of the settings | The pool's next user gets the branch's role or schema. |
 //! | vote: `synchronous_commit`, `statement_timeout` and `client_min_messages` are set | A yes vote has not reached the disk or the standby. |
 //! | vote: the isolation level | The snapshot is older than a lock, or hides the log's fence. |
 //! | after the PREPARE: the WAL position | After a restore, a reused xid is taken for the branch. |
 //! | last branch: foreign servers and temporary tables | A foreign server commits alone, or a table stays in the pool. |
-//! | last branch: deferrable constraints | The work waits for a lock, or is refused, after its yes vote. |
+//! | last branch: deferrable constraints and triggers | The work waits for a lock, or is refused, after its yes vote. |
 //! | last branch: whether there is a synchronous standby | A driver that shows no warnings misses a cancelled wait. |
 //! | last branch: the limit for idle sessions is set | The service's own limit ends a branch that has voted. |
 //! | last branch: the log's lock, fence and floor | A coordinator commits after it was replaced, or a forgotten transaction commits. |
@@ -57,6 +56,7 @@ pub(super) mod end_command;
 pub(super) mod end_limits;
 pub(super) mod finish;
 pub(super) mod guard;
+pub(super) mod held;
 pub(super) mod last;
 pub(super) mod marker;
 pub(super) mod marks;
@@ -64,8 +64,11 @@ pub(super) mod opening;
 pub(super) mod prepare;
 pub(super) mod probe;
 pub(super) mod required;
+pub(super) mod role;
 pub(super) mod rollback;
 pub(super) mod same_database;
+#[cfg(feature = "executor")]
+pub(super) mod seen;
 pub(super) mod server_wait;
 pub(super) mod settings;
 pub(super) mod then;

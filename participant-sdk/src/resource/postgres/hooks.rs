@@ -116,18 +116,24 @@ impl Database for Inner {
             .sum()
     }
 
+    #[cfg(feature = "executor")]
+    fn refusal<'a>(
+        connection: &'a mut sqlx::PgConnection,
+        text: &'a str,
+    ) -> futures::future::BoxFuture<'a, Result<Option<&'static str>, sqlx::Error>> {
+        Box::pin(super::branch::seen::refusal(connection, text))
+    }
+
     fn is_doomed_by(error: &sqlx::Error) -> bool {
         has_conflict(error)
     }
 
     async fn check(&self, local: &mut LocalTransaction) -> Result<Probe, AbortReason> {
         if !local.declared.is_empty() {
-            // An earlier check may have lifted the time limits.
             Box::pin(local.begin_part(local.deadline, local.options, true)).await?;
             // In a box, since the future is large.
             Box::pin(in_transaction::run_declared(local)).await?;
         }
-        local.has_lifted_limits = true;
         probe::probe(self, local).await
     }
 
@@ -204,6 +210,7 @@ impl Resource for Inner {
         decided: &Evidence,
         prepared: Option<&Evidence>,
     ) -> Result<BranchOutcome, HookError> {
+        self.held.end(&branch.name, true);
         // It was committed with the record.
         if decided.is_of_last_branch() {
             return Ok(BranchOutcome::Committed);
@@ -219,6 +226,7 @@ impl Resource for Inner {
         branch: &BranchContext,
         prepared: Option<&Evidence>,
     ) -> Result<BranchOutcome, HookError> {
+        self.held.end(&branch.name, false);
         if prepared.is_some_and(Evidence::is_of_last_branch) {
             last::withdraw(self, branch).await;
             return Ok(BranchOutcome::Aborted);

@@ -7,12 +7,10 @@
 //! |---|---|---|
 //! | settings and usual time limits | read again every second | read once (`statements.rs`) |
 //! | no writes after a rollback | three statements in each branch | the session is read-only all the time |
-//! | the branch's name and time limits | five statements | one prepared call |
+//! | the locks that name the session | a query that is planned each time | a prepared call |
 //! | the list of prepared branches, for the waiting rule | a round trip on another connection | part of that call |
 //! | the check at the vote | a round trip | sent with the PREPARE (`vote.rs`) |
 //! | the return to the pool | an empty transaction, its rollback, and a ping | its advisory locks are released |
-//!
-//! The time limits are still set in each transaction, since they depend on its deadline.
 
 pub(super) mod options;
 pub(super) mod separate_checks;

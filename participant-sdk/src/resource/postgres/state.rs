@@ -90,6 +90,7 @@ pub(super) struct Inner {
     /// Set by the first check that found no fault.
     pub(super) passed: OnceLock<()>,
     pub(super) throwaway: Throwaway,
+    pub(super) held: super::branch::held::Held,
     pub(super) settings: Mutex<Settings>,
 }
 
@@ -156,6 +157,7 @@ impl Inner {
             last_connections: OnceLock::new(),
             passed: OnceLock::new(),
             throwaway: Throwaway::default(),
+            held: super::branch::held::Held::default(),
             settings: Mutex::default(),
         }
     }

@@ -204,7 +204,8 @@ impl Client {
             None => error.to_string(),
         };
         if self.hidden {
-            let hide = sqlx::query("SET LOCAL application_name = 'hidden'");
+            let hide =
+                sqlx::query("SELECT pg_advisory_unlock_all(), set_config('lock_timeout', '27s', true)");
             hide.execute(&mut *branch).await.map_err(describe)?;
         }
         let update = sqlx::query(UPDATE).bind(amount).bind(account);

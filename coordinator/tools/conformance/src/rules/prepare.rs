@@ -126,9 +126,7 @@ async fn lost_session(stage: &Stage) -> Checked {
     let transaction = Transaction::begin(stage);
     let branch = transaction.open_work().await?;
     if !stage.database()?.terminate(&transaction.application_name(&branch)).await? {
-        return Err(Problem::NotChecked(
-            "the session of the work was not found by its application_name".into(),
-        ));
+        return Err(Problem::NotChecked("the session of the work was not found by its name".into()));
     }
     transaction.did("the session of the work is terminated");
     transaction.no(&branch).await

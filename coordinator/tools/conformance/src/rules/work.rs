@@ -101,7 +101,7 @@ pub(super) const RULES: &[Rule] = &[
     },
     Rule {
         name: "application-name",
-        meaning: "The session of the work has the transaction and the branch in its application_name",
+        meaning: "The session of the work has the transaction and the branch in its application_name, or in its locks",
         section: SECTION,
         needs: Needs::Database,
         check: |stage| Box::pin(application_name(stage)),
@@ -247,9 +247,9 @@ async fn application_name(stage: &Stage) -> Checked {
     let transaction = Transaction::begin(stage);
     let branch = transaction.open_work().await?;
     let expected = transaction.application_name(&branch);
-    let names = stage.database()?.application_names().await?;
+    let names = stage.database()?.session_names().await?;
     let seen = format!("the sessions of this database have the names {names:?}");
-    expect(names.contains(&expected), format!("a session with the application_name {expected:?}"), seen)
+    expect(names.contains(&expected), format!("a session with the name {expected:?}"), seen)
 }
 
 async fn time_limit(stage: &Stage) -> Checked {

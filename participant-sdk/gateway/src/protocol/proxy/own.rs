@@ -97,16 +97,20 @@ fn lossy_text(bytes: &[u8]) -> String {
 impl Proxy {
     /// Runs commands of the gateway, up to the first that fails. [`Replied`](super::Event::Replied) follows.
     pub fn run<'a>(&mut self, commands: impl Iterator<Item = &'a str>) {
-        self.reply = Some(Reply::default());
         if matches!(self.held, Some(Held::Query(_))) {
             // This costs the server less, and the client's own Query would end its unnamed statement too.
-            let text = commands.collect::<Vec<_>>().join("; ");
-            return self.send(Frontend::Query, &[text.as_bytes(), &[0]], &Owner::Gateway);
+            return self.run_as_query(&commands.collect::<Vec<_>>().join("; "));
         }
+        self.reply = Some(Reply::default());
         for command in commands {
             self.run_once(command, &[], &Owner::Gateway);
         }
         self.send(Frontend::Sync, &[], &Owner::Gateway);
+    }
+
+    pub(super) fn run_as_query(&mut self, text: &str) {
+        self.reply = Some(Reply::default());
+        self.send(Frontend::Query, &[text.as_bytes(), &[0]], &Owner::Gateway);
     }
 
     /// The same for one query that comes often. Its parameters are text.

@@ -1,15 +1,13 @@
 //! Finds out which statement a message of the client runs, and holds it if it needs the gateway.
 
+use super::reading::{meaning_of, refusal};
 use super::{ALLOW_WRITES, Event, Held, Proxy};
 use crate::protocol::common::{Protocol as _, too_long};
 use crate::protocol::flow::Owner;
 use crate::protocol::message::{Frontend, Object, Status};
 use crate::protocol::names::{Meaning, Names, Undo, Value};
 use crate::protocol::savepoints::{Name, Savepoints};
-use crate::protocol::scan::{
-    Function, Statement, Verb, beginning, deallocated, is_begin, is_ping, isolation_level, scan,
-};
-use crate::protocol::snapshot::Snapshot;
+use crate::protocol::scan::{Function, Statement, Verb, beginning, deallocated, is_begin, is_ping, scan};
 use crate::protocol::wire::{Reader, Report, put};
 
 /// What the server has instead of a call. It runs only if the gateway has missed the Execute, and then fails.
@@ -23,6 +21,8 @@ pub(super) enum Taken {
     Passed,
     Waits,
     Held(Event),
+    /// The message is taken again after this event.
+    Before(Event),
 }
 
 /// Whether a message that begins like this has the argument of a call.
@@ -66,18 +66,6 @@ impl Proxy {
             self.up.is_hidden = true;
             return Taken::Held(Event::Ping);
         }
-        if kind == Frontend::Query
-            && self.flow.only_begins()
-            && self.down.bytes == 0
-            && let Some(is_repeatable_read) = text.and_then(isolation_level)
-        {
-            self.block.snapshot.sets_level = true;
-            if self.block.can_begin_again() {
-                self.hold(kind, first, body);
-                self.block.snapshot = Snapshot::at_level(is_repeatable_read);
-                return Taken::Held(Event::IsolationLevel(String::from_utf8_lossy(first).into()));
-            }
-        }
         let statement = if is_whole { text.and_then(scan) } else { cut_call(kind, body) };
         if kind == Frontend::Parse && matches!(statement, Some(Statement::Call(_))) {
             if body.len() > PIPELINED_MAX && !self.flow.is_deaf() && !self.settle() {
@@ -96,11 +84,39 @@ impl Proxy {
                 self.run_once(ALLOW_WRITES, &[], &Owner::Nobody);
             }
         }
-        let runs = match kind {
-            Frontend::Query => statement.map(|statement| Meaning::of(statement, text)),
-            Frontend::Execute => self.portals.get(first).filter(|_| reader.0.len() == 4),
+        if kind == Frontend::Query
+            && statement.is_none()
+            && let Some(taken) = self.watch_query(body, text)
+        {
+            return taken;
+        }
+        let meaning = match (kind, statement) {
+            (Frontend::Query | Frontend::Parse, Some(statement)) => Some(Meaning::of(statement, text)),
+            (Frontend::Query, None) if self.block.snapshot.has_query => None,
+            // `watch_query` has dealt with its end.
+            (Frontend::Query, None) => {
+                text.and_then(|text| meaning_of(text, true, self.syntax)).filter(|it| !it.may_end())
+            }
+            (Frontend::Parse, None) => meaning_of(text.unwrap_or(reader.0), is_whole, self.syntax),
+            (Frontend::Bind, _) => { reader }.text().and_then(|statement| self.statements.get(statement)),
+            (Frontend::Execute, _) => self.portals.get(first).filter(|_| reader.0.len() == 4),
             _ => None,
         };
+        let is_statement = matches!(
+            kind,
+            Frontend::Query | Frontend::Parse | Frontend::Bind | Frontend::Execute | Frontend::FunctionCall
+        );
+        if is_statement
+            && let Some(taken) = self.make_ready(meaning.as_ref(), text.filter(|_| kind == Frontend::Query))
+        {
+            self.long_query = None;
+            return taken;
+        }
+        let is_run = matches!(kind, Frontend::Query | Frontend::Execute);
+        let runs = meaning.clone().filter(|_| is_run).map(|meaning| match meaning {
+            Meaning::Executes(ref name) => self.executes_ending(name).map_or(meaning, Meaning::Ends),
+            meaning => meaning,
+        });
         let runs = runs.filter(|_| !self.flow.is_deaf());
         if let Some(meaning) = runs.as_ref().filter(|meaning| self.matters(meaning)) {
             if !(self.may_follow_at_once(kind, meaning) || self.settle()) {
@@ -113,9 +129,12 @@ impl Proxy {
             // So its tag is not taken for that of a ROLLBACK TO.
             self.block.savepoints = Savepoints::default();
         }
-        let undo = self.note_names(kind, first, statement, text, reader);
+        if is_statement && !self.flow.is_deaf() {
+            self.note_sent(meaning.as_ref(), is_run);
+        }
+        let undo = self.note_names(kind, first, statement, meaning, reader);
         self.flow.sent(kind, Owner::Client, undo, &mut self.statements);
-        if let Some(Meaning::Savepoint(_, name)) = runs {
+        if let Some(Meaning::Savepoint(_, name, _)) = runs {
             self.flow.is_about(name);
         }
         if kind == Frontend::Query
@@ -194,8 +213,10 @@ impl Proxy {
                 is_branch || must_not_write && (may_change || self.block.status == Status::Open)
             }
             Meaning::RollBack => is_branch && (may_change || self.block.savepoints.depth() > 0),
-            Meaning::Savepoint(verb, _) => *verb != Verb::Define && self.block.doom.is_some(),
+            Meaning::Savepoint(verb, ..) => *verb != Verb::Define && self.block.doom.is_some(),
             Meaning::Call(..) => true,
+            Meaning::Ends(_) => self.is_watched(),
+            Meaning::Executes(_) | Meaning::Quiet(_) => false,
         }
     }
 
@@ -205,7 +226,7 @@ impl Proxy {
         kind: Frontend,
         first: &[u8],
         statement: Option<Statement<'_>>,
-        text: Option<&[u8]>,
+        meaning: Option<Meaning>,
         mut rest: Reader<'_>,
     ) -> Option<Box<Undo>> {
         match kind {
@@ -218,10 +239,10 @@ impl Proxy {
                     self.up.is_hidden = true;
                     put(&mut self.to_server, Frontend::Parse, &[first, &[0], &text, &[0], rest.0]);
                 }
-                return self.statements.set(first, statement.map(|statement| Meaning::of(statement, text)));
+                return self.statements.set(first, meaning);
             }
             Frontend::Bind => {
-                let meaning = rest.text().and_then(|statement| self.statements.get(statement));
+                let _statement = rest.text();
                 self.portals.set(first, meaning.map(|meaning| meaning.bound(rest)));
             }
             Frontend::Close => {
@@ -251,7 +272,7 @@ impl Proxy {
         }
     }
 
-    fn hold(&mut self, kind: Frontend, portal: &[u8], body: &[u8]) {
+    pub(super) fn hold(&mut self, kind: Frontend, portal: &[u8], body: &[u8]) {
         self.up.is_hidden = true;
         if kind == Frontend::Query {
             self.portals.set(b"", None);
@@ -276,8 +297,10 @@ impl Proxy {
             Meaning::Commit | Meaning::RollBack => return Some(Event::Commit(self.block.flaw())),
             // The savepoints have gone with the aborted work. Frameworks lose track of their transaction if they cannot
             // unwind. At the server it stays failed, so nothing else can run or commit.
-            Meaning::Savepoint(Verb::Release, _) => self.complete(b"RELEASE\0"),
+            Meaning::Savepoint(Verb::Release, ..) => self.complete(b"RELEASE\0"),
             Meaning::Savepoint(..) => self.complete(b"ROLLBACK\0"),
+            Meaning::Ends(statement) => self.refuse(refusal(statement)),
+            Meaning::Executes(_) | Meaning::Quiet(_) => unreachable!("these do not matter"),
             Meaning::Call(_, Value::Parameter, _) => {
                 self.refuse(Report::error("42P02", "there is no parameter $1"));
             }

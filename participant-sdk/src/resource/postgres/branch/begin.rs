@@ -13,15 +13,15 @@ use std::time::{Duration, Instant};
 
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
-use pactum_guards::statistics::Tracking;
-use pactum_timers::sdk::{ABANDONED_GRACE, ROLLBACK_TIME_MAX};
+use pactum_timers::sdk::ABANDONED_GRACE;
 use tokio::time::timeout;
 
 use super::guard::{CURSOR, Cursor, Guard};
-use super::opening::{Opening, READ_ONLY_PART, time_limits};
+use super::held::Ended;
+use super::opening::{Opening, READ_ONLY_PART, lock_timeout};
 use super::rollback::PlainRollback;
 use super::server_wait::{Watcher, wait_sql};
-use super::settings::{Before, Limits, Usual, milliseconds, rounded};
+use super::settings::{Before, Usual};
 use super::then::Then;
 use crate::context::Context;
 use crate::resource::ages::Age;
@@ -53,20 +53,13 @@ pub(crate) struct LocalTransaction {
     pub(crate) options: BeginOptions,
     /// The time at which the server ends this transaction at the latest.
     pub(crate) deadline: Instant,
-    /// A hash of the session's settings before the transaction, to detect changes by the service. See `settings.rs`.
-    pub(crate) settings: i64,
     /// The reason why the branch must vote no, if the database itself may have seen no error. For example, the service
     /// has dropped the future of a statement that takes a lock. See `required.rs`.
     pub(crate) unmet: Option<AbortReason>,
-    /// The session's time limits before the transaction.
-    limits: Limits,
-    /// Whether a part has had a lock timeout in its options. Each later part must then set its own.
+    /// The session's limit for lock waits before the transaction.
+    usual_lock_timeout: u32,
+    /// Whether the present part has a lock timeout in its options. The next part must then undo that.
     has_lock_timeout: bool,
-    /// Whether the check of `enlist` has lifted the time limits. Each later part must then set them again.
-    pub(crate) has_lifted_limits: bool,
-    /// Set if the extension `pg_stat_statements` records our `SET` commands, and would keep a separate entry for each
-    /// value of a time limit.
-    tracking: Option<Tracking>,
     /// Statements that the service has declared with `at_commit`. They run in this transaction when the branch votes.
     pub(crate) declared: Vec<Statement>,
     /// Whether this local transaction has no work yet, and only keeps a connection for statements that run at the vote.
@@ -87,8 +80,6 @@ pub(crate) struct LocalTransaction {
     /// The state of the commands that are sent ahead of the service's statements. It is behind a mutex, because some
     /// drivers run statements through a shared reference to the connection.
     ahead: Arc<Mutex<Ahead>>,
-    /// Whether the begin has shown that the session has the prepared statements of an owned session.
-    has_statements: bool,
     user: Option<Context>,
     _age: Age,
 }
@@ -98,12 +89,14 @@ pub(crate) struct LocalTransaction {
 #[derive(Debug)]
 struct Ahead {
     cursor: Cursor,
-    /// The commands that began the transaction. They are kept only while the transaction has taken no snapshot and run
+    /// The commands that have set the transaction up. They are kept only while the transaction has taken no snapshot and run
     /// nothing else, because until then it can be restarted by sending them again.
     untouched_since: Option<Sql>,
     watcher: Option<Watcher>,
     /// Whether the service may have run a statement.
     was_used: bool,
+    /// Whether it began its work on a raw connection, so that the guard cursor has taken the snapshot.
+    is_cursor_first: bool,
 }
 
 impl LocalTransaction {
@@ -171,8 +164,7 @@ impl LocalTransaction {
 
     /// Declares the guard cursor, if it is needed and has not been declared yet. Call this before the service runs
     /// statements, and only while the connection is not waiting for an answer.
-    pub(crate) fn send_guard(&mut self) {
-        self.ahead().was_used = true;
+    pub(super) fn send_guard(&mut self) {
         if self.needs_cursor() && self.move_cursor(Cursor::Due, Cursor::InPart) {
             send_ahead(self.session().execute(CURSOR));
         }
@@ -207,7 +199,7 @@ impl LocalTransaction {
     /// Like `send_wait`, for a bare connection of sqlx on which the transaction has already run a statement.
     pub(in crate::resource::postgres) fn wait_sender(&self, inner: Arc<Inner>) -> WaitSender<Inner> {
         let (name, ahead, limit) = (self.name.clone(), Arc::clone(&self.ahead), self.statement_time_max());
-        let commands = wait_sql(limit, self.has_statements);
+        let commands = wait_sql(limit, self.owned_session().is_some());
         Box::new(move |connection, context, used| {
             let is_clear = clear_the_way(connection, limit);
             if is_clear {
@@ -221,17 +213,15 @@ impl LocalTransaction {
     /// Builds the SQL that waits for other transactions' commits, and the commands that must follow it. They form a
     /// single message, because sqlx does not send a second message before the first one is answered.
     fn wait_commands(&self, ahead: &Ahead) -> String {
-        let wait = wait_sql(self.statement_time_max(), self.has_statements);
+        let wait = wait_sql(self.statement_time_max(), self.owned_session().is_some());
         let mut commands = vec![wait.as_str()];
         // The wait takes the transaction's snapshot before the awaited commits are visible. So if the transaction has
         // done nothing yet, restart it after the wait to get a fresh snapshot.
-        if let Some((_begin, set_up)) =
-            ahead.untouched_since.as_ref().and_then(|sql| sql.as_str().split_once("; "))
-        {
+        if let Some(set_up) = &ahead.untouched_since {
             // Release the savepoint of a read-only part first. Otherwise the chained transaction would be read-only
             // too.
             commands.extend(self.in_part.then_some("RELEASE pactum_part"));
-            commands.extend(["ROLLBACK AND CHAIN", set_up]);
+            commands.extend(["ROLLBACK AND CHAIN", set_up.as_str()]);
         }
         commands.extend(self.is_guard_due(ahead).then_some(CURSOR));
         commands.join("; ")
@@ -250,7 +240,7 @@ impl LocalTransaction {
     }
 
     fn needs_cursor(&self) -> bool {
-        self.is_guarded_reader || !self.is_read_only()
+        self.session.how.guard.commit && (self.is_guarded_reader || !self.is_read_only())
     }
 
     /// The connection, for Pactum's own statements. Unlike `connection`, this does not declare the guard cursor.
@@ -261,7 +251,13 @@ impl LocalTransaction {
 
     /// The SQL that closes the guard cursor. The message that prepares or commits the transaction must start with it.
     pub(in crate::resource) fn unguarded(&self) -> Sql {
-        self.session.how.guard.lift()
+        // Closing the cursor by name would fail if the service has already run `CLOSE ALL`.
+        Sql::default().text(if self.ahead().cursor == Cursor::Due { "" } else { "CLOSE ALL; " })
+    }
+
+    /// Whether the snapshot was taken by the guard cursor, and not by a query of the program.
+    pub(crate) fn is_cursor_first(&self) -> bool {
+        self.ahead().is_cursor_first && !self.is_read_only()
     }
 
     /// What the resource has recorded about the session, if the resource has opened that session itself. `None` if it
@@ -272,7 +268,7 @@ impl LocalTransaction {
 
     /// The state in which the message that prepares or commits the transaction must leave the session.
     pub(crate) fn then(&self) -> Then {
-        if self.owned_session().is_some() { Then::Unlocked } else { Then::Open }
+        self.session.how.then
     }
 
     /// Marks the session to be closed after the transaction, instead of being reused.
@@ -290,47 +286,35 @@ impl LocalTransaction {
         sent.map(drop).map_err(|error| abort_reason(doing, &error))
     }
 
-    /// How long to wait for the answer to a statement. The server cancels statements at the transaction's deadline, so
+    /// How long to wait for the answer to a statement. Statements are cancelled at the transaction's deadline, so
     /// if no answer has come shortly after that, the connection is dead.
     pub(crate) fn statement_time_max(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now()).saturating_add(ABANDONED_GRACE.get())
     }
 
-    /// Returns the session to the pool. Call this after the message that prepared or committed the branch, which must
-    /// have left the session in the state that [`then`](Self::then) names.
-    ///
-    /// `settings` is the hash of the session's settings after the branch, or `None` if they cannot have changed. If the
-    /// hash differs from the one before the branch, the session is closed instead.
-    pub(crate) fn let_go(self, usual: &Usual, settings: Option<i64>) {
-        if settings.is_some_and(|settings| settings != self.settings) {
-            usual.doubt();
-            return self.session.close();
+    /// Returns the session to the pool. Call this after the message that committed the branch, which must have left the
+    /// session in the state that [`then`](Self::then) names.
+    pub(crate) fn let_go(self) {
+        if let Some(session) = self.ended() {
+            session.release();
         }
+    }
+
+    /// The same after the message that prepared the branch.
+    pub(in crate::resource::postgres) fn let_go_at_outcome(self, inner: &Inner) {
+        let name = self.name.clone();
+        if let Some(session) = self.ended() {
+            inner.held.hold(&name, || session.release());
+        }
+    }
+
+    fn ended(self) -> Option<Ended> {
         if self.session.how.is_spoiled {
-            return self.session.close();
+            self.session.close();
+            return None;
         }
-
         let (cancelling, is_idle) = (Arc::clone(&self.session.how.cancelling), self.then() != Then::Open);
-        let mut connection = self.session.ended();
-        if cancelling.is_over() && (is_idle || connection.queue_roll_back()) {
-            return;
-        }
-
-        // The session cannot go back to the pool yet: a cancel request may still be on its way to it, or its empty
-        // transaction needs a ROLLBACK that the driver cannot defer to the next use. A background task waits for the
-        // cancel request, rolls back if necessary, and only then returns the session.
-        let mut phase_two = Doubtful::new(connection);
-        tokio::spawn(async move {
-            cancelling.over().await;
-            if is_idle
-                || matches!(
-                    timeout(ROLLBACK_TIME_MAX.get(), phase_two.session().roll_back()).await,
-                    Ok(Ok(()))
-                )
-            {
-                drop(phase_two.answered());
-            }
-        });
+        Some(Ended { session: Doubtful::new(self.session.ended()), cancelling, is_idle })
     }
 }
 
@@ -371,27 +355,18 @@ impl Local for LocalTransaction {
         self.end_part().await?;
         self.release_part().await?;
         self.options.read_only &= options.read_only;
+        self.options.sees_statements &= options.sees_statements;
         self.is_unchecked_reader &= options.read_only;
 
-        let mut left = deadline.saturating_duration_since(Instant::now());
-        if self.tracking.is_some() {
-            // Round the time limit, because `pg_stat_statements` keeps an entry for each distinct value. Pausing that
-            // extension could fail here, because the service's work may have changed the session's role.
-            left = Duration::from_millis(rounded(milliseconds(left)).into());
-        }
-
         let mut sql = Sql::default().text(if has_savepoint { "SAVEPOINT pactum_part" } else { "" });
-        let limits = Limits::of_branch(options, left, self.limits);
-        self.has_lock_timeout |= options.has_lock_timeout();
-        if self.has_lifted_limits {
-            sql = time_limits(sql, limits);
-        } else if self.has_lock_timeout {
-            sql = sql.text("; SET LOCAL lock_timeout = ").splice(&limits.lock);
+        if std::mem::replace(&mut self.has_lock_timeout, options.has_lock_timeout()) {
+            sql = sql.text("; SET LOCAL lock_timeout = ").splice(&self.usual_lock_timeout);
         }
+        sql = lock_timeout(sql, options, deadline.saturating_duration_since(Instant::now()));
         sql = sql.text(if options.read_only && !self.is_unchecked_reader { READ_ONLY_PART } else { "" });
 
         // This driver cannot send the guard cursor when the service borrows the connection, so it must be sent now.
-        let is_last_chance = !self.is_read_only() && !self.session.connection_ref().sends_at_once();
+        let is_last_chance = self.needs_cursor() && !self.session.connection_ref().sends_at_once();
         if is_last_chance && self.move_cursor(Cursor::Due, Cursor::InPart) {
             sql = sql.text("; ").text(CURSOR);
         }
@@ -452,12 +427,23 @@ impl Local for LocalTransaction {
     }
 
     fn has_early_snapshot(&self) -> bool {
-        self.session.how.guard.commit && self.ahead().cursor != Cursor::Due
+        self.ahead().cursor != Cursor::Due
     }
 
     fn connection(&mut self) -> &mut Box<dyn Pooled> {
+        {
+            let mut ahead = self.ahead();
+            ahead.is_cursor_first |= !ahead.was_used;
+        }
         self.send_guard();
-        self.ahead().untouched_since = None;
+        self.connection_for_seen()
+    }
+
+    fn connection_for_seen(&mut self) -> &mut Box<dyn Pooled> {
+        {
+            let mut ahead = self.ahead();
+            (ahead.untouched_since, ahead.was_used) = (None, true);
+        }
         self.session.connection()
     }
 
@@ -465,6 +451,7 @@ impl Local for LocalTransaction {
         let connection = self.session.connection_ref();
         // Hold the lock until the guard cursor is sent, so that no other thread's statement can run before it.
         let mut ahead = self.ahead();
+        ahead.is_cursor_first |= !ahead.was_used;
         (ahead.untouched_since, ahead.was_used) = (None, true);
         if self.is_guard_due(&ahead)
             && let Some(command) = connection.execute_shared(CURSOR)
@@ -505,7 +492,6 @@ pub(crate) async fn begin_on(
         Some(before) => before,
         None => Box::pin(ask_settings(&inner.usual, &mut **beginning.session(), left)).await?,
     };
-    let Before { settings, limits, .. } = before;
 
     let level = options.isolation.or(before.isolation).unwrap_or(Isolation::ReadCommitted);
     // Under SERIALIZABLE, a transaction that is read-only when it takes its snapshot is assumed never to write. But a
@@ -518,24 +504,23 @@ pub(crate) async fn begin_on(
 
     // Declaring the guard cursor takes the snapshot. If the transaction will keep that snapshot, postpone the cursor
     // until the service first borrows the connection, where the driver allows it.
-    let guard = Guard::new(options, before, of_owned.is_some());
+    let (guard, is_owned) = (Guard::new(options, before), of_owned.is_some());
     let keeps_snapshot = options.is_checked_later || level != Isolation::ReadCommitted;
     let can_wait = options.read_only && !is_guarded_reader || beginning.session().sends_at_once();
-    let is_cursor_due = guard.commit && keeps_snapshot && can_wait;
-    let with_cursor = guard.commit && !is_cursor_due;
-    let tracking = inner.usual.tracking();
+    let with_cursor = guard.commit && !(can_wait && (keeps_snapshot || options.sees_statements));
 
-    let opening = Opening { name: &name, options, guard, with_cursor, left, tracking };
-    let opening_is_prepared = opening.is_prepared();
+    let opening = Opening { name: &name, options, guard, is_owned, with_cursor, left };
     let sending = open(&inner.usual, &mut **beginning.session(), opening, before);
     let message = match timeout(left.saturating_add(ABANDONED_GRACE.get()), sending).await {
-        Ok(Ok(Opened { sql, found_none_prepared })) => {
+        Ok(Ok(Opened { before, found_none_prepared })) => {
+            let set_up = (!options.sees_statements).then(|| opening.set_up(before));
             let how = PlainRollback {
                 pool: inner.pool.clone(),
                 monitoring: inner.monitoring().clone(),
                 name: name.clone(),
                 cancelling: Arc::clone(&inner.cancelling),
                 guard,
+                then: if is_owned { Then::Unlocked } else { Then::Open },
                 is_spoiled: false,
             };
 
@@ -545,12 +530,9 @@ pub(crate) async fn begin_on(
                 name,
                 options,
                 deadline,
-                settings,
                 unmet: None,
-                limits,
+                usual_lock_timeout: before.limits.lock,
                 has_lock_timeout: options.has_lock_timeout(),
-                has_lifted_limits: false,
-                tracking,
                 declared: Vec::new(),
                 is_placeholder: false,
                 keeps_snapshot,
@@ -558,12 +540,12 @@ pub(crate) async fn begin_on(
                 in_part: options.is_shared_reader() && !options.is_checked_later,
                 is_unchecked_reader: options.is_checked_later,
                 is_guarded_reader,
-                has_statements: opening_is_prepared,
                 ahead: Arc::new(Mutex::new(Ahead {
-                    cursor: if is_cursor_due { Cursor::Due } else { Cursor::Settled },
-                    untouched_since: (!with_cursor).then_some(sql),
+                    cursor: if with_cursor { Cursor::Settled } else { Cursor::Due },
+                    untouched_since: set_up.filter(|_| !with_cursor),
                     watcher: None,
                     was_used: false,
+                    is_cursor_first: false,
                 })),
                 user: None,
                 _age: age,
@@ -577,8 +559,8 @@ pub(crate) async fn begin_on(
 
 /// The result of sending the message that begins the local transaction, which [`Opening`] builds.
 struct Opened {
-    /// The message that has begun the transaction.
-    sql: Sql,
+    /// The settings for which the message was built.
+    before: Before,
     found_none_prepared: bool,
 }
 
@@ -589,10 +571,10 @@ async fn open(
     before: Before,
 ) -> Result<Opened, sqlx::Error> {
     let sql = opening.message(before);
-    if opening.is_prepared() {
+    if opening.is_owned {
         let answer = session.run(Message::new(&sql, false)).await?;
         return Ok(Opened {
-            sql,
+            before,
             found_none_prepared: opening.options.looks_for_prepared && answer.rows.is_empty(),
         });
     }
@@ -600,16 +582,16 @@ async fn open(
     let begun = session.begin(sql.as_str()).await.map_err(sqlx::Error::from);
     let is_denied = begun.as_ref().is_err_and(|error| code(error).as_deref() == Some("42501"));
     if !(is_denied && before.may_pause_tracking) {
-        return begun.map(|()| Opened { sql, found_none_prepared: false });
+        return begun.map(|()| Opened { before, found_none_prepared: false });
     }
 
     // The server refused to pause `pg_stat_statements`: this connection has another role than the pool's others, or the
     // privilege was revoked. Begin again without the pause.
     usual.doubt();
     session.execute("ROLLBACK").await?;
-    let sql = opening.message(Before { may_pause_tracking: false, ..before });
-    session.begin(sql.as_str()).await?;
-    Ok(Opened { sql, found_none_prepared: false })
+    let before = Before { may_pause_tracking: false, ..before };
+    session.begin(opening.message(before).as_str()).await?;
+    Ok(Opened { before, found_none_prepared: false })
 }
 
 /// Reads the session's settings. This runs before BEGIN, because the service's own `SET TRANSACTION` fails if any query

@@ -51,8 +51,8 @@ impl<D: Driver> PostgresResource<D> {
         self.begin_with(context, BeginOptions::new()).await
     }
 
-    /// Begins a branch of the context's global transaction. Lock waits and statements in it end before the
-    /// transaction's deadline, and soon after that the database ends an abandoned session. Dropping the future
+    /// Begins a branch of the context's global transaction. A statement that still runs at the
+    /// transaction's deadline is cancelled, and soon after that the database ends an abandoned session. Dropping the future
     /// at any await does not harm the pool.
     ///
     /// From here on the branch belongs to the transaction. Unless you [enlist](PostgresBranch::enlist) or

@@ -19,7 +19,7 @@ use sqlx::PgPool;
 use self::admission::{Admitted, admit, in_time, restore_marks};
 use self::voting::Left;
 pub use self::voting::Position;
-use super::last;
+use super::{last, marks};
 use crate::context::Context;
 use crate::participant::StartError;
 use crate::resource::errors::BranchError;
@@ -29,11 +29,10 @@ use crate::resource::lent::{AnyLent, Enlistment, Lender, Named};
 use crate::resource::options::Isolation;
 use crate::resource::postgres::driver::{ServicePool, Session};
 use crate::resource::postgres::sessions::primary::tenant_pool;
-use crate::resource::postgres::sessions::sql::{Identifier, Sql, one_row, run};
+use crate::resource::postgres::sessions::sql::{Identifier, Sql, run};
 use crate::resource::postgres::state::Inner;
 use crate::session::erased::DynResource;
-
-const IS_MARKED: &str = "SELECT (current_setting('pactum.branch', true) IS NOT DISTINCT FROM $1)::text";
+use crate::session::resource::Prepared;
 
 /// A PostgreSQL database whose branches run on sessions that other programs lend. `pactum gateway` uses it. Cheap to clone.
 ///
@@ -94,8 +93,8 @@ impl LentResource {
         self.inner.follower.hosts()
     }
 
-    /// Makes the session's open transaction a branch of the context's. From here on its waits end before the deadline, and
-    /// the server refuses its COMMIT. Inside a savepoint, see [`LentBranch::mark_again`].
+    /// Makes the session's open transaction a branch of the context's. From here on the lender must not pass a COMMIT
+    /// on. Inside a savepoint, see [`LentBranch::mark_again`].
     ///
     /// # Errors
     /// See [`JoinError`]. The local transaction must not commit.
@@ -162,12 +161,15 @@ pub struct LentBranch {
     admitted: Admitted,
 }
 
-/// A lent session whose branch is prepared, or has ended since it changed nothing.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct Returned {
-    /// Whether the branch has changed settings of the session for good. They stay even if the transaction aborts.
-    pub has_other_settings: bool,
+/// What has become of a lent session's transaction at its vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Returned {
+    /// It has ended, as decided if it has waited for that.
+    Ended,
+    /// It is prepared. Its settings stay in the session even if it aborts.
+    Prepared,
+    /// It has changed nothing, and is still open. The lender must end it as decided.
+    Open,
 }
 
 impl LentBranch {
@@ -202,33 +204,21 @@ impl LentBranch {
         self.admitted.isolation != Isolation::ReadCommitted
     }
 
-    /// Whether its isolation level is SERIALIZABLE.
-    pub fn is_serializable(&self) -> bool {
-        self.admitted.isolation == Isolation::Serializable
-    }
-
-    /// Begins the local transaction again, with a new snapshot. It must have no work yet.
+    /// Restores its settings in a local transaction that has begun again. This takes no snapshot.
     ///
     /// # Errors
     /// The session must be closed.
-    pub fn restart<'a>(&'a self, session: &'a mut dyn Session) -> BoxFuture<'a, Result<(), BranchError>> {
-        Box::pin(in_time(&self.place.branch, async move {
-            run(session, Sql::default().text("ROLLBACK AND CHAIN")).await?;
-            restore_marks(session, &self.place.branch, &self.admitted).await
-        }))
+    pub fn set_again<'a>(&'a self, session: &'a mut dyn Session) -> BoxFuture<'a, Result<(), BranchError>> {
+        let sql = marks::set(Sql::default(), &self.place.branch.name, self.admitted.idle_limit);
+        Box::pin(in_time(&self.place.branch, async move { run(session, sql).await.map(drop) }))
     }
 
-    /// Restores its guard, name and time limits, if a rollback to a savepoint from before the join has undone them.
+    /// Restores its settings and locks, which a rollback may have undone.
     ///
     /// # Errors
     /// The session must be closed.
     pub fn mark_again<'a>(&'a self, session: &'a mut dyn Session) -> BoxFuture<'a, Result<(), BranchError>> {
-        Box::pin(in_time(&self.place.branch, async move {
-            if one_row(session, IS_MARKED, &[Some(&self.place.branch.name.to_string())]).await?.get(0)? {
-                return Ok(());
-            }
-            restore_marks(session, &self.place.branch, &self.admitted).await
-        }))
+        Box::pin(in_time(&self.place.branch, restore_marks(session, &self.place.branch, &self.admitted)))
     }
 
     /// Makes relays hold back the messages that it has published before it joined, until all branches have committed. Call
@@ -255,12 +245,15 @@ impl LentBranch {
     /// Whether it could commit together with the decision, as far as is known before its work. No part of the SDK's interface.
     #[doc(hidden)]
     pub fn could_be_last(&self) -> bool {
-        let Admitted { backend, is_read_only, .. } = &self.admitted;
+        let Admitted { backend, is_read_only, has_triggers, .. } = &self.admitted;
         let fits = |last: LastBranches| last.fits(self.place.branch.name.id, &backend.place);
-        !is_read_only && !self.keeps_snapshot() && self.inner.last_branches().is_some_and(fits)
+        !is_read_only
+            && !has_triggers
+            && !self.keeps_snapshot()
+            && self.inner.last_branches().is_some_and(fits)
     }
 
-    /// Its work is done, and its COMMIT will come at about the same time as the root's. Its deferred triggers run now, so that
+    /// Its work is done, and its COMMIT will come at about the same time as the root's. Its constraints are checked now, so that
     /// they still take their locks before those of the root. No part of the SDK's interface.
     ///
     /// # Errors
@@ -293,42 +286,19 @@ impl LentBranch {
         self.place.fail(reason).await;
     }
 
-    /// Prepares the finished work. The session is then outside of any transaction. Do not drop the future: an abort would
-    /// not wait for the PREPARE then, and the branch would keep its locks until the next scan.
+    /// Votes for the finished work. If the branch can commit, `deciding` is awaited, which must commit the transaction for a
+    /// root. Do not drop the future: an abort would not wait for the PREPARE then, and the branch would keep its locks until
+    /// the next scan.
     ///
     /// # Errors
     /// The branch votes no. Roll back what is still open, or close the session if it has not answered.
-    pub fn prepare(mut self, session: &mut dyn Session) -> BoxFuture<'_, Result<Returned, AbortReason>> {
-        Box::pin(async move { self.vote(session, Position::Any).await.map(|left| self.returned(&left)) })
-    }
-
-    /// The same for a session that waits until its transaction is decided. If the branch can commit, `deciding` is awaited, and
-    /// must commit the transaction.
-    ///
-    /// `commits_first`: no other branch comes before this one in the commit order. In the database of an embedded coordinator's
-    /// log, it then commits together with the decision, and is not prepared.
-    ///
-    /// # Errors
-    /// As [`prepare`](Self::prepare).
-    pub async fn commit<T>(
-        self,
-        session: &mut dyn Session,
-        commits_first: bool,
-        deciding: impl Future<Output = T>,
-    ) -> Result<(Returned, T), AbortReason> {
-        self.commit_at(if commits_first { Position::First } else { Position::Any }, session, deciding).await
-    }
-
-    /// [`commit`](Self::commit) for any position. No part of the SDK's interface.
-    #[doc(hidden)]
     pub async fn commit_at<T>(
         mut self,
         position: Position,
         session: &mut dyn Session,
         deciding: impl Future<Output = T>,
     ) -> Result<(Returned, T), AbortReason> {
-        let left = self.vote(session, position).await?;
-        let returned = self.returned(&left);
+        let (returned, left) = self.vote(session, position).await?;
         let Left::Last(waiting) = left else {
             drop(self);
             return Ok((returned, deciding.await));
@@ -348,20 +318,18 @@ impl LentBranch {
         &'a mut self,
         session: &'a mut dyn Session,
         position: Position,
-    ) -> BoxFuture<'a, Result<Left, AbortReason>> {
+    ) -> BoxFuture<'a, Result<(Returned, Left), AbortReason>> {
         Box::pin(async move {
             let vote = self.place.begin_vote().await?;
             let Enlistment { branch, slot, .. } = &self.place;
             let voted = voting::vote(&self.inner, session, branch, &self.admitted, slot, position).await;
             self.place.end_vote(vote, voted.as_ref().map(|(prepared, _)| prepared));
-            voted.map(|(_, left)| left)
+            voted.map(|voted| match voted {
+                (_, left @ Left::Reader) => (Returned::Open, left),
+                (Prepared::Yes(_), left @ Left::Idle) => (Returned::Prepared, left),
+                (_, left) => (Returned::Ended, left),
+            })
         })
-    }
-
-    fn returned(&self, left: &Left) -> Returned {
-        Returned {
-            has_other_settings: matches!(left, Left::Idle(Some(now)) if *now != self.admitted.settings),
-        }
     }
 }
 

@@ -1,10 +1,11 @@
 //! The *last branch*: one in the log's database that is not prepared, and commits together with the decision.
 //!
 //! ```text
-//! vote:      SET CONSTRAINTS ALL IMMEDIATE                  -- all that can refuse the work, or wait for its locks
+//! vote:      SET CONSTRAINTS ALL IMMEDIATE                  -- foreign keys can refuse the work, or wait for locks
 //! decision:  LOCK …; EXECUTE <insert>; COMMIT AND CHAIN     -- fails outside of a transaction
 //! ```
-//! The log makes the insert, and judges the result. A branch that does not fit is prepared. In a database without
+//! The log makes the insert, and judges the result. A branch that does not fit is prepared, such as one with
+//! deferred triggers. In a database without
 //! deferrable constraints, the vote needs no message.
 //!
 //! * The insert and the COMMIT are one message, so a process that stands still holds no lock of the log.
@@ -22,8 +23,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::begin::LocalTransaction;
 use super::deciders::{Ability, Deciders};
-use super::probe::{Probe, ask_settings_left, read_settings};
-use super::settings::{Usual, milliseconds};
+use super::probe::Probe;
+use super::settings::milliseconds;
 use crate::resource::database::Local as _;
 use crate::resource::limits::bounded;
 use crate::resource::postgres::driver::{Session, SqlError};
@@ -88,8 +89,11 @@ impl Room {
 /// branch.
 pub(crate) fn hold(sql: Sql, branch: &BranchContext) -> Sql {
     let idle = milliseconds(until(branch).saturating_duration_since(Instant::now()));
-    sql.text("SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL idle_in_transaction_session_timeout = ").splice(&idle)
+    sql.text("SET LOCAL idle_in_transaction_session_timeout = ").splice(&idle)
 }
+
+/// Checks the deferred foreign keys and unique constraints. Only a branch without deferred triggers may run this.
+pub(crate) const CHECK_CONSTRAINTS: &str = "SET CONSTRAINTS ALL IMMEDIATE";
 
 /// The beginning of the message that commits. It leaves an empty transaction open. `is_known`: the session
 /// [knows](pactum_guards::knows_insert) the statement.
@@ -101,6 +105,11 @@ pub(crate) fn commit(insert: &Insert, is_known: bool) -> Sql {
     sql.text("EXECUTE pactum_decide").splice(&insert.arguments).text("; COMMIT AND CHAIN")
 }
 
+/// What must precede [`commit`] on a session whose settings are the program's.
+pub(crate) fn before_commit(probe: &Probe, deadline: Instant) -> Sql {
+    if probe.needs_durable_end { probe.before_the_end(Sql::default(), deadline) } else { Sql::default() }
+}
+
 /// Runs the deferred constraints of checked work, if it may have any.
 pub(crate) async fn run_deferred(
     inner: &Inner,
@@ -109,7 +118,8 @@ pub(crate) async fn run_deferred(
     probe: &Probe,
 ) -> Result<(), sqlx::Error> {
     if probe.may_have_deferred {
-        let sql = hold(inner.usual.untracked(Sql::default()), branch);
+        let sql = probe.before_the_end(inner.usual.untracked(Sql::default()), branch.deadline);
+        let sql = hold(sql.text(CHECK_CONSTRAINTS).text("; "), branch);
         inner.phase_two().hear_out(probe.pid, run(session, sql)).await?;
     }
     Ok(())
@@ -172,8 +182,7 @@ pub(crate) async fn vote(
     if let Err(error) = run_deferred(inner, local.session(), branch, &probe).await {
         return Err(refuse(local, &error).await);
     }
-    let usual = Arc::clone(&inner.usual);
-    let work = OnPool { local, probe, usual, deciders: inner.deciders.clone(), _permit: permit };
+    let work = OnPool { local, probe, deciders: inner.deciders.clone(), _permit: permit };
     Ok(offer(reservation, branch, evidence, work))
 }
 
@@ -191,23 +200,23 @@ async fn give_up(local: LocalTransaction, error: &sqlx::Error) {
 struct OnPool {
     local: LocalTransaction,
     probe: Probe,
-    usual: Arc<Usual>,
     deciders: Deciders,
     _permit: OwnedSemaphorePermit,
 }
 
 impl LastBranch for OnPool {
     fn commit(self: Box<Self>, insert: Insert) -> BoxFuture<'static, Result<(), sqlx::Error>> {
-        let Self { mut local, mut probe, usual, deciders, _permit: _ } = *self;
+        let Self { mut local, mut probe, deciders, _permit: _ } = *self;
         Box::pin(async move {
-            let sql = commit(&insert, probe.knows_insert).text(local.then().after_chain());
-            let answer = bounded(unwarned(local.session(), ask_settings_left(sql, &probe))).await;
+            let sql = before_commit(&probe, local.deadline).append(&commit(&insert, probe.knows_insert));
+            let sql = local.then().after_chain(sql, &local.name);
+            let answer = bounded(unwarned(local.session(), sql)).await;
             if let Some(decider) = probe.decider.take() {
                 deciders.note(decider, answer.is_ok());
             }
-            match answer.and_then(|answer| read_settings(&probe, &answer)) {
-                Ok(settings) => {
-                    local.let_go(&usual, settings);
+            match answer {
+                Ok(_) => {
+                    local.let_go();
                     Ok(())
                 }
                 Err(error) => {

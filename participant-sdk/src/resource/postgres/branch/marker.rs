@@ -14,7 +14,6 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_timers::sdk::{RAISE_LOCK_TIME_MAX, SETTLE_LOCK_TIME_MAX};
 use sqlx::{PgConnection, Row as _};
 
-use super::probe;
 use super::settings::milliseconds;
 use crate::resource::database::Local as _;
 use crate::resource::errors::unsettled;
@@ -80,10 +79,13 @@ fn above_floor(sql: Sql, gid: Gid) -> Sql {
         .text("'::uuid FOR SHARE) above)")
 }
 
-/// Inserts the marker and commits. `sql` ends inside a `SELECT`.
-pub(crate) fn commit_sql(sql: Sql, name: &PreparedName) -> Sql {
-    let sql = above_floor(sql.text(SYNCHRONOUS).text(", 1/"), name.id.gid).text("; ");
-    insert(sql, name, "true").text("; COMMIT")
+/// Inserts the marker and commits. The branch's role may have no right to the marker table.
+pub(crate) fn commit_sql(sql: Sql, inner: &Inner, name: &PreparedName, other_role: bool) -> Sql {
+    let mark = |sql: Sql| {
+        let sql = above_floor(sql.text("SELECT ").text(SYNCHRONOUS).text(", 1/"), name.id.gid).text("; ");
+        insert(sql, name, "true")
+    };
+    super::role::as_owner(sql, inner, other_role, mark).text("COMMIT")
 }
 
 /// After a warning, only the marker shows whether a commit in one phase is durable.
@@ -96,15 +98,13 @@ pub(crate) fn replicated(commit: &Answer) -> Result<(), AbortReason> {
 impl Register for Inner {
     async fn commit_open(&self, name: &PreparedName, open: Open) -> Result<(), AbortReason> {
         let Open { mut local, checked: probe } = open;
-        // The branch's role may have no right to the marker table.
-        let sql = local.unguarded().text("SET LOCAL statement_timeout = 0; ");
-        let sql = probe::as_owner(sql, self, probe.other_role).text("SELECT 1/");
-        let sql = commit_sql(guard(sql, name).text("::int, "), name);
-        let sql = probe::ask_settings_left(sql.text(local.then().sql()), &probe);
-        let committed = self.phase_two().hear_out(probe.pid, listen(local.session(), sql)).await;
-        match committed.and_then(|answer| Ok((probe::read_settings(&probe, &answer)?, answer))) {
-            Ok((settings, answer)) => {
-                local.let_go(&self.usual, settings);
+        let sql = probe.before_the_end(local.unguarded(), local.deadline);
+        let sql =
+            commit_sql(guard(sql.text("SELECT 1/"), name).text("::int; "), self, name, probe.other_role);
+        let sql = local.then().after_end(sql, name);
+        match self.phase_two().hear_out(probe.pid, listen(local.session(), sql)).await {
+            Ok(answer) => {
+                local.let_go();
                 replicated(&answer)
             }
             Err(error) => {

@@ -1,49 +1,36 @@
-//! The one list of the settings that a branch makes when it begins: its names, and its time limits.
+//! What Pactum sets in the transaction of a branch. All other settings are the program's.
 //!
-//! Each way of taking part sends them in the form that is cheapest for it. `opening.rs` has `SET LOCAL` commands, an owned session
-//! has a prepared statement, and the gateway has one query. Declared statements keep the limits in their sessions.
+//! * `pactum.branch` has the branch's name. It tells the transaction from a later one, and the outbox reads it.
+//! * The limit for idle sessions frees the locks of a process that is frozen or cut off. A statement that is late is cancelled
+//!   by another session, so it needs no limit.
+//! * Advisory locks [name the session](pactum_guards::marks).
 
 use std::time::Duration;
 
+use pactum_core::id::PreparedName;
 use pactum_timers::sdk::ABANDONED_GRACE;
 
-use super::settings::{Limits, milliseconds, shorter};
-use crate::resource::options::BeginOptions;
+use super::settings::{milliseconds, shorter};
+use crate::resource::postgres::sessions::sql::Sql;
 
-/// The settings that get the branch's name, and the shorter one for its session.
-pub(in crate::resource) const NAMES: [&str; 2] = ["pactum.branch", "application_name"];
-
-/// The settings that get [`Limits::values`]. The statement timeout is last, because the server would start a timer for each
-/// command after it.
-pub(in crate::resource) const LIMITS: [&str; 3] =
-    ["lock_timeout", "idle_in_transaction_session_timeout", "statement_timeout"];
-
-impl Limits {
-    /// The limits for work whose deadline is `left` from now. Where the session's `usual` limit is shorter, that one stays.
-    pub(in crate::resource) fn of_branch(options: BeginOptions, left: Duration, usual: Self) -> Self {
-        let usual_lock = if options.has_lock_timeout() { 0 } else { usual.lock };
-        Self {
-            lock: shorter(usual_lock, milliseconds(options.lock_time_max(left))),
-            statement: shorter(usual.statement, milliseconds(left)),
-            // The idle limit makes the server end the transaction, and free its locks, if this process hangs or loses its
-            // connection.
-            idle: shorter(usual.idle, milliseconds(left.saturating_add(ABANDONED_GRACE.get()))),
-        }
-    }
-
-    /// The milliseconds, in the order of [`LIMITS`].
-    pub(in crate::resource) fn values(self) -> [u32; 3] {
-        [self.lock, self.idle, self.statement]
-    }
+/// The keys of the locks that name a branch's session.
+pub(in crate::resource) fn keys(name: &PreparedName) -> [i64; 4] {
+    pactum_guards::marks::keys(name.id.gid.as_uuid().as_u128(), name.branch.number())
 }
 
-/// Calls of `set_config` for all settings, whose values are the parameters from `$first` on. `limit` gets the name of a time limit
-/// and its parameter, and returns the expression for its value.
-pub(in crate::resource) fn set_all(first: usize, limit: fn(&str, String) -> String) -> String {
-    let calls = NAMES.iter().chain(&LIMITS).zip(first..).map(|(name, number)| {
-        let value =
-            if LIMITS.contains(name) { limit(name, format!("${number}")) } else { format!("${number}") };
-        format!("set_config('{name}', {value}, true)")
-    });
-    calls.collect::<Vec<_>>().join(", ")
+/// Appends a query that calls `function` for each key, and returns no row.
+pub(super) fn call_for_keys(sql: Sql, function: &'static str, name: &PreparedName) -> Sql {
+    let call = |sql: Sql, key| sql.text(", pg_catalog.").text(function).text("(").splice(&key).text(")");
+    keys(name).into_iter().fold(sql.text("SELECT WHERE concat(''"), call).text(") IS NULL")
+}
+
+/// The idle limit in milliseconds for work whose deadline is `left` from now. A shorter `usual` one of the session stays.
+pub(in crate::resource) fn idle_limit(left: Duration, usual: u32) -> u32 {
+    shorter(usual, milliseconds(left.saturating_add(ABANDONED_GRACE.get())))
+}
+
+/// Appends the commands that make the two settings. They take no snapshot.
+pub(super) fn set(sql: Sql, name: &PreparedName, idle: u32) -> Sql {
+    let sql = sql.text("SET LOCAL pactum.branch = '").splice(name);
+    sql.text("'; SET LOCAL idle_in_transaction_session_timeout = ").splice(&idle)
 }

@@ -13,24 +13,21 @@
 //! `probe.rs` has checked that the transaction is the branch's own, and nothing else has used the session since. The
 //! server parses and plans this text for every branch, and `SAVEPOINT` needs no plan.
 
-use std::sync::Arc;
-
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortReason, Evidence};
 
 use super::begin::LocalTransaction;
 use super::last::Room;
-use super::probe::{Probe, as_owner, ask_settings_left, read_settings};
-use super::settings::SESSION_SETTINGS;
+use super::probe::Probe;
 use super::then::Then;
-use super::{finish, last, marker};
+use super::{finish, last, marker, role};
 use crate::resource::database::Local as _;
 use crate::resource::ending::undo_lost_prepare;
 use crate::resource::limits::bounded;
 use crate::resource::postgres::driver::{Answer, Session};
 use crate::resource::postgres::recovery::evidence::{self, ANCHOR_POSITION, Anchor, XidStatus};
 use crate::resource::postgres::sessions::sql::{
-    self, Refused, Sql, abort_reason, guard, guarded_reason, is_lost, run, simple,
+    self, Refused, Sql, abort_reason, code, guard, guarded_reason, is_lost, run, simple,
 };
 use crate::resource::postgres::sessions::warnings::listen;
 use crate::resource::postgres::state::{Inner, Open};
@@ -39,8 +36,11 @@ use crate::session::resource::{BranchContext, HookError, Prepared};
 
 /// Ends a server process, if it has the name `$2` or that is NULL. The program of a lent session could have told the number
 /// of any other.
-const TERMINATE: &str = "SELECT pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity \
-      WHERE pid = $1 AND ($2::text IS NULL OR application_name = $2)";
+const TERMINATE: &str = concat!(
+    "SELECT pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity WHERE pid = $1 AND ($2::text IS NULL OR ",
+    pactum_guards::is_session_of!("$2"),
+    ")"
+);
 
 /// The vote of a branch whose work is finished. With `room`, its connection may wait for the decision (`last.rs`).
 pub(crate) async fn prepare(
@@ -78,12 +78,10 @@ async fn end_read_only(
     probe: Probe,
 ) -> Result<Prepared, AbortReason> {
     if let Some(application) = local.application() {
-        let usual = Arc::clone(&inner.usual);
         application.keep_reader(Box::pin(async move {
-            let sql = local.unguarded().text("COMMIT AND CHAIN").text(local.then().after_chain());
-            let sql = ask_settings_left(sql, &probe);
-            match bounded(run(local.session(), sql)).await.and_then(|answer| read_settings(&probe, &answer)) {
-                Ok(settings) => local.let_go(&usual, settings),
+            let sql = local.then().after_chain(local.unguarded().text("COMMIT AND CHAIN"), &local.name);
+            match bounded(run(local.session(), sql)).await {
+                Ok(_) => local.let_go(),
                 Err(error) => {
                     tracing::warn!(branch = %local.name, %error, "a branch without changes did not end as usual");
                     local.close();
@@ -94,8 +92,8 @@ async fn end_read_only(
     }
     let (around, name) = ((local.unguarded(), local.then()), local.name.clone());
     match commit_read_only(inner, local.session(), &name, around, &probe).await {
-        Ok(settings) => {
-            local.let_go(&inner.usual, settings);
+        Ok(()) => {
+            local.let_go();
             Ok(Prepared::ReadOnly)
         }
         Err(reason) => {
@@ -105,22 +103,17 @@ async fn end_read_only(
     }
 }
 
-/// Ends a branch that changed nothing. By COMMIT, so that its NOTIFYs are sent. The message begins with `start`. Returns the
-/// session's settings if they may have changed.
+/// Ends a branch that changed nothing. By COMMIT, so that its NOTIFYs are sent. The message begins with `start`.
 pub(crate) async fn commit_read_only(
     inner: &Inner,
     session: &mut dyn Session,
     name: &PreparedName,
     (start, then): (Sql, Then),
     probe: &Probe,
-) -> Result<Option<i64>, AbortReason> {
-    // A lent session was checked just now, and its message closes the guard's cursor by name, which fails in any other transaction.
-    let sql =
-        if inner.settings().is_lent { start } else { guard(start.text("SELECT 1/"), name).text("::int; ") };
-    let sql = sql.text("COMMIT").text(then.sql());
-    let ended = inner.phase_two().hear_out(probe.pid, run(session, ask_settings_left(sql, probe))).await;
-    let settings = ended.and_then(|answer| read_settings(probe, &answer));
-    settings.map_err(|error| guarded_reason("the read-only branch did not end", &error))
+) -> Result<(), AbortReason> {
+    let sql = then.after_end(guard(start.text("SELECT 1/"), name).text("::int; COMMIT"), name);
+    let ended = inner.phase_two().hear_out(probe.pid, run(session, sql)).await;
+    ended.map(drop).map_err(|error| guarded_reason("the read-only branch did not end", &error))
 }
 
 async fn prepare_open(
@@ -132,9 +125,8 @@ async fn prepare_open(
 ) -> Result<Prepared, AbortReason> {
     let around = (local.unguarded(), local.then());
     match send(inner, local.session(), branch, around, xid, &probe).await {
-        Ok((evidence, settings)) => {
-            // The session holds nothing of the branch any more, so there is no need to wait for its rollback.
-            local.let_go(&inner.usual, settings);
+        Ok(evidence) => {
+            local.let_go_at_outcome(inner);
             Ok(Prepared::Yes(evidence))
         }
         Err(error) => Err(Box::pin(give_up(inner, branch, local, &probe, &error)).await),
@@ -145,10 +137,15 @@ async fn prepare_open(
 pub(crate) async fn give_up(
     inner: &Inner,
     branch: &BranchContext,
-    local: LocalTransaction,
+    mut local: LocalTransaction,
     probe: &Probe,
     error: &sqlx::Error,
 ) -> AbortReason {
+    // After the PREPARE, the session has the branch's settings for good. The statements that follow it in the message cannot
+    // violate a constraint, find the transaction failed, meet a conflict, or use an unsupported feature.
+    if !code(error).is_some_and(|code| ["23", "25", "40", "0A"].iter().any(|class| code.starts_with(class))) {
+        local.spoil_session();
+    }
     if is_lost(error) {
         local.close();
     } else {
@@ -157,8 +154,7 @@ pub(crate) async fn give_up(
     undo(inner, branch, probe, error).await
 }
 
-/// Sends the PREPARE, in a message that begins with `start`. Returns the evidence, and the session's settings if they may
-/// have changed. After an error, call [`undo`].
+/// Sends the PREPARE, in a message that begins with `start`. Returns the evidence. After an error, call [`undo`].
 pub(crate) async fn send(
     inner: &Inner,
     session: &mut dyn Session,
@@ -166,7 +162,8 @@ pub(crate) async fn send(
     (start, then): (Sql, Then),
     xid: u64,
     probe: &Probe,
-) -> Result<(Evidence, Option<i64>), sqlx::Error> {
+) -> Result<Evidence, sqlx::Error> {
+    let start = probe.before_the_end(start, branch.deadline);
     let message = prepare_message(start, then, inner, &branch.name, probe);
     let answer = inner.phase_two().hear_out(probe.pid, listen(session, message)).await?;
     judge(inner, branch, xid, probe, &answer).await
@@ -179,7 +176,7 @@ pub(crate) async fn judge(
     xid: u64,
     probe: &Probe,
     answer: &Answer,
-) -> Result<(Evidence, Option<i64>), sqlx::Error> {
+) -> Result<Evidence, sqlx::Error> {
     if let Some(warning) = &answer.warning
         && !Box::pin(confirmed(inner, branch, warning)).await
     {
@@ -187,8 +184,7 @@ pub(crate) async fn judge(
             "it may not have reached the synchronous standby: {warning}"
         )));
     }
-    read_prepared(probe, answer)
-        .map(|(anchor, settings)| (probe.mark(evidence::evidence(xid, &anchor)), settings))
+    read_prepared(probe, answer).map(|anchor| probe.mark(evidence::evidence(xid, &anchor)))
 }
 
 /// Makes sure that a failed PREPARE left nothing prepared, and returns the reason of the no vote. Even a plain refusal may
@@ -204,14 +200,13 @@ pub(crate) async fn undo(
     abort_reason("PREPARE TRANSACTION failed", error)
 }
 
-/// Reads the WAL position after the PREPARE, and the session's settings if they may have changed.
-fn read_prepared(probe: &Probe, answer: &Answer) -> Result<(Anchor, Option<i64>), sqlx::Error> {
-    let settings = read_settings(probe, answer)?;
+/// Reads the WAL position after the PREPARE.
+fn read_prepared(probe: &Probe, answer: &Answer) -> Result<Anchor, sqlx::Error> {
     let (system, timeline) = probe.server.as_ref().ok_or(sqlx::Error::RowNotFound)?;
-    let position: String = answer.last_row()?.get(usize::from(probe.settings_changed))?;
+    let position: String = answer.last_row()?.get(0)?;
     let anchor = Anchor::from_columns(system, timeline, &position);
     let unreadable = || sqlx::Error::Protocol(String::from("the server's identity cannot be read"));
-    Ok((anchor.ok_or_else(unreadable)?, settings))
+    anchor.ok_or_else(unreadable)
 }
 
 /// Whether a PREPARE with a warning is durable. The warning may come from a deferred trigger, or a wait for a
@@ -234,22 +229,18 @@ pub(crate) fn prepare_message(
     probe: &Probe,
 ) -> Sql {
     let mut sql = inner.usual.untracked(sql);
+    if inner.keeps_witness() && !probe.is_read_only {
+        sql = role::as_owner(sql, inner, probe.other_role, |sql| marker::insert(sql, name, "true"));
+    }
     if probe.other_role {
         // Either of the two roles may be the one with the right.
-        sql = inner.usual.untracked(as_owner(sql, inner, true));
+        sql = inner.usual.untracked(role::before_prepare(sql, inner, true));
     }
-    let sql = if inner.keeps_witness() && !probe.is_read_only {
-        marker::insert(sql, name, "true").text("; ")
-    } else {
-        sql
-    };
-    // The savepoint comes after the marker, which would otherwise belong to a subtransaction. The message of a lent session has
-    // closed the guard's cursor by name, which fails in the same cases.
+    // The savepoint comes after the marker, which would otherwise belong to a subtransaction. On a lent session, a query has
+    // just shown that the transaction is intact.
     let sql = sql.text(if inner.settings().is_lent { "" } else { "SAVEPOINT pactum; " });
-    let sql = sql.text("PREPARE TRANSACTION '").splice(name).text("'").text(then.sql());
-    let sql = sql.text("; ").ask("SELECT ");
-    let sql = if probe.settings_changed { sql.text(SESSION_SETTINGS).text(", ") } else { sql };
-    sql.text(ANCHOR_POSITION).text("::text")
+    let sql = then.after_end(sql.text("PREPARE TRANSACTION '").splice(name).text("'"), name);
+    sql.text("; ").ask("SELECT ").text(ANCHOR_POSITION).text("::text")
 }
 
 /// Checks once. A server may finish a PREPARE after the connection was lost. The xid shows when that is over: it is in

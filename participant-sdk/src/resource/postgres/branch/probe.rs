@@ -6,7 +6,7 @@
 //! On a borrowed connection it is not sent together with the PREPARE, as it is in `owned/vote.rs`. Drivers do not tell which
 //! statements a session has prepared, so the server would have to plan it each time.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason, Evidence};
@@ -15,15 +15,37 @@ use pactum_guards::{knows_insert, may_insert_record, work_fits_record};
 use super::begin::LocalTransaction;
 use super::deciders::{Decider, parsed_at};
 use super::same_database;
-use super::settings::{SESSION_SETTINGS, milliseconds};
+use super::settings::{milliseconds, rounded};
 use crate::resource::database::Local as _;
 use crate::resource::limits::limited;
-use crate::resource::postgres::driver::{Answer, Session};
+use crate::resource::postgres::driver::Session;
 use crate::resource::postgres::sessions::backend::{Backend, kept_backend};
 use crate::resource::postgres::sessions::hex::{Hex, to_hex};
 use crate::resource::postgres::sessions::notices::{saw, waits_for_standby};
 use crate::resource::postgres::sessions::sql::{Sql, guarded_reason, one_row};
 use crate::resource::postgres::state::Inner;
+
+/// A list of calls that make the PREPARE or COMMIT which follows durable. Its wait for a standby must have no time limit: a
+/// cancelled one returns success with a warning, which the service's settings may hide. The locks that its deferred triggers wait
+/// for get the limit in the expression `$lock`, unless the program has its own.
+macro_rules! durable_end {
+    ($lock:literal) => {
+        concat!(
+            "set_config('statement_timeout', '0', true), \
+             CASE current_setting('lock_timeout') WHEN '0' THEN set_config('lock_timeout', ",
+            $lock,
+            ", true) END, \
+             CASE current_setting('client_min_messages') WHEN 'error' THEN set_config('client_min_messages', 'warning', true) END, ",
+            $crate::resource::postgres::sessions::sql::synchronous!()
+        )
+    };
+}
+pub(crate) use durable_end;
+
+/// That limit for a branch with this deadline.
+pub(crate) fn lock_millis(deadline: Instant) -> u32 {
+    rounded(milliseconds(deadline.saturating_duration_since(Instant::now())))
+}
 
 /// The state of a local transaction whose work is done.
 #[derive(Clone, Debug, Default)]
@@ -39,10 +61,10 @@ pub(crate) struct Probe {
     /// The server's system identifier and timeline. They cannot change while a session can write. `None` on a
     /// standby.
     pub(crate) server: Option<(String, String)>,
-    /// Whether it runs as another role than the one that ends branches. See [`as_owner`].
+    /// Whether it runs as another role than the one that ends branches. See `role.rs`.
     pub(crate) other_role: bool,
-    /// Whether the session's settings have changed, for this transaction or for good.
-    pub(crate) settings_changed: bool,
+    /// Whether the session's settings are such that its end needs [`durable_end`].
+    pub(crate) needs_durable_end: bool,
     /// Its [place](pactum_guards::place), if it could insert a commit record there.
     pub(crate) may_be_last_in: Option<String>,
     /// See [`pactum_guards::knows_insert`].
@@ -56,6 +78,17 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
+    /// Appends what must precede the PREPARE or COMMIT of a branch with this deadline.
+    pub(crate) fn before_the_end(&self, sql: Sql, deadline: Instant) -> Sql {
+        let lock = lock_millis(deadline);
+        if !self.needs_durable_end {
+            return sql.text("SET LOCAL lock_timeout = ").splice(&lock).text("; ");
+        }
+        let sql =
+            sql.text(concat!("SELECT WHERE (SELECT concat(", durable_end!("millis"), ") FROM (SELECT '"));
+        sql.splice(&lock).text("'::text AS millis) given) IS NULL; ")
+    }
+
     /// Tells coordinators of a branch that has only read, so that its commit does not hide that all writes fail.
     pub(crate) fn mark(&self, evidence: Evidence) -> Evidence {
         if self.has_only_read { evidence.without_writes() } else { evidence }
@@ -68,8 +101,6 @@ impl Probe {
 pub(crate) struct Work<'a> {
     pub(crate) name: &'a PreparedName,
     pub(crate) is_read_only: bool,
-    /// The hash of the session's settings.
-    pub(crate) settings: i64,
     /// The session's server process, if that need not be read.
     pub(crate) backend: Option<&'a Backend>,
     /// How long a statement can take.
@@ -80,6 +111,8 @@ pub(crate) struct Work<'a> {
     pub(crate) may_stay_open: bool,
     /// Whether it is its transaction's only branch, so that its locks guard no other database.
     pub(crate) is_alone: bool,
+    /// Whether the guard cursor has taken its snapshot.
+    pub(crate) is_cursor_first: bool,
     /// Whether another branch may have been used between its snapshot and its first statement.
     pub(crate) was_begun_early: bool,
 }
@@ -100,42 +133,17 @@ macro_rules! is_own_transaction {
 }
 pub(crate) use is_own_transaction;
 
-/// A list of calls that make the PREPARE or COMMIT which follows durable. Its wait for a standby must have no time limit: a
-/// cancelled one returns success with a warning, which the service's settings may hide.
-macro_rules! durable_end {
-    () => {
-        concat!(
-            "set_config('statement_timeout', '0', true), set_config('client_min_messages', 'warning', true), ",
-            $crate::resource::postgres::sessions::sql::synchronous!()
-        )
-    };
-}
-pub(crate) use durable_end;
-
-/// The beginning of a query that gets the branch `$1` ready for its end. Its first column is the hash of the settings. It fails in
-/// another transaction.
-macro_rules! before_the_end {
-    () => {
-        concat!(
-            "SELECT ",
-            $crate::resource::postgres::branch::settings::session_settings!(),
-            ", concat(1/",
-            $crate::resource::postgres::branch::probe::is_own_transaction!(),
-            "::int, ",
-            $crate::resource::postgres::branch::probe::durable_end!(),
-            ")"
-        )
-    };
-}
-pub(crate) use before_the_end;
-
 /// Always the same text, so that the server plans it once for each session. Each function and cast still costs time in each run. It
-/// names no table, since a table's lock would become part of the prepared transaction.
+/// names no table, since a table's lock would become part of the prepared transaction. It changes no setting, since more work
+/// may follow.
 macro_rules! probe {
     () => {
         concat!(
-            before_the_end!(),
-            ", ",
+            "SELECT (current_setting('statement_timeout') <> '0' OR current_setting('lock_timeout') <> '0' \
+                 OR current_setting('client_min_messages') = 'error' \
+                 OR current_setting('synchronous_commit') NOT IN ('on', 'remote_apply'))::text, (1/",
+            is_own_transaction!(),
+            "::int)::text, ",
             to_hex!("current_user::text"),
             ", pg_current_xact_id_if_assigned()::text, current_setting('transaction_read_only'), \
              current_setting('transaction_isolation'), ",
@@ -171,10 +179,7 @@ const PROBE_ALL_BESIDE_LOG: &str = probe_beside_log!(may_insert_record!(), knows
 
 /// A last branch closes all cursors. The program of a lent session may still need some.
 const PROBE_LENT_BESIDE_LOG: &str = probe_beside_log!(
-    concat!(
-        may_insert_record!(),
-        " AND ARRAY(SELECT name FROM pg_catalog.pg_cursor() WHERE is_holdable) = '{pactum_guard}'"
-    ),
+    concat!(may_insert_record!(), " AND NOT EXISTS (SELECT FROM pg_catalog.pg_cursor() WHERE is_holdable)"),
     knows_insert!()
 );
 
@@ -193,18 +198,19 @@ macro_rules! has_foreign_server {
 
 macro_rules! has_more_locks_than_a_query {
     () => {
-        "EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE pid = pg_backend_pid() \
-         AND locktype IN ('relation', 'advisory') AND mode NOT IN ('AccessShareLock', 'SIReadLock'))"
+        concat!(
+            "EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE pid = pg_backend_pid() \
+             AND locktype IN ('relation', 'advisory') AND mode NOT IN ('AccessShareLock', 'SIReadLock') AND NOT ",
+            pactum_guards::is_mark!(),
+            ")"
+        )
     };
 }
 
 /// The query that gives a branch without changes an xid, if it must be prepared anyway. [`check`] lists the reasons.
 fn xid_if_needed(work: &Work<'_>, is_read_only: bool, may_have_written: bool) -> &'static str {
     if work.is_alone {
-        xid_if!(
-            has_foreign_server!(),
-            "EXISTS (SELECT FROM pg_catalog.pg_cursor() WHERE is_holdable AND name <> 'pactum_guard')"
-        )
+        xid_if!(has_foreign_server!(), "EXISTS (SELECT FROM pg_catalog.pg_cursor() WHERE is_holdable)")
     } else if !(work.may_stay_open || is_read_only) {
         xid_if!("true")
     } else if may_have_written {
@@ -219,9 +225,9 @@ const HAS_TABLE_LOCK: &str = "\
 SELECT EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE pid = pg_backend_pid() AND locktype = 'relation' \
     AND mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))::text";
 
-/// The guard against COMMIT takes the snapshot (`guard.rs`).
-const SNAPSHOT_BEFORE_LOCK: &str = "under REPEATABLE READ, this branch may have taken its snapshot before a lock that should guard \
-    it: begin it after the work in other databases and use no table lock, or choose another level";
+/// The guard cursor of a raw connection takes the snapshot (`guard.rs`).
+const SNAPSHOT_BEFORE_LOCK: &str = "under REPEATABLE READ, a raw connection may have taken its snapshot before a lock that should \
+    guard it: use a handle, or begin it after the work in other databases and use no table lock";
 
 /// Checks a local transaction whose work is done, and finds its xid. If it cannot be prepared, this fails
 /// now, and not only at Prepare.
@@ -269,10 +275,8 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
             let query = xid_if_needed(&work, still_read_only, may_have_written);
             xid = one_row(session, query, &[]).await?.optional(0)?;
         }
-        // A client of the gateway may lock before it joins, and the gateway refuses a later lock itself.
         let is_stale = is_repeatable_read
-            && !is_lent
-            && !work.is_read_only
+            && work.is_cursor_first
             && (work.was_begun_early || one_row(session, HAS_TABLE_LOCK, &[]).await?.get(0)?);
         // With a standby, a commit is certain only on a connection that shows warnings.
         let may_be_last = fits_record && (!saw(&row.get::<String>(9)?) || inner.own_is_like_pool || is_lent);
@@ -288,14 +292,14 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
             knows_insert: may_be_last && row.is(8, "true"),
             decider,
             may_have_deferred: may_be_last && row.get(10)?,
-            is_usual: has_written && !is_repeatable_read && !other_role,
+            is_usual: has_written && !other_role,
             xid,
             has_only_read: !has_written,
             is_read_only: still_read_only,
             pid,
             server,
             other_role,
-            settings_changed: row.get::<i64>(0)? != work.settings,
+            needs_durable_end: row.get(0)?,
         };
         Ok((probe, place, is_stale))
     };
@@ -322,12 +326,12 @@ pub(crate) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result
     let work = Work {
         name,
         is_read_only: local.is_read_only(),
-        settings: local.settings,
         backend: facts.as_ref().and_then(|facts| facts.backend.as_ref()),
         time_max: local.statement_time_max(),
         may_be_last: true,
         may_stay_open: local.application().is_some(),
         is_alone: false,
+        is_cursor_first: local.is_cursor_first(),
         was_begun_early: local.user().as_ref().is_some_and(|user| user.was_begun_early(name.branch)),
     };
     check(inner, local.session(), work).await.map_err(|unfit| {
@@ -336,34 +340,4 @@ pub(crate) async fn probe(inner: &Inner, local: &mut LocalTransaction) -> Result
         }
         unfit.reason
     })
-}
-
-/// Runs the rest of the transaction as the role that ends branches. Only a superuser or the role that
-/// prepares a branch may end it.
-///
-/// Deferred constraints are checked before that, as the role that did the work, because triggers and row
-/// policies may depend on it. The role ends with the transaction.
-///
-/// `other_role`: whether the transaction now runs as another one.
-pub(crate) fn as_owner(sql: Sql, inner: &Inner, other_role: bool) -> Sql {
-    let Some(owner) = inner.phase_two().connections.known_role().filter(|_| other_role) else { return sql };
-    let sql = sql.text("SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL SESSION AUTHORIZATION DEFAULT; ");
-    if owner.name().is_ascii() {
-        return sql.text("SET LOCAL ROLE ").splice(owner).text("; ");
-    }
-    // This means the same in every encoding, and returns no row either. But the server must plan it.
-    sql.text("SELECT WHERE set_config('role', convert_from(decode('")
-        .splice(&Hex(owner.name().to_owned()))
-        .text("', 'hex'), 'UTF8'), true) IS NULL; ")
-}
-
-/// Adds a query for the session's settings, if they have changed. It runs after the transaction has ended. Those that were set
-/// only for the transaction are restored by then.
-pub(crate) fn ask_settings_left(sql: Sql, probe: &Probe) -> Sql {
-    if probe.settings_changed { sql.text("; ").ask("SELECT ").text(SESSION_SETTINGS) } else { sql }
-}
-
-/// Reads the answer to [`ask_settings_left`], which is the first column.
-pub(crate) fn read_settings(probe: &Probe, answer: &Answer) -> Result<Option<i64>, sqlx::Error> {
-    probe.settings_changed.then(|| answer.last_row()?.get(0)).transpose()
 }

@@ -64,8 +64,10 @@ pub(crate) fn rows<'a>(
         if let Some(reason) = &local.unmet {
             return Err(BranchError::Ended(reason.clone()));
         }
-        // The guard could not be sent behind a statement that was dropped.
-        local.send_guard();
+        // On a raw connection, the guard could not be sent behind a statement that was dropped.
+        if !local.options.sees_statements {
+            local.send_guard();
+        }
         local.unmet = Some(AbortReason::new(AbortKind::LocalFailure, DROPPED));
         let values: Vec<_> = statement.parameters.iter().map(|value| value.text.as_deref()).collect();
         let time_max = local.statement_time_max();

@@ -7,6 +7,7 @@ use pactum_core::id::PreparedName;
 use pactum_timers::sdk::{CANCEL_QUEUE_MAX, ROLLBACK_PATIENCE, ROLLBACK_TIME_MAX};
 
 use super::guard::Guard;
+use super::then::Then;
 use crate::resource::limits::{limited, prompt};
 use crate::resource::pool::{Doubtful, RollBack};
 use crate::resource::postgres::driver::{Pooled, ServicePool};
@@ -15,8 +16,11 @@ use crate::resource::waits::{Cancelling, SessionName};
 
 /// Cancels the service's running statement in the session named `$1`, because that statement delays the branch's
 /// rollback.
-const CANCEL_ABANDONED: &str = "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity \
-      WHERE datname = current_database() AND application_name = $1 AND state = 'active' AND query <> 'ROLLBACK'";
+const CANCEL_ABANDONED: &str = concat!(
+    "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity \
+      WHERE datname = current_database() AND state = 'active' AND query <> 'ROLLBACK' AND ",
+    pactum_guards::is_session_of!("$1")
+);
 
 /// What is needed to roll back a branch that is not prepared, with a plain `ROLLBACK` on its own connection.
 #[derive(Clone)]
@@ -27,6 +31,7 @@ pub(super) struct PlainRollback {
     pub(super) name: PreparedName,
     pub(super) cancelling: Arc<Cancelling>,
     pub(super) guard: Guard,
+    pub(super) then: Then,
     /// Whether the session must be closed after the rollback, instead of being reused.
     pub(super) is_spoiled: bool,
 }
@@ -47,7 +52,7 @@ impl RollBack for PlainRollback {
                 session.execute("ROLLBACK").await?;
                 return Err(error.into());
             }
-            self.guard.check_after_rollback(session).await
+            self.guard.after_rollback(session, self.then, &self.name).await
         });
 
         // If the rollback is slow, it probably waits behind a statement that the service has abandoned. Cancel that
@@ -61,12 +66,12 @@ impl RollBack for PlainRollback {
             is_spoiled |= Box::pin(cancel_abandoned(&self.monitoring, &self.name)).await;
             limited(ROLLBACK_TIME_MAX.get(), rolled_back).await
         };
-        let Ok(after) = answer else { return false };
+        let Ok(takes_writes) = answer else { return false };
 
-        if !after.takes_writes {
+        if !takes_writes {
             tracing::warn!("the pool's connections lead to a read-only server: closing the idle ones");
             self.pool.drop_idle();
-        } else if after.is_unchanged && !is_spoiled {
+        } else if !is_spoiled {
             drop(ending.answered());
         }
         true
@@ -74,7 +79,7 @@ impl RollBack for PlainRollback {
 }
 
 /// Cancels a statement that the service has stopped waiting for, which would otherwise keep the branch's locks until
-/// its time limit. Returns false only if it is certain that no cancel signal was sent. The caller must know, because a
+/// it ends. Returns false only if it is certain that no cancel signal was sent. The caller must know, because a
 /// signal may arrive late and hit a later statement of the session.
 async fn cancel_abandoned(monitoring: &Connections, name: &PreparedName) -> bool {
     let Ok(mut control) = monitoring.acquire_by(Instant::now() + CANCEL_QUEUE_MAX.get()).await else {

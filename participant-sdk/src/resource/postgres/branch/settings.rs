@@ -1,17 +1,7 @@
-//! Finds out whether a branch has changed its session's settings.
+//! The settings of a pool's sessions that decide how a branch begins, such as the default isolation level.
 //!
-//! A `SET` without `LOCAL` remains after a commit, and PREPARE TRANSACTION counts as one, whatever is decided later.
-//! The connection then goes back to the service's pool, and its next user would get the branch's schema or role. So a
-//! session with changed settings is closed.
-//!
-//! This costs little:
-//! * When the work is done, a statement that runs anyway returns a hash of the important settings. It differs from the
-//!   usual one only if something was set.
-//! * Only in that case the settings are read again after the transaction. What is left was set for good.
-//! * The usual hash is read before a branch begins, until two connections in a row have the same. If a hook of the
-//!   pool sets something for each user, it is read every time.
-//!
-//! The service's time limits are read with it. A branch shortens them to its deadline, and never extends them.
+//! They are read before a branch begins, until two connections in a row have the same. If a hook of the pool sets something
+//! for each user, they are read every time.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -23,23 +13,6 @@ use super::guard::writes_by_default;
 use crate::resource::options::Isolation;
 use crate::resource::postgres::driver::Row;
 use crate::resource::postgres::sessions::sql::Sql;
-
-/// A hash of the settings that change what statements mean or may do. It leaves out those that only affect
-/// speed or names, and the service's own (`app.tenant`), which the server does not list.
-macro_rules! session_settings {
-    () => {
-        "hashtextextended(concat_ws(chr(10), \
-         current_setting('search_path'), current_setting('role'), current_setting('session_authorization'), \
-         current_setting('row_security'), current_setting('session_replication_role'), \
-         current_setting('TimeZone'), current_setting('DateStyle'), current_setting('IntervalStyle'), \
-         current_setting('default_transaction_isolation'), current_setting('default_transaction_read_only'), \
-         current_setting('synchronous_commit')), 0)::text"
-    };
-}
-pub(crate) use session_settings;
-
-/// The same as a constant.
-pub(crate) const SESSION_SETTINGS: &str = session_settings!();
 
 /// The columns of [`Limits`].
 macro_rules! session_limits {
@@ -87,8 +60,6 @@ pub(crate) fn rounded(millis: u32) -> u32 {
 /// The columns of [`Before`], except for the last.
 pub(crate) const ASK: &str = concat!(
     "SELECT ",
-    session_settings!(),
-    ", ",
     session_limits!(),
     ", current_setting('default_transaction_isolation'), ",
     writes_by_default!()
@@ -97,8 +68,6 @@ pub(crate) const ASK: &str = concat!(
 /// A session before its branch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Before {
-    /// The hash of its settings.
-    pub(crate) settings: i64,
     pub(crate) limits: Limits,
     /// Its default isolation level, if that is above READ COMMITTED.
     pub(in crate::resource) isolation: Option<Isolation>,
@@ -112,16 +81,15 @@ impl Before {
     /// Reads the answer to [`Usual::question`].
     pub(crate) fn read(row: &Row) -> Result<Self, sqlx::Error> {
         Ok(Self {
-            settings: row.get(0)?,
-            limits: Limits::read(row, 1)?,
+            limits: Limits::read(row, 0)?,
             isolation: [
                 ("repeatable read", Isolation::RepeatableRead),
                 ("serializable", Isolation::Serializable),
             ]
             .into_iter()
-            .find_map(|(name, level)| row.is(4, name).then_some(level)),
-            writes_by_default: row.get(5)?,
-            may_pause_tracking: row.is(6, "true"),
+            .find_map(|(name, level)| row.is(3, name).then_some(level)),
+            writes_by_default: row.get(4)?,
+            may_pause_tracking: row.is(5, "true"),
         })
     }
 }
@@ -134,7 +102,7 @@ pub(crate) struct Usual(Mutex<State>);
 struct State {
     /// What was read last, and when.
     last: Option<(Before, Instant)>,
-    /// Whether two connections in a row had this hash, and none has returned with another.
+    /// Whether two connections in a row had these settings.
     settled: bool,
     /// Whether connections have had different time limits.
     limits_vary: bool,
@@ -175,11 +143,11 @@ impl Usual {
     pub(crate) fn seen(&self, now: Before) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let last = state.last.replace((now, Instant::now()));
-        state.settled = last.is_some_and(|(last, _)| last.settings == now.settings);
+        state.settled = last.is_some_and(|(last, _)| last == now);
         state.limits_vary |= last.is_some_and(|(last, _)| last.limits != now.limits);
     }
 
-    /// Call this if a branch ended with other settings than expected. They are then read again.
+    /// Call this if a session had other settings than expected. They are then read again.
     pub(crate) fn doubt(&self) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).settled = false;
     }
@@ -212,7 +180,8 @@ mod tests {
     #[test]
     fn connections_are_asked_until_two_in_a_row_agree_and_again_after_a_difference() {
         let usual = Usual::default();
-        let [one, two] = [1, 2].map(|settings| Before { settings, ..Before::default() });
+        let [one, two] =
+            [false, true].map(|writes_by_default| Before { writes_by_default, ..Before::default() });
         assert_eq!(usual.known(), None);
         usual.seen(one);
         assert_eq!(usual.known(), None);

@@ -30,7 +30,7 @@ use crate::resource::ending::{self, Phase2 as _};
 use crate::resource::limits::{bounded, prompt};
 use crate::resource::postgres::branch::deciders::{Ability, Decider, Deciders};
 use crate::resource::postgres::branch::prepare::confirmed;
-use crate::resource::postgres::branch::probe::as_owner;
+use crate::resource::postgres::branch::role;
 use crate::resource::postgres::branch::{last, marker};
 use crate::resource::postgres::driver::Answer;
 use crate::resource::postgres::recovery::evidence::{self, Anchor};
@@ -92,9 +92,10 @@ async fn on_own_session(
     permit: Option<OwnedSemaphorePermit>,
 ) -> Result<Prepared, AbortReason> {
     let end = |sql| {
-        let sql = as_owner(sql, inner, inner.works_as_other_role());
-        let sql =
-            if inner.keeps_witness() { marker::insert(sql, &branch.name, "true").text("; ") } else { sql };
+        let (other_role, mark) =
+            (inner.works_as_other_role(), |sql| marker::insert(sql, &branch.name, "true"));
+        let sql = if inner.keeps_witness() { role::as_owner(sql, inner, other_role, mark) } else { sql };
+        let sql = role::before_prepare(sql, inner, other_role);
         sql.text("PREPARE TRANSACTION '").splice(&branch.name).text("'; EXECUTE pactum_position")
     };
     let tried = match permit.and_then(|permit| Trial::new(inner, branch, permit)) {
@@ -104,13 +105,19 @@ async fn on_own_session(
             ControlFlow::Continue(prepared) => prepared,
         },
     };
-    let Worked { session, answers, wrong } = match tried {
+    let Worked { session, mut answers, wrong } = match tried {
         Some(prepared) => prepared,
         None => work(inner, branch, list, end).await?,
     };
     let evidence = session.evidence(&answers);
-    session.release(&answers);
-    let unconfirmed = match answers.warning {
+    let warning = answers.warning.take();
+    // These sessions are few, and serve all votes. So one waits for the outcome only if its statements make settings.
+    if list.iter().any(Statement::makes_settings) {
+        inner.held.hold(&branch.name, move || session.release(&answers));
+    } else {
+        session.release(&answers);
+    }
+    let unconfirmed = match warning {
         Some(warning) if !Box::pin(confirmed(inner, branch, &warning)).await => {
             let message = format!("it may not have reached the synchronous standby: {warning}");
             Some(AbortReason::new(AbortKind::LocalFailure, &message))
@@ -157,8 +164,8 @@ async fn commit_now(
         session.roll_back().await;
         return Err(reason);
     }
-    let sql = as_owner(Sql::default(), inner, inner.works_as_other_role());
-    let sql = marker::commit_sql(sql.text("SELECT "), &branch.name).text("; EXECUTE pactum_position");
+    let sql = marker::commit_sql(Sql::default(), inner, &branch.name, inner.works_as_other_role());
+    let sql = sql.text("; EXECUTE pactum_position");
     let answers = match session.send(inner, sql).await {
         Ok(answered) => answered,
         Err(error) => {
@@ -210,6 +217,14 @@ impl Trial {
             let ability = bounded(inner.deciders.ability(&decider, session.control.session())).await;
             let ability = ability.map_err(|error| abort_reason("the branch failed", &error))?;
             if ability != Ability::LacksRights {
+                let has_constraints = answers.rows.last().is_some_and(|fits| fits.is(3, "true"));
+                if has_constraints
+                    && let Err(error) =
+                        session.send(inner, Sql::default().text(last::CHECK_CONSTRAINTS)).await
+                {
+                    session.recover(&error).await;
+                    return Err(abort_reason("the branch failed", &error));
+                }
                 let knows_insert = ability == Ability::KnowsInsert;
                 let deciders = inner.deciders.clone();
                 let work = Last { session, knows_insert, decider, deciders, _permit: permit };

@@ -5,20 +5,31 @@ use std::time::{Duration, Instant};
 use super::plans::{Message, Plans};
 use crate::resource::options::BeginOptions;
 use crate::resource::postgres::branch::deciders::parsed_at;
-use crate::resource::postgres::branch::marks::LIMITS;
-use crate::resource::postgres::branch::settings::{
-    Limits, milliseconds, rounded, session_limits, session_settings, shorter,
-};
+use crate::resource::postgres::branch::marks::idle_limit;
+use crate::resource::postgres::branch::settings::{Limits, milliseconds, rounded, session_limits, shorter};
 use crate::resource::postgres::driver::Answer;
 use crate::resource::postgres::sessions::sql::synchronous;
 use crate::session::resource::BranchContext;
+
+/// A hash of the settings that change what statements mean or may do. A session in which a statement has changed them is closed.
+/// This finds a function that makes settings, for which the session does not wait for the outcome (`execute.rs`).
+macro_rules! session_settings {
+    () => {
+        "hashtextextended(concat_ws(chr(10), \
+         current_setting('search_path'), current_setting('role'), current_setting('session_authorization'), \
+         current_setting('row_security'), current_setting('session_replication_role'), \
+         current_setting('TimeZone'), current_setting('DateStyle'), current_setting('IntervalStyle'), \
+         current_setting('default_transaction_isolation'), current_setting('default_transaction_read_only'), \
+         current_setting('synchronous_commit')), 0)::text"
+    };
+}
 
 /// What a session needs to know to run statements. Set when it is connected.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
     /// The server's system identifier and timeline, which cannot change while a session can write.
     pub(crate) server: (String, String),
-    /// The hash of its settings (`branch/settings.rs`).
+    /// The hash of its settings.
     pub(crate) settings: i64,
     /// The service's time limits.
     usual: Limits,
@@ -39,6 +50,7 @@ macro_rules! own_statements {
             pactum_guards::work_fits_record!(),
             "::text, current_user::text, ",
             parsed_at!(),
+            "::text, EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable)::text",
             "; PREPARE pactum_position AS SELECT pg_catalog.pg_current_wal_flush_lsn(), ",
             session_settings!()
         )
@@ -87,13 +99,23 @@ impl Known {
     /// Begins a message, with the branch's time limits if the session has others.
     pub(crate) fn message(&mut self, branch: &BranchContext) -> Message {
         let left = rounded(milliseconds(branch.deadline.saturating_duration_since(Instant::now())));
-        let usual = Limits { idle: shorter(self.usual.idle, IDLE_MAX), ..self.usual };
-        let limits = Limits::of_branch(BeginOptions::new(), Duration::from_millis(left.into()), usual);
+        let time_left = Duration::from_millis(left.into());
+        let limits = Limits {
+            lock: shorter(self.usual.lock, milliseconds(BeginOptions::new().lock_time_max(time_left))),
+            statement: shorter(self.usual.statement, left),
+            idle: idle_limit(time_left, shorter(self.usual.idle, IDLE_MAX)),
+        };
         let message = Message::new(&branch.name);
         if self.limits.replace(limits) == Some(limits) {
             return message;
         }
-        LIMITS.into_iter().zip(limits.values()).fold(message, |message, (name, value)| {
+        // The statement timeout is last, because the server would start a timer for each command after it.
+        let settings = [
+            ("lock_timeout", limits.lock),
+            ("idle_in_transaction_session_timeout", limits.idle),
+            ("statement_timeout", limits.statement),
+        ];
+        settings.into_iter().fold(message, |message, (name, value)| {
             message.command(|sql| sql.text("SET ").text(name).text(" = ").splice(&value))
         })
     }

@@ -38,12 +38,12 @@ use crate::resource::limits::limited;
 use crate::resource::options::BeginOptions;
 use crate::resource::pool;
 use crate::resource::postgres::PostgresResource;
-use crate::resource::postgres::branch::guard::{LOCK_SESSION, UNLOCK_SESSION};
 use crate::resource::postgres::branch::required::ask;
 use crate::resource::postgres::branch::settings::milliseconds;
 use crate::resource::postgres::declared::statement::Statement;
 use crate::resource::postgres::driver::Driver;
 use crate::resource::postgres::owned::facts_of;
+use crate::resource::postgres::owned::statements::UNLOCK;
 use crate::resource::postgres::rolled_back::RolledBack;
 use crate::resource::postgres::sessions::sql::{abort_reason, leads_astray};
 use crate::resource::postgres::state::Inner;
@@ -174,9 +174,9 @@ impl<'a> Call<'a> {
             let silence = silence_max(deadline);
 
             let is_locked = facts_of(&*connection).is_some_and(|facts| facts.before.writes_by_default);
-            let [unlock, lock] = if is_locked { [UNLOCK_SESSION, LOCK_SESSION] } else { [""; 2] };
+            let unlock = if is_locked { UNLOCK } else { "" };
             let begin = format!(
-                "{unlock}BEGIN ISOLATION LEVEL READ COMMITTED{lock}; SELECT pg_catalog.set_config('pactum.has_turn', 'on', true), \
+                "BEGIN ISOLATION LEVEL READ COMMITTED{unlock}; SELECT pg_catalog.set_config('pactum.has_turn', 'on', true), \
                  pg_catalog.set_config('lock_timeout', '{}', true), \
                  pg_catalog.set_config('idle_in_transaction_session_timeout', '{}', true)",
                 milliseconds(wait),

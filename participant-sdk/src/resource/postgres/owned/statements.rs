@@ -5,25 +5,22 @@
 //! at the begin of a branch, another session is taken. If it happens at the vote, the branch's check and its PREPARE
 //! are sent separately.
 
-use std::sync::LazyLock;
-
 use pactum_core::id::PreparedName;
 use sqlx::postgres::PgTransactionManager;
 use sqlx::{Connection as _, PgConnection};
 use sqlx_core::transaction::TransactionManager as _;
 
-use crate::resource::postgres::branch::marks::set_all;
+use crate::resource::postgres::branch::guard::Guard;
+use crate::resource::postgres::branch::marks::keys;
 use crate::resource::postgres::branch::probe::{durable_end, is_own_transaction};
-use crate::resource::postgres::branch::settings::{ASK, Before, Limits, SESSION_SETTINGS};
+use crate::resource::postgres::branch::settings::{ASK, Before};
 use crate::resource::postgres::branch::then::unlock_all;
 use crate::resource::postgres::driver::Session as _;
 use crate::resource::postgres::recovery::evidence::ANCHOR_POSITION;
 use crate::resource::postgres::sessions::backend::Backend;
 use crate::resource::postgres::sessions::sql::{Literal, Sql, loop_in, run};
-use crate::resource::waits::SessionName;
 
-/// The facts that are read from an owned session once, when it is set up. They stay true, because the session is closed
-/// if a branch changes its settings permanently.
+/// The facts that are read from an owned session once, when it is set up.
 #[derive(Debug)]
 pub(crate) struct Facts {
     pub(crate) before: Before,
@@ -38,42 +35,39 @@ pub(crate) struct Facts {
 /// tracking off for its whole life, if its role has the privilege.
 const ASK_MORE: &str = ", 'false', current_user::text, (SELECT oid::text FROM pg_catalog.pg_database WHERE datname = current_database())";
 
-/// The start of a prepared statement that sets the names and time limits of `branch/marks.rs`
-/// for the current transaction. The caller appends a condition, and the statement returns a row if that
-/// condition is true.
+/// The start of the prepared statement of a prelude (`branch/opening.rs`). The caller appends a condition, and the statement
+/// returns a row if that condition is true.
 ///
-/// The transaction was opened with `BEGIN READ WRITE` to override the session's read-only default. It must not override
-/// the server's default, with which an administrator stops all writes. So the statement also sets
-/// `transaction_read_only` to the default that a `RESET` would give.
-static BEGIN_IF: LazyLock<String> = LazyLock::new(|| {
-    format!(
-        "(text, text, text, text, text) AS SELECT WHERE CASE WHEN concat({}, \
-         set_config('transaction_read_only', set_config('default_transaction_read_only', NULL, true), true), \
-         set_config('default_transaction_read_only', 'on', true)) <> '' THEN ",
-        set_all(1, |_, limit| limit)
-    )
-});
+/// If `$5` is true, it lifts the session's read-only default for the transaction, and so for the one that is chained to it.
+/// `BEGIN READ WRITE` would also override the server's default, with which an administrator stops all writes. It then
+/// sets the session's default again, which an earlier branch may have changed.
+const PRELUDE_IF: &str = "(int8, int8, int8, int8, bool) AS SELECT WHERE CASE WHEN concat(\
+    pg_advisory_lock_shared($1), pg_advisory_lock_shared($2), pg_advisory_lock_shared($3), pg_advisory_lock_shared($4), \
+    CASE WHEN $5 THEN set_config('transaction_read_only', set_config('default_transaction_read_only', NULL, true), true) \
+    || set_config('default_transaction_read_only', 'on', false) END\
+    ) IS NOT NULL THEN ";
+
+/// The same for a transaction that is no branch. It follows the `BEGIN`.
+pub(crate) const UNLOCK: &str = "; SET TRANSACTION READ WRITE; \
+    SELECT set_config('transaction_read_only', set_config('default_transaction_read_only', NULL, true), true)";
 
 /// An SQL condition that tells whether any branch is prepared in a database. The caller appends the database's OID and
 /// a closing parenthesis. The condition reads no table, because the prepared transaction would keep that table's lock.
 const ANY_PREPARED: &str =
     "EXISTS (SELECT FROM pg_catalog.pg_prepared_xact() WHERE starts_with(gid, 'pactum:') AND dbid = ";
 
-/// An SQL condition that is true for a *usual* branch: one that is still in its own transaction, has written, does not
-/// use REPEATABLE READ, and has not changed its role. Such a branch can be prepared without the extra steps of
+/// An SQL condition that is true for a *usual* branch: one that is still in its own transaction, has written,
+/// and has not changed its role. Such a branch can be prepared without the extra steps of
 /// `branch/probe.rs`. The caller appends the session's role.
-const IS_USUAL: &str = concat!(
-    is_own_transaction!(),
-    " AND pg_current_xact_id_if_assigned() IS NOT NULL \
-      AND current_setting('transaction_isolation') <> 'repeatable read' AND current_user = "
-);
+const IS_USUAL: &str =
+    concat!(is_own_transaction!(), " AND pg_current_xact_id_if_assigned() IS NOT NULL AND current_user = ");
 
 /// The end of the statement that checks a branch before its PREPARE. If `IS_USUAL` holds, it makes the settings for a
 /// durable PREPARE and returns the transaction id (xid). For any other branch it fails with [`UNUSUAL`], and the
 /// error's text tells readers of the server's log that it is harmless.
 const XID_OR_ERROR: &str = concat!(
     " AND concat(",
-    durable_end!(),
+    durable_end!("$2"),
     ") <> '' THEN pg_current_xact_id_if_assigned()::text \
       ELSE set_config('pactum: harmless, this branch is checked in a second step', '', true) END"
 );
@@ -89,7 +83,7 @@ pub(crate) async fn set_up(connection: &mut PgConnection) -> Result<Facts, sqlx:
     connection.clear_cached_statements().await?;
     let answer = run(connection, Sql::default().text("DEALLOCATE ALL; ").text(ASK).text(ASK_MORE)).await?;
     let row = answer.last_row()?;
-    let (before, role, database) = (Before::read(row)?, row.get::<String>(7)?, row.get::<u32>(8)?);
+    let (before, role, database) = (Before::read(row)?, row.get::<String>(6)?, row.get::<u32>(7)?);
     let backend = Some(Backend::of(connection, None).await?).filter(|backend| backend.server.is_some());
 
     // Begin through sqlx, but commit below with plain SQL. sqlx then believes that a transaction is always open, so it
@@ -101,40 +95,39 @@ pub(crate) async fn set_up(connection: &mut PgConnection) -> Result<Facts, sqlx:
         ""
     });
 
-    let sql = sql.text("PREPARE pactum_begin ").text(BEGIN_IF.as_str()).text("false END");
+    let sql = sql.text("PREPARE pactum_begin ").text(PRELUDE_IF).text("false END");
     let sql = sql
         .text("; PREPARE pactum_begin_and_look ")
-        .text(BEGIN_IF.as_str())
+        .text(PRELUDE_IF)
         .text(ANY_PREPARED)
         .splice(&database)
         .text(") END");
-    let sql =
-        sql.text("; PREPARE pactum_check (text) AS SELECT CASE WHEN ").text(IS_USUAL).splice(&Literal(&role));
-    let sql = sql.text(XID_OR_ERROR).text("; PREPARE pactum_position AS SELECT ").text(SESSION_SETTINGS);
-    let sql =
-        sql.text(", ").text(ANCHOR_POSITION).text(concat!("::text WHERE ", unlock_all!(), " IS NOT NULL"));
-    let sql = sql.text("; COMMIT; SELECT ").text(SESSION_SETTINGS);
-
-    let settings = run(connection, sql).await?.last_row()?.get(0)?;
+    let sql = sql
+        .text("; PREPARE pactum_check (text, text) AS SELECT CASE WHEN ")
+        .text(IS_USUAL)
+        .splice(&Literal(&role));
+    let sql = sql.text(XID_OR_ERROR).text("; PREPARE pactum_position AS SELECT ").text(ANCHOR_POSITION);
+    run(connection, sql.text(concat!("::text WHERE ", unlock_all!(), " IS NOT NULL; COMMIT"))).await?;
     connection.execute(&format!("PREPARE pactum_wait AS {}", loop_in(&database))).await?;
 
-    Ok(Facts { before: Before { settings, ..before }, backend, role })
+    Ok(Facts { before, backend, role })
 }
 
-/// Appends the call that sets a branch's name and time limits. If `looks` is true, the call also returns a row if any
-/// branch is prepared in the database.
-pub(crate) fn begin(sql: Sql, name: &PreparedName, limits: Limits, looks: bool) -> Sql {
-    let sql = sql.text(if looks { "EXECUTE pactum_begin_and_look('" } else { "EXECUTE pactum_begin('" });
-    let sql = sql.splice(name).text("', '").splice(&SessionName::new(name));
-    limits.values().iter().fold(sql, |sql, limit| sql.text("', '").splice(limit)).text("')")
+/// Appends the query of a branch's prelude. If `looks` is true, it returns a row if any branch is prepared in the database.
+pub(crate) fn prelude(sql: Sql, name: &PreparedName, guard: Guard, looks: bool) -> Sql {
+    // Only before its query can a transaction become writable.
+    let sql = sql.text(if guard.after_rollback { "SET TRANSACTION READ WRITE; " } else { "" });
+    let sql = sql.text(if looks { "EXECUTE pactum_begin_and_look(" } else { "EXECUTE pactum_begin(" });
+    let sql = keys(name).iter().fold(sql, |sql, key| sql.splice(key).text(", "));
+    sql.text(if guard.after_rollback { "true)" } else { "false)" })
 }
 
 /// Builds the message that prepares a branch if it meets the condition `IS_USUAL`, and releases the session's advisory
-/// locks. The first row of the answer has the xid. The second has the hash of the session's settings after the branch,
-/// and the WAL position.
-pub(super) fn check_and_prepare(name: &PreparedName) -> Sql {
+/// locks. The first row of the answer has the xid, and the second the WAL position. `unguard` closes the guard cursor.
+pub(super) fn check_and_prepare(name: &PreparedName, lock_millis: u32, unguard: &Sql) -> Sql {
     let sql = Sql::default().text("SAVEPOINT pactum; EXECUTE pactum_check('").splice(name);
-    sql.text("'); CLOSE ALL; PREPARE TRANSACTION '").splice(name).text("'; EXECUTE pactum_position")
+    let sql = sql.text("', '").splice(&lock_millis).text("'); ").append(unguard);
+    sql.text("PREPARE TRANSACTION '").splice(name).text("'; EXECUTE pactum_position")
 }
 
 /// Recovers from a [`check_and_prepare`] that failed before its PREPARE, and keeps the branch's work. This SQL fails if

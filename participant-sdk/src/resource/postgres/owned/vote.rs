@@ -1,8 +1,8 @@
 //! Checks and prepares a branch in one message. This works only on an *owned session*, a connection that the resource
 //! has opened itself.
 //!
-//! Most branches are *usual*: they have changed rows, run as the role that finishes prepared branches, and do not use
-//! REPEATABLE READ. For any other branch the check raises an error, which is the only way to make the server skip the
+//! Most branches are *usual*: they have changed rows, and run as the role that finishes prepared branches.
+//! For any other branch the check raises an error, which is the only way to make the server skip the
 //! PREPARE in the same message. A savepoint preserves the work, and the branch then takes the same steps as on a
 //! connection of the service's pool. So a branch that has changed nothing is not prepared, and causes no write to disk.
 //!
@@ -16,10 +16,9 @@ use pactum_core::vote::AbortReason;
 use super::statements::{Facts, TAKE_BACK, UNUSUAL, check_and_prepare as message};
 use crate::resource::database::{Local as _, checked, refuse};
 use crate::resource::limits::bounded;
-use crate::resource::options::Isolation;
 use crate::resource::postgres::branch::begin::LocalTransaction;
 use crate::resource::postgres::branch::prepare::{give_up, judge};
-use crate::resource::postgres::branch::probe::Probe;
+use crate::resource::postgres::branch::probe::{Probe, lock_millis};
 use crate::resource::postgres::sessions::sql::{Sql, code, is_lost, run};
 use crate::resource::postgres::sessions::warnings::listen;
 use crate::resource::postgres::state::{Inner, Open};
@@ -42,7 +41,7 @@ pub(crate) fn fits(inner: &Inner, local: &LocalTransaction) -> bool {
     };
     local.owned_session().is_some_and(is_at_home)
         && !local.is_read_only()
-        && local.options.isolation != Some(Isolation::RepeatableRead)
+        && !(local.keeps_snapshot() && local.is_cursor_first())
         && local.declared.is_empty()
         && !inner.keeps_witness()
 }
@@ -63,19 +62,20 @@ pub(crate) async fn check_and_prepare(
     };
 
     let (pid, server) = (backend.pid, backend.server.clone());
-    let probe = Probe { pid, server, settings_changed: true, ..Probe::default() };
+    let probe = Probe { pid, server, ..Probe::default() };
     if let Err(reason) = local.end_part().await {
         return Err(Box::pin(refuse(local, reason)).await);
     }
 
     let voting = async {
-        let answer = inner.phase_two().hear_out(pid, listen(local.session(), message(&branch.name))).await?;
+        let sql = message(&branch.name, lock_millis(branch.deadline), &local.unguarded());
+        let answer = inner.phase_two().hear_out(pid, listen(local.session(), sql)).await?;
         let xid = answer.rows.first().ok_or(sqlx::Error::RowNotFound)?.get(0)?;
         judge(inner, branch, xid, &probe, &answer).await
     };
     match voting.await {
-        Ok((evidence, settings)) => {
-            local.let_go(&inner.usual, settings);
+        Ok(evidence) => {
+            local.let_go_at_outcome(inner);
             Ok(Step::Voted(Prepared::Yes(evidence)))
         }
         Err(error) => Box::pin(recover(inner, branch, local, &probe, error)).await,

@@ -84,7 +84,9 @@ const OPEN: &str = concat!(
     "SELECT concat('pid ', pid, ' of ', usename, '; tables: ' || ",
     tables!(),
     ") FROM pg_catalog.pg_stat_activity JOIN pg_catalog.pg_locks USING (pid) \
-     WHERE application_name = $1 AND datname = current_database() AND granted GROUP BY pid, usename"
+     WHERE datname = current_database() AND granted AND ",
+    pactum_guards::is_session_of!("$1"),
+    " GROUP BY pid, usename"
 );
 
 /// The locks of a prepared branch.

@@ -1,7 +1,7 @@
 //! Who waits for whose locks in the database, and how to end such a wait.
 //!
-//! PostgreSQL knows sessions, not global transactions. So each session of a branch carries the branch's name: as its
-//! `application_name`, or, if its work was sent with the vote, at the beginning of its query. Prepared branches have their
+//! PostgreSQL knows sessions, not global transactions. So each session of a branch carries the branch's name: in
+//! [locks](pactum_guards::marks), or, if its work was sent with the vote, at the beginning of its query. Prepared branches have their
 //! name in `pg_prepared_xacts`.
 //!
 //! A branch can also wait for a session that is no branch, which waits for another branch. This is reported as waiting for
@@ -25,12 +25,11 @@ use crate::resource::postgres::state::Inner;
 use crate::resource::waits::{Edge, SessionName, by_branch};
 use crate::session::resource::HookError;
 
-/// Reads the branch of a session from `application_name` and `query`. A regular expression would take most of the query's
+/// Reads the branch of a session from `named.name` and `query`. A regular expression would take most of the query's
 /// time.
 macro_rules! branch_of_session {
     () => {
-        "CASE WHEN starts_with(application_name, 'pactum ') AND length(application_name) = 56 \
-              THEN substr(application_name, 8) \
+        "CASE WHEN named.name IS NOT NULL THEN substr(named.name, 8) \
               WHEN starts_with(query, '/*pactum ') AND substr(query, 59, 2) = '*/' THEN substr(query, 10, 49) END"
     };
 }
@@ -51,7 +50,9 @@ const WAITS: &str = concat!(
     " AS branch, \
                CASE WHEN starts_with(query, $2) AND query_start > clock_timestamp() - interval '1.5 seconds' \
                     THEN substr(query, length($2) + 1) END AS pool \
-          FROM pg_catalog.pg_stat_activity WHERE datname = current_database()), \
+          FROM pg_catalog.pg_stat_activity LEFT JOIN (",
+    pactum_guards::named_sessions!(),
+    ") AS named USING (pid) WHERE datname = current_database()), \
      blocked AS MATERIALIZED ( \
         SELECT pid, object, mode, unnest(pg_blocking_pids(pid)) AS by FROM locks \
          WHERE NOT granted AND waitstart < clock_timestamp() - make_interval(secs => $1) \
@@ -77,16 +78,24 @@ const WAITS: &str = concat!(
 );
 
 /// Cancels the statement of a branch that waits for a lock.
-const CANCEL: &str = "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity \
+const CANCEL: &str = concat!(
+    "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity \
       WHERE datname = current_database() AND wait_event_type = 'Lock' \
-        AND (application_name = $1 OR starts_with(query, '/*' || $1 || '*/'))";
+        AND (starts_with(query, '/*' || $1 || '*/') OR ",
+    pactum_guards::is_session_of!("$1"),
+    ")"
+);
 
 /// Ends any statement of a branch. One that waits for its client, as for an unread stream or in a `COPY`, notices only the end of
 /// its process.
-const STOP: &str = "SELECT CASE wait_event_type WHEN 'Client' THEN pg_terminate_backend(pid) ELSE pg_cancel_backend(pid) END \
+const STOP: &str = concat!(
+    "SELECT CASE wait_event_type WHEN 'Client' THEN pg_terminate_backend(pid) ELSE pg_cancel_backend(pid) END \
        FROM pg_catalog.pg_stat_activity \
       WHERE datname = current_database() AND state = 'active' AND query <> 'ROLLBACK' \
-        AND (application_name = $1 OR starts_with(query, '/*' || $1 || '*/'))";
+        AND (starts_with(query, '/*' || $1 || '*/') OR ",
+    pactum_guards::is_session_of!("$1"),
+    ")"
+);
 
 /// Ends a server process whose last message is that of this branch. The number alone proves nothing: after a restart or a
 /// failover, or behind a pooler, it can be another client's.
@@ -177,7 +186,6 @@ async fn cancel(inner: &Inner, name: SessionName, sql: &'static str) {
     let _cancelling = inner.cancelling.begin().await;
     let cancel = sqlx::query(sql).bind(name.to_string()).execute(control.session());
     let cancelled = prompt(cancel).await;
-    // Its lock timeout ends the wait later.
     if let Err(error) = control.conclude(cancelled, "cancelling a lock wait").map_err(HookError::from) {
         tracing::debug!(branch = %name, %error, "an aborted branch may still wait for a lock");
     }

@@ -1,7 +1,7 @@
 //! Ends the work of a lent session: it is prepared, or waits to commit with the decision (`last.rs`).
 //!
-//! A branch without changes commits at its vote if it is READ ONLY or alone. A commit is then never reported before its NOTIFY is
-//! sent. Any other is prepared even without changes, so its check and its PREPARE can be sent together.
+//! A branch without changes is not prepared if it is READ ONLY or alone. It may have a NOTIFY, so a root then commits only after
+//! the decision. Any other is prepared even without changes, so its check and its PREPARE can be sent together.
 
 use futures::future::BoxFuture;
 use pactum_core::vote::{AbortKind, AbortReason};
@@ -13,34 +13,30 @@ use super::admission::{Admitted, time_max};
 use crate::resource::lent::early_votes::Slot;
 use crate::resource::limits::bounded;
 use crate::resource::postgres::branch::prepare;
-use crate::resource::postgres::branch::probe::{self, Probe, Work, before_the_end};
-use crate::resource::postgres::branch::settings::session_settings;
+use crate::resource::postgres::branch::probe::{self, Probe, Work, durable_end, lock_millis};
 use crate::resource::postgres::branch::then::Then;
 use crate::resource::postgres::branch::{last, same_database};
 use crate::resource::postgres::driver::{Message, Session};
 use crate::resource::postgres::sessions::backend::Backend;
-use crate::resource::postgres::sessions::sql::{
-    Sql, abort_reason, ended_by_hand, is_lost, names, one_row, run,
-};
+use crate::resource::postgres::sessions::sql::{Sql, abort_reason, ended_by_hand, is_lost, names, run};
 use crate::resource::postgres::sessions::warnings::{heard, unwarned};
 use crate::resource::postgres::state::Inner;
 use crate::session::resource::{BranchContext, Prepared};
 
-/// Not `CLOSE ALL`: the session may have cursors of earlier transactions. If its program has closed the guard, this fails.
-const LIFT_GUARD: &str = "CLOSE pactum_guard; ";
-
 /// Its guard fails with [`ENDED`]. A division by zero could also be the error of a deferred trigger.
 const PROMISE: &str = concat!(
-    before_the_end!(),
-    ", (pg_current_xact_id_if_assigned() IS NULL)::text, pg_current_xact_id()::text \
-     WHERE CASE current_setting('pactum.branch', true) WHEN $1 THEN true ELSE set_config('pactum: ended', '', true) = '' END"
+    "SELECT (pg_current_xact_id_if_assigned() IS NULL)::text, pg_current_xact_id()::text, concat(",
+    durable_end!("$2"),
+    ") WHERE CASE current_setting('pactum.branch', true) WHEN $1 THEN true ELSE set_config('pactum: ended', '', true) = '' END"
 );
 const ENDED: &str = "pactum: ended";
 
 /// What is left on the session after a vote.
 pub(super) enum Left {
-    /// Its settings, if they may have changed.
-    Idle(Option<i64>),
+    /// Nothing. The branch is prepared, or has committed without changes.
+    Idle,
+    /// The open transaction of a root without changes.
+    Reader,
     Last(Waiting),
 }
 
@@ -48,8 +44,10 @@ pub(super) enum Left {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Position {
-    /// Its session cannot wait for the decision, or another branch must commit before it.
-    Any,
+    /// Its session cannot wait for the decision.
+    Joined,
+    /// Its session waits for the decision, and another branch must commit before it.
+    Root,
     /// Its session waits for the decision, and no other branch must commit before it.
     First,
     /// The same, and there is no other branch.
@@ -58,13 +56,13 @@ pub enum Position {
     BesideRoot,
 }
 
-/// Runs the deferred constraints and triggers now. As in a COMMIT, the limit for a statement does not apply to them.
+/// Checks the deferred constraints now. As in a COMMIT, the limit for a statement does not apply to them.
 pub(super) async fn run_deferred(
     inner: &Inner,
     session: &mut dyn Session,
     admitted: &Admitted,
 ) -> Result<(), AbortReason> {
-    let sql = Sql::default().text("SET LOCAL statement_timeout = 0; SET CONSTRAINTS ALL IMMEDIATE");
+    let sql = Sql::default().text("SET LOCAL statement_timeout = 0; ").text(last::CHECK_CONSTRAINTS);
     let checked = inner.phase_two().hear_out(admitted.backend.pid, run(session, sql)).await;
     checked.map(drop).map_err(|error| abort_reason("the branch cannot be prepared", &error))
 }
@@ -84,27 +82,31 @@ pub(super) async fn vote(
     position: Position,
 ) -> Result<(Prepared, Left), AbortReason> {
     let is_alone = position == Position::Alone;
-    let may_be_last = position != Position::Any && inner.last_branches().is_some();
+    let may_be_last =
+        !matches!(position, Position::Joined | Position::Root) && inner.last_branches().is_some();
     if !(is_alone || may_be_last || admitted.is_read_only) {
         return prepare_at_once(inner, session, branch, admitted).await;
     }
     let work = Work {
         name: &branch.name,
         is_read_only: false,
-        settings: admitted.settings,
         backend: None,
         time_max: time_max(branch),
         may_be_last,
         may_stay_open: false,
         is_alone,
+        is_cursor_first: false,
         was_begun_early: false,
     };
     let mut probe = probe::check(inner, session, work).await.map_err(|unfit| unfit.reason)?;
     probe.other_role &= !inner.phase_two().connections.purpose().is_superuser();
-    let around = (Sql::default().text(LIFT_GUARD), Then::Idle);
+    let around = (Sql::default(), Then::Idle);
     let Some(xid) = probe.xid else {
-        let settings = prepare::commit_read_only(inner, session, &branch.name, around, &probe).await?;
-        return Ok((Prepared::ReadOnly, Left::Idle(settings)));
+        if !matches!(position, Position::Joined | Position::BesideRoot) {
+            return Ok((Prepared::ReadOnly, Left::Reader));
+        }
+        prepare::commit_read_only(inner, session, &branch.name, around, &probe).await?;
+        return Ok((Prepared::ReadOnly, Left::Idle));
     };
     if position == Position::BesideRoot
         && probe.may_be_last_in.is_some()
@@ -116,11 +118,15 @@ pub(super) async fn vote(
         let checked = last::run_deferred(inner, session, branch, &probe).await;
         checked.map_err(|error| abort_reason("the branch cannot be prepared", &error))?;
         let (offered, order) = oneshot::channel();
-        let waiting = Waiting { order, knows_insert: probe.knows_insert };
+        let waiting = Waiting {
+            order,
+            knows_insert: probe.knows_insert,
+            start: last::before_commit(&probe, branch.deadline),
+        };
         return Ok((last::offer(reservation, branch, evidence, Offered(offered)), Left::Last(waiting)));
     }
     match prepare::send(inner, session, branch, around, xid, &probe).await {
-        Ok((evidence, settings)) => Ok((Prepared::Yes(evidence), Left::Idle(settings))),
+        Ok(evidence) => Ok((Prepared::Yes(evidence), Left::Idle)),
         Err(error) => Err(prepare::undo(inner, branch, &probe, &error).await),
     }
 }
@@ -138,31 +144,26 @@ async fn prepare_at_once(
             &format!("the branch cannot be prepared: {error}"),
         ));
     }
-    // Its present role is not known yet.
+    // If the owner has taken another role since it joined, the branch is prepared and ended as that one.
     let probe = Probe {
         pid,
         server,
-        other_role: !inner.phase_two().connections.purpose().is_superuser(),
+        other_role: !(admitted.is_owner || inner.phase_two().connections.purpose().is_superuser()),
         ..Probe::default()
     };
-    let sql =
-        prepare::prepare_message(Sql::default().text(LIFT_GUARD), Then::Idle, inner, &branch.name, &probe);
+    let sql = prepare::prepare_message(Sql::default(), Then::Idle, inner, &branch.name, &probe);
     let sending = async {
-        let answer = session
-            .query_and_run(PROMISE, &[Some(&branch.name.to_string())], Message::new(&sql, true))
-            .await?;
+        let (name, lock) = (branch.name.to_string(), lock_millis(branch.deadline).to_string());
+        let answer =
+            session.query_and_run(PROMISE, &[Some(&name), Some(&lock)], Message::new(&sql, true)).await?;
         let promise = answer.rows.first().ok_or(sqlx::Error::RowNotFound)?;
-        let (has_only_read, xid, mut settings) = (promise.get(2)?, promise.get(3)?, promise.get(0)?);
-        if settings != admitted.settings {
-            settings = one_row(session, concat!("SELECT ", session_settings!()), &[]).await?.get(0)?;
-        }
-        Ok((heard(session, answer).await?, has_only_read, xid, settings))
+        let (has_only_read, xid) = (promise.get(0)?, promise.get(1)?);
+        Ok((heard(session, answer).await?, has_only_read, xid))
     };
     let prepared = async {
-        let (answer, has_only_read, xid, settings) = inner.phase_two().hear_out(pid, sending).await?;
+        let (answer, has_only_read, xid) = inner.phase_two().hear_out(pid, sending).await?;
         let probe = Probe { has_only_read, ..probe.clone() };
-        let (evidence, _) = prepare::judge(inner, branch, xid, &probe, &answer).await?;
-        Ok((Prepared::Yes(evidence), Left::Idle(Some(settings))))
+        Ok((Prepared::Yes(prepare::judge(inner, branch, xid, &probe, &answer).await?), Left::Idle))
     };
     match prepared.await {
         Ok(voted) => Ok(voted),
@@ -194,6 +195,8 @@ impl LastBranch for Offered {
 pub(super) struct Waiting {
     order: oneshot::Receiver<Order>,
     knows_insert: bool,
+    /// How the message that commits it begins.
+    start: Sql,
 }
 
 impl Waiting {
@@ -201,7 +204,7 @@ impl Waiting {
     pub(super) async fn end(self, session: &mut dyn Session) {
         if let Ok((insert, reply)) = self.order.await {
             // The session's program could have prepared anything under that name.
-            let sql = Sql::default().text(if self.knows_insert { "DEALLOCATE pactum_decide; " } else { "" });
+            let sql = self.start.text(if self.knows_insert { "DEALLOCATE pactum_decide; " } else { "" });
             let committed =
                 bounded(unwarned(session, sql.append(&last::commit(&insert, false)).text("; COMMIT"))).await;
             let has_ended = committed.as_ref().err().is_none_or(is_lost);
