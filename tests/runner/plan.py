@@ -194,7 +194,7 @@ def job_name(program: str, test: str) -> str:
         return program
     module, _, rest = test.partition("::")
     name = f"{program}/{module}"
-    if name == "system/ways" and not rest.endswith("situations"):
+    if name == "system/ways" and not rest.endswith(("situations", "ordinary_transactions")):
         return f"{name}.seeded"
     return f"{name}.{rest.removeprefix('r#')}" if name in SPLIT else name
 

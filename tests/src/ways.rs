@@ -9,6 +9,7 @@
 //!
 //! * [`situations`]: what users have done or met, and what must happen then.
 //! * [`random_programs`]: the rows are those that plain local transactions give.
+//! * [`ordinary_transactions`]: so they are with settings, roles, savepoints, deferred triggers and notifications.
 //! * [`side_by_side`]: so they are if programs run at once, and a lock in one database guards the others.
 //! * [`through_outages`]: and if a database is slow or absent at its commit.
 //! * [`cuts`]: each message of a transaction is lost or held, or its process is killed at it.
@@ -21,6 +22,7 @@ mod databases;
 pub mod driver;
 mod events;
 mod messages;
+mod ordinary;
 mod outages;
 mod pools;
 mod program;
@@ -37,6 +39,7 @@ mod world;
 
 pub use self::combined::combined_programs;
 pub use self::cuts::cuts;
+pub use self::ordinary::ordinary_transactions;
 pub use self::outages::through_outages;
 pub use self::random::random_programs;
 pub use self::side_by_side::side_by_side;

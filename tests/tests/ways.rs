@@ -28,6 +28,7 @@ macro_rules! suite {
             use super::{Way, ways};
 
             part!(always situations $way);
+            part!(always ordinary_transactions $way);
             part!($random_programs random_programs $way);
             part!($side_by_side side_by_side $way);
             part!($cuts cuts $way);
