@@ -140,7 +140,7 @@ async fn a_branch_has_its_name_and_votes_no_if_its_session_is_lost_or_its_name_i
         let take = format!("SET LOCAL ROLE app; INSERT INTO items VALUES (2); PREPARE TRANSACTION '{name}'");
         stand.send(1, &if is_lost { end } else { format!("BEGIN; {take}") }).await;
         assert!(!b.ask("COMMIT").await.contains(&String::from("C COMMIT")));
-        assert_eq!(a.ask("COMMIT").await, ["F 40000"]);
+        assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
         assert_eq!(stand.items().await, NONE);
     }
 }

@@ -112,7 +112,7 @@ async fn a_branch_that_is_not_committed_or_not_included_aborts_all() {
     for end in ["ROLLBACK", "SELECT 'still open'"] {
         let (mut a, mut b) = stand.open(1).await;
         b.run(end).await;
-        assert_eq!(a.ask("COMMIT").await, ["F 40000"]);
+        assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
         assert!(a.report.contains("in b had not committed"), "{}", a.report);
         assert_eq!(stand.items().await, NONE);
     }
@@ -122,7 +122,7 @@ async fn a_branch_that_is_not_committed_or_not_included_aborts_all() {
         client.insert(1).await;
     }
     b.run("COMMIT").await;
-    assert_eq!(a.pipeline(&["COMMIT", "SELECT 1"]).await, ["1", "2", "F 40000"]);
+    assert_eq!(a.pipeline(&["COMMIT", "SELECT 1"]).await, ["1", "2", "E 40000", "Z I"]);
     assert_eq!(stand.items().await, NONE);
 }
 
@@ -131,9 +131,9 @@ async fn only_its_own_rollback_withdraws_a_branch_that_is_not_included() {
     let stand = Stand::start().await;
     let cases = [
         (1, Some("ROLLBACK"), "C COMMIT"),
-        (2, Some("COMMIT"), "F 40000"),
-        (3, Some("SELECT 'open'"), "F 40000"),
-        (4, None, "F 40000"),
+        (2, Some("COMMIT"), "E 40000"),
+        (3, Some("SELECT 'open'"), "E 40000"),
+        (4, None, "E 40000"),
     ];
     for (id, end, answer) in cases {
         let ((mut a, mut fallback), mut first) = (stand.both().await, stand.client("b").await);
@@ -149,7 +149,7 @@ async fn only_its_own_rollback_withdraws_a_branch_that_is_not_included() {
             client.insert(id).await;
         }
         fallback.run("COMMIT").await;
-        assert_eq!(a.ask("COMMIT").await[0], answer, "{end:?}");
+        assert_eq!(a.ask("COMMIT").await, [answer, "Z I"], "{end:?}");
         assert!(id == 1 || a.report.contains("not named"), "{}", a.report);
         assert_eq!(stand.items().await, [[1], [1]]);
     }
@@ -164,7 +164,7 @@ async fn a_swallowed_error_and_a_deferred_constraint_fail_the_commit() {
         let (mut a, mut b) = stand.open(1).await;
         b.ask(statement).await;
         assert_eq!(b.ask("COMMIT").await, [error, "Z I"]);
-        assert_eq!(a.ask("COMMIT").await, ["F 40000"]);
+        assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
         let (mut a, _b) = stand.prepared(2).await;
         a.ask(statement).await;
         assert_eq!(a.ask("COMMIT").await, [error, "Z I"]);
@@ -213,7 +213,7 @@ async fn a_commit_that_the_gateway_misses_never_commits_half_in_silence() {
         b.exchange(&names.chain([sync()]).collect::<Vec<_>>()).await;
     }
     assert_eq!(b.ask("EXECUTE c0_0").await, ["F 2DP01"]);
-    assert_eq!(a.ask("COMMIT").await, ["F 40000"]);
+    assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
     assert!(stand.counts(r#"branches_total{database="b",result="escaped"} 1"#));
 }
 
@@ -250,16 +250,6 @@ async fn cursors_and_savepoints_of_the_client_work_and_a_branch_may_only_read() 
     a.run("COMMIT").await;
     assert_eq!(a.run("FETCH outer_loop").await, "5");
     assert_eq!(stand.items().await, [vec![1], vec![]]);
-}
-
-#[tokio::test]
-async fn a_root_whose_settings_outlive_an_abort_is_closed() {
-    let stand = Stand::start().await;
-    let (mut a, mut b) = stand.open(1).await;
-    b.run("ROLLBACK").await;
-    a.run("SET search_path = tenant").await;
-    assert_eq!(a.ask("COMMIT").await, ["F 40000"]);
-    assert_eq!(stand.items().await, NONE);
 }
 
 /// Marker tables would make a single branch commit in one phase, which a prepared one cannot.
@@ -386,6 +376,32 @@ async fn a_branch_takes_its_snapshot_at_its_first_statement() {
     a.commit_with(&mut b, &branch).await;
     assert_eq!(stand.items().await[1], [1, 2, 3]);
 
+    // The gateway repeats this text, whose BEGIN then causes a warning.
+    a.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL work_mem = '5MB'").await;
+    a.run("SELECT pactum.begin()").await;
+    assert_eq!(
+        a.ask("SELECT current_setting('work_mem')").await,
+        ["T current_setting", "D 5MB", "C SELECT 1", "Z T"]
+    );
+    a.run("COMMIT").await;
+
+    // A statement that has failed is not repeated.
+    a.begin().await;
+    a.run("SAVEPOINT s").await;
+    assert_eq!(a.ask("LOCK missing").await, ["E 42P01", "Z E"]);
+    for statement in
+        ["ROLLBACK TO s", "RELEASE s", "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", "LOCK once"]
+    {
+        a.run(statement).await;
+    }
+    let named = format!(
+        "SELECT count(*) FROM ({}) named JOIN pg_locks USING (pid) WHERE relation = 'once'::regclass",
+        pactum_guards::named_sessions!()
+    );
+    assert_eq!(stand.shop.orders.value::<i64>(&named).await, 1);
+    assert_eq!(a.run("SELECT current_setting('application_name')").await, "");
+    a.run("COMMIT").await;
+
     // Settings take no snapshot, and a table lock comes before it.
     a.run("SET default_transaction_isolation = 'repeatable read'").await;
     for (count, lock) in [(1, "SHOW work_mem"), (2, "LOCK once")] {
@@ -400,4 +416,33 @@ async fn a_branch_takes_its_snapshot_at_its_first_statement() {
         a.run("RELEASE s").await;
         a.run("COMMIT").await;
     }
+}
+
+#[tokio::test]
+async fn a_root_that_was_prepared_in_vain_is_closed_only_if_it_may_have_a_new_setting() {
+    let stand = Stand::start().await;
+    let function = |body| {
+        format!("CREATE OR REPLACE FUNCTION work() RETURNS void LANGUAGE plpgsql AS $$ BEGIN {body}; END $$")
+    };
+    let harmless = "SET LOCAL app.tenant = 'bob'; UPDATE items AS it SET id = id";
+    let cases = [
+        (harmless, "SELECT work(), set_config('app.tenant', concat('b', 'ob'), TRUE)", "E 40000"),
+        (harmless, "SET LOCAL app.tenant = 'bob'", "E 40000"),
+        (harmless, "SET app.tenant = 'bob'", "F 40000"),
+        (harmless, "SELECT pg_catalog.set_config('app.tenant', concat('b', true), false)", "F 40000"),
+        (harmless, "DO 'BEGIN SET app.tenant = bob; END'", "F 40000"),
+        ("-- Why not.\nSET app.tenant = 'bob'", "SELECT work()", "F 40000"),
+        ("PERFORM set_config('app.tenant', 'bob', false)", "SELECT work()", "F 40000"),
+    ];
+    for (body, statement, answer) in cases {
+        stand.send(0, &function(body)).await;
+        let (mut a, mut b) = stand.both().await;
+        a.run("SET work_mem = '5MB'").await;
+        a.begin_with(&mut b).await;
+        a.insert(1).await;
+        assert!(a.pipeline(&[statement]).await.ends_with(&[String::from("Z T")]), "{}", a.report);
+        b.run("ROLLBACK").await;
+        assert_eq!(a.ask("COMMIT").await[0], answer, "{body}: {statement}");
+    }
+    assert_eq!(stand.items().await, NONE);
 }

@@ -47,7 +47,7 @@ async fn a_call_inside_a_savepoint_holds_for_the_whole_transaction() {
         b.ask(end).await;
         b.ask("ROLLBACK").await;
         a.include(&branch).await;
-        assert_eq!(a.ask("COMMIT").await[0], if id == 1 { "C COMMIT" } else { "F 40000" });
+        assert_eq!(a.ask("COMMIT").await[0], if id == 1 { "C COMMIT" } else { "E 40000" });
         assert_eq!(stand.items().await, [vec![], vec![1]]);
     }
 }

@@ -195,8 +195,9 @@ async fn its_commit_returns_without_effect_if_the_root_fails() {
 #[tokio::test]
 async fn the_root_aborts_if_the_announced_commit_does_not_come() {
     let stand = stand().await;
+    let mut root = stand.client("b").await;
     for rolls_back in [true, false] {
-        let (mut joined, mut root) = stand.both().await;
+        let mut joined = stand.client("a").await;
         open(&mut root, &mut joined, 1).await;
         finish(&mut root, &finish(&mut joined, "").await).await;
         commit_root_ahead(&stand, &mut root).await;
@@ -205,7 +206,7 @@ async fn the_root_aborts_if_the_announced_commit_does_not_come() {
             joined.run("ROLLBACK").await;
         }
         drop(joined);
-        assert_eq!(root.answers().await, ["F 40000"]);
+        assert_eq!(root.answers().await, ["E 40000", "Z I"]);
         assert_eq!(stand.items().await, NONE);
     }
 }
@@ -213,17 +214,18 @@ async fn the_root_aborts_if_the_announced_commit_does_not_come() {
 #[tokio::test]
 async fn the_root_aborts_if_the_waiting_session_ends_or_the_log_refuses() {
     let stand = stand().await;
+    let mut root = stand.client("b").await;
     let terminate = "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity \
         WHERE datname = current_database() AND usename = 'app' AND state = 'idle in transaction'";
     for fault in [terminate, "REVOKE INSERT ON pactum.decisions FROM app"] {
-        let (mut joined, mut root) = stand.both().await;
+        let mut joined = stand.client("a").await;
         open(&mut root, &mut joined, 1).await;
         finish(&mut root, &finish(&mut joined, "").await).await;
         commit_ahead(&stand, &mut joined).await;
 
         stand.send(0, fault).await;
         let answers = root.ask("COMMIT").await;
-        assert!(answers[0].starts_with("F 4000"), "{fault}: {answers:?} {}", root.report);
+        assert!(answers[0].starts_with("E 4000"), "{fault}: {answers:?} {}", root.report);
         joined.answers().await;
         assert_eq!(stand.items().await, NONE);
     }

@@ -104,7 +104,7 @@ async fn cost_of_a_transfer(way: Way) -> Cost {
 async fn a_transfer_on_owned_sessions() {
     assert_eq!(
         cost_of_a_transfer(Way::Owned).await,
-        Cost { round_trips: 8, statements: 29, unprepared_queries: 1 }
+        Cost { round_trips: 8, statements: 27, unprepared_queries: 1 }
     );
 }
 

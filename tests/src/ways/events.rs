@@ -90,7 +90,7 @@ async fn wider_columns(world: &mut World) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// All ways set the same time limits in a branch, and leave those of the login that are shorter.
+/// All ways set the same idle limit in a branch, and leave the limits of the login that are shorter.
 async fn shorter_limits(world: &mut World, server: &PostgresServer) -> anyhow::Result<()> {
     const LIMITS: [&str; 3] = ["lock_timeout", "idle_in_transaction_session_timeout", "statement_timeout"];
     let role = format!("ALTER ROLE \"{}\"", world.login.name);
@@ -100,7 +100,12 @@ async fn shorter_limits(world: &mut World, server: &PostgresServer) -> anyhow::R
             server.psql("postgres", &format!("{role} SET {limit} = {usual}"))?;
             // No code of the program runs between declared statements, so their sessions have a fixed idle limit.
             let is_fixed = limit == LIMITS[1] && matches!(world.way(), Way::AtCommit | Way::LastAtCommit);
-            let expected = if is_fixed { "= '10s'" } else { expected };
+            let is_ours = limit == LIMITS[1] || world.way().declares();
+            let expected = match (is_fixed, is_ours, usual) {
+                (true, ..) => "= '10s'",
+                (_, false, "DEFAULT") => "= '0'",
+                _ => expected,
+            };
             let holds = format!("current_setting('{limit}')::interval {expected}");
             let check = Sql::new(format!("UPDATE items SET amount = amount WHERE id = 0 AND {holds}"));
             program.parts[0].statements.push(check.rows(1));

@@ -81,6 +81,8 @@ pub struct Reading {
     pub statements: usize,
     /// Whether it has a `BEGIN`.
     pub has_begin: bool,
+    /// Whether it may make a setting that outlasts the transaction, other than through a function of the database.
+    pub may_set: bool,
 }
 
 /// Reads a whole text.
@@ -96,7 +98,7 @@ const NAME_MAX: usize = 63;
 /// So many tokens tell what a statement is, as in `CREATE OR REPLACE FUNCTION`.
 const HEAD_MAX: usize = 4;
 
-/// The limit for the names in [`Reading::executed`], and for the bytes of a tag such as `$body$`.
+/// The limit for the names in [`Reading::executed`], for nested calls of `set_config`, and for the bytes of a tag such as `$body$`.
 const KEPT_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -152,6 +154,10 @@ struct Statement {
     tokens: usize,
     brackets: usize,
     follows_begin: bool,
+    /// For each open call of `set_config`, the number of brackets around it.
+    setters: Vec<usize>,
+    /// How many tokens of `, true` have just come, which makes such a call local.
+    of_true: usize,
 }
 
 impl Statement {
@@ -298,9 +304,20 @@ impl Lexer {
             statement.head.push(0);
         }
         let follows_begin = std::mem::replace(&mut statement.follows_begin, token == b"begin");
+        let of_true = std::mem::take(&mut statement.of_true);
         match token {
             b"(" => statement.brackets += 1,
-            b")" => statement.brackets = statement.brackets.saturating_sub(1),
+            b")" => {
+                statement.brackets = statement.brackets.saturating_sub(1);
+                let ends_setter = statement.setters.pop_if(|around| *around == statement.brackets).is_some();
+                self.reading.may_set |= ends_setter && of_true != 2;
+            }
+            b"set_config" | b"\"set_config" if statement.setters.len() < KEPT_MAX => {
+                statement.setters.push(statement.brackets);
+            }
+            b"set_config" | b"\"set_config" | b"pg_settings" => self.reading.may_set = true,
+            b"," => statement.of_true = 1,
+            b"true" if of_true == 1 => statement.of_true = 2,
             b"atomic" if follows_begin && statement.brackets == 0 && statement.defines_routine() => {
                 self.end_statement();
                 self.is_in_body = true;
@@ -313,6 +330,11 @@ impl Lexer {
         self.after_text = None;
         let (statement, reading) = (std::mem::take(&mut self.statement), &mut self.reading);
         let (mut ending, words) = (None, statement.words());
+        reading.may_set |= match words {
+            [b"set", name, ..] => !matches!(name, b"local" | b"constraints" | b"transaction"),
+            // A function that is created here is gone after an abort, when its body would be searched.
+            [first, ..] => matches!(first, b"reset" | b"do") || statement.defines_routine(),
+        };
         let kind = match words {
             [b"", ..] => return,
             [b"end", ..] if std::mem::take(&mut self.is_in_body) => return,

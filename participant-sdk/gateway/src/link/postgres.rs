@@ -31,7 +31,10 @@ impl Link<Proxy> {
         let send = |proxy: &mut Proxy| {
             if *are_single { proxy.run(texts.iter().map(|text| &**text)) } else { proxy.run_texts(texts) }
         };
-        self.ask(send).await.map(drop)
+        self.proxy.is_replaying = true;
+        let answered = self.ask(send).await;
+        self.proxy.is_replaying = false;
+        answered.map(drop)
     }
 
     /// Runs commands of the gateway, up to the first that fails.

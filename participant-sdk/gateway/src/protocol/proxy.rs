@@ -29,6 +29,7 @@ use super::message::{Backend, Field, Frontend, Status};
 use super::names::Names;
 use super::savepoints::Name;
 use super::scan::{Function, Statement, scan};
+use super::settings::Settings;
 use super::snapshot::Replay;
 use super::wire::{self, Fault, HEAD, Reader, Report, put};
 
@@ -122,6 +123,9 @@ pub struct Proxy {
     awaits_long_call: bool,
     /// What the server has reported last.
     pub(crate) syntax: Syntax,
+    /// Whether statements of the client run again, whose notices it has had.
+    pub(crate) is_replaying: bool,
+    pub(crate) settings: Settings,
     long_query: Option<LongQuery>,
     /// What the client gets instead of the server's error about a long Query.
     long_refusal: Option<Report>,
@@ -168,8 +172,8 @@ impl Proxy {
         let owner = self.flow.received(kind, &mut self.statements)?;
         let is_shown = match (&owner, kind) {
             // A deferred trigger runs in the gateway's PREPARE.
-            (_, Backend::Notice)
-            | (Owner::Client, _)
+            (_, Backend::Notice) => !self.is_replaying,
+            (Owner::Client, _)
             | (Owner::Nobody, Backend::Error)
             | (Owner::Refused(_), Backend::ReadyForQuery) => true,
             (Owner::Gateway | Owner::Begin | Owner::Nobody | Owner::Refused(_), _) => false,
@@ -206,6 +210,7 @@ impl Proxy {
             Backend::ReadyForQuery => {
                 if Status::read(body) == Status::Idle && !self.flow.is_busy() {
                     self.portals.clear();
+                    self.settings.take();
                 }
                 self.cancel_reason = None;
                 self.block.ready(Status::read(body))

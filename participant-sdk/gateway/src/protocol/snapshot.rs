@@ -87,9 +87,16 @@ impl Snapshot {
         self.results += 1;
     }
 
-    /// A statement of the client has failed, and would fail again.
+    /// A statement of the client has failed. It has no effect, and so is not repeated, unless it came together with others.
     pub(super) fn failed(&mut self) {
-        self.is_bound = true;
+        if self.sent_statements() == self.results + 1 {
+            self.settings.pop_if(|last| last.is_single);
+        }
+        self.is_bound |= self.sent_statements() != self.results;
+    }
+
+    fn sent_statements(&self) -> usize {
+        self.settings.iter().map(|setting| setting.statements).sum()
     }
 
     /// Whether the gateway's snapshot is in the way of a statement of this kind.
@@ -115,8 +122,7 @@ impl Snapshot {
     }
 
     fn can_begin_again(&self) -> bool {
-        !self.is_bound
-            && self.results == self.settings.iter().map(|setting| setting.statements).sum::<usize>()
+        !self.is_bound && self.results == self.sent_statements()
     }
 
     /// Why the branch cannot commit.

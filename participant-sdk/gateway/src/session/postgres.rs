@@ -21,7 +21,7 @@ use crate::link::Link;
 use crate::metrics::Ending;
 use crate::outcome::list;
 use crate::protocol::scan::Function;
-use crate::protocol::{ALLOW_WRITES, Event, Protocol as _, Proxy, Replay, Report, Role};
+use crate::protocol::{ALLOW_WRITES, Event, HAS_SETTER, Protocol as _, Proxy, Replay, Report, Role};
 use crate::refusals;
 use crate::snapshot::snapshot;
 
@@ -245,16 +245,23 @@ impl Session<AtPostgres> {
                 return self.fail_commit(error).await;
             }
         }
+        let may_have_set = self.link.proxy.settings.take();
+        // A rollback would have undone the branch's settings, and the session's next user expects that.
+        let is_spoiled = result.is_err()
+            && (ending == Ending::Unknown
+                || returned == Returned::Prepared && (may_have_set || self.has_setter().await));
         let is_lost = self.link.is_lost() || self.link.proxy.is_in_transaction();
         match result {
             Ok(warning) => self.link.proxy.committed(warning.as_ref()),
-            // A rollback would have undone the branch's settings, and the session's next user expects that.
-            Err(error) if ending == Ending::Unknown || returned == Returned::Prepared || is_lost => {
-                return Break(error);
-            }
+            Err(error) if is_spoiled || is_lost => return Break(error),
             Err(error) => self.link.proxy.refuse(error),
         }
         if is_lost { Break(refusals::lost()) } else { Continue(()) }
+    }
+
+    async fn has_setter(&mut self) -> bool {
+        let found = timeout(CLEAR_WITHIN.get(), self.link.query(HAS_SETTER, &[])).await;
+        !matches!(found, Ok(Ok(rows)) if rows.is_empty())
     }
 
     /// Also for a strict session: it is read-only by default, but some drivers begin each transaction with READ WRITE.

@@ -14,8 +14,7 @@ _HAS_DEFERRED_TRIGGERS = (
 )
 
 _NO_MEMBER = (
-    "the branch has deferred triggers, and so must be prepared as its present role. "
-    "Grant that role to the login of Pactum"
+    "the branch has deferred triggers, and so must be prepared as its own role. Grant the role % to the login of Pactum"
 )
 
 
@@ -45,7 +44,8 @@ def role_for_prepare(owner: str, login: str) -> str:
     block = (
         f"BEGIN IF current_user = {literal(owner)} THEN RETURN; "
         f"ELSIF NOT {_HAS_DEFERRED_TRIGGERS} THEN PERFORM set_config('role', {literal(owner)}, true); "
-        f"ELSIF NOT pg_has_role({literal(login)}, current_user, 'MEMBER') THEN RAISE '{_NO_MEMBER}'; END IF; END"
+        f"ELSIF NOT pg_has_role({literal(login)}, session_user, 'MEMBER') THEN RAISE '{_NO_MEMBER}', session_user; "
+        "END IF; END"
     )
     return f"DO {literal(block)}; "
 

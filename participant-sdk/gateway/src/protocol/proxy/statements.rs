@@ -131,6 +131,9 @@ impl Proxy {
         }
         if is_statement && !self.flow.is_deaf() {
             self.note_sent(meaning.as_ref(), is_run);
+            if statement.is_none() {
+                self.settings.sent(kind, first, text);
+            }
         }
         let undo = self.note_names(kind, first, statement, meaning, reader);
         self.flow.sent(kind, Owner::Client, undo, &mut self.statements);

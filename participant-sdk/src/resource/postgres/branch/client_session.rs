@@ -31,6 +31,7 @@ use crate::resource::postgres::driver::{ServicePool, Session};
 use crate::resource::postgres::sessions::primary::tenant_pool;
 use crate::resource::postgres::sessions::sql::{Identifier, Sql, run};
 use crate::resource::postgres::state::Inner;
+use crate::resource::waits::SessionName;
 use crate::session::erased::DynResource;
 use crate::session::resource::Prepared;
 
@@ -204,12 +205,15 @@ impl LentBranch {
         self.admitted.isolation != Isolation::ReadCommitted
     }
 
-    /// Restores its settings in a local transaction that has begun again. This takes no snapshot.
+    /// Restores its settings in a local transaction that has begun again. This takes no snapshot. The locks that name the session
+    /// need a query, so its `application_name` stands in for them until [`mark_again`](Self::mark_again).
     ///
     /// # Errors
     /// The session must be closed.
     pub fn set_again<'a>(&'a self, session: &'a mut dyn Session) -> BoxFuture<'a, Result<(), BranchError>> {
         let sql = marks::set(Sql::default(), &self.place.branch.name, self.admitted.idle_limit);
+        let name = SessionName::new(&self.place.branch.name);
+        let sql = sql.text("; SET LOCAL application_name = '").splice(&name).text("'");
         Box::pin(in_time(&self.place.branch, async move { run(session, sql).await.map(drop) }))
     }
 

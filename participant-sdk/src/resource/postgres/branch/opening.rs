@@ -43,7 +43,11 @@ impl Opening<'_> {
         let level = self.options.isolation.or((self.is_owned && self.with_cursor).then_some(expected));
         let sql = Sql::default().text("BEGIN");
         let sql = level.iter().fold(sql, |sql, level| sql.text(" ISOLATION LEVEL ").text(level.sql()));
-        let sql = sql.text(if self.options.may_write() { "; " } else { " READ ONLY; " });
+        let sql = sql.text(match (self.options.may_write(), self.is_owned && self.guard.after_rollback) {
+            (false, _) => " READ ONLY; ",
+            (true, true) => " READ WRITE; ",
+            (true, false) => "; ",
+        });
         let sql = if self.is_owned {
             statements::prelude(sql, self.name, self.guard, self.options.looks_for_prepared)
         } else {

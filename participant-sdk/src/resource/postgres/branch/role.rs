@@ -2,7 +2,8 @@
 //!
 //! The resource ends branches as one role, the *owner*. So a branch that runs as another role switches to the owner before its
 //! PREPARE. But the PREPARE also fires the deferred triggers, which must run as the program's role. A branch that may have some
-//! therefore keeps its role, and `end_command.rs` takes that role to end it.
+//! therefore keeps its role, and `end_command.rs` takes that role to end it. A trigger can change the role again, so the
+//! resource's login must be a member of the session's login, and thereby of every role that the session can take.
 
 use pactum_guards::has_deferred_triggers;
 
@@ -11,8 +12,8 @@ use crate::resource::postgres::sessions::sql::Sql;
 use crate::resource::postgres::state::Inner;
 
 /// The server's error quotes this as the name of a setting that does not exist.
-const NO_MEMBER: &str = "set_config('pactum: the branch has deferred triggers, and so must be prepared as its present role. \
-    Grant that role to the login of Pactum', '', true)";
+const NO_MEMBER: &str = "set_config(concat('pactum: the branch has deferred triggers, and so must be prepared as its own role. \
+    Grant the role ', session_user, ' to the login of Pactum'), '', true)";
 
 /// Appends an expression for a name. It means the same in every encoding.
 fn name(sql: Sql, name: &str) -> Sql {
@@ -31,7 +32,7 @@ pub(crate) fn before_prepare(sql: Sql, inner: &Inner, other_role: bool) -> Sql {
     let sql = sql.text(concat!("SELECT WHERE CASE WHEN NOT ", has_deferred_triggers!(), " THEN "));
     let sql = switch(sql, owner.name()).text(" WHEN pg_has_role(");
     let sql = name(sql, inner.own.connect_options().get_username());
-    sql.text("::name, current_user, 'MEMBER') THEN false ELSE ").text(NO_MEMBER).text(" IS NULL END; ")
+    sql.text("::name, session_user, 'MEMBER') THEN false ELSE ").text(NO_MEMBER).text(" IS NULL END; ")
 }
 
 /// Lets `statements` run as the owner, who has the rights to Pactum's tables, and then restores the role.

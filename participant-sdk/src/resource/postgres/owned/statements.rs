@@ -38,8 +38,8 @@ const ASK_MORE: &str = ", 'false', current_user::text, (SELECT oid::text FROM pg
 /// The start of the prepared statement of a prelude (`branch/opening.rs`). The caller appends a condition, and the statement
 /// returns a row if that condition is true.
 ///
-/// If `$5` is true, it lifts the session's read-only default for the transaction, and so for the one that is chained to it.
-/// `BEGIN READ WRITE` would also override the server's default, with which an administrator stops all writes. It then
+/// If `$5` is true, `BEGIN READ WRITE` has overridden the session's read-only default. It must not override the server's, with
+/// which an administrator stops all writes. So this applies that default to the transaction and the one that is chained to it. It then
 /// sets the session's default again, which an earlier branch may have changed.
 const PRELUDE_IF: &str = "(int8, int8, int8, int8, bool) AS SELECT WHERE CASE WHEN concat(\
     pg_advisory_lock_shared($1), pg_advisory_lock_shared($2), pg_advisory_lock_shared($3), pg_advisory_lock_shared($4), \
@@ -48,7 +48,7 @@ const PRELUDE_IF: &str = "(int8, int8, int8, int8, bool) AS SELECT WHERE CASE WH
     ) IS NOT NULL THEN ";
 
 /// The same for a transaction that is no branch. It follows the `BEGIN`.
-pub(crate) const UNLOCK: &str = "; SET TRANSACTION READ WRITE; \
+pub(crate) const UNLOCK: &str = " READ WRITE; \
     SELECT set_config('transaction_read_only', set_config('default_transaction_read_only', NULL, true), true)";
 
 /// An SQL condition that tells whether any branch is prepared in a database. The caller appends the database's OID and
@@ -115,8 +115,6 @@ pub(crate) async fn set_up(connection: &mut PgConnection) -> Result<Facts, sqlx:
 
 /// Appends the query of a branch's prelude. If `looks` is true, it returns a row if any branch is prepared in the database.
 pub(crate) fn prelude(sql: Sql, name: &PreparedName, guard: Guard, looks: bool) -> Sql {
-    // Only before its query can a transaction become writable.
-    let sql = sql.text(if guard.after_rollback { "SET TRANSACTION READ WRITE; " } else { "" });
     let sql = sql.text(if looks { "EXECUTE pactum_begin_and_look(" } else { "EXECUTE pactum_begin(" });
     let sql = keys(name).iter().fold(sql, |sql, key| sql.splice(key).text(", "));
     sql.text(if guard.after_rollback { "true)" } else { "false)" })

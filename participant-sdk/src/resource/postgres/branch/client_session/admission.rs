@@ -16,6 +16,7 @@ use crate::resource::postgres::sessions::backend::{Backend, kept_backend};
 use crate::resource::postgres::sessions::hex::{Hex, to_hex};
 use crate::resource::postgres::sessions::sql::one_row;
 use crate::resource::postgres::state::Inner;
+use crate::resource::waits::SessionName;
 use crate::session::resource::{BranchContext, HookError};
 
 /// Reads the session's login, whether that may act as the role `$1`, and its settings. Then makes the [marks](super::super::marks)
@@ -63,6 +64,12 @@ macro_rules! may_claim {
 
 const MARK: &str = mark!("false");
 
+/// The same for a branch that has lost its marks. If its `application_name` is still the stand-in `$9`, it gets `$10` back.
+const MARK_AGAIN: &str = concat!(
+    mark!("false"),
+    ", CASE current_setting('application_name') WHEN $9 THEN set_config('application_name', $10, true) END"
+);
+
 /// The same in the log's database.
 const MARK_BESIDE_LOG: &str = mark!(concat!(
     "EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE ",
@@ -98,7 +105,8 @@ pub(super) async fn restore_marks(
     branch: &BranchContext,
     admitted: &Admitted,
 ) -> Result<(), sqlx::Error> {
-    let marked = mark(session, MARK, branch, None, admitted.sole_lock.as_deref()).await?;
+    let names = [SessionName::new(&branch.name).to_string(), admitted.application.clone()];
+    let marked = mark(session, MARK_AGAIN, branch, None, admitted.sole_lock.as_deref(), &names).await?;
     marked.map(drop).ok_or_else(|| sqlx::Error::InvalidArgument(SECOND_BRANCH.into()))
 }
 
@@ -109,14 +117,16 @@ async fn mark(
     branch: &BranchContext,
     owner: Option<&str>,
     sole_lock: Option<&str>,
+    more: &[String],
 ) -> Result<Option<Row>, sqlx::Error> {
     let left = branch.deadline.saturating_duration_since(Instant::now());
     let (name, idle) = (branch.name.to_string(), idle_limit(left, 0).to_string());
     let (owner, keys) =
         (owner.map(|name| Hex(name.to_owned()).to_string()), keys(&branch.name).map(|key| key.to_string()));
     let [a, b, c, d] = keys.each_ref().map(|key| Some(key.as_str()));
-    let row =
-        one_row(session, query, &[owner.as_deref(), Some(&name), Some(&idle), a, b, c, d, sole_lock]).await?;
+    let mut values = vec![owner.as_deref(), Some(&name), Some(&idle), a, b, c, d, sole_lock];
+    values.extend(more.iter().map(|value| Some(value.as_str())));
+    let row = one_row(session, query, &values).await?;
     Ok(row.is(11, "true").then_some(row))
 }
 
@@ -133,7 +143,7 @@ pub(super) async fn admit(
     let is_beside_log =
         inner.last_branches().is_some_and(|last| last.fits(branch.name.id, &phase_two.purpose().place()));
     let query = if is_beside_log { MARK_BESIDE_LOG } else { MARK };
-    let marking = mark(session, query, branch, Some(owner.name()), sole_lock.as_deref());
+    let marking = mark(session, query, branch, Some(owner.name()), sole_lock.as_deref(), &[]);
     let row = in_time(branch, marking).await?.ok_or(JoinError::SecondBranch)?;
     let asked = async {
         let level: String = row.get(4)?;
