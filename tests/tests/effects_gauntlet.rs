@@ -16,8 +16,8 @@ async fn no_message_or_payment_is_lost_or_left() {
 async fn an_owned_session_that_votes_yes_without_its_work_is_caught() {
     // A ROLLBACK would prepare another execution. Pactum sometimes notices that itself, and waits for an operator.
     let fault = Rule::Replace(
-        "CLOSE ALL; PREPARE TRANSACTION",
-        "DELETE FROM taken WHERE xmin = pg_current_xact_id()::xid; CLOSE ALL; PREPARE TRANSACTION",
+        "'); PREPARE TRANSACTION",
+        "'); DELETE FROM taken WHERE xmin = pg_current_xact_id()::xid; PREPARE TRANSACTION",
     );
     let error = Box::pin(pactum_tests::effects::run_with_fault(fault)).await.unwrap_err();
     assert_eq!(error.to_string(), "orders and stock differ");

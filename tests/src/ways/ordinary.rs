@@ -11,7 +11,7 @@ use sqlx::postgres::PgListener;
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 
 use super::Way;
-use super::program::{Answer, Guard, Part, Program, Sql};
+use super::program::{Answer, End, Guard, Part, Program, Sql};
 use super::session::Session;
 use super::world::World;
 use crate::dice::Dice;
@@ -165,17 +165,19 @@ impl Draw {
         matches!(self.way, Way::Handle | Way::Gateway | Way::Python)
     }
 
-    /// Returns a program, and whether it tries to end its transaction.
+    /// Returns a program, and whether it breaks a rule of Pactum.
     fn program(&mut self, databases: usize) -> (Program, bool) {
         let (root, count) = (self.dice.place(databases), 1 + self.dice.place(databases));
         let (fails, is_refused) = (self.dice.chance(8), !self.way.declares() && self.dice.chance(12));
         // The other database may be prepared by the time that this one fails.
         let fails_at_commit = self.dice.chance(30).then(|| self.dice.place(count));
+        // At the gateway, the root is prepared in vain only if the other branch does not come to its COMMIT.
+        let forgets = self.way == Way::Gateway && count == 2 && self.dice.chance(30);
         let mut parts = Vec::new();
         for place in 0..count {
             // At the gateway, a called service is told that its COMMIT has succeeded.
             let is_told_of_abort = place == 0 || self.way != Way::Gateway;
-            let aborts = fails || is_refused || fails_at_commit.is_some();
+            let aborts = fails || is_refused || forgets || fails_at_commit.is_some();
             let fails_here = fails_at_commit == Some(place);
             let mut statements = if place == 0 && !fails_here && self.dice.chance(15) {
                 vec![Sql::new("SELECT pg_notify('news', '')")]
@@ -183,7 +185,8 @@ impl Draw {
                 self.work(aborts && is_told_of_abort)
             };
             statements.extend(fails_here.then(|| Sql::new("INSERT INTO once VALUES (1), (1)")));
-            parts.push(Part::new((root + place) % databases, statements));
+            let end = if forgets && place == 1 { End::Forget } else { End::Drop };
+            parts.push(Part { end, ..Part::new((root + place) % databases, statements) });
         }
         if is_refused {
             let endings = &ENDINGS[..if self.is_seen() { ENDINGS.len() } else { 1 }];
@@ -191,7 +194,7 @@ impl Draw {
             let ending = self.dice.pick(&endings[usize::from(self.way == Way::Gateway)..]);
             parts[self.dice.place(count)].statements.push(Sql::new(*ending));
         }
-        (Program { fails, ..Program::new(parts) }, is_refused)
+        (Program { fails, ..Program::new(parts) }, is_refused || forgets)
     }
 
     /// `keeps_settings`: whether the session's settings are not reset at the end.
