@@ -251,7 +251,7 @@ impl Context {
         self.inner.deadline.saturating_duration_since(now())
     }
 
-    /// Whether a lock wait has had all the time that Pactum allows. A statement that fails now counts as ended by Pactum.
+    /// Whether the deadline is so near that Pactum's limits can end a statement. One that fails now counts as ended by Pactum.
     #[doc(hidden)]
     pub fn is_past_lock_limit(&self) -> bool {
         let whole = self.inner.deadline.saturating_duration_since(self.inner.since);

@@ -20,17 +20,17 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
                 Ok(None) => break,
                 Ok(Some(Event::Call(..))) => {
                     proxy.joined(Role::Root);
+                    proxy.took_snapshot(bytes.len() % 3 == 0);
                     proxy.answer("x");
                 }
                 Ok(Some(
                     Event::Commit(_)
                     | Event::LocalCommit
                     | Event::Clear
-                    | Event::FirstStatement
-                    | Event::Unguarded,
+                    | Event::BeginAgain(_)
+                    | Event::Unmarked,
                 )) => proxy.run(["ROLLBACK"].into_iter()),
                 Ok(Some(Event::Replied(_))) => proxy.refuse(Report::error("40000", "x")),
-                Ok(Some(Event::IsolationLevel(_))) => proxy.level_is_set(),
                 Ok(Some(Event::RolledBack)) => {}
             }
         }
