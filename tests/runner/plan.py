@@ -54,6 +54,9 @@ SCENARIOS = [
     *("clients/*.more", "clients/together", "clients/mariadb"),
 ]
 
+#: The ways on which CI compares branches with plain transactions. The others share their code with one of these.
+ORDINARY_IN_CI = [f"{way}::ordinary_transactions" for way in ("connection", "handle", "gateway", "python")]
+
 #: The packages that tests/frameworks judges.
 CLIENT_PACKAGES = ["spring", "go", "node", "sqlalchemy"]
 
@@ -194,7 +197,7 @@ def job_name(program: str, test: str) -> str:
         return program
     module, _, rest = test.partition("::")
     name = f"{program}/{module}"
-    if name == "system/ways" and not rest.endswith(("situations", "ordinary_transactions")):
+    if name == "system/ways" and not rest.endswith("situations") and rest not in ORDINARY_IN_CI:
         return f"{name}.seeded"
     return f"{name}.{rest.removeprefix('r#')}" if name in SPLIT else name
 

@@ -246,6 +246,7 @@ mod tests {
         work.enlist().await.unwrap();
         let cancelling = resource.inner.cancelling.begin().await;
         resource.prepare(&branch, None).await.unwrap();
+        resource.inner.held.end(&branch.name, true);
         assert!(pool.try_acquire().is_none());
         drop(cancelling);
         assert_eq!(pid().fetch_one(&pool).await.unwrap(), before);
