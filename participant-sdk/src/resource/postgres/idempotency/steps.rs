@@ -43,11 +43,14 @@ use crate::resource::postgres::branch::settings::milliseconds;
 use crate::resource::postgres::declared::statement::Statement;
 use crate::resource::postgres::driver::Driver;
 use crate::resource::postgres::owned::facts_of;
-use crate::resource::postgres::owned::statements::UNLOCK;
 use crate::resource::postgres::rolled_back::RolledBack;
 use crate::resource::postgres::sessions::sql::{abort_reason, leads_astray};
 use crate::resource::postgres::state::Inner;
 use crate::resource::turn::Purpose;
+
+/// The end of a `BEGIN` on an owned session. It lifts the session's read-only default, but not the server's.
+const UNLOCK: &str = " READ WRITE; \
+    SELECT set_config('transaction_read_only', set_config('default_transaction_read_only', NULL, true), true)";
 
 const CLAIM: &str = "SELECT pactum_participant.claim_key($1::text, $2::text, $3::text, $4::text::interval)";
 

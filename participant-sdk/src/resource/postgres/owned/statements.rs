@@ -47,10 +47,6 @@ const PRELUDE_IF: &str = "(int8, int8, int8, int8, bool) AS SELECT WHERE CASE WH
     || set_config('default_transaction_read_only', 'on', false) END\
     ) IS NOT NULL THEN ";
 
-/// The same for a transaction that is no branch. It follows the `BEGIN`.
-pub(crate) const UNLOCK: &str = " READ WRITE; \
-    SELECT set_config('transaction_read_only', set_config('default_transaction_read_only', NULL, true), true)";
-
 /// An SQL condition that tells whether any branch is prepared in a database. The caller appends the database's OID and
 /// a closing parenthesis. The condition reads no table, because the prepared transaction would keep that table's lock.
 const ANY_PREPARED: &str =
