@@ -8,7 +8,7 @@ from typing import Any, cast
 
 import pytest
 from conftest import Shop
-from support import PATIENCE, Database, call, eventually, write
+from support import PATIENCE, Coordinator, Database, call, eventually, write
 
 import pactum
 from pactum._stream import Stream
@@ -69,6 +69,12 @@ class Script:
             if branch.work is not None:
                 branch.work.stop("the service stopped")
         self._participant._branches.clear()
+
+
+@pytest.fixture
+def coordinator(own_coordinator: Coordinator) -> Coordinator:
+    """A script commits branches that the real coordinator aborts. That heuristic outcome must not reach other tests."""
+    return own_coordinator
 
 
 @pytest.fixture
