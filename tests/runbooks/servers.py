@@ -113,7 +113,9 @@ class Server(Postgres):
 
 
 def escape(client: Connection) -> None:
-    """Commits a branch alone, with a prepared COMMIT that the gateway has forgotten among too many others."""
-    for number in range(7000):
-        client.pgconn.prepare(b"ending_%d" % number, b"COMMIT")
-    client.execute("EXECUTE ending_0")
+    """Commits a branch alone, with a prepared COMMIT whose name the gateway does not recognise in another encoding."""
+    client.execute("SET client_encoding = LATIN1")
+    client.pgconn.prepare("é".encode("latin1"), b"COMMIT")
+    client.execute("SET client_encoding = UTF8")
+    client.pgconn.exec_prepared("é".encode(), None)
+    client.execute("SELECT 1")

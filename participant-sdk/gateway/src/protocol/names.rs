@@ -1,14 +1,14 @@
 //! Which prepared statements and portals of a session need the gateway.
 //!
 //! Drivers prepare a statement once and run it often, so the gateway acts at Execute. If the name of a call is forgotten here, the
-//! server refuses the statement. A COMMIT is forgotten only by a client that prepares thousands and frees none. It then escapes.
+//! server refuses the statement. A COMMIT would run, so it is never forgotten. A client that keeps too many loses its connection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::savepoints::Name;
 use pactum_guards::lexer::{Syntax, read};
 
+use super::savepoints::Name;
 use super::scan::{Argument, Function, Statement, Verb, traceparent};
 use super::snapshot::Quiet;
 use super::wire::{NAME_MAX, Reader};
@@ -16,6 +16,9 @@ use super::wire::{NAME_MAX, Reader};
 /// A name is kept as long as the server has it. But a client may never free its statements, or do so unseen. So a [`Shelf`] has
 /// room for so many bytes, which is thousands of names, and then the least recently used goes.
 const SHELF_MAX: usize = 1024 * 1024;
+
+/// How many statements that may end a transaction a client can keep, and how many portals of those.
+pub(super) const ENDINGS_MAX: usize = 5000;
 
 /// About what a name costs, apart from its argument.
 const ENTRY_BYTES: usize = 160;
@@ -107,7 +110,7 @@ impl Meaning {
     /// Whether each transaction may prepare another one of its kind.
     fn is_passing(&self) -> bool {
         match self {
-            Self::Savepoint(..) | Self::Quiet(_) | Self::Executes(_) | Self::Call(_, _, Some(_)) => true,
+            Self::Savepoint(..) | Self::Quiet(_) | Self::Call(_, _, Some(_)) => true,
             Self::Call(function, Value::Known(_), None) => {
                 matches!(
                     function,
@@ -118,7 +121,7 @@ impl Meaning {
                         | Function::Finish
                 )
             }
-            Self::Commit | Self::RollBack | Self::Ends(_) | Self::Call(..) => false,
+            Self::Commit | Self::RollBack | Self::Ends(_) | Self::Executes(_) | Self::Call(..) => false,
         }
     }
 
@@ -134,8 +137,9 @@ impl Meaning {
 /// Statements or portals.
 #[derive(Debug, Default)]
 pub(super) struct Names {
+    endings: BTreeMap<Box<[u8]>, Meaning>,
     lasting: Shelf,
-    /// They are apart, so that no number of them displaces a prepared COMMIT or `pactum.begin()`.
+    /// They are apart, so that no number of them displaces a prepared `pactum.begin()`.
     passing: Shelf,
 }
 
@@ -149,15 +153,22 @@ fn key(name: &[u8]) -> &[u8] {
 
 impl Names {
     pub(super) fn get(&mut self, name: &[u8]) -> Option<Meaning> {
-        self.lasting.get(key(name)).or_else(|| self.passing.get(key(name)))
+        let name = key(name);
+        self.endings.get(name).cloned().or_else(|| self.lasting.get(name)).or_else(|| self.passing.get(name))
+    }
+
+    pub(super) fn has_too_many_endings(&self) -> bool {
+        self.endings.len() > ENDINGS_MAX
     }
 
     /// Gives a name another meaning, or none. Returns how to take that back, if anything has changed.
     pub(super) fn set(&mut self, name: &[u8], meaning: Option<Meaning>) -> Option<Box<Undo>> {
         let name = key(name);
-        let before = self.lasting.remove(name).or_else(|| self.passing.remove(name));
+        let before = self.endings.remove(name).or_else(|| self.lasting.remove(name));
+        let before = before.or_else(|| self.passing.remove(name));
         let undo = (before != meaning).then(|| Box::new(Undo(name.into(), before)));
         match meaning {
+            Some(meaning) if meaning.may_end() => drop(self.endings.insert(name.into(), meaning)),
             Some(meaning) if meaning.is_passing() => self.passing.add(name, meaning),
             Some(meaning) => self.lasting.add(name, meaning),
             None => {}

@@ -26,7 +26,7 @@ use super::block::{Block, End, Role};
 use super::common::{BUFFER_MAX, Buffers, CALL_MAX, LOOK_MAX, Protocol, Rest};
 use super::flow::{Flow, Owner};
 use super::message::{Backend, Field, Frontend, Status};
-use super::names::Names;
+use super::names::{ENDINGS_MAX, Names};
 use super::savepoints::Name;
 use super::scan::{Function, Statement, scan};
 use super::settings::Settings;
@@ -372,6 +372,11 @@ impl Protocol for Proxy {
                 self.take_of_client(kind, body, is_whole)
             };
             self.from_client = input;
+            if self.statements.has_too_many_endings() || self.portals.has_too_many_endings() {
+                return Err(Fault(format!(
+                    "a connection may keep at most {ENDINGS_MAX} prepared statements such as COMMIT: free them after their use"
+                )));
+            }
             match taken {
                 Taken::Passed => {}
                 Taken::Waits => {
