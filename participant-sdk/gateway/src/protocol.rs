@@ -26,6 +26,5 @@ pub use self::block::{Block, Role};
 pub use self::common::{BUFFER_MAX, Buffers, Protocol};
 pub(crate) use self::proxy::{ALLOW_WRITES, CALL_FIRST, ONLY_BRANCHES_WRITE};
 pub use self::proxy::{Event, Proxy, Proxy as Relay, Reply};
-pub(crate) use self::settings::HAS_SETTER;
 pub use self::snapshot::Replay;
 pub use self::wire::{Fault, Report};

@@ -5,7 +5,7 @@ use pactum_proto::headers::{EnlistedHeader, format_enlisted};
 use pactum_test_kit::{Psql as _, Sql as _, mysql, postgres};
 use sqlx::Connection as _;
 
-use crate::client::{extended, message, parse, prepared, query, sync};
+use crate::client::{bind, execute, extended, message, parse, prepared, query, sync};
 use crate::stand::{NONE, Stand, as_given, server};
 
 #[tokio::test]
@@ -206,13 +206,24 @@ async fn a_commit_that_the_gateway_misses_never_commits_half_in_silence() {
     assert_eq!(b.ask("DO 'BEGIN COMMIT; END'").await, ["E 2D000", "Z E"]);
     b.run("ROLLBACK").await;
 
-    // The gateway forgets the first of so many names.
+    // No number of names lets the gateway forget a COMMIT.
     let (mut a, mut b) = stand.open(2).await;
-    for batch in 0..70 {
+    for batch in 0..49 {
         let names = (0..100).map(|number| parse(&format!("c{batch}_{number}"), "COMMIT"));
         b.exchange(&names.chain([sync()]).collect::<Vec<_>>()).await;
     }
-    assert_eq!(b.ask("EXECUTE c0_0").await, ["F 2DP01"]);
+    let names = (0..200).map(|number| parse(&format!("e{number}"), "EXECUTE c0_0"));
+    let answers = b.exchange(&names.chain([query("EXECUTE c0_0")]).collect::<Vec<_>>()).await;
+    assert_eq!(answers.last().unwrap(), "F 08P01");
+    assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
+    assert_eq!(stand.items().await, NONE);
+
+    // A client that disguises the name is found out afterwards.
+    let (mut a, mut b) = stand.open(2).await;
+    b.run("SET client_encoding = LATIN1").await;
+    b.exchange(&[parse("é", "COMMIT"), sync()]).await;
+    b.run("SET client_encoding = UTF8").await;
+    assert_eq!(b.exchange(&[bind("", "Ã©", None), execute(""), sync()]).await.last().unwrap(), "F 2DP01");
     assert_eq!(a.ask("COMMIT").await, ["E 40000", "Z I"]);
     assert!(stand.counts(r#"branches_total{database="b",result="escaped"} 1"#));
 }
@@ -433,9 +444,15 @@ async fn a_root_that_was_prepared_in_vain_is_closed_only_if_it_may_have_a_new_se
         (harmless, "DO 'BEGIN SET app.tenant = bob; END'", "F 40000"),
         ("-- Why not.\nSET app.tenant = 'bob'", "SELECT work()", "F 40000"),
         ("PERFORM set_config('app.tenant', 'bob', false)", "SELECT work()", "F 40000"),
+        ("EXECUTE 'S' || 'ET app.tenant = bob'", "SELECT work()", "F 40000"),
+        ("UPDATE pg_settings SET setting = '9' WHERE name = 'geqo_effort'", "SELECT work()", "F 40000"),
+        (harmless, "SELECT * FROM switch", "F 40000"),
     ];
     for (body, statement, answer) in cases {
         stand.send(0, &function(body)).await;
+        if statement.ends_with("switch") {
+            stand.send(0, "CREATE VIEW switch AS SELECT set_config('app.tenant', 'bob', false)").await;
+        }
         let (mut a, mut b) = stand.both().await;
         a.run("SET work_mem = '5MB'").await;
         a.begin_with(&mut b).await;

@@ -60,6 +60,7 @@ pub(super) trait Database: Listing + Sized + 'static {
     fn refusal<'a>(
         _connection: &'a mut <Self::Sqlx as sqlx::Database>::Connection,
         _text: &'a str,
+        _reading: &'a pactum_guards::lexer::Reading,
     ) -> futures::future::BoxFuture<'a, Result<Option<&'static str>, sqlx::Error>> {
         Box::pin(std::future::ready(Ok(None)))
     }

@@ -16,6 +16,8 @@ pub struct BeginOptions {
     pub(super) is_checked_later: bool,
     /// Whether the work begins with a statement of a handle, so that no guard cursor is needed yet.
     pub(super) sees_statements: bool,
+    /// Whether that statement is known to take the snapshot.
+    pub(super) begins_with_query: bool,
     /// Whether the begin should also find out if any branch is prepared in the database.
     pub(super) looks_for_prepared: bool,
 }
@@ -131,9 +133,9 @@ impl BeginOptions {
 
     /// Whether a statement with these options can join the part of a statement that had the options `last`.
     pub(super) fn shares_part(self, last: Self) -> bool {
-        let Self { sees_statements, is_checked_later, .. } = last;
-        Self { isolation: self.isolation.or(last.isolation), sees_statements, is_checked_later, ..self }
-            == last
+        let Self { sees_statements, begins_with_query, is_checked_later, .. } = last;
+        let isolation = self.isolation.or(last.isolation);
+        Self { isolation, sees_statements, begins_with_query, is_checked_later, ..self } == last
     }
 
     /// Whether later work would expect to see the changes of a local transaction with these options.

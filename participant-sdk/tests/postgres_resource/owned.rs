@@ -238,3 +238,48 @@ async fn a_transaction_that_is_dropped_during_its_first_begin_is_aborted() {
     until("the abort", async || matches!(pactum.outcome(id, []).await, Ok(pactum::Standing::Decided(_))))
         .await;
 }
+
+/// A handle's first query lets the branch begin without a prelude, which is right only with the session's usual defaults.
+#[cfg(feature = "executor")]
+#[tokio::test]
+async fn a_handle_follows_the_defaults_that_an_earlier_branch_has_set() {
+    let (bank, (pactum, _)) = (Bank::open().await, testing::start_strict().await.unwrap());
+    let resource = owned(&bank.url, 1);
+    pactum.attach(resource.clone()).await.unwrap();
+    let value = async |query: &'static str| {
+        let asking = async |tx: Context| -> Result<String, BoxError> {
+            Ok(sqlx::query_scalar(query).fetch_one(resource.on(&tx)).await?)
+        };
+        pactum.atomic(asking).await.unwrap()
+    };
+
+    value("SELECT set_config('default_transaction_read_only', 'off', false)").await;
+    let escape = async |tx: Context| -> Result<(), BoxError> {
+        sqlx::query("SELECT").execute(resource.on(&tx)).await?;
+        Ok(resource.on(&tx).acquire().await?.try_run("ROLLBACK; INSERT INTO ledger VALUES (1)").await?)
+    };
+    assert_fails(pactum.atomic(escape).await, "read-only");
+
+    value("SELECT set_config('default_transaction_isolation', 'repeatable read', false)").await;
+    let level = "SELECT current_setting('transaction_isolation')";
+    assert_eq!(value(level).await, "repeatable read");
+    assert!(!bank.sees(1).await);
+}
+
+#[cfg(feature = "executor")]
+#[tokio::test]
+async fn the_manuals_query_finds_the_transaction_of_a_session() {
+    let manual = include_str!("../../../docs/operations/operations.md");
+    let (_, section) = manual.split_once("### Find the transaction of a session").unwrap();
+    let listing = section.split("```").nth(1).unwrap().trim_start_matches("sql").trim().trim_end_matches(';');
+    for shop in [Shop::on_owned_sessions().await, Shop::open(1).await] {
+        let look = async |tx: Context| -> Result<(), BoxError> {
+            let pid: i32 =
+                sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(shop.resources[0].on(&tx)).await?;
+            let query = format!("SELECT gid::text FROM ({listing}) found WHERE pid = {pid}");
+            assert_eq!(shop.banks[0].outside.value::<String>(&query).await, tx.id().gid.to_string());
+            Ok(())
+        };
+        shop.pactum.atomic(look).await.unwrap();
+    }
+}

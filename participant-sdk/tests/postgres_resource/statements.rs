@@ -201,16 +201,24 @@ async fn the_services_time_limits_hold_if_they_are_shorter() {
 }
 
 #[tokio::test]
-async fn what_a_statement_sets_does_not_reach_the_next_branch() {
-    let bank = Bank::open_with_marker().await;
+async fn a_session_is_closed_after_an_abort_only_if_it_may_have_a_new_setting() {
+    const SET: &str = "SELECT set_config('app.tenant', 'bob', false)";
+    let bank = Bank::open().await;
     let resource = one_session(pool(&bank.url, 1));
-    let (set, usual) = ("SELECT set_config('search_path', 'tenant', false)", "SELECT count(*) FROM ledger");
-    let branch = bank.branch();
-    let evidence = yes(resource.prepare(&branch, Some(&sql(set))).await);
-    resource.abort(&branch, Some(&evidence)).await.unwrap();
-    commit(&bank, &resource, usual).await.unwrap();
-    assert_eq!(resource.commit_one_phase(&bank.branch(), Some(&sql(set))).await, RegisterAnswer::Committed);
-    commit(&bank, &resource, usual).await.unwrap();
+    let function = format!("CREATE FUNCTION switch() RETURNS text LANGUAGE sql AS $$ {SET} $$");
+    let note = "INSERT INTO ledger (key) SELECT pg_backend_pid() \
+                WHERE coalesce(current_setting('app.tenant', true), '') = '' ON CONFLICT DO NOTHING";
+    commit(&bank, &resource, note).await.unwrap();
+    for (statement, sessions) in [("SELECT 1", 1), (SET, 2), ("SELECT switch()", 3)] {
+        if statement.contains("switch") {
+            bank.run(&function).await;
+        }
+        let branch = bank.branch();
+        let evidence = yes(resource.prepare(&branch, Some(&sql(statement))).await);
+        resource.abort(&branch, Some(&evidence)).await.unwrap();
+        commit(&bank, &resource, note).await.unwrap();
+        assert_eq!(bank.outside.value::<i64>("SELECT count(DISTINCT key) FROM ledger").await, sessions);
+    }
 }
 
 /// The old primary is read-only now, and its connections stay open.

@@ -56,6 +56,7 @@ pub mod publications;
 pub mod restore;
 pub mod rights;
 pub mod session;
+pub mod settings;
 pub mod standbys;
 pub mod statistics;
 pub mod survey;

@@ -1,19 +1,11 @@
-//! Tells whether a transaction may have made a setting that outlasts it.
+//! Follows whether a client's texts [may have made a setting](pactum_guards::settings) that outlasts their transaction.
 //!
-//! For such a setting, a PREPARE counts as a commit, so the session of a root that then aborts must be closed. But some drivers
-//! lose the error's code with the connection, or crash. So a session stays if it certainly has no new setting.
+//! The session of a root that is prepared and then aborts is closed only in that case, because some drivers lose the error's code
+//! with the connection, or crash.
 
-use pactum_guards::lexer::{Syntax, read};
+use pactum_guards::settings::may_set;
 
 use super::message::Frontend;
-
-/// A query that returns a row if a function of the database may make such a setting. It looks for the words, and so finds too many
-/// rather than too few. Pactum's own functions make none.
-pub(crate) const HAS_SETTER: &str = "SELECT 1 FROM pg_catalog.pg_proc WHERE oid >= 16384 \
-    AND pronamespace::regnamespace::text NOT IN ('pactum', 'pactum_participant') \
-    AND regexp_replace(coalesce(pg_get_function_sqlbody(oid), prosrc), \
-        'update[[:space:]]+([^[:space:];]+[[:space:]]+){0,4}?set[[:space:]]', '', 'gi') \
-        ~* 'set_config|[[:<:]](re)?set[[:space:]]+(?![[:space:]]|local[[:>:]]|constraints[[:>:]])' LIMIT 1";
 
 /// What the client's own texts may have set.
 #[derive(Debug, Default)]
@@ -35,9 +27,7 @@ impl Settings {
             self.in_prepared |= kind == Frontend::Parse && !name.is_empty();
             return;
         };
-        // The session's syntax matters only for a backslash.
-        let may_set = |syntax| read(text, syntax).may_set;
-        if may_set(Syntax::default()) || text.contains(&b'\\') && Syntax::all().any(may_set) {
+        if may_set(text) {
             self.in_transaction = true;
             self.in_prepared |= match kind {
                 Frontend::Parse => !name.is_empty(),

@@ -9,6 +9,7 @@ use pactum::resource::postgres::driver::Session as _;
 use pactum::resource::postgres::{JoinError, LentBranch, Position, Returned};
 use pactum::{AbortKind, AbortReason, CommitOrder, Context};
 use pactum_guards::session::POOLER_CURE;
+use pactum_guards::settings::HAS_SETTER;
 use pactum_timers::gateway::CLEAR_WITHIN;
 use tokio::time::timeout;
 
@@ -21,7 +22,7 @@ use crate::link::Link;
 use crate::metrics::Ending;
 use crate::outcome::list;
 use crate::protocol::scan::Function;
-use crate::protocol::{ALLOW_WRITES, Event, HAS_SETTER, Protocol as _, Proxy, Replay, Report, Role};
+use crate::protocol::{ALLOW_WRITES, Event, Protocol as _, Proxy, Replay, Report, Role};
 use crate::refusals;
 use crate::snapshot::snapshot;
 

@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use pactum_guards::lexer::{Kind, Syntax, read};
+use pactum_guards::lexer::{Kind, Reading, Syntax, read};
 use sqlx::error::BoxDynError;
 use sqlx::{Database, Describe, Error, Execute, Executor, SqlStr};
 
@@ -18,29 +18,30 @@ pub(super) struct Owned<DB: Database> {
     statement: Option<DB::Statement>,
     is_persistent: bool,
     sql: SqlStr,
+    /// What it does in PostgreSQL, with the default syntax. MySQL's texts are not read.
+    reading: Reading,
 }
 
 impl<DB: Database> Owned<DB> {
     fn new<'q>(mut query: impl Execute<'q, DB>) -> Self {
-        Self {
-            arguments: query.take_arguments(),
-            statement: query.statement().cloned(),
-            is_persistent: query.persistent(),
-            sql: query.sql(),
-        }
+        let (arguments, statement, is_persistent) =
+            (query.take_arguments(), query.statement().cloned(), query.persistent());
+        let sql = query.sql();
+        let text = if DB::NAME == "PostgreSQL" { sql.as_str() } else { "" };
+        Self { arguments, statement, is_persistent, reading: read(text.as_bytes(), Syntax::default()), sql }
     }
 
     /// The handle that runs it. A reader usually works inside a savepoint, where `SET TRANSACTION` would fail.
     fn on(&self, mut handle: Handle<DB>) -> Handle<DB> {
-        let sets_mode = || read(self.sql.as_str().as_bytes(), Syntax::default()).first == Some(Kind::Mode);
-        handle.options.is_checked_later = handle.options.read_only && DB::NAME == "PostgreSQL" && sets_mode();
+        handle.options.is_checked_later = handle.options.read_only && self.reading.first == Some(Kind::Mode);
+        handle.options.begins_with_query = self.reading.first == Some(Kind::Query);
         handle
     }
 
     /// Refuses a query that would end the local transaction. The transaction then aborts, since the program may ignore the
     /// error, and believe that its work is undone.
     pub(super) async fn admit(self, lent: &mut dyn Lent<DB>, context: &Context) -> Result<Self, Error> {
-        let Some(statement) = lent.refusal(self.sql.as_str()).await? else { return Ok(self) };
+        let Some(statement) = lent.refusal(self.sql.as_str(), &self.reading).await? else { return Ok(self) };
         let problem = format!(
             "{statement} is refused: do not commit here or roll back, inside a global transaction; use a savepoint"
         );

@@ -52,7 +52,11 @@ pub(in crate::resource) trait Lent<DB: sqlx::Database>: Any + Send {
 
     /// See [`Database::refusal`].
     #[cfg(feature = "executor")]
-    fn refusal<'a>(&'a mut self, text: &'a str) -> BoxFuture<'a, Result<Option<&'static str>, sqlx::Error>>;
+    fn refusal<'a>(
+        &'a mut self,
+        text: &'a str,
+        reading: &'a pactum_guards::lexer::Reading,
+    ) -> BoxFuture<'a, Result<Option<&'static str>, sqlx::Error>>;
 
     /// See [`Branch::use_noter`].
     #[cfg(feature = "executor")]
@@ -114,8 +118,12 @@ impl<D: Database> Lent<D::Sqlx> for Branch<D> {
     }
 
     #[cfg(feature = "executor")]
-    fn refusal<'a>(&'a mut self, text: &'a str) -> BoxFuture<'a, Result<Option<&'static str>, sqlx::Error>> {
-        D::refusal(Lent::connection(self), text)
+    fn refusal<'a>(
+        &'a mut self,
+        text: &'a str,
+        reading: &'a pactum_guards::lexer::Reading,
+    ) -> BoxFuture<'a, Result<Option<&'static str>, sqlx::Error>> {
+        D::refusal(Lent::connection(self), text, reading)
     }
 
     #[cfg(feature = "executor")]

@@ -120,8 +120,9 @@ impl Database for Inner {
     fn refusal<'a>(
         connection: &'a mut sqlx::PgConnection,
         text: &'a str,
+        reading: &'a pactum_guards::lexer::Reading,
     ) -> futures::future::BoxFuture<'a, Result<Option<&'static str>, sqlx::Error>> {
-        Box::pin(super::branch::seen::refusal(connection, text))
+        Box::pin(super::branch::seen::refusal(connection, text, reading))
     }
 
     fn is_doomed_by(error: &sqlx::Error) -> bool {

@@ -304,7 +304,11 @@ impl LocalTransaction {
     pub(in crate::resource::postgres) fn let_go_at_outcome(self, inner: &Inner) {
         let name = self.name.clone();
         if let Some(session) = self.ended() {
-            inner.held.hold(&name, || session.release());
+            inner.held.hold(&name, |commits| {
+                if commits {
+                    session.release();
+                }
+            });
         }
     }
 
@@ -573,9 +577,17 @@ async fn open(
     let sql = opening.message(before);
     if opening.is_owned {
         let answer = session.run(Message::new(&sql, false)).await?;
+        let row = answer.last_row()?;
+        if opening.is_short(before) && !row.is(0, "t") {
+            // An earlier branch has changed the session's defaults.
+            session.execute("ROLLBACK").await?;
+            let mut opening = opening;
+            opening.options.begins_with_query = false;
+            return Box::pin(open(usual, session, opening, before)).await;
+        }
         return Ok(Opened {
             before,
-            found_none_prepared: opening.options.looks_for_prepared && answer.rows.is_empty(),
+            found_none_prepared: opening.options.looks_for_prepared && row.is(2, "f"),
         });
     }
 

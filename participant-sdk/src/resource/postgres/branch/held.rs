@@ -49,7 +49,7 @@ impl Ended {
 #[derive(Default)]
 pub(crate) struct Held(Arc<Mutex<State>>);
 
-type Release = Box<dyn FnOnce() + Send>;
+type Release = Box<dyn FnOnce(bool) + Send>;
 
 #[derive(Default)]
 struct State {
@@ -62,8 +62,8 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 }
 
 impl Held {
-    /// `release` owns the session, and returns it to its pool. Dropping it must close the session.
-    pub(crate) fn hold(&self, name: &PreparedName, release: impl FnOnce() + Send + 'static) {
+    /// `release` owns the session, and is told whether the transaction commits. Dropping it must close the session.
+    pub(crate) fn hold(&self, name: &PreparedName, release: impl FnOnce(bool) + Send + 'static) {
         let mut state = lock(&self.0);
         state.sessions.insert(SessionName::new(name).0, (Instant::now(), Box::new(release)));
         if !std::mem::replace(&mut state.has_sweeper, true) {
@@ -74,8 +74,8 @@ impl Held {
     /// The branch's transaction is decided.
     pub(crate) fn end(&self, name: &PreparedName, commits: bool) {
         let held = lock(&self.0).sessions.remove(&SessionName::new(name).0);
-        if let Some((_, release)) = held.filter(|_| commits) {
-            release();
+        if let Some((_, release)) = held {
+            release(commits);
         }
     }
 }

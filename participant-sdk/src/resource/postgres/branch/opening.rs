@@ -6,6 +6,9 @@
 //! ```text
 //! BEGIN …; SELECT <the locks that name the session>; COMMIT AND CHAIN; SET LOCAL …
 //! ```
+//!
+//! At READ COMMITTED, the program cannot notice that query if its own first statement is a query too. A handle knows this, so on an
+//! owned session its branch then needs no prelude. One prepared call makes the locks and the settings, and checks the level.
 
 use std::time::Duration;
 
@@ -37,6 +40,15 @@ pub(super) struct Opening<'a> {
 }
 
 impl Opening<'_> {
+    /// Whether the branch is opened without a prelude.
+    pub(super) fn is_short(self, before: Before) -> bool {
+        let level = self.options.isolation.or(before.isolation).unwrap_or(Isolation::ReadCommitted);
+        self.is_owned
+            && self.options.begins_with_query
+            && level == Isolation::ReadCommitted
+            && !self.with_cursor
+    }
+
     pub(super) fn message(self, before: Before) -> Sql {
         // A cursor that comes first must not meet a higher level than expected. An owned session's default is read only once.
         let expected = before.isolation.unwrap_or(Isolation::ReadCommitted);
@@ -49,12 +61,16 @@ impl Opening<'_> {
             (true, false) => "; ",
         });
         let sql = if self.is_owned {
-            statements::prelude(sql, self.name, self.guard, self.options.looks_for_prepared)
+            let idle = marks::idle_limit(self.left, before.limits.idle);
+            statements::mark(sql, self.name, idle, self.guard, self.options.looks_for_prepared)
         } else {
             // This pause is the first command, so that the session is unchanged if the server refuses it.
             let sql = if before.may_pause_tracking { sql.text(PAUSE).text("; ") } else { sql };
             marks::call_for_keys(sql.text(self.guard.in_prelude()), "pg_advisory_lock_shared", self.name)
         };
+        if self.is_short(before) {
+            return self.begin_work(lock_timeout(sql, self.options, self.left));
+        }
         sql.text("; COMMIT AND CHAIN; ").append(&self.set_up(before))
     }
 
@@ -67,6 +83,10 @@ impl Opening<'_> {
         let sql = marks::set(sql, self.name, marks::idle_limit(self.left, before.limits.idle));
         let sql = lock_timeout(sql, self.options, self.left);
         let sql = if before.may_pause_tracking { sql.text("; ").text(RESUME) } else { sql };
+        self.begin_work(sql)
+    }
+
+    fn begin_work(self, sql: Sql) -> Sql {
         let sql = if self.with_cursor { sql.text("; ").text(CURSOR) } else { sql };
         if self.options.is_shared_reader() && !self.options.is_checked_later {
             sql.text("; SAVEPOINT pactum_part").text(READ_ONLY_PART)

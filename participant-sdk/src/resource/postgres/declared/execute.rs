@@ -17,6 +17,7 @@ use futures::future::BoxFuture;
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::vote::{AbortKind, AbortReason, Evidence};
 use pactum_guards::last_branch::{Insert, LastBranch, Reservation};
+use pactum_guards::settings::{HAS_SETTER, may_set};
 use pactum_timers::sdk::{CROWDED_TIME_MAX, UNFIT_PAUSE};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -111,12 +112,14 @@ async fn on_own_session(
     };
     let evidence = session.evidence(&answers);
     let warning = answers.warning.take();
-    // These sessions are few, and serve all votes. So one waits for the outcome only if its statements make settings.
-    if list.iter().any(Statement::makes_settings) {
-        inner.held.hold(&branch.name, move || session.release(&answers));
-    } else {
-        session.release(&answers);
-    }
+    let may_have_set = list.iter().any(|statement| may_set(statement.sql.as_str().as_bytes()));
+    inner.held.hold(&branch.name, move |commits| {
+        if commits {
+            session.release();
+        } else if !may_have_set {
+            tokio::spawn(session.release_unless_set());
+        }
+    });
     let unconfirmed = match warning {
         Some(warning) if !Box::pin(confirmed(inner, branch, &warning)).await => {
             let message = format!("it may not have reached the synchronous standby: {warning}");
@@ -127,6 +130,7 @@ async fn on_own_session(
     match (wrong.or(unconfirmed), evidence) {
         (None, Some(evidence)) => Ok(Prepared::Yes(evidence)),
         (reason, _) => {
+            inner.held.end(&branch.name, false);
             // If this fails, the next scan finds the branch, and the coordinator aborts it.
             if let Err(error) = ending::abort(inner, branch, None).await {
                 tracing::debug!(branch = %branch.name, %error, "a refused branch could not be rolled back yet");
@@ -165,7 +169,6 @@ async fn commit_now(
         return Err(reason);
     }
     let sql = marker::commit_sql(Sql::default(), inner, &branch.name, inner.works_as_other_role());
-    let sql = sql.text("; EXECUTE pactum_position");
     let answers = match session.send(inner, sql).await {
         Ok(answered) => answered,
         Err(error) => {
@@ -173,7 +176,7 @@ async fn commit_now(
             return Err(abort_reason("the branch failed", &error));
         }
     };
-    session.release(&answers);
+    session.release();
     marker::replicated(&answers)
 }
 
@@ -262,11 +265,12 @@ struct Last {
 impl LastBranch for Last {
     fn commit(mut self: Box<Self>, insert: Insert) -> BoxFuture<'static, Result<(), sqlx::Error>> {
         Box::pin(async move {
-            let sql = last::commit(&insert, self.knows_insert).text("; COMMIT; EXECUTE pactum_position");
+            let sql = last::commit(&insert, self.knows_insert).text("; COMMIT");
             // After an error the session is closed.
             let answers = bounded(unwarned(self.session.control.session(), sql)).await;
             self.deciders.note(self.decider, answers.is_ok());
-            self.session.release(&answers?);
+            answers?;
+            self.session.release();
             Ok(())
         })
     }
@@ -395,14 +399,16 @@ impl Session {
         sent
     }
 
-    /// Returns the session after its transaction, unless a statement has changed its settings for good.
-    fn release(mut self, answers: &Answer) {
-        let settings = answers.rows.last().and_then(|position| position.get(1).ok());
-        if settings == Some(self.control.known().statements.settings) {
-            self.control.answered();
-        } else {
-            self.control.close();
-        }
+    /// Returns the session after its transaction.
+    fn release(mut self) {
+        self.control.answered();
+    }
+
+    /// The same after its prepared branch has aborted. Here each refused statement in a later database causes that, as for an item
+    /// that is sold out. A new session costs several times as much as this query.
+    async fn release_unless_set(mut self) {
+        let found = prompt(run(self.control.session(), Sql::default().text(HAS_SETTER))).await;
+        if found.is_ok_and(|found| found.rows.is_empty()) { self.release() } else { self.control.close() }
     }
 
     /// Returns the session after a failed message, if it can be used again.

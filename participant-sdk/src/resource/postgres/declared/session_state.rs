@@ -11,26 +11,11 @@ use crate::resource::postgres::driver::Answer;
 use crate::resource::postgres::sessions::sql::synchronous;
 use crate::session::resource::BranchContext;
 
-/// A hash of the settings that change what statements mean or may do. A session in which a statement has changed them is closed.
-/// This finds a function that makes settings, for which the session does not wait for the outcome (`execute.rs`).
-macro_rules! session_settings {
-    () => {
-        "hashtextextended(concat_ws(chr(10), \
-         current_setting('search_path'), current_setting('role'), current_setting('session_authorization'), \
-         current_setting('row_security'), current_setting('session_replication_role'), \
-         current_setting('TimeZone'), current_setting('DateStyle'), current_setting('IntervalStyle'), \
-         current_setting('default_transaction_isolation'), current_setting('default_transaction_read_only'), \
-         current_setting('synchronous_commit')), 0)::text"
-    };
-}
-
 /// What a session needs to know to run statements. Set when it is connected.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
     /// The server's system identifier and timeline, which cannot change while a session can write.
     pub(crate) server: (String, String),
-    /// The hash of its settings.
-    pub(crate) settings: i64,
     /// The service's time limits.
     usual: Limits,
     /// The time limits that the session has now.
@@ -51,8 +36,7 @@ macro_rules! own_statements {
             "::text, current_user::text, ",
             parsed_at!(),
             "::text, EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable)::text",
-            "; PREPARE pactum_position AS SELECT pg_catalog.pg_current_wal_flush_lsn(), ",
-            session_settings!()
+            "; PREPARE pactum_position AS SELECT pg_catalog.pg_current_wal_flush_lsn()"
         )
     };
 }
@@ -68,8 +52,6 @@ pub(crate) const SET_UP: &str = concat!(
     own_statements!(),
     "; SELECT (pg_control_system()).system_identifier::text, substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), \
               current_setting('client_encoding'), ",
-    session_settings!(),
-    ", ",
     session_limits!()
 );
 
@@ -88,7 +70,7 @@ impl Known {
             ));
         }
         let server = (row.get(0)?, row.get(1)?);
-        Ok(Self { server, settings: row.get(3)?, usual: Limits::read(row, 4)?, ..Self::default() })
+        Ok(Self { server, usual: Limits::read(row, 3)?, ..Self::default() })
     }
 
     /// Whether the session should not be used again.

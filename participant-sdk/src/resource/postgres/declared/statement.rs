@@ -30,14 +30,6 @@ pub struct Statement {
 }
 
 impl Statement {
-    pub(crate) fn makes_settings(&self) -> bool {
-        self.sql
-            .as_str()
-            .as_bytes()
-            .array_windows::<10>()
-            .any(|word| word.eq_ignore_ascii_case(b"set_config"))
-    }
-
     /// Makes a statement from a literal. For text that your program composes, use [`AssertSqlSafe`](crate::resource::postgres::AssertSqlSafe), and never put
     /// a user's input into it: bind that as a parameter.
     pub fn new(sql: impl SqlSafeStr) -> Self {

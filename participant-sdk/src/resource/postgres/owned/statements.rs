@@ -35,17 +35,18 @@ pub(crate) struct Facts {
 /// tracking off for its whole life, if its role has the privilege.
 const ASK_MORE: &str = ", 'false', current_user::text, (SELECT oid::text FROM pg_catalog.pg_database WHERE datname = current_database())";
 
-/// The start of the prepared statement of a prelude (`branch/opening.rs`). The caller appends a condition, and the statement
-/// returns a row if that condition is true.
+/// The prepared statement that makes a branch's [marks](crate::resource::postgres::branch::marks). The caller appends a third column.
+/// The first says whether the branch [needs no prelude](crate::resource::postgres::branch::opening).
 ///
-/// If `$5` is true, `BEGIN READ WRITE` has overridden the session's read-only default. It must not override the server's, with
-/// which an administrator stops all writes. So this applies that default to the transaction and the one that is chained to it. It then
-/// sets the session's default again, which an earlier branch may have changed.
-const PRELUDE_IF: &str = "(int8, int8, int8, int8, bool) AS SELECT WHERE CASE WHEN concat(\
-    pg_advisory_lock_shared($1), pg_advisory_lock_shared($2), pg_advisory_lock_shared($3), pg_advisory_lock_shared($4), \
-    CASE WHEN $5 THEN set_config('transaction_read_only', set_config('default_transaction_read_only', NULL, true), true) \
-    || set_config('default_transaction_read_only', 'on', false) END\
-    ) IS NOT NULL THEN ";
+/// If `$7` is true, `BEGIN READ WRITE` has overridden the session's read-only default. It must not override the server's, with
+/// which an administrator stops all writes. So this applies that default to the transaction and the one that is chained to it. It also
+/// sets the session's default again, which an earlier branch may have changed. That lasts only if a prelude commits it.
+const MARK: &str = " (int8, int8, int8, int8, text, text, bool) AS SELECT \
+    current_setting('transaction_isolation') = 'read committed' AND (NOT $7 OR current_setting('default_transaction_read_only') = 'on'), \
+    concat(pg_advisory_lock_shared($1), pg_advisory_lock_shared($2), pg_advisory_lock_shared($3), pg_advisory_lock_shared($4), \
+        set_config('pactum.branch', $5, true), set_config('idle_in_transaction_session_timeout', $6, true), \
+        CASE WHEN $7 THEN set_config('default_transaction_read_only', 'on', false) \
+        || set_config('transaction_read_only', set_config('default_transaction_read_only', NULL, true), true) END) IS NULL, ";
 
 /// An SQL condition that tells whether any branch is prepared in a database. The caller appends the database's OID and
 /// a closing parenthesis. The condition reads no table, because the prepared transaction would keep that table's lock.
@@ -91,13 +92,9 @@ pub(crate) async fn set_up(connection: &mut PgConnection) -> Result<Facts, sqlx:
         ""
     });
 
-    let sql = sql.text("PREPARE pactum_begin ").text(PRELUDE_IF).text("false END");
-    let sql = sql
-        .text("; PREPARE pactum_begin_and_look ")
-        .text(PRELUDE_IF)
-        .text(ANY_PREPARED)
-        .splice(&database)
-        .text(") END");
+    let sql = sql.text("PREPARE pactum_begin").text(MARK).text("false");
+    let sql =
+        sql.text("; PREPARE pactum_begin_and_look").text(MARK).text(ANY_PREPARED).splice(&database).text(")");
     let sql = sql
         .text("; PREPARE pactum_check (text, text) AS SELECT CASE WHEN ")
         .text(IS_USUAL)
@@ -109,11 +106,12 @@ pub(crate) async fn set_up(connection: &mut PgConnection) -> Result<Facts, sqlx:
     Ok(Facts { before, backend, role })
 }
 
-/// Appends the query of a branch's prelude. If `looks` is true, it returns a row if any branch is prepared in the database.
-pub(crate) fn prelude(sql: Sql, name: &PreparedName, guard: Guard, looks: bool) -> Sql {
+/// Appends the query that marks a branch. If `looks` is true, its last column says whether any branch is prepared in the database.
+pub(crate) fn mark(sql: Sql, name: &PreparedName, idle: u32, guard: Guard, looks: bool) -> Sql {
     let sql = sql.text(if looks { "EXECUTE pactum_begin_and_look(" } else { "EXECUTE pactum_begin(" });
     let sql = keys(name).iter().fold(sql, |sql, key| sql.splice(key).text(", "));
-    sql.text(if guard.after_rollback { "true)" } else { "false)" })
+    let sql = sql.text("'").splice(name).text("', '").splice(&idle);
+    sql.text(if guard.after_rollback { "', true)" } else { "', false)" })
 }
 
 /// Builds the message that prepares a branch if it meets the condition `IS_USUAL`, and releases the session's advisory
