@@ -1,6 +1,8 @@
 //! The order in which branches commit: the reverse of their begin, as with nested local transactions. So a lock of an outer
 //! branch guards the inner ones, and whoever sees the rows of an outer branch also sees theirs.
 //!
+//! The branches of [stores](BranchId::of_store) are innermost, wherever they began.
+//!
 //! A resource may apply its writes only when they commit, and take a branch for each. Those branches share the place of the first,
 //! and commit [oldest first](crate::coordinator::Coordinator::commit_oldest_first), whatever order the request names.
 //!

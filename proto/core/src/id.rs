@@ -176,6 +176,8 @@ pub enum BranchKind {
     Remote,
     /// It is empty, and [stands for a call](BranchId::for_call).
     Call,
+    /// It is a [store's](BranchId::of_store), and commits before those of databases.
+    Store,
 }
 
 /// One branch within its transaction: a random number of the participant that enlists it, or chosen by the
@@ -232,6 +234,17 @@ impl BranchId {
     /// Whether it has the form of [`Self::for_call`]. That can be by chance, so it is no proof that the branch is empty.
     pub const fn is_for_call(self) -> bool {
         matches!(self.kind(), BranchKind::Call)
+    }
+
+    /// The id of a branch whose resource takes no locks, and whose readers cannot catch up. It has the last 40 bits of the number.
+    /// Such a branch is innermost in the [commit order](crate::commit_order), so that the locks of all others guard it.
+    pub const fn of_store(number: u64) -> Self {
+        Self(spelling::branch_number(BranchKind::Store, number))
+    }
+
+    /// Whether it has the form of [`Self::of_store`]. If that is by chance, the branch only commits earlier.
+    pub const fn is_of_store(self) -> bool {
+        matches!(self.kind(), BranchKind::Store)
     }
 
     /// What the id says about its branch.

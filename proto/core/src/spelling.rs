@@ -194,6 +194,7 @@ pub(crate) fn is_anchor_without_writes(anchor: &str) -> bool {
 const WORKS_AT_VOTE: u64 = 0xa7c0_1700_0000_0000;
 const WITHDRAWABLE: u64 = 0x6a7e_3a00_0000_0000;
 const CALL: u64 = 0xca11_ed00_0000_0000;
+const STORE: u64 = 0x5704_e500_0000_0000;
 const DRAWN: u64 = (1 << 40) - 1;
 /// This one has five bytes, because a random number must not have them.
 const REMOTE: u64 = 0x7e40_7eca_1100_0000;
@@ -208,6 +209,7 @@ pub(crate) const fn branch_number(kind: BranchKind, drawn: u64) -> u64 {
         BranchKind::WorksAtVote => WORKS_AT_VOTE | (drawn & DRAWN),
         BranchKind::Withdrawable => WITHDRAWABLE | (drawn & DRAWN),
         BranchKind::Call => CALL | (drawn & DRAWN),
+        BranchKind::Store => STORE | (drawn & DRAWN),
         BranchKind::Remote => REMOTE | (drawn & REMOTE_DRAWN),
     }
 }
@@ -217,6 +219,7 @@ pub(crate) const fn branch_kind(number: u64) -> BranchKind {
         WORKS_AT_VOTE => BranchKind::WorksAtVote,
         WITHDRAWABLE => BranchKind::Withdrawable,
         CALL => BranchKind::Call,
+        STORE => BranchKind::Store,
         _ if number & !REMOTE_DRAWN == REMOTE => BranchKind::Remote,
         _ => BranchKind::Plain,
     }

@@ -136,7 +136,8 @@ class KeyWork(BranchWork):
         if await _text(connection, _STORE, {**values, "result": result}) is None:
             return False
         branches = self.context._branch_set()[0]
-        outermost = next(each for each in branches if BranchKind.of(each.id) is not BranchKind.REMOTE)
+        earlier = BranchKind.REMOTE, BranchKind.STORE
+        outermost = next(each for each in branches if BranchKind.of(each.id) not in earlier)
         if outermost.id != branch_of(self.name)[1]:
             await _text(connection, _WRITE_NOTE, values)
         return True

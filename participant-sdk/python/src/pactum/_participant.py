@@ -431,7 +431,8 @@ class Participant:
             why = f"{name} is drained; `pactum participant resume {name}` ends that"
             work.database._availability.failures.note_refusal(why)
             raise Refused("an operator has told this service to take no new work")
-        kind = BranchKind.CALL if work.name else BranchKind.PLAIN
+        first_kind = BranchKind.STORE if isinstance(work, StoreWork) else BranchKind.PLAIN
+        kind = BranchKind.CALL if work.name else first_kind
         marker = isinstance(work, LocalWork) and bool(work.database._markers.are_usable)
         wire = types.Branch(id=kind.draw(), resource=work.database.name, instance=self.instance, marker=marker)
         key = (id.gid, wire.id, wire.resource)

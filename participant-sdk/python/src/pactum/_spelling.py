@@ -42,6 +42,8 @@ class BranchKind(Enum):
     REMOTE = "7e407eca11"
     #: A call that has continued the work of another branch.
     CALL = "ca11ed"
+    #: Changes of a store, which commit before those of databases.
+    STORE = "5704e5"
     #: Any other work. It comes last, since every number matches it.
     PLAIN = ""
 

@@ -116,6 +116,9 @@ pub enum Mutant {
     /// Nests the branches of a resource that needs the oldest first (D20).
     #[cfg(pactum_mutants)]
     EarlierWriteWins,
+    /// Lets a store commit after a database that was begun later (D20).
+    #[cfg(pactum_mutants)]
+    StoreKeepsItsPlace,
     /// Gives up the order inside a resource, when an outer branch stops waiting for it (D20).
     #[cfg(pactum_mutants)]
     OvertakesOwnResource,

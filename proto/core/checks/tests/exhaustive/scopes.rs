@@ -66,6 +66,12 @@ pub fn two_writes(scope: &mut Scope) {
     scope.oldest_first = Some(home);
 }
 
+/// The first participant is a store.
+pub fn a_store(scope: &mut Scope) {
+    nested(scope);
+    scope.store = Some(0);
+}
+
 /// An outer branch stops waiting for those inside it.
 fn bounded(scope: &mut Scope) {
     scope.commit_order = CommitOrder::Bounded;
@@ -505,6 +511,15 @@ fn the_later_write_wins() {
         .with(bounded)
         .explore("two writes, a bounded wait");
     writes(&[&[1, 0, 2]], NONE).with(nested).explore("a branch between two writes");
+}
+
+/// D20: a store that was begun first commits first, also after a takeover, and beside a database that has the log.
+#[test]
+fn a_store_commits_before_a_database() {
+    let crash = Trouble { coordinator_crashes: 1, ..NONE };
+    let store = || Explorer::new(1, PAIR, crash).with(a_store).sees(&[Sight::BranchCommitted]);
+    store().explore("a store");
+    store().with(|scope| scope.log_home = Some(1)).explore("a store beside the log");
 }
 
 /// Law 9: a branch for a call is beyond the limit. It votes read-only or no, or has work because its id is random.

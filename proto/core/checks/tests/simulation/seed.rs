@@ -61,6 +61,7 @@ impl Simulation {
             ordered: if seed % 4 == 3 { (0..resources.min(3)).collect() } else { Vec::new() },
             commit_order: CommitOrder::None,
             oldest_first: None,
+            store: None,
             calls: None,
             talkative: true,
             goes_back: trouble.goes_back > 0,

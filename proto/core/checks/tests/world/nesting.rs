@@ -1,5 +1,5 @@
 //! A branch commits only after those that were begun after it, unless a coordinator has reported otherwise (D20).
-//! The branches of a resource that applies its writes at the commit always commit oldest first.
+//! The branches of a resource that applies its writes at the commit always commit oldest first. A store commits first.
 
 use std::sync::Arc;
 
@@ -82,6 +82,7 @@ impl World {
                 nested.push(branch);
             }
         }
+        nested.sort_by_key(|branch| self.scope.store == Some(place_of(branch.id)));
         self.is_out_of_order(id, &nested).then(|| "D20: a branch has committed before one inside it".into())
     }
 

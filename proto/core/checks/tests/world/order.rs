@@ -16,6 +16,8 @@ impl World {
             Branch { id: BranchId::working_at_vote(branch.id.number()), ..branch }
         } else if self.scope.calls == Some(place_of(branch.id)) {
             Branch { id: BranchId::for_call(branch.id.number()), ..branch }
+        } else if self.scope.store == Some(place_of(branch.id)) {
+            Branch { id: BranchId::of_store(branch.id.number()), ..branch }
         } else {
             branch
         }

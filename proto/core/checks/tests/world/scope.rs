@@ -27,6 +27,8 @@ pub struct Scope {
     pub commit_order: CommitOrder,
     /// The participant whose resource applies its writes when they commit, so that the oldest branch must commit first.
     pub oldest_first: Option<usize>,
+    /// The participant whose resource is a store, and must commit before all others.
+    pub store: Option<usize>,
     /// The participant whose branches have ids for calls. Unless they vote read-only, that is by chance.
     pub calls: Option<usize>,
     /// Whether to send messages that usually change nothing, too: enlistments, since Commit names all
@@ -62,6 +64,7 @@ impl Default for Scope {
             ordered: Vec::new(),
             commit_order: CommitOrder::None,
             oldest_first: None,
+            store: None,
             calls: None,
             talkative: false,
             goes_back: false,

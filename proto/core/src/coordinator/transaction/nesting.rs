@@ -57,7 +57,8 @@ impl Transaction {
     ///
     /// A branch enlists when it begins, so the order of the enlistments is more reliable than a list that a caller has put together.
     /// The list therefore only places the branches that have not enlisted, such as those of `at_commit`.
-    pub(super) fn nest(&mut self, mut nesting: Nesting) {
+    #[cfg_attr(not(pactum_mutants), expect(unused_variables, reason = "only a faulty variant reads `step`"))]
+    pub(super) fn nest(&mut self, mut nesting: Nesting, step: &Step<'_>) {
         nesting.branches.retain(|id| !self.branches.is_call(*id));
         let listed: SmallVec<&BranchState, 4> =
             nesting.branches.iter().filter_map(|id| self.branches.get(*id)).collect();
@@ -75,6 +76,11 @@ impl Transaction {
         let mut nested = begun.clone();
         nested.sort_by_cached_key(|state| begun.iter().position(|first| self.share_a_place(first, state)));
         nesting.branches = nested.iter().map(|state| state.branch.id).collect();
+        nesting.branches.sort_by_key(|id| id.is_of_store());
+        #[cfg(pactum_mutants)]
+        if step.config.plays(crate::coordinator::Mutant::StoreKeepsItsPlace) {
+            nesting.branches = nested.iter().map(|state| state.branch.id).collect();
+        }
         drop((listed, enlisted, begun, nested));
 
         if nesting != Nesting::of(&self.details) {

@@ -99,7 +99,7 @@ impl Transaction {
             return;
         }
         self.order_branches(&BTreeSet::new());
-        self.nest(nesting);
+        self.nest(nesting, step);
         self.start_voting(step);
     }
 
@@ -136,7 +136,7 @@ impl Transaction {
         // Operations that take no locks may be calls to remote systems.
         let mut nesting = Nesting::of(&self.details);
         nesting.branches.retain(|id| self.branches.get(*id).is_some_and(|state| state.is_ordered));
-        self.nest(nesting);
+        self.nest(nesting, step);
         self.start_voting(step);
     }
 
