@@ -202,9 +202,10 @@ async fn a_commit_that_the_gateway_misses_never_commits_half_in_silence() {
         assert!(a.ask("COMMIT").await[0].ends_with(" 40000"));
         assert_eq!(stand.items().await, NONE);
     }
-    let (_a, mut b) = stand.open(1).await;
+    let (mut a, mut b) = stand.open(1).await;
     assert_eq!(b.ask("DO 'BEGIN COMMIT; END'").await, ["E 2D000", "Z E"]);
     b.run("ROLLBACK").await;
+    a.run("ROLLBACK").await;
 
     // No number of names lets the gateway forget a COMMIT.
     let (mut a, mut b) = stand.open(2).await;
@@ -452,6 +453,7 @@ async fn a_root_that_was_prepared_in_vain_is_closed_only_if_it_may_have_a_new_se
         stand.send(0, &function(body)).await;
         if statement.ends_with("switch") {
             stand.send(0, "CREATE VIEW switch AS SELECT set_config('app.tenant', 'bob', false)").await;
+            stand.send(0, "GRANT SELECT ON switch TO PUBLIC").await;
         }
         let (mut a, mut b) = stand.both().await;
         a.run("SET work_mem = '5MB'").await;

@@ -207,7 +207,7 @@ async fn a_session_is_closed_after_an_abort_only_if_it_may_have_a_new_setting() 
     let resource = one_session(pool(&bank.url, 1));
     let function = format!("CREATE FUNCTION switch() RETURNS text LANGUAGE sql AS $$ {SET} $$");
     let note = "INSERT INTO ledger (key) SELECT pg_backend_pid() \
-                WHERE coalesce(current_setting('app.tenant', true), '') = '' ON CONFLICT DO NOTHING";
+                WHERE coalesce(current_setting('app.tenant', true), '') = '' ON CONFLICT (key) DO UPDATE SET amount = 1";
     commit(&bank, &resource, note).await.unwrap();
     for (statement, sessions) in [("SELECT 1", 1), (SET, 2), ("SELECT switch()", 3)] {
         if statement.contains("switch") {
