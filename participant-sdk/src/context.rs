@@ -20,18 +20,18 @@ mod handles;
 mod interruption;
 mod layer;
 pub(crate) mod lessons;
+pub(crate) mod loans;
 mod running;
 pub(crate) mod savepoint;
 pub(crate) mod sightings;
 mod split;
 mod statements;
-mod tasks;
 mod uses;
 mod with;
 
 use std::fmt;
 use std::future::Future;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -45,11 +45,12 @@ pub use self::layer::{
     Client, ClientFuture, ClientService, ContextLayer, Server, ServerFuture, ServerService,
 };
 use self::lessons::{Lesson, Lessons};
+use self::loans::Loans;
+#[cfg(feature = "sea-orm")]
+pub(crate) use self::running::Joined;
 use self::running::Running;
 use self::sightings::Sightings;
 use self::statements::Statements;
-use self::tasks::Lineage;
-use self::uses::Uses;
 pub(crate) use self::uses::{Held, note_use_on_thread};
 pub use self::with::{InTransaction, WithTransaction};
 use pactum_proto::headers;
@@ -66,8 +67,6 @@ pub struct Context {
     inner: Arc<Inner>,
     /// If this context was given to a closure: whether that is still running.
     closure: Option<Arc<AtomicBool>>,
-    /// Set in the argument of a closure, and in its clones.
-    lineage: Option<Lineage>,
 }
 
 /// How long a lock wait may take. That is less than the time left, so that a lock timeout is reported as such, and the vote
@@ -86,6 +85,8 @@ struct Inner {
     deadline: Instant,
     traceparent: Option<Arc<str>>,
     enlisted: Mutex<Enlisted>,
+    /// How many futures of `with` are being polled now.
+    polls: AtomicUsize,
     end: Mutex<End>,
     interruption: interruption::Interruption,
     handles: handles::Handles,
@@ -106,13 +107,6 @@ type AtEnd = Box<dyn FnOnce() + Send>;
 
 /// The context of a closure. Until this is dropped, the branches that the closure drops are enlisted.
 pub(crate) struct Closure(pub(crate) Context);
-
-impl Closure {
-    /// The context that the closure gets.
-    pub(crate) fn argument(&self) -> Context {
-        Context { lineage: Some(Lineage::of_argument()), ..self.0.clone() }
-    }
-}
 
 impl Drop for Closure {
     fn drop(&mut self) {
@@ -141,10 +135,10 @@ struct Enlisted {
     /// Whether commit or abort has read the branches. Later ones would not be named.
     read: bool,
     running: Running,
-    uses: Uses,
+    /// How many [`Held`] exist.
+    held: usize,
+    loans: Loans,
     sightings: Sightings,
-    /// The clones of this context with which tasks have begun work.
-    tasks: Vec<tasks::Exists>,
     lessons: Lessons,
     /// See [`Context::note_reader`].
     has_reader: bool,
@@ -189,7 +183,7 @@ impl Context {
         let traceparent = traceparent.filter(|text| is_traceparent(text));
         let mut enlisted = Enlisted::default();
         if !own {
-            enlisted.sightings.note_service();
+            enlisted.note_service();
         }
         Self {
             inner: Arc::new(Inner {
@@ -200,12 +194,12 @@ impl Context {
                 deadline: now() + time_left.min(TIME_LEFT_MAX),
                 traceparent: traceparent.map(Into::into),
                 enlisted: Mutex::new(enlisted),
+                polls: AtomicUsize::new(0),
                 end: Mutex::default(),
                 interruption: interruption::Interruption::default(),
                 handles: handles::Handles::default(),
             }),
             closure: None,
-            lineage: None,
         }
     }
 
@@ -270,8 +264,7 @@ impl Context {
         let mut enlisted = self.lock();
         enlisted.unanswered += 1;
         enlisted.statements.note_call();
-        enlisted.uses.note_call();
-        enlisted.sightings.note_service();
+        enlisted.note_service();
         headers::format_context(&self.inner.id, self.time_left())
     }
 
@@ -390,11 +383,7 @@ impl Context {
 
     /// The same context for a closure that runs in the transaction.
     pub(crate) fn for_closure(&self) -> Closure {
-        Closure(Self {
-            inner: Arc::clone(&self.inner),
-            closure: Some(Arc::new(AtomicBool::new(true))),
-            lineage: None,
-        })
+        Closure(Self { inner: Arc::clone(&self.inner), closure: Some(Arc::new(AtomicBool::new(true))) })
     }
 
     /// Whether a branch that is dropped now is enlisted.
@@ -463,20 +452,10 @@ impl Context {
     /// A closure has failed because of a statement with this SQLSTATE.
     pub(crate) fn learn_from_error(&self, sqlstate: Option<&str>) {
         const ACTIVE_SQL_TRANSACTION: &str = "25001";
-        /// The local transaction has failed, or the program has deallocated the statement that waits.
-        const OF_SERVER_WAIT: [&str; 2] = ["25P02", "26000"];
         let mut enlisted = self.lock();
         if enlisted.has_reader && sqlstate == Some(ACTIVE_SQL_TRANSACTION) {
             enlisted.lessons.add(Lesson::ReaderSetsTransaction);
         }
-        if enlisted.sightings.has_sent_wait() && sqlstate.is_some_and(|code| OF_SERVER_WAIT.contains(&code)) {
-            enlisted.lessons.add(Lesson::ServerCannotWait);
-        }
-    }
-
-    /// A clone for the SDK's own use. Further clones of it are cheaper, since they stand for no task of the program.
-    pub(crate) fn untracked(&self) -> Self {
-        Self { inner: Arc::clone(&self.inner), closure: self.closure.clone(), lineage: None }
     }
 
     fn lock_end(&self) -> MutexGuard<'_, End> {

@@ -131,7 +131,7 @@ impl Participant {
     /// # Errors
     /// See [`RecoveryError`]. Recovery goes on, and you can call this again.
     pub async fn recovered(&self, within: Duration) -> Result<(), RecoveryError> {
-        self.recovery().wait(within).await
+        self.recovery().wait(within, &|_| Box::pin(std::future::ready(false))).await
     }
 
     pub(crate) fn recovery(&self) -> Recovery {

@@ -22,6 +22,8 @@ mod database;
 mod delegate;
 mod ending;
 mod errors;
+#[cfg(feature = "executor")]
+mod executor;
 mod full_pool;
 mod handle;
 #[cfg(feature = "journal")]

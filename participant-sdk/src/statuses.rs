@@ -49,7 +49,10 @@ fn of_enlistment(error: &EnlistError) -> (Code, StatusCode) {
         | EnlistError::Draining
         | EnlistError::Stopping
         | EnlistError::Failed => UNAVAILABLE,
-        EnlistError::UnknownResource { .. } | EnlistError::BranchInUse | EnlistError::TurnHeld => INTERNAL,
+        EnlistError::UnknownResource { .. }
+        | EnlistError::BranchInUse
+        | EnlistError::TurnHeld
+        | EnlistError::UnknownTask => INTERNAL,
     }
 }
 

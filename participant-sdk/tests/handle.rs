@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _};
 use pactum::resource::BeginOptions;
 use pactum::{BoxError, Context, Pactum, PostgresResource, Statement, WithTransaction as _};
-use pactum_timers::sdk::TASKS_PATIENCE;
+use pactum_timers::sdk::{TASKS_PATIENCE, UNPOLLED_AFTER};
 use sqlx::{AssertSqlSafe, Executor as _};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -148,10 +148,43 @@ macro_rules! suite {
                     });
                     done.await
                 };
-                run(70, false).await.unwrap();
-                run(60, true).await.unwrap();
-                assert_refused(run(70, true).await, "64 MiB of unread rows");
-                assert_eq!(rows(&pool).await, [60]);
+                run(260, false).await.unwrap();
+                run(70, true).await.unwrap();
+                let two_streams = pactum.atomic(async |tx| -> Done {
+                    let a = &database.on(&tx);
+                    let mut streams = [(); 2].map(|()| a.fetch(AssertSqlSafe(format!($large, 140))));
+                    for rows in &mut streams {
+                        rows.try_next().await?;
+                    }
+                    Ok(a.execute(insert(1)).await.map(drop)?)
+                });
+                assert_refused(two_streams.await, "256 MiB of unread rows");
+                assert_eq!(rows(&pool).await, [70]);
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn a_savepoint_may_compute_while_a_task_waits_for_its_database() {
+                let (pactum, _) = service().await;
+                let (database, pool) = $add(&pactum, "main").await;
+                let done = pactum.atomic(async |tx| -> Done {
+                    let (a, beside) = (&database.on(&tx), database.clone());
+                    let (begun, has_begun) = oneshot::channel();
+                    let task = tx.spawn(async move |tx| -> Done {
+                        has_begun.await?;
+                        Ok(beside.on(&tx).execute(insert(2)).await.map(drop)?)
+                    });
+                    let failing = a.savepoint(async {
+                        a.execute(insert(1)).await?;
+                        begun.send(()).unwrap();
+                        a.execute(insert(3)).await?;
+                        std::thread::sleep(8 * UNPOLLED_AFTER.get());
+                        a.execute(insert(1)).await
+                    });
+                    failing.await.unwrap_err();
+                    task.await?
+                });
+                done.await.unwrap();
+                assert_eq!(rows(&pool).await, [2]);
             }
 
             #[tokio::test]

@@ -215,3 +215,29 @@ async fn a_stuck_commit_holds_up_only_its_own_transaction_and_recovery_names_its
     let _with_its_disk = copy(&pactum, &disk, Fault::None).await;
     pactum.recovered(Duration::from_mins(1)).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_store_commits_first_and_a_service_starts_while_it_is_down() {
+    let config = pactum::embedded::Config { unknown_bound: Duration::from_secs(2), ..Default::default() };
+    let pactum = Pactum::embedded_strict_with(Bank::open().await.url).config(config).start().await.unwrap();
+    let (bank, disk) = (Bank::open().await, Arc::default());
+    let orders = pactum.postgres("orders", pool(&bank.url, 2)).await.unwrap();
+    let (store, crashing) = copy(&pactum, &disk, Fault::HangsBeforeCommit).await;
+
+    let tx = pactum.begin().await.unwrap();
+    store.add(tx.context(), ("key".into(), 1)).await.unwrap();
+    orders.on(tx.context()).execute("INSERT INTO ledger (key) VALUES (1)").await.unwrap();
+    tx.commit().wait_decision().await.unwrap();
+    until("the commit hook", async || disk.lock().unwrap().hanging > 0).await;
+    drop(crashing);
+
+    pactum.recovered(Duration::from_mins(1)).await.unwrap();
+    assert!(!bank.sees(1).await);
+    bank.run("CREATE TABLE unrelated ()").await;
+    let migration = bank.outside.execute("ALTER TABLE ledger ADD note text").await.unwrap_err();
+    assert!(migration.to_string().contains("canceling statement"), "{migration}");
+
+    let _back = copy(&pactum, &disk, Fault::None).await;
+    until("the database's commit", async || bank.sees(1).await).await;
+    bank.run("ALTER TABLE ledger ADD note text").await;
+}

@@ -6,6 +6,7 @@
 //! afterwards find the rival's row in `counter` too.
 
 mod gate;
+mod raw;
 
 use std::time::Duration;
 
@@ -167,7 +168,7 @@ macro_rules! set_counter {
 }
 
 /// Checks the waiting rule for programs that begin a branch in `counter`, use `locks`, and then return to the open
-/// branch. Each database driver waits in its own way there, so these checks are repeated for each driver.
+/// branch. Each driver shows its statements to the SDK in its own way, so these checks are repeated for each driver.
 macro_rules! check_borrows {
     ($stage:ident, $counter:ident, $send:ident) => {
         set_counter!($stage, $counter, $send);
@@ -187,6 +188,14 @@ macro_rules! check_borrows {
             };
             $stage.check(what, program).await;
         }
+        let helper_with_both = async |tx, sql| -> Done {
+            let (mut branch, mut locks) = ($counter.begin(&tx).await?, $stage.locks.begin(&tx).await?);
+            let (branch, locks) = (&mut *branch, &mut *locks);
+            branch.$send(TOUCH).await?;
+            locks.execute(TOUCH).await?;
+            Ok(branch.$send(sql).await.map(drop)?)
+        };
+        $stage.check("a helper that has both branches", helper_with_both).await;
     };
 }
 
@@ -269,7 +278,7 @@ async fn only_a_transaction_that_declines_the_rule_reads_old_rows() {
     stage.check("after others have declined", with_handles).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_borrow_and_a_first_begin_wait_on_owned_sessions() {
     let mut stage = Stage::start().await;
     let counter = stage.pactum.connect_postgres("counter", &database().await).await.unwrap();
@@ -285,7 +294,7 @@ async fn a_borrow_and_a_first_begin_wait_on_owned_sessions() {
     stage.check("a first begin", first).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_borrow_waits_with_tokio_postgres() {
     let (mut stage, url) = (Stage::start().await, database().await);
     let manager = deadpool_postgres::Manager::new(url.parse().unwrap(), tokio_postgres::NoTls);
@@ -294,7 +303,7 @@ async fn a_borrow_waits_with_tokio_postgres() {
     check_borrows!(stage, counter, batch_execute);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_borrow_waits_with_diesel() {
     let (mut stage, url) = (Stage::start().await, database().await);
     let manager = AsyncDieselConnectionManager::<diesel_async::AsyncPgConnection>::new(&url);
@@ -303,7 +312,7 @@ async fn a_borrow_waits_with_diesel() {
     check_borrows!(stage, counter, batch_execute);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_borrow_waits_with_sea_orm() {
     let mut stage = Stage::start().await;
     let connection = sea_orm::Database::connect(database().await).await.unwrap();
@@ -311,7 +320,7 @@ async fn a_borrow_waits_with_sea_orm() {
     check_borrows!(stage, counter, execute_unprepared);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_borrow_waits_with_mysql() {
     for kind in MysqlKind::under_test() {
         let (mut stage, bank) = (Stage::start().await, MysqlBank::open(kind).await);
@@ -345,17 +354,24 @@ async fn helpers_and_declared_statements_wait() {
     stage.check("at_commit", declared).await;
 }
 
-/// `tests/checks/serial` has found this with the seed 65728276005247, at the site `borrowed`.
 #[tokio::test]
-async fn a_borrowed_connection_waits_after_a_declared_statement() {
-    let (stage, counter) = with_sqlx().await;
-    let program = async |tx, sql| -> Done {
-        let mut branch = counter.begin(&tx).await?;
-        let borrowed = &mut *branch;
-        stage.locks.at_commit(&tx, Statement::new(TOUCH)).await?;
-        Ok(borrowed.execute(sql).await.map(drop)?)
-    };
-    stage.check("a lock of at_commit", program).await;
+async fn a_declared_lock_guards_the_later_declared_statements() {
+    // At the vote, databases take turns by their names, which are before and after `locks` here.
+    for (name, is_owned) in [("counter", false), ("tally", false), ("tally", true)] {
+        let (mut stage, url) = (Stage::start().await, database().await);
+        let counter = if is_owned {
+            stage.pactum.connect_postgres(name, &url).await
+        } else {
+            stage.pactum.postgres(name, pool(&url, 4)).await
+        };
+        let counter = counter.unwrap();
+        set_counter!(stage, counter, execute);
+        let program = async |tx, sql| -> Done {
+            stage.locks.at_commit(&tx, Statement::new(TOUCH)).await?;
+            Ok(counter.at_commit(&tx, Statement::new(sql)).await?)
+        };
+        stage.check(name, program).await;
+    }
 }
 
 #[tokio::test]
@@ -369,24 +385,11 @@ async fn both_sides_of_a_call_wait() {
 
     let caller = async |tx, sql| -> Done {
         let mut branch = counter.begin(&tx).await?;
-        let borrowed = &mut *branch;
+        let borrowed = branch.raw();
         call(stage.pactum.participate(async |tx| stage.in_locks(&tx, TOUCH).await)).await?;
         Ok(borrowed.execute(sql).await.map(drop)?)
     };
     stage.check("a caller with a borrowed connection", caller).await;
-}
-
-#[tokio::test]
-async fn a_call_by_hand_waits_for_a_borrowed_connection() {
-    let (stage, counter) = with_sqlx().await;
-    let program = async |tx: Context, sql| -> Done {
-        let mut branch = counter.begin(&tx).await?;
-        let (borrowed, called) = (&mut *branch, Context::parse(&tx.header_value())?);
-        stage.pactum.participate(async |tx| stage.in_locks(&tx, TOUCH).await).with(&called).await?;
-        tx.receive_response(&called.response_headers()).await;
-        Ok(borrowed.execute(sql).await.map(drop)?)
-    };
-    stage.check("a call by hand", program).await;
 }
 
 #[tokio::test]

@@ -40,11 +40,9 @@ class Run:
 class Round:
     seed: int
     committed: int
-    #: The number of programs that have failed, not counting those that abort on purpose.
-    failed: int
+    #: The errors of the programs, not counting those that abort on purpose.
+    failures: list[str]
     is_serial: bool
-    #: Whether it is wrong only because a plain writer has kept the snapshot of a `read_only` report.
-    has_kept_snapshot: bool
     story: str
 
 
@@ -71,24 +69,22 @@ def _play(site: Site, seed: int, first_id: int, is_daring: bool) -> Round:
     answers = side_by_side(AT_ONCE, lambda each: _send(each[0].front, each[1]), drawn)
     until("no branch is prepared", lambda: not any(database.prepared() for database in site.databases.values()))
 
-    committed, failed, stories = [], 0, dict[str, list[str]]()
+    committed, failures, stories = [], [], dict[str, list[str]]()
     for (writer, steps), answer in zip(drawn, answers, strict=True):
         program, front = writer.program, writer.front
         if isinstance(answer, list):
             committed.append((program, answer))
         elif answer != "the program gives up":
-            failed += 1
+            failures.append(answer)
         text = "\n".join([f"  at port {front.port} with {front.drivers}:", *show(steps, "    ")])
         stories.setdefault(text, []).append(f"    => {answer}")
 
     query = "SELECT value FROM {0.table} WHERE id = {0.id} ORDER BY value"
     rows = {item: site.databases[item.database].sql(query.format(item)) for item in items}
     wrong = list(violations(committed, rows))
-    outdated = set.intersection(*(writer.outdated() for writer, _ in drawn))
-    has_kept_snapshot = bool(wrong) and not any(violations(committed, rows, outdated))
     lines = [f"{site.name}, seed {seed}:", *(f"  wrong: {line}" for line in wrong)]
     lines += [line for text, results in stories.items() for line in (text, *results)]
-    return Round(seed, len(committed), failed, not wrong, has_kept_snapshot, "\n".join(lines))
+    return Round(seed, len(committed), failures, not wrong, "\n".join(lines))
 
 
 def _draw(dice: Random, site: Site, locks: Sequence[Lock], is_daring: bool) -> list[tuple[Writer, list[Step]]]:

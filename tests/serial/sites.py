@@ -27,8 +27,6 @@ PYTHON = ("threads", "asyncio")
 SITES = {
     "sqlx": 2 * ["sqlx sqlx sqlx"],
     "handles": ["handle handle handle", "handle owned handle"],
-    # One service, since a call by hand beside a borrowed connection needs `receive_response`.
-    "borrowed": ["handle borrowed handle"],
     "drivers": ["tokio-postgres sea-orm diesel", "diesel tokio-postgres sea-orm"],
     "mariadb": 2 * ["sqlx mysql sqlx"],
     "embedded": 2 * ["sqlx sqlx sqlx"],

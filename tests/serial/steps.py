@@ -3,10 +3,12 @@
 Random choices decide which service runs each action, and when that service opens and releases each *branch*, which is
 the transaction's connection to one database. The key `do` has the kind of a step:
 
-    begin, end   open and release the branch in `database`; `options` may have READ ONLY and an isolation level
+    begin, end   open and release the branch in `database`; `options` may have READ ONLY and an isolation level. In Rust,
+                 the statements use what `access` names: the `branch`, a `nested` transaction, or the `raw` connection
     read         runs `sql` on an open branch, and appends the result to the list of values that the program has read
     execute      runs `sql` on an open branch; `{0}` in the SQL stands for the first value that the program has read
     at_commit    passes `sql` to the SDK's method `at_commit`, which runs the statement later
+    store        adds `sql` to a store, which runs it outside of the transaction when the store commits
     call         sends `steps` to the service at `url`; with `by_hand`, the caller sets Pactum's headers itself
     task         runs `steps` in a new task or thread, and waits for it; with `inherits`, the transaction is also the
                  task's current transaction, and otherwise the task gets it only as an argument
@@ -18,13 +20,16 @@ from collections.abc import Iterator, Sequence
 from random import Random
 from typing import Any
 
-from .programs import DATABASES, Action, Item, Program
+from .programs import DATABASES, Action, Program
 from .sites import Service, Site
 
 Step = dict[str, Any]
 
 READ_ONLY = "READ ONLY"
 LEVELS = ("REPEATABLE READ", "SERIALIZABLE")
+
+#: The drivers in whose nested transactions the SDK sees the statements. Those of other drivers are raw connections.
+SEEN_WHEN_NESTED = ("sea-orm", "diesel")
 
 
 class Writer:
@@ -39,8 +44,6 @@ class Writer:
         self.front = dice.choice(site.services)
         self.level = dice.choice(LEVELS) if is_daring else LEVELS[0]
         self.begun: set[str] = set()
-        #: The databases with a `begin` that has no options.
-        self.plain: set[str] = set()
         self.has_declared = False
         self.reported: str | None = None
 
@@ -56,15 +59,6 @@ class Writer:
     def write(self) -> list[Step]:
         steps = [*self._report(), *Handler(self, self.front, ()).write()]
         return [*steps, {"do": "fail"}] if self.program.gives_up else steps
-
-    def outdated(self) -> set[Item]:
-        """Returns the items that the written program reads from the older snapshot of its report.
-
-        A plain `begin` continues the report's local transaction, and so keeps a snapshot from before
-        the program's locks. docs/start/exceptions.md lists this exception.
-        """
-        keeps_snapshot = self.reported in self.plain
-        return {item for item in self.program.items("read") if keeps_snapshot and item.database == self.reported}
 
     def own(self, service: Service) -> list[str]:
         """Returns the databases that are assigned to this service, and in which it may open a branch at any time.
@@ -84,7 +78,8 @@ class Writer:
 
         name = self.reported = self.dice.choice(own)
         by_sql = self.dice.random() < 0.4
-        yield {"do": "begin", "database": name, "options": [READ_ONLY] if by_sql else [READ_ONLY, self.level]}
+        options = [READ_ONLY] if by_sql else [READ_ONLY, self.level]
+        yield {"do": "begin", "database": name, "options": options, "access": "branch"}
         # Skip SET TRANSACTION in MariaDB. It cannot change the isolation level inside a transaction, and its default is
         # REPEATABLE READ already.
         if by_sql and name not in self.site.mariadb:
@@ -101,6 +96,8 @@ class Handler:
         #: The databases in which this request has an open branch, oldest first. The value is True for a read-only
         #: branch.
         self.held: dict[str, bool] = {}
+        #: Those of them whose raw connection is in use.
+        self.raw: set[str] = set()
         #: The probability that a branch stays open after a statement. With 0, each statement opens its branch again.
         self.keeps = self.dice.choice((0, 0.5, 1, 1))
         self.declares = self.dice.choice((0, 0, 0.7))
@@ -119,6 +116,10 @@ class Handler:
             if self.callers and self.dice.random() < 0.4:
                 break
 
+        # In Rust, a nested transaction would roll back otherwise.
+        for name in list(self.held) if self.service.is_rust else ():
+            yield from self._end(name)
+
     def _call(self, service: Service) -> Step:
         by_hand = self.dice.random() < 0.5 and (self.writer.is_daring or not self.writer.has_declared)
         url = f"http://127.0.0.1:{service.port}/{self.dice.choice(('layer', 'by_hand'))}"
@@ -127,6 +128,11 @@ class Handler:
 
     def _act(self, action: Action) -> Iterator[Step]:
         name, only_reads = action.database, action.kind in ("read", "glance")
+
+        may_store = action.kind == "write" and self.service.is_rust and name not in self.writer.site.mariadb
+        if may_store and self.dice.random() < 0.2:
+            yield {"do": "store", "database": name, "sql": action.sql}
+            return
 
         # Make `at_commit` more likely for a service's last statement.
         is_last = all(self.writer.owners[later.database] != self.service for later in self.writer.left)
@@ -142,12 +148,14 @@ class Handler:
         steps = [{"do": "read" if action.kind == "read" else "execute", "database": name, "sql": action.sql}]
         if name not in self.held:
             # Do not open a read-only branch in the database that the program's initial report (see `_report`) has read.
-            # That branch would reuse the report's snapshot, which was taken before the program's locks.
-            may_be_reader = only_reads and self.service.is_rust and name != self.writer.reported
+            # That branch would reuse the report's snapshot, which was taken before the program's locks. In MariaDB,
+            # the SDK refuses a writer after any reader, because the default level keeps a snapshot.
+            keeps_snapshot = [self.writer.reported, *(() if self.writer.is_daring else self.writer.site.mariadb)]
+            may_be_reader = only_reads and self.service.is_rust and name not in keeps_snapshot
             steps[:0] = self._begin(name, may_be_reader and self.dice.random() < 0.4)
             if self.dice.random() < 0.1:
-                # A handle refuses a task that does not inherit the transaction.
-                inherits = self.dice.random() < 0.5 or self.service.drivers[name] == "handle"
+                # The Rust SDK refuses a task that does not inherit the transaction.
+                inherits = self.dice.random() < 0.5 or (self.service.is_rust and not self.writer.is_daring)
                 yield {"do": "task", "inherits": inherits, "steps": [*steps, *self._end(name)]}
                 return
 
@@ -159,32 +167,36 @@ class Handler:
         writer = self.writer
         if not self.service.is_rust or action.database in (*writer.site.mariadb, writer.program.isolated):
             return False
-        if action.kind != "lock":
-            return action.kind == "write"
-
-        # A statement that takes a lock may be deferred with `at_commit` because the SDK runs
-        # deferred statements before any later statement. The next action must also be a read, because two deferred
-        # locks in a row could be taken in the wrong order.
-        return writer.left[0].kind == "read"
+        return action.kind in ("lock", "write")
 
     def _begin(self, name: str, read_only: bool) -> Iterator[Step]:
         writer = self.writer
         is_isolated = name == writer.program.isolated
         options = [READ_ONLY] * read_only + [writer.level] * (is_isolated and self.service.is_rust)
-        yield {"do": "begin", "database": name, "options": options}
+        yield {"do": "begin", "database": name, "options": options, "access": self._choose_access(name)}
         if is_isolated and not self.service.is_rust and name not in writer.begun:
             yield _set_level(name, writer.level)
 
         self.held[name] = read_only
         writer.begun.add(name)
-        if not options:
-            writer.plain.add(name)
+
+    def _choose_access(self, name: str) -> str:
+        access = self.dice.choice(("branch", "branch", "nested", "raw")) if self.service.is_rust else "branch"
+        if access == "branch" or (access == "nested" and self.service.drivers[name] in SEEN_WHEN_NESTED):
+            return access
+
+        # The SDK refuses a second raw connection, and one that keeps its snapshot during other work.
+        if not self.writer.is_daring and (self.raw or name == self.writer.program.isolated):
+            return "branch"
+        self.raw.add(name)
+        return access
 
     def _end(self, name: str) -> Iterator[Step]:
         while name in self.held:
             # In Python, branches are nested `with` blocks, so newer branches must end first.
             ended = name if self.service.is_rust else list(self.held)[-1]
             del self.held[ended]
+            self.raw.discard(ended)
             yield {"do": "end", "database": ended}
 
 

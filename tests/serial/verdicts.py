@@ -5,6 +5,7 @@ transaction, and in a *round*, six programs run at once. A round is *serial* if 
 one after the other.
 """
 
+import re
 from collections.abc import Sequence
 
 from kit.runs import count
@@ -14,13 +15,16 @@ from .rounds import Round
 #: One failed program is tolerated for this many that commit, because a busy machine can cause an occasional abort.
 COMMITS_PER_FAILURE = 200
 
+#: The words with which refusals name their cures, and the conflict of a level that the program has chosen.
+CURE = re.compile(r"drop the first|BeginOptions::separate|tx\.spawn|could not serialize")
+
 
 def judge(site: str, rounds: Sequence[Round]) -> bool:
     """Prints a site's results. Returns True if all rounds were serial, and almost all programs have committed."""
     wrong = [each for each in rounds if not each.is_serial]
-    committed, failed = sum(each.committed for each in rounds), sum(each.failed for each in rounds)
+    committed, failed = sum(each.committed for each in rounds), sum(len(each.failures) for each in rounds)
     _show_shortest(wrong)
-    _show_shortest([each for each in rounds if each.failed])
+    _show_shortest([each for each in rounds if each.failures])
 
     print(f"{site}: {committed} programs committed, {failed} failed, {len(wrong)} of {len(rounds)} rounds are wrong")
     count("serial", "committed", committed)
@@ -28,19 +32,16 @@ def judge(site: str, rounds: Sequence[Round]) -> bool:
 
 
 def judge_daring(site: str, rounds: Sequence[Round]) -> bool:
-    """The same for programs that the SDK may refuse. None may commit wrong rows.
-
-    A writer that has kept the snapshot of its report is a documented exception, and is only counted.
-    """
-    wrong = [each for each in rounds if not (each.is_serial or each.has_kept_snapshot)]
-    kept, failed = sum(each.has_kept_snapshot for each in rounds), sum(each.failed > 0 for each in rounds)
+    """The same for programs that the SDK may refuse. None may commit wrong rows, and a refusal must name its cure."""
+    wrong = [each for each in rounds if not each.is_serial]
+    unclear = [each for each in rounds if not all(CURE.search(failure) for failure in each.failures)]
     _show_shortest(wrong)
+    _show_shortest(unclear)
 
-    print(
-        f"{site}: of {len(rounds)} programs, {failed} fail, {kept} keep a snapshot, and {len(wrong)} others are wrong"
-    )
+    failed = sum(bool(each.failures) for each in rounds)
+    print(f"{site}: of {len(rounds)} programs, {failed} fail, {len(unclear)} without a cure, {len(wrong)} are wrong")
     count("serial_daring", "programs", sum(each.is_serial and each.committed > 0 for each in rounds))
-    return not wrong
+    return not (wrong or unclear)
 
 
 def _show_shortest(rounds: Sequence[Round]) -> None:

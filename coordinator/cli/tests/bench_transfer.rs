@@ -32,9 +32,8 @@ fn small_run(more: &[&str]) -> Value {
     let folder = tempfile::tempdir().unwrap();
     let chart = folder.path().join("chart.svg");
     let options = ["--rounds", "1", "--measure", "100ms", "--in-flight", "4", "-o", "json"];
-    // How often a wait is watched or a note is written depends on the machine's speed, and would change the counts.
-    let unwatched = [pactum_timers::sdk::CATCH_UP_WATCH, pactum_timers::coordinator::NOTES_PERIOD]
-        .map(|timer| (timer, pactum_timers::NEVER));
+    // How often a note is written depends on the machine's speed, and would change the counts.
+    let unwatched = [(pactum_timers::coordinator::NOTES_PERIOD, pactum_timers::NEVER)];
     let output = run_with(
         &unwatched,
         &[&["bench", "transfer", "--chart", chart.to_str().unwrap()], &options[..], more].concat(),

@@ -35,7 +35,7 @@ async fn main() -> Result<(), BoxError> {
 
     pactum
         .atomic(async |tx| -> Result<_, BoxError> {
-            let mut order = orders.begin(&tx).await?; // an AsyncPgConnection, in a transaction
+            let mut order = orders.begin(&tx).await?; // has the traits of a connection
             diesel::insert_into(orders::table).values(orders::item.eq("lamp")).execute(&mut *order).await?;
             let mut shelf = stock.begin(&tx).await?;
             let lamps = diesel::update(items::table.find("lamp"));

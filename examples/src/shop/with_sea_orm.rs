@@ -25,7 +25,7 @@ async fn main() -> Result<(), BoxError> {
 
     pactum
         .atomic(async |tx| -> Result<_, BoxError> {
-            let order = orders.begin(&tx).await?; // a DatabaseTransaction
+            let order = orders.begin(&tx).await?; // has the traits of a connection
             order::ActiveModel { item: Set("lamp".into()) }.insert(&*order).await?;
             let shelf = stock.begin(&tx).await?;
             let lamps = item::Entity::update_many().filter(item::Column::Name.eq("lamp"));

@@ -26,7 +26,7 @@ async fn main() -> Result<(), BoxError> {
 
     pactum
         .atomic(async |tx| -> Result<_, BoxError> {
-            let order = orders.begin(&tx).await?; // a client of the pool, in a transaction
+            let order = orders.begin(&tx).await?; // has the methods of a client
             order.execute("INSERT INTO orders VALUES ($1)", &[&"lamp"]).await?;
             let shelf = stock.begin(&tx).await?;
             shelf.execute("UPDATE items SET pieces = pieces - 1 WHERE name = $1", &[&"lamp"]).await?;

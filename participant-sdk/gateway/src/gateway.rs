@@ -13,9 +13,7 @@ use pactum::participant::StartError;
 use pactum::resource::postgres::Servers;
 use pactum::{Pactum, Participant};
 use pactum_guards::panics::on_panic;
-use pactum_timers::gateway::{
-    ASK_EVERY, ATTACH_WITHIN, FIRST_LOOK_WITHIN, FORGET_EVERY, LOOK_EVERY, RECOVER_WITHIN,
-};
+use pactum_timers::gateway::{ASK_EVERY, ATTACH_WITHIN, FIRST_LOOK_WITHIN, LOOK_EVERY, RECOVER_WITHIN};
 use pactum_timers::sdk::{SCAN_INTERVAL, TIDY_PERIOD_MAX};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -24,7 +22,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::database::Database;
-use crate::database::mysql::Mysql;
 use crate::login::{self, ClientTls};
 use crate::members::attached;
 use crate::metrics::Metrics;
@@ -122,7 +119,6 @@ impl Gateway {
         };
         shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).scan()));
         shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).tidy()));
-        shared.spawn(ended.clone().run_until_cancelled_owned(Arc::clone(&shared).forget_markers()));
         let passed = Box::pin(shared.start_all(&databases)).await?;
         timeout(ATTACH_WITHIN.get(), shared.attached(&passed)).await.ok();
         // This opens a connection before clients can take all that the server has.
@@ -350,15 +346,6 @@ impl Shared {
         loop {
             sleep(TIDY_PERIOD_MAX.get()).await;
             self.servers.tidy();
-        }
-    }
-
-    async fn forget_markers(self: Arc<Self>) {
-        loop {
-            sleep(FORGET_EVERY.get()).await;
-            for served in self.databases() {
-                OptionFuture::from(served.database.mysql().map(Mysql::forget_old_markers)).await;
-            }
         }
     }
 

@@ -266,7 +266,7 @@ impl<L> Request<L> {
     async fn wait_in_queue(&self, context: &Context, is_statement: bool) -> Result<(), TooLate> {
         let began = Instant::now();
         loop {
-            let pause = self.look_at_others(is_statement);
+            let pause = self.look_at_others(is_statement, context.is_busy_elsewhere());
             let left = context.time_left().saturating_sub(TURN_MARGIN.get());
             if timeout(left.min(pause), self.turn()).await.is_ok() {
                 return Ok(());
@@ -281,14 +281,14 @@ impl<L> Request<L> {
                     !record.access.has_turn(self.number)
                         && record.access.is_held_by(&Caller::current(context))
                 });
-            if is_behind_own_task && (!is_statement || context.holds_connection()) {
+            if is_behind_own_task && (!is_statement || context.holds_branch()) {
                 warn_of_wait_for_own_task(self.id);
             }
         }
     }
 
     /// Makes sure that this request waits for no future that nobody polls. Returns when to look again.
-    fn look_at_others(&self, is_statement: bool) -> Duration {
+    fn look_at_others(&self, is_statement: bool, is_busy: bool) -> Duration {
         let (jobs, pause) = self.registry.with(self.id, |Record { access, owners, .. }| {
             let mut pause = TASKS_PATIENCE.get();
             if is_statement {
@@ -298,7 +298,7 @@ impl<L> Request<L> {
                 && let Some((_, Owner::Savepoint(savepoint))) =
                     owners.iter().find(|(request, _)| *request == blocker)
             {
-                if !savepoint.has_stopped() {
+                if !savepoint.has_stopped(is_busy) {
                     pause = pause.min(UNPOLLED_AFTER.get());
                     break;
                 }

@@ -181,5 +181,5 @@ async fn repeat<T, E: AsError<Kind>, Kind, W: Future<Output = Result<T, E>>>(
 /// Runs the closure once, in the context's transaction.
 async fn inside<W: Future>(context: &Context, work: impl FnOnce(Context) -> W) -> W::Output {
     let closure = context.for_closure();
-    work(closure.argument()).with(&closure.0).await
+    work(closure.0.clone()).with(&closure.0).await
 }

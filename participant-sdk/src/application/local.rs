@@ -5,7 +5,7 @@ use std::mem;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all, try_join_all};
-use pactum_core::id::ResourceName;
+use pactum_core::id::{ResourceName, TransactionId};
 use pactum_timers::sdk::{CATCH_UP_ANSWER, SHUTDOWN_WAIT};
 use sqlx::PgPool;
 use tokio::time::timeout;
@@ -228,6 +228,9 @@ impl Pactum {
     /// these are the branches of the last run, which keep their locks for some seconds. Call this before migrations: an
     /// `ALTER TABLE` waits for these locks, and blocks all readers of the table meanwhile.
     ///
+    /// In PostgreSQL, this does not wait for a branch whose commit waits for another service that is down. Until that branch has
+    /// ended, statements of the resource's login are cancelled instead if they wait for its locks.
+    ///
     /// A journal also tries once more each confirm and cancel that an earlier run still owes.
     ///
     /// Only the branches of this decision log are waited for. Those of another one cause a warning.
@@ -238,11 +241,25 @@ impl Pactum {
         self.recovering(within).await
     }
 
+    fn waits_for_another_service(&self, id: TransactionId) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let Ok(Ok(Standing::Decided(Outcome::Committed { unfinished, .. }))) =
+                timeout(CATCH_UP_ANSWER.get(), self.outcome(id, [])).await
+            else {
+                return false;
+            };
+            let is_elsewhere =
+                unfinished.iter().any(|branch| !self.shared.local().resources.contains(&branch.resource));
+            is_elsewhere && self.stalled_by(id).await.is_some()
+        })
+    }
+
     fn recovering(&self, within: Duration) -> BoxFuture<'_, Result<(), RecoveryError>> {
         Box::pin(async move {
             let all: Vec<Recovery> =
                 self.shared.local().participants.iter().map(Participant::recovery).collect();
-            let each: Vec<_> = all.iter().map(|recovery| recovery.wait(within)).collect();
+            let is_stalled = |id| self.waits_for_another_service(id);
+            let each: Vec<_> = all.iter().map(|recovery| recovery.wait(within, &is_stalled)).collect();
             let Err(mut error) = try_join_all(each).await else { return Ok(()) };
             // The branch may be healthy, and only wait for its turn behind another resource.
             if let Some(id) = error.waiting

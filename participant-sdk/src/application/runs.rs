@@ -31,7 +31,7 @@ use super::losers::RetryPermit;
 use super::transaction::{Begin, Transaction};
 use crate::context::Context;
 use crate::context::answer::Blame;
-use crate::context::lessons::{Lesson, Lessons};
+use crate::context::lessons::Lessons;
 use crate::error::answers::is_server_error;
 use crate::error::{BeginError, Certainty, Refusal, TransactionError, is_worth_repeating};
 use crate::give_way::{Abort, Run};
@@ -210,7 +210,7 @@ impl Runs {
     fn learn(&mut self, context: &Context, failure: Option<&Failure>) -> bool {
         context.learn_from_error(failure.and_then(|failure| failure.sqlstate.as_deref()));
         let earlier = std::mem::replace(&mut self.lessons, context.lessons());
-        self.lessons.change_work(earlier)
+        self.lessons != earlier
     }
 
     /// Commits the transaction of a run, or aborts it if the closure has failed.
@@ -240,16 +240,13 @@ impl Runs {
             let has_lost = error.as_ref().is_some_and(has_lost_deadlock);
             if has_lost {
                 run.abort_those_behind();
-            }
-            let takes_turns = has_lost || again.is_some() && self.lessons.has(Lesson::WriterInheritsLevel);
-            if takes_turns {
                 self.lost = self.needs_turn().then(|| self.began.elapsed());
             }
             if has_lost && self.may_repeat && failure.as_ref().is_some_and(|failure| !failure.is_certain) {
                 // A transaction inside the closure may have committed, and the closure's error says so.
                 return Next::Return;
             }
-            let pause = if gives_way || ((takes_turns || can_do_better) && self.may_lose()) {
+            let pause = if gives_way || ((has_lost || can_do_better) && self.may_lose()) {
                 self.age = Some(first);
                 Some(PAUSE_AFTER_DEADLOCK.mul_f32(rand::random()))
             } else {

@@ -69,9 +69,17 @@ impl Context {
 
     /// Reads the branches from the headers of a response, or the reason why the transaction must abort. Call it once for each
     /// call that carried [`Self::header_value`], also if the response is an error.
+    ///
+    /// If you hold a raw connection, use [`receive_response`](Self::receive_response). This method then blocks its thread, or makes
+    /// the transaction abort if the runtime has only one.
     pub fn record_response(&self, headers: &HeaderMap) {
+        self.read_response(headers);
+        self.catch_up_where_raw();
+    }
+
+    pub(super) fn read_response(&self, headers: &HeaderMap) {
         let mut enlisted = self.lock();
-        enlisted.sightings.note_service();
+        enlisted.note_service();
         enlisted.lessons.read(headers);
         match enlisted.unanswered.checked_sub(1) {
             Some(others) => enlisted.unanswered = others,
@@ -96,7 +104,7 @@ impl Context {
     /// Like [`record_response`](Self::record_response), and then [catches up](crate::catch_up) in each database whose branch you
     /// hold. So a lock that the service has taken also guards a connection that has stayed borrowed during the call.
     pub async fn receive_response(&self, headers: &HeaderMap) {
-        self.record_response(headers);
+        self.read_response(headers);
         self.catch_up_where_held().await;
     }
 
@@ -127,9 +135,11 @@ impl Context {
     /// branches the transaction can only abort.
     pub fn record_enlisted(&self, branch: Branch) {
         let mut enlisted = self.lock();
-        enlisted.sightings.note_service();
+        enlisted.note_service();
         enlisted.statements.note_unseen_call();
         enlisted.take_branch(branch);
+        drop(enlisted);
+        self.catch_up_where_raw();
     }
 
     pub(crate) fn add_post_mortem(&self, resource: &ResourceName, post_mortem: Box<dyn PostMortem>) {
@@ -186,7 +196,6 @@ impl Context {
 
 impl Enlisted {
     fn respond(&mut self) {
-        self.refuse_running_tasks();
         if self.running.respond() {
             self.break_for(incomplete(LEFT_RUNNING));
         }

@@ -8,6 +8,7 @@ use pactum_timers::sdk::UNPOLLED_AFTER;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
+use super::Context;
 use super::savepoint::Savepoint;
 
 #[derive(Default)]
@@ -52,13 +53,19 @@ impl Handles {
 
     /// Waits until only the savepoints around this code run, since two others could each wait for a statement in the other's
     /// database. There is no queue, because its first member might not be polled.
-    pub(crate) async fn begin_savepoint<'a>(&'a self, savepoint: &'a Arc<Savepoint>) -> Running<'a> {
+    pub(crate) async fn begin_savepoint<'a>(
+        &'a self,
+        context: &Context,
+        savepoint: &'a Arc<Savepoint>,
+    ) -> Running<'a> {
         loop {
-            let ended = self.savepoint_ended.notified();
+            let (ended, is_busy) = (self.savepoint_ended.notified(), context.is_busy_elsewhere());
             {
                 let others = &mut self.lock().savepoints;
                 // Each of them is asked, so that their tests for a poll run at once.
-                if others.iter().filter(|other| !other.is_around() && !other.has_stopped()).count() == 0 {
+                if others.iter().filter(|other| !other.is_around() && !other.has_stopped(is_busy)).count()
+                    == 0
+                {
                     others.push(Arc::clone(savepoint));
                     return Running(self, savepoint);
                 }

@@ -168,7 +168,7 @@ where
         } else {
             let response = ready!(this.response.poll(cx))?;
             let wait = this.context.take().and_then(|context| {
-                context.record_response(response.headers());
+                context.read_response(response.headers());
                 context.spawn_catch_up_where_held()
             });
             let Some(wait) = wait else { return Poll::Ready(Ok(response)) };

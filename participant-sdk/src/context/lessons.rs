@@ -18,21 +18,15 @@ pub(crate) enum Lesson {
     /// `at_commit` must run before such a call, but the SDK cannot delay the call for them. So the next run executes
     /// each such statement as soon as it is declared.
     CallsByHand,
-    /// Work that writes has continued a local transaction that was begun read-only, at an isolation level above READ
-    /// COMMITTED. At that level, a write fails whenever another transaction has changed the same row. So the retries of
-    /// such closures run one at a time, and do not count against the limit on retries.
-    WriterInheritsLevel,
-    /// The server has refused a wait that was sent ahead of a statement, as it does before a `ROLLBACK TO` in a failed
-    /// local transaction. sqlx then reports that error and does not send the statement. So the next run blocks its
-    /// thread for each wait instead, where the runtime allows that.
-    ServerCannotWait,
+    /// The program borrows a raw connection that is behind, in a thread that cannot block for the wait. So in the next run, each
+    /// branch that it holds catches up after all other work.
+    ThreadCannotBlock,
 }
 
-const NAMES: [(Lesson, &str); 4] = [
+const NAMES: [(Lesson, &str); 3] = [
     (Lesson::ReaderSetsTransaction, "reader-sets-transaction"),
     (Lesson::CallsByHand, "calls-by-hand"),
-    (Lesson::WriterInheritsLevel, "writer-inherits-level"),
-    (Lesson::ServerCannotWait, "server-cannot-wait"),
+    (Lesson::ThreadCannotBlock, "thread-cannot-block"),
 ];
 
 /// A set of lessons.
@@ -46,13 +40,6 @@ impl Lessons {
 
     pub(super) fn add(&mut self, lesson: Lesson) {
         self.0 |= 1 << lesson as u8;
-    }
-
-    /// Whether these lessons make the next run begin its work differently from a run that had only the `earlier`
-    /// lessons.
-    pub(crate) fn change_work(self, earlier: Self) -> bool {
-        let is_new = |lesson| self.has(lesson) && !earlier.has(lesson);
-        [Lesson::ReaderSetsTransaction, Lesson::CallsByHand, Lesson::ServerCannotWait].into_iter().any(is_new)
     }
 
     /// Adds the lessons in the headers of a request or a response. Unknown names are skipped.

@@ -3,60 +3,31 @@
 //! It is given a moment. If it has not ended by then, or has failed, the transaction aborts. A called service has answered
 //! by that time, so its branches say so in their votes.
 
-use std::cell::{Cell, RefCell};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Once};
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_core::vote::AbortReason;
 use pactum_timers::sdk::TASKS_PATIENCE;
 use tokio::time::{Instant, sleep};
 
-use super::tasks::Exists;
 use super::uses::UseWatch;
-use super::{Context, Enlisted};
+use super::{Context, incomplete};
 
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
 
 const STILL_RUNNING: &str =
     "work that was given the transaction was still running at the commit: wait for its task";
 
-const TASK_RUNNING: &str = "a task that has worked with a clone of the transaction was still running at the commit, or has \
-    panicked: wait for its end";
+const UNKNOWN_TASK: &str = "a task that the transaction does not know could stop halfway unnoticed: start it with `tx.spawn`, \
+    or wrap its work in `with(&tx)`";
 
 static NEXT_SCOPE: AtomicU64 = AtomicU64::new(0);
-static NEXT_POLL: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     /// The futures of `with` that this thread is polling. The code that runs now is inside of them.
     static ENCLOSING: RefCell<Vec<u64>> = const { RefCell::new(Vec::new()) };
-
-    /// The number of the outermost of these polls.
-    static POLL: Cell<u64> = const { Cell::new(0) };
-}
-
-/// Names a stretch of code that runs without yielding to the runtime.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct PollId {
-    task: Option<tokio::task::Id>,
-    /// `None` outside of a future of `with`, where polls cannot be seen.
-    number: Option<u64>,
-}
-
-impl PollId {
-    pub(super) fn current() -> Self {
-        let is_seen = ENCLOSING.with_borrow(|enclosing| !enclosing.is_empty());
-        Self { task: tokio::task::try_id(), number: is_seen.then(|| POLL.get()) }
-    }
-
-    /// Whether statements that began in these two polls may run at once. A task that awaits its statement yields in between.
-    pub(super) fn is_concurrent_with(self, other: Self) -> bool {
-        self.task != other.task || self.is_same(other)
-    }
-
-    pub(super) fn is_same(self, other: Self) -> bool {
-        self.number.is_some() && self.number == other.number
-    }
 }
 
 #[derive(Debug, Default)]
@@ -130,13 +101,10 @@ impl Scope {
 
     /// Keep the result while the future is polled.
     pub(super) fn watch(&mut self) -> Polled<'_> {
-        ENCLOSING.with_borrow_mut(|enclosing| {
-            if enclosing.is_empty() {
-                POLL.set(NEXT_POLL.fetch_add(1, Ordering::Relaxed));
-            }
-            enclosing.push(self.id);
-        });
-        Polled { _uses: UseWatch::new(&mut self.is_half_done) }
+        ENCLOSING.with_borrow_mut(|enclosing| enclosing.push(self.id));
+        let polls = &self.context.inner.polls;
+        polls.fetch_add(1, Ordering::Relaxed);
+        Polled { polls, _uses: UseWatch::new(&mut self.is_half_done) }
     }
 
     pub(super) fn finish(mut self) {
@@ -158,11 +126,13 @@ impl Drop for Scope {
 
 /// One poll of a [`Scope`].
 pub(super) struct Polled<'a> {
+    polls: &'a AtomicUsize,
     _uses: UseWatch<'a>,
 }
 
 impl Drop for Polled<'_> {
     fn drop(&mut self) {
+        self.polls.fetch_sub(1, Ordering::Relaxed);
         ENCLOSING.with_borrow_mut(Vec::pop);
     }
 }
@@ -171,6 +141,14 @@ impl Context {
     /// Whether the code that runs now is inside no closure and no future of `with`, of any transaction.
     pub(crate) fn is_outside_closures() -> bool {
         ENCLOSING.with_borrow(Vec::is_empty)
+    }
+
+    /// Whether another thread is running code of this transaction now.
+    pub(crate) fn is_busy_elsewhere(&self) -> bool {
+        let scopes = &self.lock().running.scopes;
+        let own =
+            ENCLOSING.with_borrow(|enclosing| enclosing.iter().filter(|it| scopes.contains(it)).count());
+        self.inner.polls.load(Ordering::Relaxed) > own
     }
 
     pub(crate) fn is_answered(&self) -> bool {
@@ -190,7 +168,6 @@ impl Context {
 
     /// Waits for the work that was given the application's transaction.
     pub(crate) async fn await_work(&self) {
-        self.lock().refuse_running_tasks();
         self.await_statements().await;
         self.lock().running.await_other_scopes();
         self.objection().await;
@@ -214,11 +191,6 @@ impl Context {
         }
     }
 
-    /// Whether the code that runs now has a closure's context, but is neither inside that closure nor inside a future of `with`.
-    pub(crate) fn is_in_bare_task(&self) -> bool {
-        self.closure.is_some() && !self.lock().running.encloses_caller()
-    }
-
     /// Whether the SDK will learn if the code that runs now has come to its end. It does for a running closure and its
     /// futures of `with`, and for the task that commits by hand. Any other task or handler could stop halfway unseen.
     pub(crate) fn sees_end_of_work(&self) -> bool {
@@ -230,27 +202,33 @@ impl Context {
         }
     }
 
-    /// Call this on the context with which a program begins work.
-    pub(crate) fn note_task(&self) {
-        static WARNING: Once = Once::new();
-        let Some(lineage) = self.lineage.as_ref().filter(|_| self.is_in_bare_task()) else { return };
-        self.lock().tasks.extend(lineage.existing());
-        WARNING.call_once(|| {
-            tracing::warn!(
-                "a task works with a clone of its transaction: start it with `tx.spawn`, so that the transaction aborts if the \
-                 task is aborted half-way"
-            );
-        });
+    /// Call this before the program works with this context. A closure's context keeps each branch that is dropped, so only code
+    /// whose end the SDK sees may use it.
+    ///
+    /// # Errors
+    /// The code that runs now is neither inside the closure nor inside a future of `with`. The transaction can then only abort.
+    pub(crate) fn refuse_unknown_task(&self) -> Result<(), AbortReason> {
+        let mut enlisted = self.lock();
+        if self.closure.is_none() || enlisted.running.encloses_caller() {
+            return Ok(());
+        }
+        enlisted.set_rollback_only(UNKNOWN_TASK);
+        Err(incomplete(UNKNOWN_TASK))
     }
 }
 
-impl Enlisted {
-    /// The closure has returned. This counts as a conflict, because a task that sends its result through a channel ends a moment
-    /// after the closure has got that result, and will probably be in time in the next run.
-    pub(super) fn refuse_running_tasks(&mut self) {
-        if self.broken.is_none() && self.tasks.iter().any(Exists::get) {
-            self.is_rollback_only = true;
-            self.break_for(AbortReason::new(AbortKind::LockTimeout, TASK_RUNNING));
-        }
+/// Work that has begun. Its transaction cannot commit while this exists.
+pub(crate) struct Joined(pub(super) Context);
+
+impl Joined {
+    pub(super) fn new(context: &Context) -> Self {
+        context.begin_joined();
+        Self(context.clone())
+    }
+}
+
+impl Drop for Joined {
+    fn drop(&mut self) {
+        self.0.end_joined();
     }
 }

@@ -57,6 +57,9 @@ struct State {
     waker: Option<Waker>,
     /// When the future was woken for a test, unless it was polled since.
     woken_at: Option<Instant>,
+    is_polled: bool,
+    /// How many tests in a row have found no poll.
+    misses: u8,
     has_stopped: bool,
     was_entered: bool,
     /// The tasks that have used the savepoint's database inside it.
@@ -69,9 +72,12 @@ impl Savepoint {
         let mut work = pin!(work);
         poll_fn(|cx| {
             let mut state = self.lock();
-            (state.waker, state.woken_at) = (Some(cx.waker().clone()), None);
+            (state.waker, state.woken_at, state.misses) = (Some(cx.waker().clone()), None, 0);
+            state.is_polled = true;
             drop(state);
-            work.as_mut().poll(cx)
+            let polled = work.as_mut().poll(cx);
+            self.lock().is_polled = false;
+            polled
         })
         .await
     }
@@ -87,12 +93,20 @@ impl Savepoint {
         AROUND.try_with(|all| all.iter().any(|it| Arc::ptr_eq(&it.savepoint, self))).unwrap_or(false)
     }
 
-    /// Wakes the future. Returns true if an earlier call has done so, and the future was not polled in good time. The answer then
-    /// stays true. Otherwise the savepoint could go on, and wait for work that has passed it and now waits for it.
-    pub(crate) fn has_stopped(&self) -> bool {
+    /// Wakes the future. Returns true if earlier calls have done so, and the future was not polled. The answer then stays true.
+    /// Otherwise the savepoint could go on, and wait for work that has passed it and now waits for it.
+    ///
+    /// Time in which the program computes does not count. `is_busy` tells of that on other threads. On the caller's own, it can
+    /// delay the poll beyond one test, but not beyond two.
+    pub(crate) fn has_stopped(&self, is_busy: bool) -> bool {
         let mut state = self.lock();
-        let woken_at = *state.woken_at.get_or_insert_with(Instant::now);
-        state.has_stopped |= woken_at.elapsed() >= UNPOLLED_AFTER.get();
+        if is_busy || state.is_polled {
+            (state.woken_at, state.misses) = (None, 0);
+        }
+        if state.woken_at.get_or_insert_with(Instant::now).elapsed() >= UNPOLLED_AFTER.get() {
+            (state.woken_at, state.misses) = (Some(Instant::now()), state.misses.saturating_add(1));
+        }
+        state.has_stopped |= state.misses >= 2;
         let (waker, has_stopped) = (state.waker.take(), state.has_stopped);
         drop(state);
         if let Some(waker) = waker {

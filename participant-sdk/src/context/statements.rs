@@ -4,7 +4,7 @@
 //! through the layer. A call with a header that was set by hand overtakes them. The transaction then aborts, and the next run of its
 //! closure lets no statement wait. Work after statements that wait in another service is refused too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::task::{self, Poll, Waker};
 
@@ -85,7 +85,7 @@ impl Enlisted {
 
     /// Whether all later work must pass this context first. A connection that the program holds already does not.
     fn sees_later_work(&self) -> bool {
-        !self.uses.holds_any() && self.statements.running.is_none() && !self.lessons.has(Lesson::CallsByHand)
+        self.held == 0 && self.statements.running.is_none() && !self.lessons.has(Lesson::CallsByHand)
     }
 }
 
@@ -93,6 +93,25 @@ impl Context {
     /// Whether statements could wait now. A called service does not learn what its caller does next.
     pub(crate) fn lets_statements_wait(&self) -> bool {
         self.is_own() && self.lock().sees_later_work()
+    }
+
+    /// Call this before statements for a resource are added. The vote runs the resources in the order of their names, so it would run
+    /// the waiting statements of a later name too late. Those run now, unless the program has declined the waiting rule.
+    pub(crate) async fn keep_order_before(&self, resource: &ResourceName) {
+        let would_overtake = |enlisted: &Enlisted| {
+            !enlisted.sightings.is_declined
+                && enlisted.statements.waiting.keys().any(|other| other > resource)
+        };
+        if would_overtake(&self.lock()) {
+            self.run_statements().await;
+        }
+    }
+
+    /// The resources whose statements run at the vote before those of this one, and whose locks must guard them.
+    pub(crate) fn statements_before(&self, resource: &ResourceName) -> BTreeSet<ResourceName> {
+        let enlisted = self.lock();
+        let earlier = enlisted.statements.waiting.keys().filter(|other| *other < resource);
+        earlier.filter(|_| !enlisted.sightings.is_declined).cloned().collect()
     }
 
     /// Calls `add`, unless statements cannot wait any more. `run` is called if later work comes.
@@ -156,7 +175,7 @@ impl Context {
         enlisted
             .branches
             .iter()
-            .find(|branch| !branch.id.is_remote())
+            .find(|branch| !branch.id.is_remote() && !branch.id.is_of_store())
             .is_some_and(|first| first.resource == *resource)
     }
 

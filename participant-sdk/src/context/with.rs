@@ -9,7 +9,7 @@ use pin_project_lite::pin_project;
 use tokio::task::JoinHandle;
 use tokio::task::futures::TaskLocalFuture;
 
-use super::running::Scope;
+use super::running::{Joined, Scope};
 use super::savepoint::inherit;
 use super::{CURRENT, Context};
 
@@ -41,23 +41,18 @@ impl Context {
         T: Send + 'static,
         W: Future<Output = Result<T, E>> + Send + 'static,
     {
-        let (work, task) = (work(self.clone()), Spawned::new(self));
+        let (work, task) = (work(self.clone()), Spawned { joined: Joined::new(self), has_succeeded: false });
         tokio::spawn(inherit(async move { work.await.inspect(|_| task.succeeded()) }).with(self))
     }
 }
 
 /// A task of [`Context::spawn`]. Its transaction cannot commit while this exists.
 struct Spawned {
-    context: Context,
+    joined: Joined,
     has_succeeded: bool,
 }
 
 impl Spawned {
-    fn new(context: &Context) -> Self {
-        context.begin_joined();
-        Self { context: context.clone(), has_succeeded: false }
-    }
-
     fn succeeded(mut self) {
         self.has_succeeded = true;
     }
@@ -66,9 +61,8 @@ impl Spawned {
 impl Drop for Spawned {
     fn drop(&mut self) {
         if !self.has_succeeded {
-            self.context.set_rollback_only("a task of the transaction has failed, or was aborted");
+            self.joined.0.set_rollback_only("a task of the transaction has failed, or was aborted");
         }
-        self.context.end_joined();
     }
 }
 

@@ -25,20 +25,19 @@ use pactum_core::vote::AbortReason;
 use self::begin::{begin_new, first_role};
 use self::post_mortem::FailedWork;
 use self::work::Work;
-use super::database::{Database, Finished, Local as _};
+use super::database::{Database, Finished, Local as _, SqlxConnection};
 use super::errors::BranchError;
 use super::options::BeginOptions;
 use super::transaction_view::TransactionView;
 use super::turn::{Purpose, Turn};
-use super::waiting::in_transaction::wait_in_place;
 use crate::access::registry::InUse;
 use crate::context::Context;
-use crate::context::sightings::Loan;
+use crate::context::loans::{Loan, Snapshot, Watch};
 use crate::participant::Enlister;
 use crate::session::availability;
 use crate::session::resource::BranchContext;
 
-/// A branch that its service works on. It derefs to the connection.
+/// A branch that its service works on. It derefs to the [raw connection](crate::context::loans).
 pub(super) struct Branch<D: Database> {
     /// The open local transaction. `None` once a method that consumes the branch, such as `enlist` or `leave`, has
     /// taken it.
@@ -49,8 +48,7 @@ pub(super) struct Branch<D: Database> {
     global: Option<(Context, Enlister)>,
     /// Lets an outage of the database interrupt the transaction's closure.
     interruptible: Option<availability::InUse>,
-    /// Records each time the service borrows the connection, so that the SDK knows when to wait for other transactions'
-    /// commits.
+    /// Set if the program itself holds the branch.
     loan: Option<Loan>,
     /// The right to use the branch, for which other work of the transaction waits. `None` if `global` is. This
     /// field is dropped last, so that the next `begin` finds the branch idle.
@@ -64,8 +62,8 @@ impl<D: Database> Branch<D> {
         context: &Context,
         options: BeginOptions,
     ) -> Result<Self, BranchError> {
-        context.note_task();
-        Self::begin_for(Purpose::Work, database, &context.untracked(), options).await
+        context.refuse_unknown_task().map_err(BranchError::Ended)?;
+        Self::begin_for(Purpose::Work, database, context, options).await
     }
 
     /// Begins or continues a branch, for the program's work or for the SDK's own statements, as `purpose` says. Fails
@@ -88,9 +86,28 @@ impl<D: Database> Branch<D> {
         }
         branch.turn.as_ref().inspect(|turn| turn.has_begun());
         branch.interruptible = Some(availability.used_by(context));
-        let held = purpose.lends_connection().then(|| Arc::<D>::clone(database) as _);
-        branch.loan = Some(Loan::new(context, database.name(), held));
+        if purpose.lends_connection() {
+            Box::pin(branch.lend(context, purpose == Purpose::Connection)).await?;
+        }
         Ok(branch)
+    }
+
+    /// The program gets the branch, or with `is_raw` its raw connection.
+    async fn lend(&mut self, context: &Context, is_raw: bool) -> Result<(), BranchError> {
+        let local = self.local();
+        let snapshot = match (local.guards_first_statement(), local.has_early_snapshot()) {
+            (false, _) => Snapshot::Settled,
+            (true, false) => Snapshot::Pending(local.name().branch),
+            (true, true) => Snapshot::Early(local.name().branch),
+        };
+        let loan = Loan::new(context, self.database.name(), Arc::<D>::clone(&self.database), snapshot);
+        let loan = self.loan.insert(loan);
+        if is_raw && let Err(reason) = loan.make_raw() {
+            context.set_rollback_only(&reason.message);
+            return Err(BranchError::Ended(reason));
+        }
+        loan.catch_up_with_begin().await;
+        Ok(())
     }
 
     async fn begin_or_resume(
@@ -145,10 +162,6 @@ impl<D: Database> Branch<D> {
         let name = PreparedName { cluster, id, branch: BranchId::new(rand::random()) };
         options.sees_statements = purpose == Purpose::Statement;
         let (local, place) = begin_new(database, context, &enlister, name, options).await?;
-        // Only after a `begin` can the program take a lock elsewhere before its first statement here.
-        if !purpose.is_of_handle() && local.options().is_shared_writer() {
-            turn.held.note_begin(local.name().branch, local.has_early_snapshot());
-        }
         Ok(Self::new(local, place, Arc::clone(database), Some((context.clone(), enlister)), Some(turn)))
     }
 
@@ -189,64 +202,52 @@ impl<D: Database> Branch<D> {
         Self { work: Some(work), database, global, interruptible: None, loan: None, turn }
     }
 
-    /// Records that the service borrows the connection, so that the SDK can check the order of the
-    /// program's statements.
-    pub(super) fn note_use(&self) {
-        if let (Some(turn), Some(work)) = (&self.turn, &self.work) {
-            turn.held.note_use(self.database.name(), work.local.name().branch);
-        }
-    }
-
     /// The open local transaction.
     pub(super) fn local(&mut self) -> &mut D::Local {
         &mut self.work.as_mut().expect(HELD).local
     }
 
-    /// The local transaction, for statements that the SDK runs on behalf of the service. Call this only right after
-    /// `begin`, which has already waited for other transactions' commits in this database.
+    /// The local transaction, for statements that follow at once after `begin`, which has caught up. Call [`Context::note_use`]
+    /// at their end.
     pub(super) fn local_for_statements(&mut self) -> &mut D::Local {
-        if let Some(loan) = &self.loan {
-            loan.0.note_use(self.database.name());
+        if let Some((context, _)) = &self.global {
+            context.begin_work(self.database.name());
         }
         self.local()
     }
 
-    /// The local transaction, for a statement that may run long after `begin`. If the program has used another database
-    /// meanwhile, the next statement first waits for other transactions' commits in this one (`waiting.rs`).
-    pub(super) fn turn_to(&mut self) -> &mut D::Local {
-        let local = &mut self.work.as_mut().expect(HELD).local;
-        if let Some(loan) = &self.loan {
-            loan.0.borrow(self.database.name(), |context, used| {
-                wait_in_place(&self.database, context, &used) || self.database.send_wait(local, context, used)
-            });
-        }
-        local
+    fn watch(&self) -> Watch {
+        self.loan.as_ref().map_or_default(Loan::watch)
     }
 
-    /// The branch as a `sqlx::Transaction`. Each borrow of it waits like a borrow of the branch.
+    /// The local transaction of a branch that the program holds, for a statement that runs in the [`Watch`].
+    pub(super) fn for_statement(&mut self) -> (&mut D::Local, Watch) {
+        self.loan.as_ref().inspect(|loan| loan.end_raw());
+        let watch = self.watch();
+        watch.expect_statement();
+        (self.local(), watch)
+    }
+
+    /// The same for a driver that runs statements through a shared reference.
+    #[cfg(any(feature = "sea-orm", feature = "tokio-postgres"))]
+    pub(super) fn for_shared_statement(&self) -> (&D::Connection, Watch) {
+        let watch = self.watch();
+        watch.expect_statement();
+        (self.connection_ref(), watch)
+    }
+
+    fn connection_ref(&self) -> &D::Connection {
+        self.work.as_ref().expect(HELD).local.connection_ref()
+    }
+
+    /// The connection of sqlx, which runs no statement through a shared reference.
+    pub(super) fn sqlx_ref(&self) -> &SqlxConnection<D> {
+        D::of_sqlx_shared(self.connection_ref())
+    }
+
+    /// The branch as a `sqlx::Transaction`, which is a raw connection.
     pub(super) async fn view(&mut self) -> Result<TransactionView<'_, D::Sqlx>, sqlx::Error> {
-        let (database, borrower) =
-            (Arc::clone(&self.database), self.loan.as_ref().map(|loan| loan.0.clone()));
-        let send_wait = database.wait_sender(self.local());
-        let before_borrow = move |connection: &mut _| {
-            if let Some(borrower) = &borrower {
-                borrower.borrow(database.name(), |context, used| {
-                    wait_in_place(&database, context, &used) || send_wait(connection, context, used)
-                });
-            }
-        };
-        TransactionView::new(D::of_sqlx(self), Box::new(before_borrow)).await
-    }
-
-    /// Returns a function by which a stream says that it has got a row, which may have taken a lock.
-    #[cfg(feature = "executor")]
-    pub(super) fn use_noter(&self) -> impl Fn() + Send + use<D> {
-        let (name, borrower) = (self.database.name().clone(), self.loan.as_ref().map(|loan| loan.0.clone()));
-        move || {
-            if let Some(borrower) = &borrower {
-                borrower.note_use(&name);
-            }
-        }
+        TransactionView::new(D::of_sqlx(self)).await
     }
 
     /// Adds the finished work to the global transaction.
@@ -328,18 +329,9 @@ const HELD: &str = "the work is taken only by the calls that consume the branch"
 
 impl<D: Database> Drop for Branch<D> {
     fn drop(&mut self) {
-        let Some(mut work) = self.work.take() else { return };
+        let Some(work) = self.work.take() else { return };
 
         match &self.global {
-            // A Tokio task was aborted in the middle of a statement, so only some of its work was done. The transaction
-            // must not commit that.
-            Some((context, _))
-                if context.is_in_bare_task() && !work.local.is_read_only() && work.local.is_interrupted() =>
-            {
-                context.set_rollback_only(
-                    "a task that was given the transaction was aborted during a statement",
-                );
-            }
             // Inside a transaction's closure, dropping the branch is the usual way to finish the work, so keep the work
             // for the commit. So it is for a handle's stream of which the program has read enough.
             Some((context, enlister))
@@ -367,21 +359,15 @@ impl<D: Database> Deref for Branch<D> {
     type Target = D::Connection;
 
     fn deref(&self) -> &D::Connection {
-        self.note_use();
-        let local = &self.work.as_ref().expect(HELD).local;
-        if let Some(loan) = &self.loan {
-            loan.0.borrow(self.database.name(), |context, used| {
-                self.database.send_wait_shared(local, context, used)
-            });
-        }
-        local.connection_ref()
+        self.watch().lend_raw();
+        self.connection_ref()
     }
 }
 
 impl<D: Database> DerefMut for Branch<D> {
     fn deref_mut(&mut self) -> &mut D::Connection {
-        self.note_use();
-        self.turn_to().connection()
+        self.watch().lend_raw();
+        self.local().connection()
     }
 }
 

@@ -22,7 +22,6 @@ use super::options::{BeginOptions, Isolation};
 use crate::access;
 use crate::access::registry::Registry;
 use crate::context::Context;
-use crate::context::sightings::Used;
 use crate::participant::Enlister;
 use crate::session::availability::Availability;
 use crate::session::resource::BranchContext;
@@ -31,9 +30,6 @@ use crate::session::resource::BranchContext;
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
 
 pub(super) type SqlxConnection<D> = <<D as Database>::Sqlx as sqlx::Database>::Connection;
-
-/// See [`Database::wait_sender`].
-pub(super) type WaitSender<D> = Box<dyn Fn(&mut SqlxConnection<D>, &Context, Used) -> bool + Send + Sync>;
 
 /// One database, with what this process knows of its branches.
 pub(super) trait Database: Listing + Sized + 'static {
@@ -54,6 +50,9 @@ pub(super) trait Database: Listing + Sized + 'static {
     /// About how many bytes the values of a row have.
     #[cfg(feature = "executor")]
     fn size_of(row: &<Self::Sqlx as sqlx::Database>::Row) -> usize;
+
+    #[cfg(feature = "executor")]
+    fn kept_rows(&self) -> &super::handle::KeptRows;
 
     /// Names the statement in this text that would end the local transaction, unless the server refuses those itself.
     #[cfg(feature = "executor")]
@@ -105,18 +104,6 @@ pub(super) trait Database: Listing + Sized + 'static {
     fn can_look_at_begin(&self) -> bool {
         false
     }
-
-    /// Makes the server hold the next statement back until the transaction has [caught up](super::waiting). Returns false if the
-    /// driver cannot send that now.
-    fn send_wait(self: &Arc<Self>, local: &mut Self::Local, context: &Context, used: Used) -> bool;
-
-    /// The same for a driver that runs statements through a shared reference.
-    fn send_wait_shared(self: &Arc<Self>, _local: &Self::Local, _context: &Context, _used: Used) -> bool {
-        false
-    }
-
-    /// Returns a function that does the same on the bare connection, after the local transaction's first statement.
-    fn wait_sender(self: &Arc<Self>, local: &Self::Local) -> WaitSender<Self>;
 
     /// Cancels a statement of the branch that waits for a lock. The branch is not needed any more, but others may wait for
     /// its locks.
@@ -195,11 +182,6 @@ pub(super) trait Local: Send + 'static {
         std::future::ready(Ok(true))
     }
 
-    /// Whether the service has dropped a statement before its end. False if that is not known.
-    fn is_interrupted(&mut self) -> bool {
-        false
-    }
-
     /// Rolls back what was done since [`begin_part`](Self::begin_part).
     fn undo_part(&mut self) -> impl Future<Output = Result<(), AbortReason>> + Send;
 
@@ -220,6 +202,11 @@ pub(super) trait Local: Send + 'static {
 
     /// Whether a statement of Pactum has taken its snapshot, before the service got the connection.
     fn has_early_snapshot(&self) -> bool {
+        false
+    }
+
+    /// Whether it keeps its snapshot, and a statement of Pactum takes that before the service's first one.
+    fn guards_first_statement(&self) -> bool {
         false
     }
 

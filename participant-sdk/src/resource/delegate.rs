@@ -5,7 +5,7 @@
 
 use pactum_core::coordinator::{Operation, RegisterAnswer};
 use pactum_core::deadlock::LockWait;
-use pactum_core::id::{Cluster, ResourceName};
+use pactum_core::id::{Cluster, PreparedName, ResourceName};
 use pactum_core::outcome::BranchOutcome;
 use pactum_core::vote::{AbortReason, Evidence};
 
@@ -39,6 +39,7 @@ macro_rules! delegate_hooks {
             recover(cluster: &Cluster) -> Result<Vec<PreparedBranch>, HookError>;
             check_reachable() -> Result<(), HookError>;
             lock_waits() -> Result<Vec<LockWait>, HookError>;
+            cancel_waits_for(branches: &[PreparedName]) -> Result<(), HookError>;
             stop_waiting(branch: &BranchContext) -> ();
             commit_one_phase(branch: &BranchContext, operation: Option<&Operation>) -> RegisterAnswer;
             settle(branch: &BranchContext) -> RegisterAnswer;

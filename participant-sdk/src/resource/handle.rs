@@ -54,7 +54,7 @@ pub type MysqlHandle = Handle<sqlx::MySql>;
 /// ```
 ///
 /// All statements for one database run in one local transaction, one after the other. If a statement follows a stream that is
-/// still open, up to 64 MiB of that stream's rows are kept in memory. If you drop a statement that has begun, as a timeout does, the
+/// still open, that stream's rows are kept in memory, up to 256 MiB for all streams of the resource. If you drop a statement that has begun, as a timeout does, the
 /// transaction aborts. To use a handle in another task, start that task with [`Context::spawn`].
 ///
 /// If the database cannot take part, a statement fails with an error that has a [`BranchError`] among its sources. That error is
@@ -69,7 +69,7 @@ pub struct Handle<DB: sqlx::Database> {
 
 impl<DB: sqlx::Database> Handle<DB> {
     pub(super) fn new(database: Arc<dyn Lender<DB>>, context: &Context, options: BeginOptions) -> Self {
-        Self { database, context: context.untracked(), options, kept: Mutex::default() }
+        Self { database, context: context.clone(), options, kept: Mutex::default() }
     }
 
     /// Gets the branch for one statement.
@@ -89,7 +89,6 @@ impl<DB: sqlx::Database> Handle<DB> {
             let branch = (lent as &mut dyn Any)
                 .downcast_mut::<Branch<D>>()
                 .expect("each database of sqlx has one `D`");
-            branch.note_use();
             let running = call(branch.local_for_statements());
             Box::pin(async { running.await.map_err(not_run) })
         });
@@ -128,6 +127,19 @@ impl<DB: sqlx::Database> Clone for Handle<DB> {
 impl<DB: sqlx::Database> fmt::Debug for Handle<DB> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Handle").field(self.database.resource()).field(&self.context.id()).finish()
+    }
+}
+
+/// The room for the rows that the streams of one resource keep in memory, in bytes.
+#[cfg(feature = "executor")]
+pub(super) struct KeptRows(Arc<tokio::sync::Semaphore>);
+
+#[cfg(feature = "executor")]
+impl KeptRows {
+    const BYTES_MAX: u32 = 256 << 20;
+
+    pub(super) fn new() -> Self {
+        Self(Arc::new(tokio::sync::Semaphore::new(Self::BYTES_MAX as usize)))
     }
 }
 

@@ -28,8 +28,8 @@
 //!
 //! # Marker tables
 //! Each branch writes a row to the table `pactum_marker` in its own database. The tables are created at the first start, or
-//! by [`install`](MysqlResource::install). They grow by one row for each branch: call
-//! [`forget_markers_older_than`](MysqlResource::forget_markers_older_than) regularly.
+//! by [`install`](MysqlResource::install). A running participant deletes the rows after 7 days, and
+//! [`forget_markers_older_than`](MysqlResource::forget_markers_older_than) sooner.
 
 mod backlog;
 mod begin;
@@ -46,7 +46,6 @@ mod pooler;
 mod prepare;
 mod probes;
 mod server;
-mod server_wait;
 mod sessions;
 mod sql;
 mod state;
@@ -61,7 +60,7 @@ use pactum_core::id::{Gid, NameError, ResourceName};
 use sqlx::{MySqlConnection, MySqlPool};
 use tokio::sync::Semaphore;
 
-pub use self::branch::MysqlBranch;
+pub use self::branch::{BranchConnection, MysqlBranch};
 use self::holders::Telling;
 #[doc(hidden)]
 pub use self::lent::{Answer, ClientSession, XaSession};
@@ -99,11 +98,15 @@ impl MysqlResource {
     /// # Errors
     /// The name must have 1 to 64 characters of `a-z 0-9 - _ .` and start with a letter or digit.
     pub fn new(name: &str, pool: MySqlPool) -> Result<Self, NameError> {
+        let name = ResourceName::new(name)?;
         let turns = connections_for(&pool).saturating_sub(2).max(1);
         let ages = super::ages::Ages::of_pool(super::pool::Source::status(&pool).address);
         Ok(Self {
-            inner: Arc::new(Inner {
-                name: ResourceName::new(name)?,
+            inner: Arc::new_cyclic(|this| Inner {
+                this: this.clone(),
+                #[cfg(feature = "executor")]
+                kept_rows: crate::resource::handle::KeptRows::new(),
+                name,
                 pool,
                 server: OnceLock::new(),
                 phase_two: OnceLock::new(),

@@ -135,7 +135,7 @@ impl BeginOptions {
     pub(super) fn shares_part(self, last: Self) -> bool {
         let Self { sees_statements, begins_with_query, is_checked_later, .. } = last;
         let isolation = self.isolation.or(last.isolation);
-        Self { isolation, sees_statements, begins_with_query, is_checked_later, ..self } == last
+        Self { isolation, is_checked_later, sees_statements, begins_with_query, ..self } == last
     }
 
     /// Whether later work would expect to see the changes of a local transaction with these options.

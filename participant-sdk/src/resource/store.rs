@@ -132,6 +132,7 @@ impl<S: Store> StoreResource<S> {
     }
 
     /// Adds a change to the context's transaction. It stays in memory until the commit, so reads of the store do not show it.
+    /// Stores commit before all databases, so a lock in any database guards them.
     ///
     /// # Errors
     /// See [`BranchError`]. The change is not part of the transaction.
@@ -141,7 +142,8 @@ impl<S: Store> StoreResource<S> {
         availability.check().await.map_err(|message| BranchError::NoConnection { message })?;
 
         // While `turn` is alive, no hook runs for the branch, so the vote cannot miss this change.
-        let turn = enlister.begin(context, &self.inner.name).await.map_err(BranchError::NotEnlisted)?;
+        let turn = enlister.begin_as(BranchId::of_store, context, &self.inner.name).await;
+        let turn = turn.map_err(BranchError::NotEnlisted)?;
         self.inner.state().added.entry((context.id(), turn.branch())).or_default().push(change);
         Ok(())
     }

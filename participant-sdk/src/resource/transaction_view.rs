@@ -12,23 +12,16 @@ use sqlx_core::transaction::TransactionManager as _;
 /// the view belong to the branch. The view needs no commit, and dropping it rolls nothing back.
 pub struct TransactionView<'a, D: Database> {
     transaction: ManuallyDrop<Transaction<'a, D>>,
-    before_borrow: BeforeBorrow<D>,
 }
-
-/// Makes the next statement wait for the commits that the program may have seen elsewhere.
-type BeforeBorrow<D> = Box<dyn Fn(&mut <D as Database>::Connection) + Send + Sync>;
 
 impl<'a, D: Database> TransactionView<'a, D> {
     /// Creates the view. Inside an open transaction, sqlx sets a savepoint for each `Transaction` value, so we release
     /// that savepoint at once. The value then only borrows the connection, and nothing leaks although its destructor
     /// never runs.
-    pub(super) async fn new(
-        connection: &'a mut D::Connection,
-        before_borrow: BeforeBorrow<D>,
-    ) -> Result<Self, sqlx::Error> {
+    pub(super) async fn new(connection: &'a mut D::Connection) -> Result<Self, sqlx::Error> {
         let mut transaction = connection.begin().await?;
         D::TransactionManager::commit(&mut *transaction).await?;
-        Ok(Self { transaction: ManuallyDrop::new(transaction), before_borrow })
+        Ok(Self { transaction: ManuallyDrop::new(transaction) })
     }
 }
 
@@ -42,7 +35,6 @@ impl<'a, D: Database> Deref for TransactionView<'a, D> {
 
 impl<D: Database> DerefMut for TransactionView<'_, D> {
     fn deref_mut(&mut self) -> &mut Self::Target {
-        (self.before_borrow)(&mut self.transaction);
         &mut self.transaction
     }
 }

@@ -16,6 +16,8 @@ pub(super) enum Purpose {
     /// The program's own work. Statements that were declared with `at_commit` and have not run yet are run first, since
     /// the work may need their rows.
     Work,
+    /// Statements of `at_commit` that run at once. They too run after those that were postponed.
+    Declared,
     /// Running the statements that were declared with `at_commit`, and have been postponed until now.
     WaitingStatements,
     /// Writing the row of an idempotency key. That row depends on no other rows, so the `begin` waits neither for
@@ -43,7 +45,7 @@ impl Purpose {
 /// The right to use a transaction's branch in one database. A program holds it for as long as it holds
 /// the branch.
 pub(super) struct Turn<D: Database> {
-    pub(super) held: Held,
+    _held: Held,
     /// The request that holds the turn. `None` for a branch that was begun with `BeginOptions::separate`, which shares
     /// its local transaction with no other work and so needs no turn.
     pub(super) request: Option<Request<Finished<D>>>,
@@ -61,11 +63,11 @@ impl<D: Database> Turn<D> {
         options: BeginOptions,
     ) -> Result<Self, AbortReason> {
         let held = Held::new(context);
-        if matches!(purpose, Purpose::Work | Purpose::Statement | Purpose::Connection) {
+        if matches!(purpose, Purpose::Work | Purpose::Declared | Purpose::Statement | Purpose::Connection) {
             context.run_statements().await;
         }
         if options.separate {
-            return Ok(Self { held, request: None });
+            return Ok(Self { _held: held, request: None });
         }
 
         // Readers share the turn by using two connections, so with a pool of one they take turns like writers.
@@ -83,7 +85,7 @@ impl<D: Database> Turn<D> {
             reason
         })?;
 
-        Ok(Self { held, request: Some(request) })
+        Ok(Self { _held: held, request: Some(request) })
     }
 
     /// Call this when the `begin` returns the connection to the program.

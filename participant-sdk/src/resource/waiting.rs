@@ -7,9 +7,8 @@
 //! | When must a transaction wait? | `context/sightings.rs` |
 //! | For which branches, and how long? | this file, with `backlog.rs` and `waiting/coordinators.rs` |
 //! | What does a failed wait mean for a transaction? | `waiting/in_transaction.rs` |
-//! | How does a borrow wait, which cannot await? | `waiting/ahead.rs`, and `server_wait.rs` of each database |
+//! | How does a connection wait whose statements the SDK does not see? | `context/loans.rs` |
 
-pub(super) mod ahead;
 pub(crate) mod coordinators;
 pub(super) mod in_transaction;
 
@@ -241,6 +240,6 @@ fn lingers(entry: &Entry) -> bool {
 }
 
 /// Sleeps between two polls for a quarter of the time waited so far, but for 1 to 100 ms.
-pub(super) async fn pause(began: Instant) {
+async fn pause(began: Instant) {
     sleep((began.elapsed() / 4).clamp(Duration::from_millis(1), Duration::from_millis(100))).await;
 }

@@ -180,6 +180,11 @@ impl Enlister {
         if in_time { Ok(()) } else { Err(EnlistError::Refused(Refusal::transaction_ended())) }
     }
 
+    /// Returns when the participant has stopped.
+    pub(crate) async fn stopped(&self) {
+        self.shared.inputs.closed().await;
+    }
+
     fn check_alive(&self) -> Result<(), EnlistError> {
         if self.shared.failure.get().is_some() { Err(EnlistError::Failed) } else { Ok(()) }
     }
@@ -332,6 +337,11 @@ pub enum EnlistError {
     /// Other work of the transaction does not give up its [`Turn`](crate::participant::Turn). No hook runs.
     #[error("other work of this transaction still holds the resource: drop its turn before the next begin")]
     TurnHeld,
+    /// The work comes from a task whose end the transaction would not see. No hook runs, and the transaction aborts.
+    #[error(
+        "the transaction does not know this task: start it with `tx.spawn`, or wrap its work in `with(&tx)`"
+    )]
+    UnknownTask,
 }
 
 impl EnlistError {
@@ -346,6 +356,7 @@ impl EnlistError {
             | Self::Draining
             | Self::Stopping
             | Self::TurnHeld
+            | Self::UnknownTask
             | Self::Failed => None,
         }
     }

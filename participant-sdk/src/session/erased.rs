@@ -52,6 +52,7 @@ hooks! {
     commit(branch: &'a BranchContext, decided: &'a Evidence, prepared: Option<&'a Evidence>) -> Result<BranchOutcome, HookError>;
     abort(branch: &'a BranchContext, prepared: Option<&'a Evidence>) -> Result<BranchOutcome, HookError>;
     recover(cluster: &'a Cluster) -> Result<Vec<PreparedBranch>, HookError>;
+    cancel_waits_for(branches: &'a [PreparedName]) -> Result<(), HookError>;
     catch_up(cluster: &'a Cluster) -> Result<(), HookError>;
     list_evidence(cluster: &'a Cluster) -> Result<Vec<PreparedName>, HookError>;
     forget(branch: &'a BranchContext) -> ();

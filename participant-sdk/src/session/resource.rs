@@ -234,6 +234,22 @@ pub trait Resource: Send + Sync + 'static {
         std::future::ready(())
     }
 
+    /// Cancels this service's statements that wait for a lock of these prepared branches, which wait for a service that is down.
+    /// [`Pactum::recovered`](crate::Pactum::recovered) does not wait for such branches if this succeeds. It is then called regularly
+    /// until they have ended, so that no migration queues behind them.
+    ///
+    /// # Errors
+    /// The resource cannot do that, which is the default.
+    fn cancel_waits_for(
+        &self,
+        branches: &[PreparedName],
+    ) -> impl Future<Output = Result<(), HookError>> + Send {
+        let _ = branches;
+        std::future::ready(Err(HookError::new(
+            "the resource cannot cancel the statements that wait for a branch",
+        )))
+    }
+
     /// Tries once more what earlier processes still owe for decided branches, which [`recover`](Self::recover) does not list.
     /// Called by [`Pactum::recovered`](crate::Pactum::recovered), and dropped at its time limit. By default nothing is done.
     ///

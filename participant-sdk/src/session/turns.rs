@@ -87,7 +87,17 @@ impl Enlister {
     /// # Errors
     /// The branch was not enlisted, or an earlier turn was not dropped before the deadline. Add no work then.
     pub async fn begin(&self, context: &Context, resource: &ResourceName) -> Result<Turn, EnlistError> {
-        context.note_task();
+        self.begin_as(BranchId::new, context, resource).await
+    }
+
+    /// The same, with a function that makes the id of a new branch from a random number.
+    pub(crate) async fn begin_as(
+        &self,
+        id: fn(u64) -> BranchId,
+        context: &Context,
+        resource: &ResourceName,
+    ) -> Result<Turn, EnlistError> {
+        context.refuse_unknown_task().map_err(|_reason| EnlistError::UnknownTask)?;
         let held = Held::new(context);
         context.run_statements().await;
 
@@ -101,7 +111,7 @@ impl Enlister {
         let is_new = earlier.is_none();
         let in_use = match earlier {
             Some((in_use, ())) => in_use,
-            None => registry.begin(context.id(), BranchId::new(rand::random()), Role::Writer),
+            None => registry.begin(context.id(), id(rand::random()), Role::Writer),
         };
         let branch = in_use.branch();
         let mut turn = Turn { branch, in_use: Some(in_use), _request: request, held };
@@ -115,7 +125,7 @@ impl Enlister {
             self.add_for_call(context, resource).await?;
         }
 
-        turn.held.note_use(resource, branch);
+        turn.held.note_work(resource);
         Ok(turn)
     }
 }

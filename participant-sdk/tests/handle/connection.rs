@@ -29,11 +29,11 @@ async fn copy_and_helpers_that_acquire_are_a_part_of_the_transaction() {
     let (mariadb, other_pool) = add_mariadb(&pactum, "mariadb").await;
     for commits in [false, true] {
         let done = pactum.atomic(async |tx| -> Done {
-            let (mut a, mut b) = (postgres.on(&tx), mariadb.on(&tx));
-            helper::<Postgres>(&mut a, 1).await?;
-            helper(&mut b, 1).await?;
+            let (a, mut b) = (postgres.on(&tx), mariadb.on(&tx));
+            helper::<Postgres>(&mut postgres.on(&tx), 1).await?;
             // A transaction that is dropped rolls back.
-            a.begin().await?.execute(insert(8)).await?;
+            postgres.on(&tx).begin().await?.execute(insert(8)).await?;
+            helper(&mut b, 1).await?;
             b.begin().await?.execute(insert(8)).await?;
             (&b).execute(insert(3)).await?;
 

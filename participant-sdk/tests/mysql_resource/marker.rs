@@ -5,6 +5,7 @@ use std::time::Duration;
 use pactum::resource::{BeginOptions, BranchPresence, BranchQuestion, RegisterAnswer, Resource as _};
 
 use crate::mysql_resource::bank::{Bank, COMMITTED, HAZARD, write};
+use crate::postgres_resource::bank::until;
 
 /// [H5] Whoever asks while the branch is about to commit waits for it, or is told that it is not known yet.
 #[tokio::test]
@@ -53,6 +54,20 @@ async fn under_the_floor_nothing_is_written_and_the_answer_is_forgotten() {
         assert_eq!(bank.resource.commit_one_phase(&late, None).await, RegisterAnswer::Forgotten, "{kind}");
         assert_eq!(bank.resource.settle(&known).await, RegisterAnswer::Forgotten, "{kind}");
         assert!(bank.sees(1).await && !bank.sees(2).await, "{kind}");
+    }
+}
+
+#[tokio::test]
+async fn a_running_participant_deletes_only_old_markers() {
+    pactum_timers::sdk::FORGET_EVERY.set(Duration::from_millis(20));
+    for (kind, bank) in Bank::of_each_kind().await {
+        let young = bank.worked(1).await;
+        assert_eq!(bank.resource.commit_one_phase(&young, None).await, RegisterAnswer::Committed);
+        bank.run("INSERT INTO pactum_marker VALUES (x'01', x'01', x'01', 1, 1, 1, '2004-11-03')").await;
+        let pactum = pactum::testing::start_strict().await.unwrap().0;
+        pactum.attach(bank.restarted()).await.unwrap();
+        until("the old marker's end", async || bank.markers().await == 1).await;
+        assert_eq!(bank.resource.settle(&young).await, RegisterAnswer::Committed, "{kind}");
     }
 }
 

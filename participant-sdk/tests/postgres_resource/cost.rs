@@ -122,6 +122,6 @@ async fn a_transfer_on_borrowed_connections() {
 async fn a_transfer_with_at_commit() {
     assert_eq!(
         cost_of_a_transfer(Way::AtCommit).await,
-        Cost { round_trips: 4, statements: 20, unprepared_queries: 0 }
+        Cost { round_trips: 4, statements: 21, unprepared_queries: 0 }
     );
 }

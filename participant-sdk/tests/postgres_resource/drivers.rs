@@ -431,7 +431,7 @@ async fn the_guard_takes_no_snapshot_at_the_begin_and_still_refuses_a_first_comm
         .batch_execute(sql));
     check!(PostgresResource::with_driver("bank", diesel(url), url), |mut branch, sql| branch
         .batch_execute(sql));
-    check!(PostgresResource::with_driver("bank", diesel(url), url), |branch, sql| (&*branch)
+    check!(PostgresResource::with_driver("bank", diesel(url), url), |branch, sql| (&**branch)
         .batch_execute(sql));
     check!(PostgresResource::sea_orm("bank", sea_orm(url).await), |branch, sql| branch
         .execute_unprepared(sql));

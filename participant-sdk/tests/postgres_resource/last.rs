@@ -267,7 +267,8 @@ async fn a_deadlock_through_statements_that_wait_for_their_decision_is_found() {
     let younger = async {
         begun.await.unwrap();
         let work = async |tx| shop.write(&tx, 1, true, NOTHING).await;
-        shop.pactum.atomic_once(work).await
+        // Its statements are then sorted, so that those in the log's database run first.
+        shop.pactum.begin().without_waiting_rule().atomic_once(work).await
     };
     let (older, younger) = tokio::join!(older, younger);
     older.unwrap();

@@ -8,11 +8,13 @@ use anyhow::{Context as _, bail, ensure};
 use futures::future::BoxFuture;
 use pactum::context::CONTEXT_HEADER;
 use pactum::resource::BeginOptions;
-use pactum::{Context, ContextLayer, Pactum, WithTransaction};
+use pactum::{Context, ContextLayer, Pactum, StoreResource, WithTransaction};
 use serde::{Deserialize, Serialize};
 use tower::{Layer, ServiceExt, service_fn};
 
+use crate::branch::Access;
 use crate::databases::Database;
+use crate::shelf::Shelf;
 
 /// A part of a program: the steps that are to be run, and the numbers that the program's earlier queries have returned.
 #[derive(Clone, Serialize, Deserialize)]
@@ -24,11 +26,12 @@ pub(crate) struct Work {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "snake_case")]
 enum Step {
-    Begin { database: String, options: Vec<String> },
+    Begin { database: String, options: Vec<String>, access: Access },
     End { database: String },
     Read { database: String, sql: String },
     Execute { database: String, sql: String },
     AtCommit { database: String, sql: String },
+    Store { database: String, sql: String },
     Call { url: String, by_hand: bool, steps: Vec<Step> },
     Task { inherits: bool, steps: Vec<Step> },
     Fail,
@@ -37,6 +40,7 @@ enum Step {
 pub(crate) struct Interpreter {
     pub(crate) pactum: Pactum,
     pub(crate) databases: HashMap<String, Database>,
+    pub(crate) shelves: HashMap<String, StoreResource<Shelf>>,
     pub(crate) http: reqwest::Client,
 }
 
@@ -52,19 +56,22 @@ impl Interpreter {
             let (mut held, mut values) = (HashMap::new(), work.values);
             for step in work.steps {
                 match step {
-                    Step::Begin { database, options } => {
-                        let branch = self.databases[&database].begin(&tx, parse(&options)?).await?;
+                    Step::Begin { database, options, access } => {
+                        let branch = self.databases[&database].begin(&tx, parse(&options)?, access).await?;
                         held.insert(database, branch);
                     }
-                    Step::End { database } => drop(held.remove(&database)),
+                    Step::End { database } => held.remove(&database).context("no branch")?.end().await?,
                     Step::Read { database, sql } => {
-                        values.push(held.get_mut(&database).context("no branch")?.read(&sql).await?);
+                        values.extend(held.get_mut(&database).context("no branch")?.run(sql, true).await?);
                     }
                     Step::Execute { database, sql } => {
-                        held.get_mut(&database).context("no branch")?.execute(&fill(sql, &values)).await?;
+                        held.get_mut(&database).context("no branch")?.run(fill(sql, &values), false).await?;
                     }
                     Step::AtCommit { database, sql } => {
                         self.databases[&database].at_commit(&tx, fill(sql, &values)).await?;
+                    }
+                    Step::Store { database, sql } => {
+                        self.shelves[&database].add(&tx, fill(sql, &values)).await?;
                     }
                     Step::Call { url, by_hand, steps } => {
                         values = self.call(&tx, url, by_hand, Work { steps, values }).await?;

@@ -1,10 +1,11 @@
 //! An HTTP service that runs the random test programs of `tests/serial` with the Rust SDK. `tests/serial/__init__.py`
 //! describes its requests and its environment variables.
 
-mod borrowed;
+mod branch;
 mod databases;
 mod interpreter;
 mod mariadb;
+mod shelf;
 
 use std::collections::HashMap;
 use std::env::var;
@@ -19,6 +20,7 @@ use pactum::{Context, ContextLayer, Pactum, WithTransaction};
 
 use crate::databases::Database;
 use crate::interpreter::{Interpreter, Work};
+use crate::shelf::Shelf;
 
 type Service = State<&'static Interpreter>;
 type Answer = Result<Json<Vec<i64>>, (StatusCode, String)>;
@@ -32,13 +34,17 @@ async fn main() -> anyhow::Result<()> {
 
     tracing_subscriber::fmt().with_ansi(false).init();
     let pactum = connect().await?;
-    let mut databases = HashMap::new();
+    let (mut databases, mut shelves) = (HashMap::new(), HashMap::new());
     for [name, driver, url] in serde_json::from_str::<Vec<[String; 3]>>(&var("DATABASES")?)? {
         let database = Database::add(&pactum, &name, &driver, &url).await?;
+        if driver != "mysql" {
+            let shelf = pactum.store(&format!("{name}-shelf"), Shelf::open(&url).await?).await?;
+            shelves.insert(name.clone(), shelf);
+        }
         databases.insert(name, database);
     }
 
-    let interpreter = Interpreter { pactum, databases, http: reqwest::Client::new() };
+    let interpreter = Interpreter { pactum, databases, shelves, http: reqwest::Client::new() };
     let routes = Router::new()
         .route("/atomic", post(atomic))
         .route("/layer", post(participate).layer(ContextLayer::server()))

@@ -3,7 +3,6 @@
 //! A driver gets its `Setup` as an argument, and prints `ready`. It then reads `Order`s and prints an `Answer` to each
 //! `Run`, all as lines of JSON. It ends with its standard input.
 
-use std::ops::Deref;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
@@ -247,7 +246,7 @@ impl Service {
             Database::Mysql(database, _) => {
                 let mut branch = database.begin(tx).await?;
                 for sql in &part.statements {
-                    Session::Mysql(&mut branch).perform(sql).await?;
+                    Session::MysqlBranch(&mut branch).perform(sql).await?;
                 }
                 match end {
                     End::Enlist => branch.enlist().await?,
@@ -262,7 +261,7 @@ impl Service {
     async fn work_in<D: Driver>(
         &self,
         database: &PostgresResource<D>,
-        session: fn(&mut <D::Pooled as Deref>::Target) -> Session<'_>,
+        session: fn(&mut pactum::PostgresBranch<D>) -> Session<'_>,
         tx: &Context,
         part: &Part,
         end: End,

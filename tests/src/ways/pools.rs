@@ -47,8 +47,8 @@ pub(super) enum Branch {
 impl Branch {
     pub(super) fn session(&mut self) -> Session<'_> {
         match self {
-            Self::Postgres(branch) => Session::Postgres(branch),
-            Self::Mysql(branch) => Session::Mysql(branch),
+            Self::Postgres(branch) => Session::PostgresBranch(branch),
+            Self::Mysql(branch) => Session::MysqlBranch(branch),
             Self::TokioPostgres(branch) => Session::TokioPostgres(branch),
             Self::SeaOrm(branch) => Session::SeaOrm(branch),
             Self::Diesel(branch) => Session::Diesel(branch),

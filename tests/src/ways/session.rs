@@ -2,8 +2,10 @@
 
 use anyhow::{Context as _, ensure};
 use diesel::sql_types::{BigInt, Binary, Double, Nullable, Text};
+use diesel_async::pooled_connection::deadpool::Pool;
 use diesel_async::{AsyncPgConnection, SimpleAsyncConnection as _};
-use sea_orm::{ConnectionTrait as _, DatabaseTransaction, DbBackend};
+use pactum::{MysqlBranch, PostgresBranch};
+use sea_orm::{ConnectionTrait as _, DatabaseConnection, DbBackend};
 use sqlx::{AssertSqlSafe, MySqlConnection, PgConnection};
 use tokio_postgres::types::{ToSql, Type};
 
@@ -15,9 +17,11 @@ pub(super) enum Session<'a> {
     Postgres(&'a mut PgConnection),
     Handle(&'a pactum::PostgresHandle),
     Mysql(&'a mut MySqlConnection),
-    TokioPostgres(&'a mut deadpool_postgres::Client),
-    SeaOrm(&'a mut DatabaseTransaction),
-    Diesel(&'a mut AsyncPgConnection),
+    PostgresBranch(&'a mut PostgresBranch),
+    MysqlBranch(&'a mut MysqlBranch),
+    TokioPostgres(&'a PostgresBranch<deadpool_postgres::Pool>),
+    SeaOrm(&'a PostgresBranch<DatabaseConnection>),
+    Diesel(&'a mut PostgresBranch<Pool<AsyncPgConnection>>),
 }
 
 impl Session<'_> {
@@ -55,7 +59,13 @@ impl Session<'_> {
     async fn execute(&mut self, sql: &Sql) -> anyhow::Result<u64> {
         let values = sql.values.iter();
         Ok(match self {
-            Self::Postgres(_) | Self::Handle(_) | Self::Mysql(_) if sql.values.is_empty() => {
+            Self::Postgres(_)
+            | Self::Handle(_)
+            | Self::Mysql(_)
+            | Self::PostgresBranch(_)
+            | Self::MysqlBranch(_)
+                if sql.values.is_empty() =>
+            {
                 self.send(&sql.text).await?
             }
             Self::TokioPostgres(client) => {
@@ -88,6 +98,13 @@ impl Session<'_> {
                 );
                 query.execute(&mut **connection).await?.rows_affected()
             }
+            Self::PostgresBranch(branch) => {
+                let query = values.fold(
+                    sqlx::query::<sqlx::Postgres>(sql.numbered(Value::cast)),
+                    Value::bind::<sqlx::Postgres>,
+                );
+                query.execute(&mut ***branch).await?.rows_affected()
+            }
             Self::Handle(handle) => {
                 let query =
                     values.fold(sqlx::query(sql.numbered(Value::cast)), Value::bind::<sqlx::Postgres>);
@@ -98,6 +115,11 @@ impl Session<'_> {
                     values.fold(sqlx::query(AssertSqlSafe(sql.text.clone())), Value::bind::<sqlx::MySql>);
                 query.execute(&mut **connection).await?.rows_affected()
             }
+            Self::MysqlBranch(branch) => {
+                let query =
+                    values.fold(sqlx::query(AssertSqlSafe(sql.text.clone())), Value::bind::<sqlx::MySql>);
+                query.execute(&mut ***branch).await?.rows_affected()
+            }
         })
     }
 
@@ -106,8 +128,10 @@ impl Session<'_> {
         let text = AssertSqlSafe(sql.to_owned());
         Ok(match self {
             Self::Postgres(connection) => sqlx::query_scalar(text).fetch_one(&mut **connection).await?,
+            Self::PostgresBranch(branch) => sqlx::query_scalar(text).fetch_one(&mut ***branch).await?,
             Self::Handle(handle) => sqlx::query_scalar(text).fetch_one(*handle).await?,
             Self::Mysql(connection) => sqlx::query_scalar(text).fetch_one(&mut **connection).await?,
+            Self::MysqlBranch(branch) => sqlx::query_scalar(text).fetch_one(&mut ***branch).await?,
             Self::TokioPostgres(client) => client.query_one(sql, &[]).await?.try_get(0)?,
             Self::SeaOrm(transaction) => {
                 let statement = sea_orm::Statement::from_string(DbBackend::Postgres, sql);
@@ -125,8 +149,10 @@ impl Session<'_> {
         let raw = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
         Ok(match self {
             Self::Postgres(connection) => raw.execute(&mut **connection).await?.rows_affected(),
+            Self::PostgresBranch(branch) => raw.execute(&mut ***branch).await?.rows_affected(),
             Self::Handle(handle) => raw.execute(*handle).await?.rows_affected(),
             Self::Mysql(connection) => raw.execute(&mut **connection).await?.rows_affected(),
+            Self::MysqlBranch(branch) => raw.execute(&mut ***branch).await?.rows_affected(),
             Self::TokioPostgres(client) => client.batch_execute(sql).await.map(|()| 0)?,
             Self::SeaOrm(transaction) => transaction.execute_unprepared(sql).await?.rows_affected(),
             Self::Diesel(connection) => connection.batch_execute(sql).await.map(|()| 0)?,

@@ -32,8 +32,6 @@ timers! {
 
     /// How long a client of MySQL may take to respond to the greeting. By default the server waits for 10 s.
     RESPONSE_WITHIN = Duration::from_secs(9);
-    /// How often the old markers of MySQL and MariaDB are deleted.
-    FORGET_EVERY = Duration::from_mins(10);
     /// How long a login may take after its first message. This is the server's default.
     LOGIN_WITHIN = Duration::from_mins(1);
 

@@ -68,8 +68,11 @@ timers! {
     /// If a coordinator has not answered a question within this time, another one is asked as well.
     ASK_ANOTHER = Duration::from_millis(100);
 
-    /// A wait inside PostgreSQL usually ends by itself. The SDK first looks at it after this time, and then less and less often.
-    CATCH_UP_WATCH = Duration::from_millis(20);
+    /// How often the old markers of MySQL and MariaDB are deleted.
+    FORGET_EVERY = Duration::from_mins(10);
+
+    /// While a branch waits for a service that is down, how often statements that wait for its locks are looked for.
+    STALLED_LOOK = Duration::from_millis(500);
 
     /// How long programs that catch up wait for one coordinator. They then ask again.
     CATCH_UP_ANSWER = Duration::from_secs(2);
@@ -81,9 +84,9 @@ timers! {
     /// yet.
     TASKS_PATIENCE = Duration::from_secs(1);
 
-    /// If a savepoint's future is not polled this long after it was woken, other work stops waiting for it. A wrong verdict
+    /// If a savepoint's future is twice not polled this long after it was woken, other work stops waiting for it. A wrong verdict
     /// leaves no wrong rows: at worst, the savepoint cannot roll back, and the transaction runs again.
-    UNPOLLED_AFTER = Duration::from_millis(50);
+    UNPOLLED_AFTER = Duration::from_millis(25);
 
     /// A `begin` stops waiting for its turn this long before the transaction's deadline. Its error, which names the cause, then
     /// comes before the general error of the deadline.

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use pactum::Resource as _;
 use pactum::participant::StartError;
@@ -26,9 +25,6 @@ use crate::tls::Tls;
 
 /// The resource opens half as many connections to end branches. The pool itself stays empty.
 const POOL_SIZE: u32 = 32;
-
-/// How long the marker of a branch is kept. No branch should stay in doubt for so long.
-const MARKERS_KEPT: Duration = Duration::from_hours(7 * 24);
 
 /// The parameters of a URL that the gateway takes. Those of a client's driver belong into the client's URL.
 const PARAMETERS: &str =
@@ -184,12 +180,5 @@ impl Mysql {
         SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)?;
         self.user_timeout.apply(&socket)?;
         Ok(socket)
-    }
-
-    /// Each branch leaves a row, and the gateway's clients have no code that would delete it.
-    pub(crate) async fn forget_old_markers(&self) {
-        if let Err(error) = self.resource.forget_markers_older_than(MARKERS_KEPT).await {
-            tracing::warn!(database = %self.resource.name(), %error, "old rows of pactum_marker could not be deleted");
-        }
     }
 }

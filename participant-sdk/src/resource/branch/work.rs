@@ -2,16 +2,14 @@
 //!
 //! The work of one `begin` is called a *part*. A *reader* is a part that was begun read-only, and a *writer* is any other.
 
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
-use pactum_core::id::ResourceName;
 use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::split::splits_from_reader;
 use crate::access::Role;
 use crate::access::registry::InUse;
 use crate::context::Context;
-use crate::context::lessons::Lesson;
 use crate::participant::Enlister;
 use crate::resource::database::{Database, Finished, Local as _, refuse};
 use crate::resource::errors::BranchError;
@@ -125,16 +123,10 @@ impl<D: Database> Work<D> {
                 return Ok(false);
             }
             let named = options.or(database.preferred_options(context).unwrap_or_default());
-            if named.isolation.is_none() && self.local.keeps_snapshot() {
-                if purpose.is_of_handle() {
-                    let problem = format!("in {}, {INHERITED_SNAPSHOT}", database.name());
-                    context.set_rollback_only(&problem);
-                    return Err(AbortReason::new(AbortKind::LocalFailure, &problem));
-                }
-                warn_of_inherited_snapshot(database.name());
-            }
-            if options.isolation.is_none() && self.local.options().may_raise_level() {
-                context.learn(Lesson::WriterInheritsLevel);
+            if named.isolation.is_none() && purpose != Purpose::KeyRow && self.local.keeps_snapshot() {
+                let problem = format!("in {}, {INHERITED_SNAPSHOT}", database.name());
+                context.set_rollback_only(&problem);
+                return Err(AbortReason::new(AbortKind::LocalFailure, &problem));
             }
             if splits_from_reader(database.begun(), &self.place, context.id()) {
                 return Err(context.refuse_overlap(database.name()));
@@ -199,13 +191,3 @@ impl<D: Database> Work<D> {
 
 const INHERITED_SNAPSHOT: &str = "a writer keeps the snapshot of an earlier read-only branch, so its locks do not refresh what it \
     reads: begin the reader with `BeginOptions::separate`, or name the isolation level for the writer if you intend this";
-
-/// Warns that a writer without an isolation level continues a reader's local transaction, and so keeps its old
-/// snapshot. The SDK cannot know whether that is intended: the writer may want to write what was read, or it may want
-/// to see newer rows after taking a lock.
-fn warn_of_inherited_snapshot(resource: &ResourceName) {
-    static WARNING: Once = Once::new();
-    WARNING.call_once(|| {
-        tracing::warn!(%resource, "{INHERITED_SNAPSHOT}");
-    });
-}

@@ -20,6 +20,9 @@ pub(in crate::resource) trait Lender<DB: sqlx::Database>: Listing {
     #[cfg(feature = "executor")]
     fn size_of(&self, row: &DB::Row) -> usize;
 
+    #[cfg(feature = "executor")]
+    fn kept_rows(&self) -> &super::KeptRows;
+
     /// See [`Database::is_doomed_by`].
     fn is_doomed_by(&self, error: &sqlx::Error) -> bool;
 
@@ -45,7 +48,7 @@ pub(in crate::resource) trait Lent<DB: sqlx::Database>: Any + Send {
     /// The connection, for a statement that follows at once.
     fn connection(&mut self) -> &mut DB::Connection;
 
-    /// The connection, for the program, which may have used another database since the loan began.
+    /// The raw connection, for the program.
     fn borrow_mut(&mut self) -> &mut DB::Connection;
 
     fn borrow(&self) -> &DB::Connection;
@@ -58,10 +61,6 @@ pub(in crate::resource) trait Lent<DB: sqlx::Database>: Any + Send {
         reading: &'a pactum_guards::lexer::Reading,
     ) -> BoxFuture<'a, Result<Option<&'static str>, sqlx::Error>>;
 
-    /// See [`Branch::use_noter`].
-    #[cfg(feature = "executor")]
-    fn use_noter(&self) -> Box<dyn Fn() + Send>;
-
     fn end_part(&mut self) -> BoxFuture<'_, Result<(), AbortReason>>;
 
     fn forget_part(&mut self);
@@ -73,6 +72,11 @@ impl<D: Database> Lender<D::Sqlx> for D {
     #[cfg(feature = "executor")]
     fn size_of(&self, row: &<D::Sqlx as sqlx::Database>::Row) -> usize {
         D::size_of(row)
+    }
+
+    #[cfg(feature = "executor")]
+    fn kept_rows(&self) -> &super::KeptRows {
+        D::kept_rows(self)
     }
 
     fn is_doomed_by(&self, error: &sqlx::Error) -> bool {
@@ -105,7 +109,6 @@ impl<D: Database> Reserved for Turn<D> {
 
 impl<D: Database> Lent<D::Sqlx> for Branch<D> {
     fn connection(&mut self) -> &mut <D::Sqlx as sqlx::Database>::Connection {
-        self.note_use();
         D::of_sqlx(self.local_for_statements().connection_for_seen())
     }
 
@@ -114,7 +117,7 @@ impl<D: Database> Lent<D::Sqlx> for Branch<D> {
     }
 
     fn borrow(&self) -> &<D::Sqlx as sqlx::Database>::Connection {
-        D::of_sqlx_shared(self)
+        self.sqlx_ref()
     }
 
     #[cfg(feature = "executor")]
@@ -124,11 +127,6 @@ impl<D: Database> Lent<D::Sqlx> for Branch<D> {
         reading: &'a pactum_guards::lexer::Reading,
     ) -> BoxFuture<'a, Result<Option<&'static str>, sqlx::Error>> {
         D::refusal(Lent::connection(self), text, reading)
-    }
-
-    #[cfg(feature = "executor")]
-    fn use_noter(&self) -> Box<dyn Fn() + Send> {
-        Box::new(Self::use_noter(self))
     }
 
     fn end_part(&mut self) -> BoxFuture<'_, Result<(), AbortReason>> {

@@ -66,8 +66,11 @@ where
         work: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         let ended = |reason| not_run(BranchError::Ended(reason));
-        let waited =
-            timeout(self.context.time_left(), self.context.handles().begin_savepoint(savepoint)).await;
+        let waited = timeout(
+            self.context.time_left(),
+            self.context.handles().begin_savepoint(&self.context, savepoint),
+        )
+        .await;
         let _running = waited.map_err(|_elapsed| {
             let problem = "another savepoint has lasted until the deadline: do not let it wait for work outside of it that needs one too";
             self.context.set_rollback_only(problem);

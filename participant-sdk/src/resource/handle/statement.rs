@@ -107,6 +107,7 @@ impl<DB: Database> Handle<DB> {
     ) -> Result<T, Error> {
         let is_doomed = result.as_ref().err().map(|error| self.database.is_doomed_by(error));
         self.context.handles().note_statement(self.database.resource(), is_doomed);
+        self.context.note_use(self.database.resource());
         lent.hand_back();
         self.context.catch_up_where_held().await;
         result

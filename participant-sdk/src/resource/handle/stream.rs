@@ -11,28 +11,23 @@ use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use pactum_timers::sdk::TASKS_PATIENCE;
 use sqlx::{Database, Either, Error, Executor};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use super::executor::Owned;
 use super::lending::Lent;
 use super::statement::{Outputs, Values};
-use super::{CancelGuard, Handle};
+use super::{CancelGuard, Handle, KeptRows};
 use crate::access::owners::Job;
+use crate::context::loans::ROWS_FOR_ONE_WAIT;
 use crate::resource::turn::Purpose;
-
-/// The most bytes of rows that one stream keeps for the program.
-const KEPT_BYTES_MAX: u32 = 64 << 20;
 
 /// About what a row needs in memory besides its values.
 const ROW_BYTES: usize = 128;
 
-/// So many rows share one wait of the connections that the program holds in other databases.
-const ROWS_FOR_ONE_WAIT: usize = 256;
-
 pub(super) type Step<DB> = Either<<DB as Database>::QueryResult, <DB as Database>::Row>;
 
-/// A step with its share of [`KEPT_BYTES_MAX`], or `None` at the end.
+/// A step with its share of the resource's [`KeptRows`], or `None` at the end.
 type Output<DB> = Result<Option<(Step<DB>, Option<OwnedSemaphorePermit>)>, Error>;
 
 impl<DB: Database> Handle<DB>
@@ -71,32 +66,25 @@ where
         values: &Values<Output<DB>>,
     ) -> Result<(), Error> {
         let query = query.admit(lent, &self.context).await?;
-        let note_use = lent.use_noter();
         let mut steps = lent.connection().fetch_many(query).fuse();
-        let mut room = None;
         while let Some(first) = steps.try_next().await? {
             // Each row may have taken a lock.
             let mut more = Vec::new();
-            let holds_connection = self.context.holds_connection();
+            let holds_connection = self.context.holds_eager_branch();
             while holds_connection
                 && more.len() < ROWS_FOR_ONE_WAIT
                 && let Some(Some(step)) = steps.next().now_or_never()
             {
                 more.push(step);
             }
-            note_use();
+            self.context.note_use(self.database.resource());
             self.context.catch_up_where_held().await;
 
             let is_awaited = job.upgrade().is_some_and(|job| job.is_detached());
             for step in [Ok(first)].into_iter().chain(more) {
                 let step = step?;
                 let share = match step.as_ref().right().filter(|_| is_awaited) {
-                    Some(row) => {
-                        let room =
-                            room.get_or_insert_with(|| Arc::new(Semaphore::new(KEPT_BYTES_MAX as usize)));
-                        let bytes = self.database.size_of(row);
-                        Some(self.make_room(Arc::clone(room), bytes).await?)
-                    }
+                    Some(row) => Some(self.make_room(self.database.size_of(row)).await?),
                     None => None,
                 };
                 values.push(Ok(Some((step, share))));
@@ -109,15 +97,16 @@ where
     }
 
     /// At the limit, waits for the program to take rows. One that takes none waits for the work behind this stream.
-    async fn make_room(&self, room: Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
-        let bytes = u32::try_from(bytes + ROW_BYTES).unwrap_or(u32::MAX).min(KEPT_BYTES_MAX);
+    async fn make_room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
+        let bytes = u32::try_from(bytes + ROW_BYTES).unwrap_or(u32::MAX).min(KeptRows::BYTES_MAX);
+        let room = Arc::clone(&self.database.kept_rows().0);
         if let Ok(Ok(share)) = timeout(TASKS_PATIENCE.get(), room.acquire_many_owned(bytes)).await {
             return Ok(share);
         }
         let problem = format!(
-            "a stream has more than {} MiB of unread rows from {}, and another statement needs that database: read the rows \
-             in batches with `fetch_all`, or drop the stream first",
-            KEPT_BYTES_MAX >> 20,
+            "the streams of this process have more than {} MiB of unread rows from {}, and another statement needs that \
+             database: read the rows in batches with `fetch_all`, or drop the stream first",
+            KeptRows::BYTES_MAX >> 20,
             self.database.resource()
         );
         self.context.set_rollback_only(&problem);

@@ -17,13 +17,12 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_timers::sdk::{ABANDONED_GRACE, ROLLBACK_TIME_MAX};
 use sqlx::mysql::MySqlTransactionManager;
 use sqlx::pool::PoolConnection;
-use sqlx::{Connection as _, MySql, MySqlConnection, MySqlPool, SqlSafeStr as _};
+use sqlx::{MySql, MySqlConnection, MySqlPool, SqlSafeStr as _};
 use sqlx_core::transaction::TransactionManager as _;
 
 use super::marker;
 use super::names::{Xid, take_name};
 use super::server::{Kind, Server};
-use super::server_wait::SentWaits;
 use super::sql::{NO_SUCH_XID, Sql, abort_reason, column, count, is_lost, is_on, number, send};
 use super::state::Inner;
 use crate::context::Context;
@@ -157,8 +156,6 @@ pub(super) struct LocalTransaction {
     writes_before: Option<u64>,
     /// Whether a part has had a lock timeout in its options. Each later part must then set its own.
     has_lock_timeout: bool,
-    /// The waits that were sent ahead of the service's statements, until they are confirmed.
-    pub(super) waits: SentWaits,
 }
 
 impl LocalTransaction {
@@ -254,11 +251,6 @@ impl Local for LocalTransaction {
     /// Ends the service's last part of the work. The server cannot make a running transaction read-only, so a read-only
     /// part is checked afterwards.
     async fn end_part(&mut self) -> Result<(), AbortReason> {
-        for wait in self.waits.take() {
-            let answered = bounded(self.connection().flush()).await;
-            answered.map_err(|error| abort_reason("the branch has failed", &error))?;
-            wait.confirm().await?;
-        }
         match self.writes_before.take() {
             Some(before) if self.writes().await? != before => Err(AbortReason::new(
                 AbortKind::LocalFailure,
@@ -331,7 +323,6 @@ async fn begin_on(
         age: inner.ages.begin(name),
         writes_before: None,
         has_lock_timeout: options.has_lock_timeout(),
-        waits: SentWaits::default(),
         user: None,
     };
     if options.read_only && options.may_write_later {

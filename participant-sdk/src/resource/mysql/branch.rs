@@ -68,7 +68,7 @@ impl MysqlResource {
         context: &Context,
         options: BeginOptions,
     ) -> Result<MysqlBranch, BranchError> {
-        begin(&self.inner, context, options).await.map(MysqlBranch)
+        begin(&self.inner, context, options).await.map(BranchConnection).map(MysqlBranch)
     }
 
     /// Begins a branch that no coordinator knows.
@@ -77,12 +77,12 @@ impl MysqlResource {
         branch: &BranchContext,
         options: BeginOptions,
     ) -> Result<MysqlBranch, BranchError> {
-        Branch::open(&self.inner, branch, options).await.map(MysqlBranch)
+        Branch::open(&self.inner, branch, options).await.map(BranchConnection).map(MysqlBranch)
     }
 }
 
-/// The open local transaction of one branch. It derefs to [`MySqlConnection`]: do the branch's work on it, then call
-/// [`enlist`](Self::enlist).
+/// The open local transaction of one branch. Use it as a connection, as in `query.execute(&mut *branch)`. Then call
+/// [`enlist`](Self::enlist). Code that needs a [`MySqlConnection`] gets the [raw connection](BranchConnection::raw).
 ///
 /// If you drop a branch without `enlist`, it is rolled back and the whole transaction aborts. The reason names
 /// this resource. Call [`leave`](Self::leave) if the transaction should commit without this branch. A
@@ -93,7 +93,7 @@ impl MysqlResource {
 /// For a savepoint, use a nested transaction (`branch.begin()`). The server refuses `COMMIT`, `ROLLBACK` and changes of
 /// tables (DDL) in a branch.
 #[must_use = "a branch that is dropped without enlist or leave aborts its transaction"]
-pub struct MysqlBranch(Branch<Inner>);
+pub struct MysqlBranch(BranchConnection);
 
 impl MysqlBranch {
     /// The branch for a function that takes `&mut sqlx::Transaction`: `save(&mut *order.as_transaction().await?)`. This takes two
@@ -102,7 +102,7 @@ impl MysqlBranch {
     /// # Errors
     /// The local transaction has failed, or its connection is lost.
     pub async fn as_transaction(&mut self) -> Result<TransactionView<'_, sqlx::MySql>, sqlx::Error> {
-        self.0.view().await
+        self.0.0.view().await
     }
 
     /// Adds the finished work to the global transaction, which then commits or rolls it back. Nothing is durable yet.
@@ -112,13 +112,13 @@ impl MysqlBranch {
     /// # Errors
     /// The global transaction has ended. The work is rolled back.
     pub async fn enlist(self) -> Result<(), BranchError> {
-        self.0.enlist().await
+        self.0.0.enlist().await
     }
 
     /// Rolls the work back and takes it out of the global transaction, which may commit without it. Work of earlier
     /// branches that this one has continued stays.
     pub async fn leave(self) {
-        self.0.leave().await;
+        self.0.0.leave().await;
     }
 }
 
@@ -131,22 +131,45 @@ fn begin<'a>(
     Box::pin(Branch::begin(inner, context, options))
 }
 
-impl Deref for MysqlBranch {
-    type Target = MySqlConnection;
+/// The connection of a [`MysqlBranch`]. With the feature `executor`, Pactum sees each statement on it, so a lock in any database guards
+/// all others.
+#[derive(Debug)]
+pub struct BranchConnection(Branch<Inner>);
 
-    fn deref(&self) -> &MySqlConnection {
-        &self.0
+impl BranchConnection {
+    /// The connection of sqlx, for code that needs that type. Pactum does not see its statements, so only one database's can be in
+    /// use at a time. A second one makes the transaction abort. The use lasts until you drop the branch,
+    /// or lend it mutably for a statement that Pactum sees.
+    pub fn raw(&mut self) -> &mut MySqlConnection {
+        &mut self.0
+    }
+
+    #[cfg(feature = "executor")]
+    fn for_statement(&mut self) -> (&mut MySqlConnection, crate::context::loans::Watch) {
+        let (local, watch) = self.0.for_statement();
+        (crate::resource::database::Local::connection(local), watch)
+    }
+}
+
+#[cfg(feature = "executor")]
+crate::resource::executor::branch_executor!(BranchConnection, sqlx::MySql);
+
+impl Deref for MysqlBranch {
+    type Target = cfg_select! { feature = "executor" => BranchConnection, _ => MySqlConnection };
+
+    fn deref(&self) -> &Self::Target {
+        cfg_select! { feature = "executor" => &self.0, _ => self.0.0.sqlx_ref() }
     }
 }
 
 impl DerefMut for MysqlBranch {
-    fn deref_mut(&mut self) -> &mut MySqlConnection {
-        &mut self.0
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        cfg_select! { feature = "executor" => &mut self.0, _ => self.0.raw() }
     }
 }
 
 impl fmt::Debug for MysqlBranch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        self.0.0.fmt(f)
     }
 }

@@ -11,17 +11,14 @@ use pactum_core::vote::{AbortReason, Evidence};
 use sqlx::{Connection as _, MySqlConnection};
 
 use super::begin::LocalTransaction;
-use super::server_wait::ServerWait;
 use super::sql::LOCKED;
 use super::sql::abort_reason;
 use super::state::{Finished, Inner};
-use super::{checks, examine, prepare, waits};
+use super::{checks, examine, marker, prepare, waits};
 use crate::access::registry::Registry;
-use crate::context::Context;
-use crate::context::sightings::Used;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
-use crate::resource::database::{Database, Local as _, Ready, WaitSender, give_up, nothing_open, ready};
+use crate::resource::database::{Database, Local as _, Ready, give_up, nothing_open, ready};
 use crate::resource::errors::BranchError;
 use crate::resource::errors::has_conflict;
 use crate::resource::limits::bounded;
@@ -75,19 +72,6 @@ impl Database for Inner {
         waits::stop_waiting(self, name).await;
     }
 
-    /// The server checks the branch when it is prepared. A failed statement does not matter.
-    /// Reads the rest of the last answer, as the commit of a local transaction does. It may end in an error.
-    fn send_wait(self: &Arc<Self>, local: &mut LocalTransaction, context: &Context, used: Used) -> bool {
-        self.wait_sender(local)(local.connection(), context, used)
-    }
-
-    fn wait_sender(self: &Arc<Self>, local: &LocalTransaction) -> WaitSender<Self> {
-        let (inner, waits) = (Arc::clone(self), local.waits.clone());
-        Box::new(move |connection, context, used| {
-            ServerWait::send(&inner, connection, context, used).map(|wait| waits.push(wait)).is_some()
-        })
-    }
-
     fn of_sqlx(connection: &mut MySqlConnection) -> &mut MySqlConnection {
         connection
     }
@@ -105,6 +89,11 @@ impl Database for Inner {
             .sum()
     }
 
+    #[cfg(feature = "executor")]
+    fn kept_rows(&self) -> &crate::resource::handle::KeptRows {
+        &self.kept_rows
+    }
+
     /// A lock timeout undoes only its statement.
     fn is_doomed_by(error: &sqlx::Error) -> bool {
         let of_server =
@@ -112,6 +101,8 @@ impl Database for Inner {
         has_conflict(error) && of_server.is_none_or(|error| error.number() != LOCKED)
     }
 
+    /// The server checks the branch when it is prepared. A failed statement does not matter.
+    /// Reads the rest of the last answer, as the commit of a local transaction does. It may end in an error.
     async fn check(&self, local: &mut LocalTransaction) -> Result<(), AbortReason> {
         let read = bounded(local.connection().flush()).await;
         read.map_err(|error| abort_reason("the last statement failed", &error))?;
@@ -142,6 +133,7 @@ impl Resource for Inner {
     }
 
     fn bind(&self, enlister: Enlister) {
+        tokio::spawn(marker::forget_regularly(self.this.clone(), enlister.clone()));
         self.settings().enlister = Some(enlister);
     }
 

@@ -13,8 +13,13 @@
 //!
 //! The tables are in the service's own database, so that a restored dump has the markers of its data.
 
+use std::sync::Weak;
+use std::time::Duration;
+
+use pactum_timers::sdk::FORGET_EVERY;
 use std::fmt;
 use std::sync::Arc;
+use tokio::time::timeout;
 
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::id::{BranchId, Gid, PreparedName};
@@ -31,9 +36,11 @@ use super::sql::{
     number, send,
 };
 use super::state::{Inner, Open};
+use crate::participant::Enlister;
 use crate::resource::database::Local as _;
 use crate::resource::errors::unsettled;
 use crate::resource::limits::bounded;
+use crate::resource::register::oldest_kept;
 use crate::resource::register::{self, Register};
 use crate::session::resource::HookError;
 
@@ -410,6 +417,18 @@ pub(super) async fn forget_up_to(inner: &Inner, gid: Gid) -> Result<u64, HookErr
     }
     control.answered();
     Ok(deleted)
+}
+
+/// Deletes the old markers until the participant stops. No branch should stay in doubt for as long as they are kept.
+pub(super) async fn forget_regularly(inner: Weak<Inner>, enlister: Enlister) {
+    const KEPT: Duration = Duration::from_hours(7 * 24);
+    while timeout(FORGET_EVERY.get(), enlister.stopped()).await.is_err()
+        && let Some(inner) = inner.upgrade()
+    {
+        if let Err(error) = forget_up_to(&inner, oldest_kept(KEPT)).await {
+            tracing::warn!(resource = %inner.name, %error, "old rows of pactum_marker could not be deleted");
+        }
+    }
 }
 
 /// Deletes the oldest markers below the floor, and returns how many. A DELETE by condition would wait for branches that

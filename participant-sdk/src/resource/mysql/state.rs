@@ -1,7 +1,7 @@
 //! What all clones of a resource share.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use pactum_core::id::{ResourceName, TransactionId};
 use sqlx::{MySqlConnection, MySqlPool};
@@ -30,6 +30,7 @@ pub(super) type Finished = database::Finished<Inner>;
 
 /// State that all clones share.
 pub(super) struct Inner {
+    pub(super) this: Weak<Self>,
     pub(super) name: ResourceName,
     /// The service's pool.
     pub(super) pool: MySqlPool,
@@ -45,6 +46,8 @@ pub(super) struct Inner {
     pub(super) listings: sessions::Listings,
     pub(super) backlog: Backlog,
     pub(super) pings: Pings,
+    #[cfg(feature = "executor")]
+    pub(super) kept_rows: crate::resource::handle::KeptRows,
     pub(super) owners: sessions::Owners,
     /// Branches that have not been asked to vote.
     pub(super) begun: Arc<Registry<Finished>>,

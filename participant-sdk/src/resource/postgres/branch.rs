@@ -3,7 +3,7 @@
 //! | Step | Files |
 //! |---|---|
 //! | begin | `begin`, `opening`, `marks`, `settings`, `same_database`; `client_session` if the session belongs to a client of the gateway |
-//! | work | `borrowed` is what the service holds; `seen` and `guard` refuse a COMMIT by hand; `required`; `server_wait` catches up |
+//! | work | `borrowed` is what the service holds; `seen` and `guard` refuse a COMMIT by hand; `required` |
 //! | vote | `probe` checks the work; then `role` and `prepare`, or `last` with `deciders`, or `marker` for a single branch; `then` |
 //! | end | `finish`, with `end_command` and `end_limits`; `held` keeps the session until then; `rollback` before the vote |
 //!
@@ -69,6 +69,5 @@ pub(super) mod rollback;
 pub(super) mod same_database;
 #[cfg(feature = "executor")]
 pub(super) mod seen;
-pub(super) mod server_wait;
 pub(super) mod settings;
 pub(super) mod then;

@@ -19,6 +19,7 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures::future::{BoxFuture, Shared};
 use pactum_core::id::{BranchId, PreparedName, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
 use tokio::sync::OnceCell;
@@ -27,11 +28,15 @@ use self::pool_hooks::Hooked;
 use self::prepared_slots::Turns;
 use self::statement::Statement;
 use super::driver::Pooled;
+use super::owned::separate_checks::SeparateChecks;
 use crate::context::Context;
 use crate::resource::operation::NoVote;
 
 /// Returns the statements of an operation.
 pub(super) type Translate = dyn Fn(&[u8]) -> Result<Vec<Statement>, NoVote> + Send + Sync;
+
+/// Catches up in the database, once the statements of the databases before it have run. It begins when it is first awaited.
+pub(super) type Wait = Shared<BoxFuture<'static, Result<(), AbortReason>>>;
 
 /// The work of a branch.
 #[derive(Default)]
@@ -39,6 +44,8 @@ pub(super) struct Statements {
     pub(super) list: Vec<Statement>,
     /// The connection on which they must run, if there is one (`pool_hooks.rs`).
     pub(super) connection: Option<Box<dyn Pooled>>,
+    /// What must precede them.
+    pub(super) wait: Option<Wait>,
 }
 
 /// Refuses what cannot be sent.
@@ -58,6 +65,8 @@ pub(super) struct Declared {
     calls: AtomicU64,
     pub(super) hooked: Hooked,
     pub(super) turns: Turns,
+    /// Whether statements catch up before their message, since the database has had prepared branches lately.
+    pub(super) separate_waits: SeparateChecks,
 }
 
 type Key = (TransactionId, BranchId);
@@ -74,14 +83,15 @@ fn has_statements(all: &BTreeMap<Key, Work>, id: TransactionId) -> bool {
 fn take_all(all: &mut BTreeMap<Key, Work>, id: TransactionId) -> Statements {
     let mut works: Vec<&mut Work> = all.range_mut(of_transaction(id)).map(|(_, work)| work).collect();
     works.sort_by_key(|work| work.order.first().copied());
-    let (mut given, mut connection) = (Vec::new(), None);
+    let (mut given, mut connection, mut wait) = (Vec::new(), None, None);
     for work in works {
         let statements = std::mem::take(&mut work.statements);
         given.extend(work.order.drain(..).zip(statements.list));
         connection = connection.or(statements.connection);
+        wait = wait.or(statements.wait);
     }
     given.sort_by_key(|(call, _)| *call);
-    Statements { list: given.into_iter().map(|(_, statement)| statement).collect(), connection }
+    Statements { list: given.into_iter().map(|(_, statement)| statement).collect(), connection, wait }
 }
 
 struct Work {
@@ -118,15 +128,20 @@ impl Declared {
     }
 
     /// Adds statements to a branch. Returns false if it has ended, or is voting.
-    pub(super) fn add(&self, key: &Key, statements: Vec<Statement>) -> bool {
+    pub(super) fn add(&self, key: &Key, statements: Vec<Statement>, wait: Option<Wait>) -> bool {
         let mut all = self.lock();
         let work = all.get_mut(key);
         let is_open = work.is_some();
         if let Some(work) = work {
             work.statements.list.extend(statements);
+            work.statements.wait = wait;
             work.order.resize(work.statements.list.len(), self.calls.fetch_add(1, Ordering::Relaxed));
         }
         is_open
+    }
+
+    pub(super) fn wait_of(&self, id: TransactionId) -> Option<Wait> {
+        self.lock().range(of_transaction(id)).find_map(|(_, work)| work.statements.wait.clone())
     }
 
     /// Takes the statements of the transaction, which run before the vote. Their branches stay, and vote read-only.
@@ -206,11 +221,11 @@ mod tests {
         let declared = Declared::default();
         let one = declared.branch(&first);
         one.enlisted.set(()).unwrap();
-        assert!(declared.add(&one.key, vec![Statement::new("SELECT 1"), Statement::new("SELECT 2")]));
+        assert!(declared.add(&one.key, vec![Statement::new("SELECT 1"), Statement::new("SELECT 2")], None));
         assert_eq!(declared.branch(&first).key, one.key);
         // A call that was dropped before its branch was enlisted leaves nothing.
         let lost = declared.branch(&repeated).key;
-        assert!(lost != one.key && !declared.add(&lost, vec![Statement::new("SELECT 3")]));
+        assert!(lost != one.key && !declared.add(&lost, vec![Statement::new("SELECT 3")], None));
         assert_ne!(declared.branch(&repeated).key, lost);
         assert_eq!(declared.lock().len(), 1);
     }

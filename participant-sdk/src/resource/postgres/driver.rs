@@ -5,7 +5,7 @@
 //!  commit, rollback and recovery of prepared branches ──▶ connections of the resource's own
 //! ```
 //!
-//! | Library | Feature | [`Driver`] | A branch derefs to |
+//! | Library | Feature | [`Driver`] | Raw connection |
 //! |---|---|---|---|
 //! | sqlx | | `PgPool` | `PgConnection` |
 //! | tokio-postgres | `tokio-postgres` | `deadpool_postgres::Pool` | `deadpool_postgres::Client` |
@@ -17,6 +17,7 @@
 //! knows nothing of branches, and never repeats a statement.
 
 pub(super) mod error;
+mod lending;
 mod message;
 mod recognise;
 mod traits;
@@ -29,8 +30,11 @@ mod with_sqlx;
 mod with_tokio_postgres;
 
 pub use self::error::SqlError;
+pub use self::lending::{BranchConnection, Lending, Raw, Seen};
 pub use self::message::{Answer, Message, Row};
 pub(super) use self::traits::ServicePool;
 pub use self::traits::{Driver, Pooled, Session, SqlFuture};
-pub(super) use self::with_sqlx::{clear_the_way, is_outermost};
+#[cfg(feature = "sea-orm")]
+pub use self::with_sea_orm::statements::NestedTransaction;
+pub(super) use self::with_sqlx::is_outermost;
 pub use crate::resource::pool::PoolStatus;

@@ -12,7 +12,6 @@ use pactum_guards::survey::Survey;
 
 use super::branch::begin::LocalTransaction;
 use super::branch::probe::{self, Probe};
-use super::branch::server_wait::Watcher;
 use super::branch::{last, marker, prepare};
 use super::declared::{execute, in_transaction};
 use super::driver::{Driver as _, Pooled};
@@ -22,13 +21,11 @@ use super::sessions::lock_waits;
 use super::state::{Finished, Handler, Inner};
 use super::tenants::visits;
 use crate::access::registry::Registry;
+#[cfg(feature = "outbox")]
 use crate::context::Context;
-use crate::context::sightings::Used;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
-use crate::resource::database::{
-    Database, Local as _, Ready, Taken, WaitSender, checked, give_up, nothing_open, take,
-};
+use crate::resource::database::{Database, Local as _, Ready, Taken, checked, give_up, nothing_open, take};
 use crate::resource::errors::BranchError;
 use crate::resource::errors::has_conflict;
 use crate::resource::options::BeginOptions;
@@ -87,18 +84,6 @@ impl Database for Inner {
         self.owns_sessions
     }
 
-    fn send_wait(self: &Arc<Self>, local: &mut LocalTransaction, context: &Context, used: Used) -> bool {
-        local.send_wait(|name| Watcher::start(self, name, context, used))
-    }
-
-    fn send_wait_shared(self: &Arc<Self>, local: &LocalTransaction, context: &Context, used: Used) -> bool {
-        local.send_wait_shared(|name| Watcher::start(self, name, context, used))
-    }
-
-    fn wait_sender(self: &Arc<Self>, local: &LocalTransaction) -> WaitSender<Self> {
-        local.wait_sender(Arc::clone(self))
-    }
-
     fn of_sqlx(connection: &mut Box<dyn Pooled>) -> &mut sqlx::PgConnection {
         sqlx::PgPool::connection(&mut **connection)
     }
@@ -123,6 +108,11 @@ impl Database for Inner {
         reading: &'a pactum_guards::lexer::Reading,
     ) -> futures::future::BoxFuture<'a, Result<Option<&'static str>, sqlx::Error>> {
         Box::pin(super::branch::seen::refusal(connection, text, reading))
+    }
+
+    #[cfg(feature = "executor")]
+    fn kept_rows(&self) -> &crate::resource::handle::KeptRows {
+        &self.kept_rows
     }
 
     fn is_doomed_by(error: &sqlx::Error) -> bool {
@@ -186,6 +176,7 @@ impl Resource for Inner {
         // A last branch keeps its connection, which another operation of its transaction might need.
         let may_be_last = operation.is_none()
             && self.last_branches().is_some_and(|last| last.allows(branch.name.id, branch.name.branch));
+        self.catch_up_for_statements(&branch.name).await?;
         if let Some(statements) = self.statements_of(&branch.name, operation) {
             return Box::pin(execute::prepare(self, branch, statements?, may_be_last)).await;
         }
@@ -269,6 +260,10 @@ impl Resource for Inner {
 
     async fn stop_waiting(&self, branch: &BranchContext) {
         lock_waits::stop_waiting(self, &branch.name).await;
+    }
+
+    async fn cancel_waits_for(&self, branches: &[PreparedName]) -> Result<(), HookError> {
+        lock_waits::cancel_behind(self, branches).await
     }
 
     async fn examine(&self, questions: &[BranchQuestion]) -> Result<Vec<BranchFinding>, HookError> {

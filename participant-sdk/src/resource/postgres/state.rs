@@ -29,7 +29,6 @@ use crate::resource::ages::Ages;
 use crate::resource::backlog::Backlog;
 use crate::resource::connections::{MONITORING_CONNECTIONS_MAX, Pings, connections_for};
 use crate::resource::lent::early_votes::Early;
-use crate::resource::lookup::LookUps;
 use crate::resource::waits::Cancelling;
 use crate::resource::{database, operation};
 use crate::session::resource::HookError;
@@ -65,10 +64,9 @@ pub(super) struct Inner {
     /// Pending look-ups of prepared transactions.
     pub(super) look_ups: lookup::LookUps,
     pub(super) backlog: Backlog,
-    /// Pending questions whether a branch waits in the server. See `branch/server_wait.rs`.
-    pub(super) tickets: LookUps<String, Option<i32>>,
-    pub(super) signals: LookUps<(String, i32), ()>,
     pub(super) pings: Pings,
+    #[cfg(feature = "executor")]
+    pub(super) kept_rows: crate::resource::handle::KeptRows,
     #[cfg(feature = "outbox")]
     pub(super) key_locks: Locks,
     #[cfg(feature = "outbox")]
@@ -140,9 +138,9 @@ impl Inner {
             tenant: OnceLock::new(),
             look_ups: lookup::LookUps::default(),
             backlog: Backlog::default(),
-            tickets: LookUps::default(),
-            signals: LookUps::default(),
             pings: Pings::default(),
+            #[cfg(feature = "executor")]
+            kept_rows: crate::resource::handle::KeptRows::new(),
             #[cfg(feature = "outbox")]
             key_locks: Locks::default(),
             #[cfg(feature = "outbox")]

@@ -2,17 +2,15 @@
 //! commits that it may have seen elsewhere. A failed wait becomes the transaction's error.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
 use tokio::time::timeout_at;
 
-use super::ahead::block_on;
 use super::{CatchUpError, Wait};
 use crate::context::Context;
-use crate::context::lessons::Lesson;
-use crate::context::sightings::{HeldDatabase, Used, WaitPoint};
+use crate::context::loans::HeldDatabase;
+use crate::context::sightings::Used;
 use crate::resource::database::Database;
 use crate::resource::errors::BranchError;
 
@@ -27,7 +25,7 @@ pub(in crate::resource) async fn catch_up<D: Database>(
     context: &Context,
 ) -> Result<bool, BranchError> {
     let clock = context.sightings_clock();
-    let Some(used) = context.unseen(database.name(), WaitPoint::Await) else { return Ok(false) };
+    let Some(used) = context.unseen(database.name()) else { return Ok(false) };
 
     // Other requests share the queries of this wait. A separate task keeps those queries running even if this future is
     // dropped or no longer polled.
@@ -36,30 +34,6 @@ pub(in crate::resource) async fn catch_up<D: Database>(
     waiting.await.unwrap_or_else(|_| Err(stopped()))?;
     context.caught_up(database.name(), clock);
     Ok(true)
-}
-
-/// Catches up on behalf of a statement that was already sent, and that the server is holding back. The statement will
-/// run afterwards in any case and could read old rows, so a failed wait aborts the transaction.
-pub(in crate::resource) async fn wait_or_abort<D: Database>(
-    database: &Arc<D>,
-    context: &Context,
-    used: Used,
-) {
-    if let Err(error) = wait(Arc::clone(database), context, used).await {
-        abort(context, &error);
-    }
-}
-
-/// Catches up by blocking this thread, if an earlier run has shown that the server cannot wait. Returns whether the
-/// next statement may run without a further wait.
-pub(in crate::resource) fn wait_in_place<D: Database>(
-    database: &Arc<D>,
-    context: &Context,
-    used: &Used,
-) -> bool {
-    // The wait has its own time limit.
-    context.lessons().has(Lesson::ServerCannotWait)
-        && block_on(wait_or_abort(database, context, used.clone()), Duration::MAX).is_some()
 }
 
 impl<D: Database> HeldDatabase for D {
@@ -72,7 +46,8 @@ impl<D: Database> HeldDatabase for D {
     }
 }
 
-fn wait<D: Database>(
+/// Catches up with the transactions that the program may have seen in `used`.
+pub(in crate::resource) fn wait<D: Database>(
     database: Arc<D>,
     context: &Context,
     used: Used,

@@ -28,17 +28,22 @@ impl Shop {
 }
 
 #[tokio::test]
-async fn a_reader_can_set_its_transaction_and_a_writer_can_follow() {
+async fn a_reader_can_set_its_transaction_but_no_writer_inherits_its_snapshot() {
     let shop = Shop::start().await;
+    let work = async |tx, set, writes_in| {
+        shop.read(&tx, BeginOptions::new(), &[set, "TABLE ledger"]).await?;
+        shop.helper(writes_in, &tx, ADD).await
+    };
+    shop.assert_refused(shop.pactum.atomic(|tx| work(tx, SET_LEVEL, OUTER)).await, "keeps the snapshot")
+        .await;
+
     shop.banks[OUTER].run(INSERT).await;
-    for set in [SET_LEVEL, "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY, DEFERRABLE"] {
-        for writes_in in [INNER, OUTER] {
-            let work = async |tx| {
-                shop.read(&tx, BeginOptions::new(), &[set, "TABLE ledger"]).await?;
-                shop.helper(writes_in, &tx, ADD).await
-            };
-            shop.here_and_called(work).await;
-        }
+    for (set, writes_in) in [
+        (SET_LEVEL, INNER),
+        ("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY, DEFERRABLE", OUTER),
+        ("SET TRANSACTION ISOLATION LEVEL READ COMMITTED", OUTER),
+    ] {
+        shop.here_and_called(|tx| work(tx, set, writes_in)).await;
     }
     assert_eq!(shop.amounts(OUTER).await, [4]);
 }
@@ -62,22 +67,6 @@ async fn a_serializable_reader_cannot_commit_a_write_alone() {
 }
 
 #[tokio::test]
-async fn a_writer_that_inherits_a_level_outlasts_many_conflicts() {
-    let shop = Shop::start().await;
-    shop.banks[OUTER].run(INSERT).await;
-    let runs = AtomicU32::new(0);
-    let work = async |tx| {
-        shop.read(&tx, BeginOptions::new().repeatable_read(), &["TABLE ledger"]).await?;
-        if runs.fetch_add(1, Relaxed) % 8 < 7 {
-            shop.banks[OUTER].run(ADD).await;
-        }
-        shop.helper(OUTER, &tx, ADD).await
-    };
-    shop.here_and_called(work).await;
-    assert_eq!(shop.amounts(OUTER).await, [16]);
-}
-
-#[tokio::test]
 async fn a_call_with_a_header_by_hand_sees_the_statements_of_at_commit() {
     let shop = Shop::start().await;
     let done = shop.pactum.atomic(async |tx| -> Done {
@@ -94,13 +83,14 @@ async fn a_call_with_a_header_by_hand_sees_the_statements_of_at_commit() {
 async fn serializable_protects_a_writer_that_continues_a_reader() {
     let shop = Shop::start().await;
     let runs = AtomicU32::new(0);
-    let done = shop.pactum.atomic(async |tx| {
+    let done = shop.pactum.atomic(async |tx| -> Done {
         shop.read(&tx, BeginOptions::new().serializable(), &["TABLE ledger"]).await?;
         if runs.fetch_add(1, Relaxed) == 0 {
             let rival = "BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO ledger SELECT 1, count(*) FROM ledger; COMMIT";
             shop.banks[OUTER].run(rival).await;
         }
-        shop.helper(OUTER, &tx, "INSERT INTO ledger SELECT 2, count(*) FROM ledger").await
+        let mut writer = shop.resources[OUTER].begin_with(&tx, BeginOptions::new().serializable()).await?;
+        Ok(writer.execute("INSERT INTO ledger SELECT 2, count(*) FROM ledger").await.map(drop)?)
     });
     shop.assert_committed(done.await, &[0, 1]).await;
 }

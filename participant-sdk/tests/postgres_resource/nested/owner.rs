@@ -47,21 +47,24 @@ async fn a_helper_that_waits_for_its_caller_is_refused() {
 }
 
 #[tokio::test]
-async fn a_write_continues_the_transaction_that_has_read() {
+async fn a_write_keeps_the_snapshot_of_a_reader_only_if_it_names_the_level() {
     let shop = Shop::start().await;
-    let orders = &shop.resources[OUTER];
+    let (orders, level) = (&shop.resources[OUTER], BeginOptions::new().serializable());
     shop.banks[OUTER].run(INSERT).await;
-    for is_declared in [false, true] {
-        let tx = shop.pactum.begin().await.unwrap();
-        let reader = orders.begin_with(tx.context(), BeginOptions::new().serializable().read_only());
-        reader.await.unwrap().execute("TABLE ledger").await.unwrap();
-        shop.banks[OUTER].run(ADD).await;
-        if is_declared {
-            orders.at_commit(tx.context(), Statement::new(ADD)).await.unwrap();
-            assert_eq!(tx.commit().await.unwrap_err().sql_error().unwrap().sqlstate(), Some("40001"));
-        } else {
-            assert!(shop.send(OUTER, tx.context(), ADD).await.unwrap_err().to_string().contains("serialize"));
-        }
+    for (way, words) in
+        [("named", "serialize"), ("plain", "keeps the snapshot"), ("declared", "keeps the snapshot")]
+    {
+        let done = shop.pactum.atomic_once(async |tx| -> Done {
+            orders.begin_with(&tx, level.read_only()).await?.execute("TABLE ledger").await?;
+            shop.banks[OUTER].run(ADD).await;
+            match way {
+                "named" => Ok(orders.begin_with(&tx, level).await?.execute(ADD).await.map(drop)?),
+                "plain" => shop.helper(OUTER, &tx, ADD).await,
+                _ => Ok(orders.at_commit(&tx, Statement::new(ADD)).await?),
+            }
+        });
+        let error = done.await.unwrap_err().to_string();
+        assert!(error.contains(words), "{way}: {error}");
     }
 }
 

@@ -112,19 +112,19 @@ async fn a_table_lock_that_comes_after_the_snapshot_is_refused() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_is_older_than_the_outer_lock_is_refused() {
+async fn a_raw_snapshot_that_is_older_than_the_outer_lock_is_refused() {
     let shop = Shop::start().await;
-    let run = |is_early: bool| {
+    let run = |is_raw: bool| {
         let [orders, stock] = &shop.resources;
         shop.pactum.atomic(async move |tx| -> Done {
             let mut order = orders.begin(&tx).await?;
             order.execute(INSERT).await?;
             let mut shelf = stock.begin_with(&tx, BeginOptions::new().repeatable_read()).await?;
-            if is_early {
-                order.execute(ADD).await?;
+            if is_raw {
+                shelf.raw();
             }
-            shelf.execute(INSERT).await?;
             order.execute(ADD).await?;
+            shelf.execute(INSERT).await?;
             Ok(())
         })
     };
@@ -139,7 +139,7 @@ async fn at_commit_cannot_stand_inside_a_savepoint() {
     let orders = &shop.resources[OUTER];
     let in_savepoint = shop.pactum.atomic(async |tx| {
         let mut order = orders.begin(&tx).await?;
-        let savepoint = sqlx::Connection::begin(&mut *order).await?;
+        let savepoint = sqlx::Acquire::begin(&mut *order).await?;
         orders.at_commit(&tx, Statement::new(INSERT)).await?;
         Ok(savepoint.rollback().await?)
     });

@@ -57,10 +57,8 @@ struct Run {
     open: Vec<Place>,
     held: Vec<Held>,
     appended: BTreeMap<usize, Vec<u64>>,
-    /// The database of each statement so far.
-    statements: Vec<usize>,
-    /// How many of them had run before the first `begin` of each database.
-    begun_after: BTreeMap<usize, usize>,
+    /// For each database that has had a `begin`, whether all of them were `read_only`.
+    only_reads: BTreeMap<usize, bool>,
     is_called: bool,
     /// With Pactum, statements of `at_commit` would not have run yet.
     statements_wait: bool,
@@ -120,7 +118,7 @@ impl Nested {
             match *step {
                 Step::Begin { database, read_only, ref steps } => {
                     run.held.push(Held { database, read_only });
-                    run.begun_after.entry(database).or_insert(run.statements.len());
+                    *run.only_reads.entry(database).or_insert(true) &= read_only;
                     Box::pin(self.perform(program, steps, run)).await?;
                     run.held.pop();
                 }
@@ -130,12 +128,12 @@ impl Nested {
                     {
                         return Err(Stop::WriteInReader);
                     }
-                    let value = self.work(work, run).await?;
+                    let value = self.work(work).await?;
                     self.rival.note_read(work, value).await;
                     self.rival.turn(rival).await?;
                 }
                 Step::AtCommit(work) => {
-                    self.work(work, run).await?;
+                    self.work(work).await?;
                     self.rival.turn(work.rival_after_at_commit()).await?;
                 }
                 Step::Append { list, number, rival } => {
@@ -164,8 +162,7 @@ impl Nested {
         self.session(database).send(begin).await.map(drop)
     }
 
-    async fn work(&mut self, work: Work, run: &mut Run) -> anyhow::Result<i64> {
-        run.statements.push(work.database);
+    async fn work(&mut self, work: Work) -> anyhow::Result<i64> {
         self.session(work.database).number(&work.sql()).await
     }
 
@@ -204,23 +201,16 @@ impl Run {
                 self.statements_wait = false;
             }
             Step::AtCommit(work) => {
-                self.may_be_refused |= self.branch(work.database).is_some();
+                let keeps_snapshot =
+                    program.level(work.database).is_some_and(|level| level != Level::ReadCommitted);
+                let follows_reader = self.only_reads.get(&work.database) == Some(&true);
+                self.may_be_refused |=
+                    self.branch(work.database).is_some() || (keeps_snapshot && follows_reader);
                 self.statements_wait = !self.is_called && self.held.is_empty();
-            }
-            Step::Run { work, .. } => {
-                let is_repeatable = program.level(work.database) == Some(Level::RepeatableRead);
-                self.may_be_refused |= is_repeatable && self.is_first_after_other_branch(work.database);
             }
             Step::Call { transport: Transport::Layer, .. } => self.statements_wait = false,
             Step::Append { list, .. } if takes_turns(list) => self.statements_wait = false,
-            Step::Append { .. } | Step::Call { .. } | Step::Together(_) => {}
+            Step::Run { .. } | Step::Append { .. } | Step::Call { .. } | Step::Together(_) => {}
         }
-    }
-
-    /// Whether the database has had no statement, and a branch that is still held has had one since the database's first begin.
-    fn is_first_after_other_branch(&self, database: usize) -> bool {
-        let since = self.begun_after[&database];
-        !self.statements.contains(&database)
-            && self.statements[since..].iter().any(|other| self.branch(*other).is_some())
     }
 }

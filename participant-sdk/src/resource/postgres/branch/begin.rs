@@ -16,31 +16,29 @@ use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_timers::sdk::ABANDONED_GRACE;
 use tokio::time::timeout;
 
-use super::guard::{CURSOR, Cursor, Guard};
+use super::guard::{CURSOR, Cursor, Guard, send_ahead};
 use super::held::Ended;
 use super::opening::{Opening, READ_ONLY_PART, lock_timeout};
 use super::rollback::PlainRollback;
-use super::server_wait::{Watcher, wait_sql};
 use super::settings::{Before, Usual};
 use super::then::Then;
 use crate::context::Context;
 use crate::resource::ages::Age;
-use crate::resource::database::{Local, WaitSender};
+use crate::resource::database::Local;
 use crate::resource::errors::{BranchError, describe};
 use crate::resource::limits::{bounded, limited};
 use crate::resource::options::{BeginOptions, Isolation};
 use crate::resource::pool::{self, Doubtful, InTransaction};
 use crate::resource::postgres::declared::statement::Statement;
-use crate::resource::postgres::driver::{Message, Pooled, Session, clear_the_way};
+use crate::resource::postgres::driver::{Message, Pooled, Session};
 use crate::resource::postgres::owned::facts_of;
 use crate::resource::postgres::owned::statements::Facts;
 use crate::resource::postgres::sessions::sql::{Sql, abort_reason, code, one_row, run};
 use crate::resource::postgres::state::Inner;
-use crate::resource::waiting::ahead::send_ahead;
 
-/// Asks whether the current transaction has written anything, and whether it is read-only.
-const AFTER_READER: &str =
-    "SELECT (pg_current_xact_id_if_assigned() IS NOT NULL)::text, current_setting('transaction_read_only')";
+/// Asks whether the current transaction has written anything, whether it is read-only, and for its level.
+const AFTER_READER: &str = "SELECT (pg_current_xact_id_if_assigned() IS NOT NULL)::text, \
+    current_setting('transaction_read_only'), current_setting('transaction_isolation')";
 
 /// An open local transaction. It is rolled back when dropped.
 #[derive(Debug)]
@@ -77,22 +75,16 @@ pub(crate) struct LocalTransaction {
     /// Whether the message that began the transaction has also found that no branch is prepared in the database. See
     /// [`Local::found_none_prepared`].
     found_none_prepared: bool,
-    /// The state of the commands that are sent ahead of the service's statements. It is behind a mutex, because some
-    /// drivers run statements through a shared reference to the connection.
-    ahead: Arc<Mutex<Ahead>>,
+    /// It is behind a mutex, because some drivers run statements through a shared reference to the connection.
+    ahead: Mutex<Ahead>,
     user: Option<Context>,
     _age: Age,
 }
 
-/// Tracks the commands that Pactum sends ahead of the service's statements: the guard cursor, and the wait until other
-/// transactions' commits are visible.
+/// Tracks the guard cursor, which Pactum sends ahead of the service's statements.
 #[derive(Debug)]
 struct Ahead {
     cursor: Cursor,
-    /// The commands that have set the transaction up. They are kept only while the transaction has taken no snapshot and run
-    /// nothing else, because until then it can be restarted by sending them again.
-    untouched_since: Option<Sql>,
-    watcher: Option<Watcher>,
     /// Whether the service may have run a statement.
     was_used: bool,
     /// Whether it began its work on a raw connection, so that the guard cursor has taken the snapshot.
@@ -134,6 +126,7 @@ impl LocalTransaction {
         }
 
         self.options.may_write_later = !row.is(1, "on");
+        self.keeps_snapshot = !row.is(2, "read committed");
         self.release_part().await?;
         (self.is_unchecked_reader, self.in_part) = (false, true);
         self.send(Sql::default().text("SAVEPOINT pactum_part").text(READ_ONLY_PART), DOING).await
@@ -170,71 +163,6 @@ impl LocalTransaction {
         }
     }
 
-    /// Sends the [catch-up wait](super::server_wait) ahead of the service's next statement, so that the server holds
-    /// the statement back until other transactions' commits are visible. Returns false if the driver cannot send a
-    /// command without awaiting it.
-    pub(crate) fn send_wait(&mut self, watch: impl FnOnce(&PreparedName) -> Watcher) -> bool {
-        let limit = self.statement_time_max();
-        let connection = self.session.connection();
-        if !connection.sends_at_once() || !connection.clear_the_way(limit) {
-            return false;
-        }
-        let commands = self.wait_commands(&self.ahead());
-        self.note_wait(&mut self.ahead(), watch);
-        send_ahead(self.session().execute(&commands))
-    }
-
-    /// Like `send_wait`, for drivers that run statements through a shared reference.
-    pub(crate) fn send_wait_shared(&self, watch: impl FnOnce(&PreparedName) -> Watcher) -> bool {
-        let (connection, mut ahead) = (self.session.connection_ref(), self.ahead());
-        let commands = self.wait_commands(&ahead);
-        let Some(sending) = connection.execute_shared(&commands).filter(|_| connection.sends_at_once())
-        else {
-            return false;
-        };
-        self.note_wait(&mut ahead, watch);
-        send_ahead(sending)
-    }
-
-    /// Like `send_wait`, for a bare connection of sqlx on which the transaction has already run a statement.
-    pub(in crate::resource::postgres) fn wait_sender(&self, inner: Arc<Inner>) -> WaitSender<Inner> {
-        let (name, ahead, limit) = (self.name.clone(), Arc::clone(&self.ahead), self.statement_time_max());
-        let commands = wait_sql(limit, self.owned_session().is_some());
-        Box::new(move |connection, context, used| {
-            let is_clear = clear_the_way(connection, limit);
-            if is_clear {
-                ahead.lock().unwrap_or_else(PoisonError::into_inner).watcher =
-                    Some(Watcher::start(&inner, &name, context, used));
-            }
-            is_clear && send_ahead(connection.execute(&commands))
-        })
-    }
-
-    /// Builds the SQL that waits for other transactions' commits, and the commands that must follow it. They form a
-    /// single message, because sqlx does not send a second message before the first one is answered.
-    fn wait_commands(&self, ahead: &Ahead) -> String {
-        let wait = wait_sql(self.statement_time_max(), self.owned_session().is_some());
-        let mut commands = vec![wait.as_str()];
-        // The wait takes the transaction's snapshot before the awaited commits are visible. So if the transaction has
-        // done nothing yet, restart it after the wait to get a fresh snapshot.
-        if let Some(set_up) = &ahead.untouched_since {
-            // Release the savepoint of a read-only part first. Otherwise the chained transaction would be read-only
-            // too.
-            commands.extend(self.in_part.then_some("RELEASE pactum_part"));
-            commands.extend(["ROLLBACK AND CHAIN", set_up.as_str()]);
-        }
-        commands.extend(self.is_guard_due(ahead).then_some(CURSOR));
-        commands.join("; ")
-    }
-
-    fn note_wait(&self, ahead: &mut Ahead, watch: impl FnOnce(&PreparedName) -> Watcher) {
-        if self.is_guard_due(ahead) {
-            ahead.cursor = Cursor::InPart;
-        }
-        ahead.untouched_since = None;
-        ahead.watcher = Some(watch(&self.name));
-    }
-
     fn is_guard_due(&self, ahead: &Ahead) -> bool {
         self.needs_cursor() && ahead.cursor == Cursor::Due
     }
@@ -245,7 +173,12 @@ impl LocalTransaction {
 
     /// The connection, for Pactum's own statements. Unlike `connection`, this does not declare the guard cursor.
     pub(crate) fn session(&mut self) -> &mut dyn Session {
-        self.ahead().untouched_since = None;
+        &mut **self.session.connection()
+    }
+
+    /// The connection, for the state that its driver keeps.
+    #[cfg(feature = "diesel")]
+    pub(in crate::resource::postgres) fn pooled(&mut self) -> &mut dyn Pooled {
         &mut **self.session.connection()
     }
 
@@ -387,10 +320,6 @@ impl Local for LocalTransaction {
         Ok(self.options.may_write())
     }
 
-    fn is_interrupted(&mut self) -> bool {
-        self.session.connection().is_interrupted()
-    }
-
     /// Ends the current part of the service's work. This releases the part's savepoint, because Pactum may next write a
     /// marker row (its record of the commit), which must not belong to a subtransaction.
     async fn end_part(&mut self) -> Result<(), AbortReason> {
@@ -434,6 +363,10 @@ impl Local for LocalTransaction {
         self.ahead().cursor != Cursor::Due
     }
 
+    fn guards_first_statement(&self) -> bool {
+        self.keeps_snapshot && self.needs_cursor() && !self.ahead().was_used
+    }
+
     fn connection(&mut self) -> &mut Box<dyn Pooled> {
         {
             let mut ahead = self.ahead();
@@ -444,10 +377,7 @@ impl Local for LocalTransaction {
     }
 
     fn connection_for_seen(&mut self) -> &mut Box<dyn Pooled> {
-        {
-            let mut ahead = self.ahead();
-            (ahead.untouched_since, ahead.was_used) = (None, true);
-        }
+        self.ahead().was_used = true;
         self.session.connection()
     }
 
@@ -456,7 +386,7 @@ impl Local for LocalTransaction {
         // Hold the lock until the guard cursor is sent, so that no other thread's statement can run before it.
         let mut ahead = self.ahead();
         ahead.is_cursor_first |= !ahead.was_used;
-        (ahead.untouched_since, ahead.was_used) = (None, true);
+        ahead.was_used = true;
         if self.is_guard_due(&ahead)
             && let Some(command) = connection.execute_shared(CURSOR)
         {
@@ -517,7 +447,6 @@ pub(crate) async fn begin_on(
     let sending = open(&inner.usual, &mut **beginning.session(), opening, before);
     let message = match timeout(left.saturating_add(ABANDONED_GRACE.get()), sending).await {
         Ok(Ok(Opened { before, found_none_prepared })) => {
-            let set_up = (!options.sees_statements).then(|| opening.set_up(before));
             let how = PlainRollback {
                 pool: inner.pool.clone(),
                 monitoring: inner.monitoring().clone(),
@@ -544,13 +473,11 @@ pub(crate) async fn begin_on(
                 in_part: options.is_shared_reader() && !options.is_checked_later,
                 is_unchecked_reader: options.is_checked_later,
                 is_guarded_reader,
-                ahead: Arc::new(Mutex::new(Ahead {
+                ahead: Mutex::new(Ahead {
                     cursor: if with_cursor { Cursor::Settled } else { Cursor::Due },
-                    untouched_since: set_up.filter(|_| !with_cursor),
-                    watcher: None,
                     was_used: false,
                     is_cursor_first: false,
-                })),
+                }),
                 user: None,
                 _age: age,
             });

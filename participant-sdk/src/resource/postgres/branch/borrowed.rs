@@ -1,7 +1,6 @@
 //! The branch of a PostgreSQL database that a service works on.
 
 use std::fmt;
-use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
@@ -11,12 +10,13 @@ use sqlx::PgPool;
 use super::begin::LocalTransaction;
 use super::probe::Probe;
 use crate::context::Context;
+use crate::context::loans::Watch;
 use crate::resource::branch::Branch;
 use crate::resource::errors::BranchError;
 use crate::resource::handle::PostgresHandle;
 use crate::resource::options::BeginOptions;
 use crate::resource::postgres::PostgresResource;
-use crate::resource::postgres::driver::Driver;
+use crate::resource::postgres::driver::{BranchConnection, Driver, Lending};
 use crate::resource::postgres::state::Inner;
 use crate::resource::transaction_view::TransactionView;
 use crate::session::resource::BranchContext;
@@ -69,7 +69,7 @@ impl<D: Driver> PostgresResource<D> {
         context: &Context,
         options: BeginOptions,
     ) -> Result<PostgresBranch<D>, BranchError> {
-        begin(&self.inner, context, options).await.map(|branch| PostgresBranch(branch, PhantomData))
+        begin(&self.inner, context, options).await.map(BranchConnection::new).map(PostgresBranch)
     }
 
     /// Begins a branch that no coordinator knows.
@@ -78,12 +78,13 @@ impl<D: Driver> PostgresResource<D> {
         branch: &BranchContext,
         options: BeginOptions,
     ) -> Result<PostgresBranch<D>, BranchError> {
-        Branch::open(&self.inner, branch, options).await.map(|branch| PostgresBranch(branch, PhantomData))
+        Branch::open(&self.inner, branch, options).await.map(BranchConnection::new).map(PostgresBranch)
     }
 }
 
-/// The open local transaction of one branch. It derefs to the connection of its [driver](crate::resource::postgres::driver), by default
-/// to [`sqlx::PgConnection`]. Do the branch's work on it, then call [`enlist`](Self::enlist).
+/// The open local transaction of one branch. Use it as a connection of its [driver](crate::resource::postgres::driver), as in
+/// `query.execute(&mut *branch)`. Then call [`enlist`](Self::enlist). Code that needs the driver's own type, such as
+/// `&mut PgConnection`, gets the [raw connection](BranchConnection::raw).
 ///
 /// If you drop a branch without `enlist`, it is rolled back and the whole transaction aborts. The reason names
 /// this resource. Call [`leave`](Self::leave) if the transaction should commit without this branch. A
@@ -97,7 +98,7 @@ impl<D: Driver> PostgresResource<D> {
 /// If the future of a nested begin is dropped half-way,
 /// sqlx 0.9 rolls back the whole local transaction. Drop the branch in that case; it votes no.
 #[must_use = "a branch that is dropped without enlist or leave aborts its transaction"]
-pub struct PostgresBranch<D = PgPool>(Branch<Inner>, PhantomData<fn() -> D>);
+pub struct PostgresBranch<D = PgPool>(pub(in crate::resource::postgres) BranchConnection<D>);
 
 impl<D: Driver> PostgresBranch<D> {
     /// Adds the finished work to the global transaction, which then commits or rolls it back. Checks with the
@@ -109,25 +110,25 @@ impl<D: Driver> PostgresBranch<D> {
     /// The local transaction had failed or was ended by hand, or the global transaction has ended. The work is
     /// rolled back, and the global transaction cannot commit.
     pub async fn enlist(self) -> Result<(), BranchError> {
-        enlist(self.0).await
+        enlist(self.0.0).await
     }
 
     /// Rolls the work back and takes it out of the global transaction, which may commit without it. Work of earlier
     /// branches that this one has continued stays.
     pub async fn leave(self) {
-        leave(self.0).await;
+        leave(self.0.0).await;
     }
 
     /// The open local transaction, for a statement that the service has asked for.
-    pub(crate) fn local(&mut self) -> &mut LocalTransaction {
-        self.0.turn_to()
+    pub(crate) fn for_statement(&mut self) -> (&mut LocalTransaction, Watch) {
+        self.0.0.for_statement()
     }
 
     /// Enlists the work without checking it.
     pub(crate) fn hold_unseen(self, xid: Option<u64>) {
         // Any values will do: if the branch wrongly got a yes vote, the test would notice.
         let server = Some((String::from("1"), String::from("00000001")));
-        self.0.hold_unseen(Probe { xid, server, ..Probe::default() });
+        self.0.0.hold_unseen(Probe { xid, server, ..Probe::default() });
     }
 }
 
@@ -138,7 +139,7 @@ impl PostgresBranch {
     /// # Errors
     /// The local transaction has failed, or its connection is lost.
     pub async fn as_transaction(&mut self) -> Result<TransactionView<'_, sqlx::Postgres>, sqlx::Error> {
-        self.0.view().await
+        self.0.0.view().await
     }
 }
 
@@ -161,16 +162,16 @@ fn leave(branch: Branch<Inner>) -> BoxFuture<'static, ()> {
 }
 
 impl<D: Driver> Deref for PostgresBranch<D> {
-    type Target = <D::Pooled as Deref>::Target;
+    type Target = <D::Lending as Lending<D>>::Target;
 
     fn deref(&self) -> &Self::Target {
-        D::shared_connection(&**self.0)
+        D::Lending::lend(&self.0)
     }
 }
 
 impl<D: Driver> DerefMut for PostgresBranch<D> {
     fn deref_mut(&mut self) -> &mut Self::Target {
-        D::connection(&mut **self.0)
+        D::Lending::lend_mut(&mut self.0)
     }
 }
 

@@ -12,7 +12,9 @@
 //!   it. A rollback undoes that reset. An [owned](crate::resource::postgres::owned) session keeps that default all the
 //!   time. This guard takes no snapshot, and each branch gets it, because a handle can lend its connection later.
 
+use futures::FutureExt as _;
 use pactum_core::id::PreparedName;
+use tokio::task::unconstrained;
 
 use super::settings::Before;
 use super::then::Then;
@@ -33,6 +35,11 @@ pub(crate) use writes_by_default;
 /// Declares the guard cursor.
 pub(crate) const CURSOR: &str = "DECLARE pactum_guard NO SCROLL CURSOR WITH HOLD FOR \
     SELECT current_setting('pactum: do not commit here, inside a global transaction; use a savepoint')";
+
+/// Sends a command by polling its future once. The driver reads and discards the answer before the next statement.
+pub(super) fn send_ahead(command: impl Future) {
+    unconstrained(command).now_or_never();
+}
 
 /// The state of the guard cursor in a local transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -75,7 +75,7 @@ impl Opening<'_> {
     }
 
     /// The commands in the branch's own transaction.
-    pub(super) fn set_up(self, before: Before) -> Sql {
+    fn set_up(self, before: Before) -> Sql {
         // `pg_stat_statements` may keep an entry for each value of a `SET`.
         let sql = Sql::default();
         let sql = if before.may_pause_tracking { sql.text(PAUSE).text("; ") } else { sql };

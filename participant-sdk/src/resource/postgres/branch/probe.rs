@@ -227,7 +227,7 @@ SELECT EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE pid = pg_backend_pi
 
 /// The guard cursor of a raw connection takes the snapshot (`guard.rs`).
 const SNAPSHOT_BEFORE_LOCK: &str = "under REPEATABLE READ, a raw connection may have taken its snapshot before a lock that should \
-    guard it: use a handle, or begin it after the work in other databases and use no table lock";
+    guard it: use a handle, or hold it during no other work and use no table lock";
 
 /// Checks a local transaction whose work is done, and finds its xid. If it cannot be prepared, this fails
 /// now, and not only at Prepare.

@@ -3,24 +3,26 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use futures::{FutureExt as _, TryFutureExt as _};
 use pactum_core::coordinator::Operation;
 use pactum_core::id::PreparedName;
-use pactum_core::vote::AbortReason;
+use pactum_core::vote::{AbortKind, AbortReason};
 
 use super::in_transaction::run_declared;
 use super::statement::Statement;
-use super::{Key, Statements};
+use super::{Key, Statements, Wait};
 use crate::context::Context;
+use crate::context::sightings::Used;
 use crate::participant::Enlister;
 use crate::resource::branch::Branch;
-use crate::resource::database::Database as _;
+use crate::resource::database::{Database as _, Local as _, give_up};
 use crate::resource::errors::BranchError;
 use crate::resource::options::BeginOptions;
 use crate::resource::postgres::PostgresResource;
 use crate::resource::postgres::driver::Driver;
 use crate::resource::postgres::state::{Handler, Inner};
 use crate::resource::turn::Purpose;
-use crate::resource::waiting::in_transaction::catch_up;
+use crate::resource::waiting::in_transaction::{catch_up, wait};
 
 impl<D: Driver> PostgresResource<D> {
     /// Adds statements that run when the transaction commits, all of them in one branch. This is the fastest way to
@@ -51,8 +53,10 @@ impl<D: Driver> PostgresResource<D> {
     /// and has their locks, so they are only faster as the application's last work. They run before the next `begin` or call. In
     /// a called service, while you hold another branch, and with the hooks described below, they run at once.
     ///
-    /// At the commit, the statements of several databases run one database after the other, in the order of the resources' names. So
-    /// transactions that use only `at_commit` cause no deadlock across databases, in whatever order they call it.
+    /// At the commit, the statements of several databases run one database after the other, in the order of these calls, so
+    /// a lock in one guards the later ones. That is fastest if you call the resources in the order of their names. Otherwise the
+    /// earlier statements run at once. A transaction [without the waiting rule](crate::application::Begin::without_waiting_rule) is
+    /// sorted by the names instead, and so is in no deadlock across databases with others like it.
     ///
     /// If the hooks of your pool send statements (`before_acquire`, `after_release`), for example to set a tenant's
     /// `search_path`, the first call of a transaction takes a connection with these hooks. The statements then run on
@@ -82,21 +86,30 @@ fn declare<'a>(
         if enlister.is_draining() {
             return Err(BranchError::NotEnlisted(enlister.refuse_in_drain(&inner.name)));
         }
-        context.note_task();
+        context.refuse_unknown_task().map_err(BranchError::Ended)?;
+        context.keep_order_before(&inner.name).await;
         if may_wait(inner, context).await? {
             catch_up(inner, context).await?;
             let key = enlist(inner, context, &enlister).await?;
             let resource = Arc::clone(inner);
             let run = Box::new(move |context| run_waiting(resource, context));
-            let add = || inner.declared.add(&key, std::mem::take(&mut statements));
+            let wait = wait_at_vote(inner, context);
+            let add = || inner.declared.add(&key, std::mem::take(&mut statements), wait);
             if let Some(is_open) = context.let_statements_wait(&inner.name, run, add) {
                 return is_open.then_some(()).ok_or_else(BranchError::ended);
             }
         }
-        Box::pin(run_now(Purpose::Work, inner, context, || statements)).await?;
+        Box::pin(run_now(Purpose::Declared, inner, context, || statements)).await?;
         context.catch_up_where_held().await;
         Ok(())
     })
+}
+
+/// The wait that statements need at the vote, if those of another database run before them.
+fn wait_at_vote(inner: &Arc<Inner>, context: &Context) -> Option<Wait> {
+    let databases = Some(context.statements_before(&inner.name)).filter(|earlier| !earlier.is_empty())?;
+    let waiting = wait(Arc::clone(inner), context, Used { databases, services: None });
+    Some(waiting.map_err(|error| error.reason(AbortKind::LocalFailure)).boxed().shared())
 }
 
 /// Whether the statements could run at the vote, with the same effect as now.
@@ -139,12 +152,14 @@ async fn run_now(
     let local = branch.local_for_statements();
     local.declared = statements();
     if !local.declared.is_empty() {
-        context.note_statements_run(local.name.branch);
+        // They take the snapshot.
+        local.connection_for_seen();
     }
     match run_declared(local).await {
         Ok(()) => branch.keep(),
         Err(reason) => branch.fail(reason).await,
     }
+    context.note_use(&inner.name);
     Ok(())
 }
 
@@ -184,6 +199,23 @@ async fn enlist(inner: &Arc<Inner>, context: &Context, enlister: &Enlister) -> R
 }
 
 impl Inner {
+    /// Catches up for the statements that run at this vote, unless their own message can do that (`execute.rs`).
+    ///
+    /// # Errors
+    /// The branch must vote no, and has ended.
+    pub(crate) async fn catch_up_for_statements(&self, name: &PreparedName) -> Result<(), AbortReason> {
+        let Some(wait) = self.declared.wait_of(name.id).filter(|_| self.begun.open(name.id).has_writer)
+        else {
+            return Ok(());
+        };
+        let waited = wait.await;
+        if waited.is_err() {
+            self.declared.take(name);
+            Box::pin(give_up(self, name)).await;
+        }
+        waited
+    }
+
     /// Takes the statements that a branch runs alone at its vote.
     fn gather(&self, name: &PreparedName) -> Option<Statements> {
         self.declared.gather(name, |take| {
@@ -212,7 +244,7 @@ impl Inner {
         match handler? {
             Handler::Statements(make) => {
                 let list = make(&operation.payload).map_err(|no| no.reason().clone());
-                Some(list.map(|list| Statements { list, connection: None }))
+                Some(list.map(|list| Statements { list, ..Statements::default() }))
             }
             Handler::Work(_) => None,
         }

@@ -13,7 +13,7 @@
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::vote::{AbortKind, AbortReason, Evidence};
 use pactum_guards::last_branch::{Insert, LastBranch, Reservation};
@@ -23,9 +23,9 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::in_transaction;
 use super::plans::{Message, Plans, may_be_outdated};
-use super::session_state::{OWN_STATEMENTS, RESET};
+use super::session_state::{HAS_PREPARED, OWN_STATEMENTS, RESET};
 use super::statement::Statement;
-use super::{Statements, check_values};
+use super::{Statements, Wait, check_values};
 use crate::resource::ages::Age;
 use crate::resource::ending::{self, Phase2 as _};
 use crate::resource::limits::{bounded, prompt};
@@ -54,12 +54,13 @@ pub(crate) async fn prepare(
     statements: Statements,
     may_be_last: bool,
 ) -> Result<Prepared, AbortReason> {
-    let Statements { list, connection } = statements;
+    let Statements { list, connection, wait } = statements;
     check_values(&list)?;
     if list.is_empty() {
         return Ok(Prepared::ReadOnly);
     }
     if connection.is_some() || !inner.own_is_like_pool {
+        OptionFuture::from(wait).await.transpose()?;
         let open = Box::pin(in_transaction::work(inner, branch, connection, list)).await?;
         let room = if inner.own_is_like_pool { inner.last_sessions() } else { inner.last_connections() };
         return Box::pin(crate::resource::postgres::branch::prepare::prepare(
@@ -73,9 +74,9 @@ pub(crate) async fn prepare(
     let (turn, room) = (inner.declared.turns.take(branch).await?, inner.last_sessions());
     let permit = may_be_last.then(|| room.take()).flatten();
     let was_full = may_be_last && permit.is_none();
-    let vote = match on_own_session(inner, branch, &list, permit).await {
+    let vote = match on_own_session(inner, branch, &list, wait.as_ref(), permit).await {
         Err(reason) if was_full && room.lift_for(&reason) => {
-            Box::pin(on_own_session(inner, branch, &list, room.take())).await
+            Box::pin(on_own_session(inner, branch, &list, wait.as_ref(), room.take())).await
         }
         vote => vote,
     };
@@ -90,6 +91,7 @@ async fn on_own_session(
     inner: &Inner,
     branch: &BranchContext,
     list: &[Statement],
+    wait: Option<&Wait>,
     permit: Option<OwnedSemaphorePermit>,
 ) -> Result<Prepared, AbortReason> {
     let end = |sql| {
@@ -101,14 +103,14 @@ async fn on_own_session(
     };
     let tried = match permit.and_then(|permit| Trial::new(inner, branch, permit)) {
         None => None,
-        Some(trial) => match Box::pin(trial.run(inner, branch, list, end(Sql::default()))).await? {
+        Some(trial) => match Box::pin(trial.run(inner, branch, list, wait, end(Sql::default()))).await? {
             ControlFlow::Break(vote) => return Ok(vote),
             ControlFlow::Continue(prepared) => prepared,
         },
     };
     let Worked { session, mut answers, wrong } = match tried {
         Some(prepared) => prepared,
-        None => work(inner, branch, list, end).await?,
+        None => work(inner, branch, list, wait, end).await?,
     };
     let evidence = session.evidence(&answers);
     let warning = answers.warning.take();
@@ -156,14 +158,15 @@ async fn commit_now(
     branch: &BranchContext,
     statements: Statements,
 ) -> Result<(), AbortReason> {
-    let Statements { list, connection } = statements;
+    // A single branch follows no other.
+    let Statements { list, connection, .. } = statements;
     check_values(&list)?;
     if connection.is_some() || !inner.own_is_like_pool {
         let open = Box::pin(in_transaction::work(inner, branch, connection, list)).await?;
         return Box::pin(inner.commit_open(&branch.name, open)).await;
     }
     // A warning is one of the statements', since nothing was committed yet.
-    let Worked { mut session, wrong, .. } = work(inner, branch, &list, |sql| sql).await?;
+    let Worked { mut session, wrong, .. } = work(inner, branch, &list, None, |sql| sql).await?;
     if let Some(reason) = wrong {
         session.roll_back().await;
         return Err(reason);
@@ -202,6 +205,7 @@ impl Trial {
         inner: &Inner,
         branch: &BranchContext,
         statements: &[Statement],
+        wait: Option<&Wait>,
         prepare: Sql,
     ) -> Result<ControlFlow<Prepared, Option<Worked>>, AbortReason> {
         // While it waits, only its name shows who holds its locks.
@@ -209,7 +213,7 @@ impl Trial {
             let sql = last::hold(sql, branch).text("; SET LOCAL application_name = '");
             sql.splice(&SessionName::new(&branch.name)).text("'; EXECUTE pactum_last")
         };
-        let Worked { mut session, answers, wrong } = work(inner, branch, statements, end).await?;
+        let Worked { mut session, answers, wrong } = work(inner, branch, statements, wait, end).await?;
         if let Some(reason) = wrong {
             session.roll_back().await;
             return Err(reason);
@@ -290,15 +294,32 @@ struct Worked {
 
 /// Sends the statements, and what `end` adds. Sends them again if the server has refused the message, and so rolled it
 /// back, for a reason that can pass.
+///
+/// There is nothing to `wait` for in a database without prepared branches. If that is likely, the message itself checks it, and fails
+/// otherwise. Above READ COMMITTED it cannot, because the check would take the snapshot.
 async fn work(
     inner: &Inner,
     branch: &BranchContext,
     statements: &[Statement],
+    wait: Option<&Wait>,
     end: impl Fn(Sql) -> Sql,
 ) -> Result<Worked, AbortReason> {
     let (mut is_outdated, mut crowded_since) = (false, None);
     loop {
         let mut session = Session::take(inner, branch).await?;
+        let mut looks = false;
+        if let Some(wait) = wait.filter(|wait| wait.peek().is_none()) {
+            looks = !(inner.declared.separate_waits.are_due()
+                || session.control.known().statements.keeps_snapshot);
+            if !looks {
+                // The session is unused, and goes back to its pool if the wait fails.
+                if let Err(reason) = wait.clone().await {
+                    session.release();
+                    return Err(reason);
+                }
+                inner.declared.separate_waits.note(inner.backlog.was_empty());
+            }
+        }
         if is_outdated {
             session.forget().await?;
         }
@@ -309,6 +330,8 @@ async fn work(
         }
         let state = &mut session.control.working().1.statements;
         let message = state.message(branch).command(|sql| sql.text("BEGIN"));
+        let look = |sql: Sql| sql.text("EXECUTE pactum_look(").splice(&state.database).text(")");
+        let message = if looks { message.command(look) } else { message };
         // Any statement may publish a message, also by a trigger. The outbox keeps this name with it.
         let message =
             message.command(|sql| sql.text("SET LOCAL pactum.branch = '").splice(&branch.name).text("'"));
@@ -321,6 +344,10 @@ async fn work(
             Err(error) => error,
         };
         Box::pin(session.undo(inner, branch, &error)).await;
+        if looks && names(&error, HAS_PREPARED) {
+            inner.declared.separate_waits.note(false);
+            continue;
+        }
         if known > 0 && may_be_outdated(&error) {
             is_outdated = true;
             continue;

@@ -16,12 +16,25 @@ use crate::session::resource::BranchContext;
 pub(crate) struct Known {
     /// The server's system identifier and timeline, which cannot change while a session can write.
     pub(crate) server: (String, String),
+    /// The OID of its database.
+    pub(crate) database: u32,
+    /// Whether its default isolation level is above READ COMMITTED.
+    pub(crate) keeps_snapshot: bool,
     /// The service's time limits.
     usual: Limits,
     /// The time limits that the session has now.
     pub(crate) limits: Option<Limits>,
     pub(crate) plans: Plans,
 }
+
+/// The error of `pactum_look` quotes this. The statement reads no table, whose lock the prepared transaction would keep.
+macro_rules! has_prepared {
+    () => {
+        "pactum: harmless, these statements first wait for other commits"
+    };
+}
+
+pub(crate) const HAS_PREPARED: &str = has_prepared!();
 
 /// Leaves only our own statements prepared.
 macro_rules! own_statements {
@@ -36,7 +49,10 @@ macro_rules! own_statements {
             "::text, current_user::text, ",
             parsed_at!(),
             "::text, EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable)::text",
-            "; PREPARE pactum_position AS SELECT pg_catalog.pg_current_wal_flush_lsn()"
+            "; PREPARE pactum_look (oid) AS SELECT WHERE CASE WHEN EXISTS (SELECT FROM pg_catalog.pg_prepared_xact() \
+             WHERE starts_with(gid, 'pactum:') AND dbid = $1) THEN set_config('",
+            has_prepared!(),
+            "', '', true) IS NULL END; PREPARE pactum_position AS SELECT pg_catalog.pg_current_wal_flush_lsn()"
         )
     };
 }
@@ -51,7 +67,8 @@ const IDLE_MAX: u32 = 10_000;
 pub(crate) const SET_UP: &str = concat!(
     own_statements!(),
     "; SELECT (pg_control_system()).system_identifier::text, substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), \
-              current_setting('client_encoding'), ",
+              current_setting('client_encoding'), current_setting('default_transaction_isolation'), \
+              (SELECT oid::text FROM pg_catalog.pg_database WHERE datname = current_database()), ",
     session_limits!()
 );
 
@@ -70,7 +87,8 @@ impl Known {
             ));
         }
         let server = (row.get(0)?, row.get(1)?);
-        Ok(Self { server, usual: Limits::read(row, 3)?, ..Self::default() })
+        let (keeps_snapshot, database) = (!row.is(3, "read committed"), row.get(4)?);
+        Ok(Self { server, database, keeps_snapshot, usual: Limits::read(row, 5)?, ..Self::default() })
     }
 
     /// Whether the session should not be used again.

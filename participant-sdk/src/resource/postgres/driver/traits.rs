@@ -5,11 +5,11 @@ use std::future::Future;
 use std::ops::{Deref, DerefMut};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 
 use super::error::SqlError;
+use super::lending::Lending;
 use super::message::{Answer, Message, Row};
 use crate::resource::pool::{Closable, PoolStatus, Source};
 
@@ -18,8 +18,13 @@ pub type SqlFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, SqlError>> + S
 
 /// A pool of connections to PostgreSQL, on which a service does its work.
 pub trait Driver: Send + Sync + 'static {
-    /// One of its connections. The service gets what this derefs to.
+    /// One of its connections. What this derefs to is the *raw* connection.
     type Pooled: Pooled + DerefMut;
+
+    /// What a branch derefs to. Write [`Raw`](super::Raw).
+    type Lending: Lending<Self>
+    where
+        Self: Sized;
 
     /// Takes a connection that is outside of any transaction. The future may be dropped at any time.
     fn take(&self) -> SqlFuture<'_, Self::Pooled>;
@@ -80,15 +85,8 @@ pub trait Pooled: Session + Any + Sync {
 
     /// Whether [`execute`](Session::execute) sends its commands when it is first polled, and the connection skips their answer if
     /// the future is then dropped. The guard against `COMMIT` then takes no snapshot until the service borrows the connection.
-    /// Without this, a transaction [catches up](crate::catch_up) only at a `begin` and after a call, and not at a borrow.
     fn sends_at_once(&self) -> bool {
         false
-    }
-
-    /// Makes sure that the next command is [sent at once](Self::sends_at_once), within this time. Write this if the library first
-    /// reads the answers to earlier statements. Returns false if some are still missing.
-    fn clear_the_way(&mut self, _limit: Duration) -> bool {
-        true
     }
 
     /// The same as [`execute`](Session::execute). A connection that [sends at once](Self::sends_at_once) must have this if a

@@ -2,6 +2,8 @@
 //!
 //! Diesel shows neither warnings nor the rows of the simple protocol, so messages are run in steps.
 
+mod statements;
+
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 
@@ -24,6 +26,7 @@ use crate::resource::pool::PoolStatus;
 
 impl Driver for Pool<AsyncPgConnection> {
     type Pooled = Taken;
+    type Lending = super::Seen;
 
     fn take(&self) -> SqlFuture<'_, Taken> {
         Box::pin(async { self.get().await.map(Taken).map_err(SqlError::lost) })

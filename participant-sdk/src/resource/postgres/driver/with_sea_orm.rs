@@ -4,6 +4,8 @@
 //! when it is dropped, and hides its connection. So its own transaction is ended at once, and an empty one is begun
 //! before it is dropped.
 
+pub(super) mod statements;
+
 use std::error::Error;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -26,6 +28,7 @@ const IDLE: Duration = Duration::from_millis(20);
 /// Its methods panic unless it is connected to PostgreSQL. [`Pactum::sea_orm`](crate::Pactum::sea_orm) checks that.
 impl Driver for DatabaseConnection {
     type Pooled = Taken;
+    type Lending = super::Seen;
 
     fn take(&self) -> SqlFuture<'_, Taken> {
         Box::pin(async {

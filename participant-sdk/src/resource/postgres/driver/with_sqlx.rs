@@ -1,7 +1,6 @@
 //! The adapter for sqlx.
 
 use std::any::Any;
-use std::time::Duration;
 
 use futures::{FutureExt as _, TryStreamExt as _};
 use sqlx::pool::PoolConnection;
@@ -17,10 +16,13 @@ use super::traits::{Driver, OF_DRIVER, Pooled, Session, SqlFuture};
 use crate::resource::pool::{Closable, PoolStatus, Source, again_if_moved};
 use crate::resource::postgres::owned::OwnedSession;
 use crate::resource::postgres::sessions::notices;
-use crate::resource::waiting::ahead;
 
 impl Driver for PgPool {
     type Pooled = PoolConnection<Postgres>;
+    #[cfg(feature = "executor")]
+    type Lending = super::Seen;
+    #[cfg(not(feature = "executor"))]
+    type Lending = super::Raw;
 
     fn take(&self) -> SqlFuture<'_, Self::Pooled> {
         Box::pin(async { Ok(again_if_moved(self, || self.acquire()).await?) })
@@ -52,6 +54,9 @@ impl Driver for PgPool {
     }
 }
 
+#[cfg(feature = "executor")]
+crate::resource::executor::branch_executor!(super::BranchConnection<PgPool>, Postgres);
+
 impl Pooled for PoolConnection<Postgres> {
     fn close(self: Box<Self>) {
         Closable::close(*self);
@@ -73,10 +78,6 @@ impl Pooled for PoolConnection<Postgres> {
 
     fn sends_at_once(&self) -> bool {
         true
-    }
-
-    fn clear_the_way(&mut self, limit: Duration) -> bool {
-        clear_the_way(self, limit)
     }
 
     fn queue_roll_back(&mut self) -> bool {
@@ -111,10 +112,6 @@ impl Pooled for OwnedSession {
         true
     }
 
-    fn clear_the_way(&mut self, limit: Duration) -> bool {
-        clear_the_way(self, limit)
-    }
-
     fn is_interrupted(&mut self) -> bool {
         is_interrupted(self)
     }
@@ -126,13 +123,6 @@ const LEAKED: &str = "a nested transaction was leaked";
 /// whole transaction, and not just a savepoint.
 pub(in crate::resource::postgres) fn is_outermost(connection: &PgConnection) -> bool {
     PgTransactionManager::get_transaction_depth(connection) == 1
-}
-
-pub(in crate::resource::postgres) fn clear_the_way(connection: &mut PgConnection, limit: Duration) -> bool {
-    // Skipping errors here loses nothing. A statement's error has already failed the transaction or its savepoint, and
-    // a broken connection stays broken.
-    let skip_answers = async { while let Err(sqlx::Error::Database(_)) = connection.flush().await {} };
-    ahead::clear_the_way(skip_answers, limit).is_some()
 }
 
 /// Whether the service has stopped waiting for a statement: its answer is still outstanding, or is an error that was

@@ -2,6 +2,8 @@
 //!
 //! Its notices go to the task that drives the connection, so warnings are not seen here.
 
+mod statements;
+
 use std::ops::{Deref, DerefMut};
 use std::pin::pin;
 
@@ -18,6 +20,7 @@ use crate::resource::pool::PoolStatus;
 
 impl Driver for Pool {
     type Pooled = Taken;
+    type Lending = super::Raw;
 
     fn take(&self) -> SqlFuture<'_, Taken> {
         Box::pin(async {

@@ -1,6 +1,7 @@
 //! Before its vote, a branch is checked with an SQL query. This module decides whether that check is sent in one
 //! message with the PREPARE, or in a round trip of its own. The single message is faster, but makes the server log an
-//! error if the branch is *unusual*, for example if it has changed nothing. See `vote.rs`.
+//! error if the branch is *unusual*, for example if it has changed nothing. See `vote.rs`. The statements of
+//! `at_commit` look for prepared branches in the same way.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -14,11 +15,11 @@ const USUAL_IN_A_ROW: u32 = 1000;
 pub(crate) struct SeparateChecks(AtomicU32);
 
 impl SeparateChecks {
-    pub(super) fn are_due(&self) -> bool {
+    pub(crate) fn are_due(&self) -> bool {
         self.0.load(Ordering::Relaxed) > 0
     }
 
-    pub(super) fn note(&self, is_usual: bool) {
+    pub(crate) fn note(&self, is_usual: bool) {
         let next = |left: u32| Some(if is_usual { left.saturating_sub(1) } else { USUAL_IN_A_ROW });
         self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, next).ok();
     }

@@ -15,10 +15,9 @@ use crate::resource::postgres::branch::marks::keys;
 use crate::resource::postgres::branch::probe::{durable_end, is_own_transaction};
 use crate::resource::postgres::branch::settings::{ASK, Before};
 use crate::resource::postgres::branch::then::unlock_all;
-use crate::resource::postgres::driver::Session as _;
 use crate::resource::postgres::recovery::evidence::ANCHOR_POSITION;
 use crate::resource::postgres::sessions::backend::Backend;
-use crate::resource::postgres::sessions::sql::{Literal, Sql, loop_in, run};
+use crate::resource::postgres::sessions::sql::{Literal, Sql, run};
 
 /// The facts that are read from an owned session once, when it is set up.
 #[derive(Debug)]
@@ -101,7 +100,6 @@ pub(crate) async fn set_up(connection: &mut PgConnection) -> Result<Facts, sqlx:
         .splice(&Literal(&role));
     let sql = sql.text(XID_OR_ERROR).text("; PREPARE pactum_position AS SELECT ").text(ANCHOR_POSITION);
     run(connection, sql.text(concat!("::text WHERE ", unlock_all!(), " IS NOT NULL; COMMIT"))).await?;
-    connection.execute(&format!("PREPARE pactum_wait AS {}", loop_in(&database))).await?;
 
     Ok(Facts { before, backend, role })
 }

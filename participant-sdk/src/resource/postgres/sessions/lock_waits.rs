@@ -135,6 +135,25 @@ pub(crate) async fn behind_prepared(inner: &Inner) -> Result<Vec<(i32, Gid)>, Ho
     Ok(direct.filter_map(|edge| Some((edge.session, edge.holder?.0))).collect())
 }
 
+/// The hook `cancel_waits_for`. Only the sessions of the resource's own login are touched.
+pub(crate) async fn cancel_behind(inner: &Inner, branches: &[PreparedName]) -> Result<(), HookError> {
+    const CANCEL_OWN: &str = "SELECT pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity \
+        WHERE pid = $1 AND usename = session_user AND wait_event_type = 'Lock'";
+    for (pid, gid) in behind_prepared(inner).await? {
+        if branches.iter().any(|name| name.id.gid == gid) {
+            let mut control = inner.monitoring().acquire().await?;
+            let cancelled = prompt(sqlx::query(CANCEL_OWN).bind(pid).execute(control.session())).await;
+            if control.conclude(cancelled, "cancelling a lock wait")?.rows_affected() > 0 {
+                tracing::warn!(
+                    resource = %inner.name, pid, transaction = %gid,
+                    "a statement was cancelled, since it needs a lock of a commit that waits for a service that is down: see `pactum tx show`"
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Reads the waits for locks and the full pools of all processes, and tells of this one's.
 async fn ask(
     session: &mut PgConnection,

@@ -102,11 +102,6 @@ macro_rules! conflicts {
 }
 pub(crate) use conflicts;
 
-/// The query that waits for prepared branches: see `server_wait.rs`. `database` is SQL for the OID of the current database.
-pub(crate) fn loop_in(database: &dyn fmt::Display) -> String {
-    format!(include_str!("../branch/server_wait.sql"), database = database)
-}
-
 /// Sends one simple-protocol message and returns the rows of all its statements, as text.
 pub(in crate::resource) async fn simple(
     connection: &mut PgConnection,

@@ -274,7 +274,8 @@ impl<D: Driver> PostgresBranch<D> {
     /// [`BranchError::Ended`] if the lease is lost, or could not be checked. The branch then votes no, and also if you drop
     /// the future.
     pub async fn check(&mut self, lease: &Lease) -> Result<(), BranchError> {
-        demand(self.local(), Statement::check(lease), NOT_LOCKED).await
+        let (local, watch) = self.for_statement();
+        watch.run(demand(local, Statement::check(lease), NOT_LOCKED)).await
     }
 }
 

@@ -84,7 +84,8 @@ impl<D: Driver> PostgresBranch<D> {
     /// [`BranchError::Ended`] with the reason. [`Pactum::atomic`](crate::Pactum::atomic) runs again after a
     /// timeout or a deadlock.
     pub async fn lock(&mut self, name: &str) -> Result<(), BranchError> {
-        demand(self.local(), Statement::lock(name), NOT_LOCKED).await
+        let (local, watch) = self.for_statement();
+        watch.run(demand(local, Statement::lock(name), NOT_LOCKED)).await
     }
 
     /// Takes a named lock like [`lock`](Self::lock), but together with others that take it shared.
@@ -94,7 +95,8 @@ impl<D: Driver> PostgresBranch<D> {
     /// # Errors
     /// As [`lock`](Self::lock).
     pub async fn lock_shared(&mut self, name: &str) -> Result<(), BranchError> {
-        demand(self.local(), Statement::lock_shared(name), NOT_LOCKED).await
+        let (local, watch) = self.for_statement();
+        watch.run(demand(local, Statement::lock_shared(name), NOT_LOCKED)).await
     }
 }
 

@@ -124,7 +124,8 @@ impl<D: Driver> PostgresBranch<D> {
     /// [`BranchError::Ended`] if the message is over a limit, or the outbox is not [installed](install()). The branch then
     /// votes no, and also if you drop the future.
     pub async fn publish(&mut self, message: Message) -> Result<(), BranchError> {
-        demand(self.local(), Statement::publish(message), NOT_PUBLISHED).await
+        let (local, watch) = self.for_statement();
+        watch.run(demand(local, Statement::publish(message), NOT_PUBLISHED)).await
     }
 
     /// Records in the inbox that `consumer` handles the message `id`. Returns false if it has done so before: skip the
@@ -135,7 +136,8 @@ impl<D: Driver> PostgresBranch<D> {
     /// [`BranchError::Ended`]: the message must be delivered again. The branch votes no, and also if you drop the future.
     pub async fn first_time(&mut self, consumer: &str, id: impl Display) -> Result<bool, BranchError> {
         let statement = first_time(consumer, &id);
-        ask(self.local(), statement, NOT_RECORDED).await
+        let (local, watch) = self.for_statement();
+        watch.run(ask(local, statement, NOT_RECORDED)).await
     }
 }
 
