@@ -28,6 +28,8 @@ mod full_pool;
 mod handle;
 #[cfg(feature = "journal")]
 pub mod journal;
+#[cfg(feature = "executor")]
+mod kept_rows;
 #[doc(hidden)]
 pub mod lent;
 mod limits;

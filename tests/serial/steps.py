@@ -3,8 +3,8 @@
 Random choices decide which service runs each action, and when that service opens and releases each *branch*, which is
 the transaction's connection to one database. The key `do` has the kind of a step:
 
-    begin, end   open and release the branch in `database`; `options` may have READ ONLY and an isolation level. In Rust,
-                 the statements use what `access` names: the `branch`, a `nested` transaction, or the `raw` connection
+    begin, end   open and release the branch in `database`; `options` may have READ ONLY and an isolation level;
+                 in Rust, `access` is what gets the statements: the `branch`, a `nested` transaction, a `raw` connection
     read         runs `sql` on an open branch, and appends the result to the list of values that the program has read
     execute      runs `sql` on an open branch; `{0}` in the SQL stands for the first value that the program has read
     at_commit    passes `sql` to the SDK's method `at_commit`, which runs the statement later

@@ -13,8 +13,6 @@ use std::collections::BTreeSet;
 
 use pactum_core::id::{ResourceName, TransactionId};
 
-use super::{Context, Enlisted};
-
 /// The other databases and services that a transaction has used. There it may have seen a part of another transaction's
 /// commit.
 #[derive(Clone, Debug, Default)]
@@ -29,9 +27,9 @@ pub(crate) struct Used {
 /// `clock`, and zero means never.
 #[derive(Default)]
 pub(super) struct Sightings {
-    clock: u64,
+    pub(super) clock: u64,
     databases: Vec<DatabaseUse>,
-    services_used_at: u64,
+    pub(super) services_used_at: u64,
     /// Whether the program has said that it needs no wait.
     pub(super) is_declined: bool,
 }
@@ -56,67 +54,29 @@ impl Sightings {
         &mut self.databases[place]
     }
 
+    pub(super) fn note_use(&mut self, name: &ResourceName) {
+        self.database(name).used_at = self.tick();
+    }
+
+    pub(super) fn note_service(&mut self) {
+        self.services_used_at = self.tick();
+    }
+
+    pub(super) fn caught_up(&mut self, name: &ResourceName, clock: u64) {
+        self.database(name).caught_up_at = clock;
+    }
+
+    pub(super) fn used_beside(&self, name: &ResourceName) -> impl Iterator<Item = &ResourceName> {
+        self.databases
+            .iter()
+            .filter(|other| other.name != *name && other.used_at > 0)
+            .map(|other| &other.name)
+    }
+
     /// Whether the program must wait in this database because of work that the SDK has seen elsewhere.
     pub(super) fn has_turned(&mut self, name: &ResourceName) -> bool {
         let caught_up_at = self.database(name).caught_up_at;
         let is_later = |other: &DatabaseUse| other.name != *name && other.used_at > caught_up_at;
         !self.is_declined && (self.services_used_at > caught_up_at || self.databases.iter().any(is_later))
-    }
-}
-
-impl Enlisted {
-    pub(super) fn note_service(&mut self) {
-        self.sightings.services_used_at = self.sightings.tick();
-        self.loans.note_work(None);
-    }
-
-    fn is_wait_due(&mut self, name: &ResourceName) -> bool {
-        // The program may know the result of a call whose response the SDK has not recorded.
-        let has_unseen_work = self.unanswered > 0 || self.loans.raw_beside(name).is_some();
-        has_unseen_work && !self.sightings.is_declined || self.sightings.has_turned(name)
-    }
-}
-
-impl Context {
-    pub(crate) fn decline_waiting_rule(&self) {
-        self.lock().sightings.is_declined = true;
-    }
-
-    pub(crate) fn note_use(&self, name: &ResourceName) {
-        let mut enlisted = self.lock();
-        enlisted.sightings.database(name).used_at = enlisted.sightings.tick();
-        enlisted.loans.note_work(Some(name));
-    }
-
-    /// Whether the transaction must wait before it works in this database.
-    pub(crate) fn is_wait_due(&self, name: &ResourceName) -> bool {
-        self.lock().is_wait_due(name)
-    }
-
-    /// Returns the other databases and services that the transaction has used, if it must catch up in this database
-    /// now. Returns `None` if it need not wait.
-    pub(crate) fn unseen(&self, name: &ResourceName) -> Option<Used> {
-        let mut enlisted = self.lock();
-        if !enlisted.is_wait_due(name) {
-            return None;
-        }
-
-        let sightings = &enlisted.sightings;
-        let others = sightings.databases.iter().filter(|other| other.name != *name && other.used_at > 0);
-        let raw = enlisted.loans.raw_beside(name);
-        Some(Used {
-            databases: others.map(|other| &other.name).chain(raw).cloned().collect(),
-            services: (sightings.services_used_at > 0).then(|| self.id()),
-        })
-    }
-
-    /// The current value of the counter that orders uses and waits. Read it before a wait, and pass it to
-    /// [`Self::caught_up`] afterwards. A use of another database during the wait then still causes a new wait.
-    pub(crate) fn sightings_clock(&self) -> u64 {
-        self.lock().sightings.clock
-    }
-
-    pub(crate) fn caught_up(&self, name: &ResourceName, clock: u64) {
-        self.lock().sightings.database(name).caught_up_at = clock;
     }
 }

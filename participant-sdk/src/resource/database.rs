@@ -52,7 +52,7 @@ pub(super) trait Database: Listing + Sized + 'static {
     fn size_of(row: &<Self::Sqlx as sqlx::Database>::Row) -> usize;
 
     #[cfg(feature = "executor")]
-    fn kept_rows(&self) -> &super::handle::KeptRows;
+    fn kept_rows(&self) -> &super::kept_rows::KeptRows;
 
     /// Names the statement in this text that would end the local transaction, unless the server refuses those itself.
     #[cfg(feature = "executor")]

@@ -130,19 +130,6 @@ impl<DB: sqlx::Database> fmt::Debug for Handle<DB> {
     }
 }
 
-/// The room for the rows that the streams of one resource keep in memory, in bytes.
-#[cfg(feature = "executor")]
-pub(super) struct KeptRows(Arc<tokio::sync::Semaphore>);
-
-#[cfg(feature = "executor")]
-impl KeptRows {
-    const BYTES_MAX: u32 = 256 << 20;
-
-    pub(super) fn new() -> Self {
-        Self(Arc::new(tokio::sync::Semaphore::new(Self::BYTES_MAX as usize)))
-    }
-}
-
 /// Makes the transaction abort if it is dropped while the program waits for a statement. Nobody knows then whether
 /// the statement has had its effect, and the code after it has not run.
 struct CancelGuard<'a> {

@@ -105,7 +105,7 @@ impl MysqlResource {
             inner: Arc::new_cyclic(|this| Inner {
                 this: this.clone(),
                 #[cfg(feature = "executor")]
-                kept_rows: crate::resource::handle::KeptRows::new(),
+                kept_rows: crate::resource::kept_rows::KeptRows::new(),
                 name,
                 pool,
                 server: OnceLock::new(),

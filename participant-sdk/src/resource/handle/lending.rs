@@ -21,7 +21,7 @@ pub(in crate::resource) trait Lender<DB: sqlx::Database>: Listing {
     fn size_of(&self, row: &DB::Row) -> usize;
 
     #[cfg(feature = "executor")]
-    fn kept_rows(&self) -> &super::KeptRows;
+    fn kept_rows(&self) -> &crate::resource::kept_rows::KeptRows;
 
     /// See [`Database::is_doomed_by`].
     fn is_doomed_by(&self, error: &sqlx::Error) -> bool;
@@ -75,7 +75,7 @@ impl<D: Database> Lender<D::Sqlx> for D {
     }
 
     #[cfg(feature = "executor")]
-    fn kept_rows(&self) -> &super::KeptRows {
+    fn kept_rows(&self) -> &crate::resource::kept_rows::KeptRows {
         D::kept_rows(self)
     }
 

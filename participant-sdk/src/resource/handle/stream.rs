@@ -17,9 +17,10 @@ use tokio::time::timeout;
 use super::executor::Owned;
 use super::lending::Lent;
 use super::statement::{Outputs, Values};
-use super::{CancelGuard, Handle, KeptRows};
+use super::{CancelGuard, Handle};
 use crate::access::owners::Job;
 use crate::context::loans::ROWS_FOR_ONE_WAIT;
+use crate::resource::kept_rows::KeptRows;
 use crate::resource::turn::Purpose;
 
 /// About what a row needs in memory besides its values.

@@ -47,7 +47,7 @@ pub(super) struct Inner {
     pub(super) backlog: Backlog,
     pub(super) pings: Pings,
     #[cfg(feature = "executor")]
-    pub(super) kept_rows: crate::resource::handle::KeptRows,
+    pub(super) kept_rows: crate::resource::kept_rows::KeptRows,
     pub(super) owners: sessions::Owners,
     /// Branches that have not been asked to vote.
     pub(super) begun: Arc<Registry<Finished>>,

@@ -16,6 +16,7 @@
 //! [`Pactum::postgres_with`](crate::Pactum::postgres_with). An adapter only carries text to the server and back. It
 //! knows nothing of branches, and never repeats a statement.
 
+mod connection;
 pub(super) mod error;
 mod lending;
 mod message;
@@ -29,8 +30,10 @@ mod with_sqlx;
 #[cfg(feature = "tokio-postgres")]
 mod with_tokio_postgres;
 
+pub use self::connection::BranchConnection;
+pub(super) use self::connection::RawConnection;
 pub use self::error::SqlError;
-pub use self::lending::{BranchConnection, Lending, Raw, Seen};
+pub use self::lending::{Lending, Raw, Seen};
 pub use self::message::{Answer, Message, Row};
 pub(super) use self::traits::ServicePool;
 pub use self::traits::{Driver, Pooled, Session, SqlFuture};

@@ -111,7 +111,7 @@ impl Database for Inner {
     }
 
     #[cfg(feature = "executor")]
-    fn kept_rows(&self) -> &crate::resource::handle::KeptRows {
+    fn kept_rows(&self) -> &crate::resource::kept_rows::KeptRows {
         &self.kept_rows
     }
 

@@ -66,7 +66,7 @@ pub(super) struct Inner {
     pub(super) backlog: Backlog,
     pub(super) pings: Pings,
     #[cfg(feature = "executor")]
-    pub(super) kept_rows: crate::resource::handle::KeptRows,
+    pub(super) kept_rows: crate::resource::kept_rows::KeptRows,
     #[cfg(feature = "outbox")]
     pub(super) key_locks: Locks,
     #[cfg(feature = "outbox")]
@@ -140,7 +140,7 @@ impl Inner {
             backlog: Backlog::default(),
             pings: Pings::default(),
             #[cfg(feature = "executor")]
-            kept_rows: crate::resource::handle::KeptRows::new(),
+            kept_rows: crate::resource::kept_rows::KeptRows::new(),
             #[cfg(feature = "outbox")]
             key_locks: Locks::default(),
             #[cfg(feature = "outbox")]

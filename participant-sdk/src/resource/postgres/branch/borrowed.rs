@@ -16,7 +16,7 @@ use crate::resource::errors::BranchError;
 use crate::resource::handle::PostgresHandle;
 use crate::resource::options::BeginOptions;
 use crate::resource::postgres::PostgresResource;
-use crate::resource::postgres::driver::{BranchConnection, Driver, Lending};
+use crate::resource::postgres::driver::{BranchConnection, Driver, Lending, RawConnection};
 use crate::resource::postgres::state::Inner;
 use crate::resource::transaction_view::TransactionView;
 use crate::session::resource::BranchContext;
@@ -162,16 +162,16 @@ fn leave(branch: Branch<Inner>) -> BoxFuture<'static, ()> {
 }
 
 impl<D: Driver> Deref for PostgresBranch<D> {
-    type Target = <D::Lending as Lending<D>>::Target;
+    type Target = <D::Lending as Lending>::Target<BranchConnection<D>, RawConnection<D>>;
 
     fn deref(&self) -> &Self::Target {
-        D::Lending::lend(&self.0)
+        D::Lending::lend(&self.0, BranchConnection::raw_ref)
     }
 }
 
 impl<D: Driver> DerefMut for PostgresBranch<D> {
     fn deref_mut(&mut self) -> &mut Self::Target {
-        D::Lending::lend_mut(&mut self.0)
+        D::Lending::lend_mut(&mut self.0, BranchConnection::raw)
     }
 }
 

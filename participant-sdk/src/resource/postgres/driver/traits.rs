@@ -22,9 +22,7 @@ pub trait Driver: Send + Sync + 'static {
     type Pooled: Pooled + DerefMut;
 
     /// What a branch derefs to. Write [`Raw`](super::Raw).
-    type Lending: Lending<Self>
-    where
-        Self: Sized;
+    type Lending: Lending;
 
     /// Takes a connection that is outside of any transaction. The future may be dropped at any time.
     fn take(&self) -> SqlFuture<'_, Self::Pooled>;

@@ -54,9 +54,6 @@ impl Driver for PgPool {
     }
 }
 
-#[cfg(feature = "executor")]
-crate::resource::executor::branch_executor!(super::BranchConnection<PgPool>, Postgres);
-
 impl Pooled for PoolConnection<Postgres> {
     fn close(self: Box<Self>) {
         Closable::close(*self);
