@@ -72,7 +72,13 @@ impl<'a> IntoFuture for CatchUp<'a> {
     type IntoFuture = BoxFuture<'a, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.0.run())
+        Box::pin(async {
+            // Their locks must come before the wait.
+            if let Some(context) = crate::Context::current() {
+                context.run_statements().await;
+            }
+            self.0.run().await
+        })
     }
 }
 

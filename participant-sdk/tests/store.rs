@@ -241,3 +241,23 @@ async fn a_store_commits_first_and_a_service_starts_while_it_is_down() {
     until("the database's commit", async || bank.sees(1).await).await;
     bank.run("ALTER TABLE ledger ADD note text").await;
 }
+
+#[tokio::test]
+async fn a_lock_of_at_commit_guards_the_read_of_a_store() {
+    let (pactum, bank) = (start().await, Bank::open().await);
+    let orders = pactum.postgres("orders", pool(&bank.url, 4)).await.unwrap();
+    let shelf = pactum.store("shelf", Memory::open(&Arc::default(), Fault::None)).await.unwrap();
+    let number = |catches_up| {
+        let (pactum, orders, shelf) = (&pactum, &orders, &shelf);
+        pactum.atomic(async move |tx| -> Result<(), BoxError> {
+            orders.at_commit(&tx, pactum::Statement::new("SELECT pg_advisory_xact_lock(1)")).await?;
+            if catches_up {
+                pactum.catch_up(shelf).after(orders).await?;
+            }
+            let next = shelf.store().read("numbers").last().map_or(0, |last| last + 1);
+            Ok(shelf.add(&tx, ("numbers".into(), next)).await?)
+        })
+    };
+    futures::future::try_join_all([false, false, true, true].map(number)).await.unwrap();
+    assert_eq!(shelf.store().read("numbers"), [0, 1, 2, 3]);
+}

@@ -171,6 +171,9 @@ macro_rules! set_counter {
 /// branch. Each driver shows its statements to the SDK in its own way, so these checks are repeated for each driver.
 macro_rules! check_borrows {
     ($stage:ident, $counter:ident, $send:ident) => {
+        check_borrows!($stage, $counter, $send, ["SAVEPOINT nested", "SET LOCAL app.tenant = 'ann'"])
+    };
+    ($stage:ident, $counter:ident, $send:ident, $without_snapshot:expr) => {
         set_counter!($stage, $counter, $send);
         let usual = BeginOptions::new();
         for (what, options, is_used_before) in [
@@ -187,6 +190,16 @@ macro_rules! check_borrows {
                 Ok(branch.$send(sql).await.map(drop)?)
             };
             $stage.check(what, program).await;
+        }
+        // The guard cursor takes the snapshot before a statement that would take none. Only PostgreSQL has that cursor.
+        for first in $without_snapshot {
+            let done = $stage.pactum.atomic(async |tx| -> Done {
+                let branch = &mut $counter.begin_with(&tx, usual.repeatable_read()).await?;
+                branch.$send(first).await?;
+                $stage.in_locks(&tx, TOUCH).await?;
+                Ok(branch.$send(MARK).await.map(drop)?)
+            });
+            assert!(done.await.unwrap_err().to_string().contains("under REPEATABLE READ"), "{first}");
         }
         let helper_with_both = async |tx, sql| -> Done {
             let (mut branch, mut locks) = ($counter.begin(&tx).await?, $stage.locks.begin(&tx).await?);
@@ -318,6 +331,15 @@ async fn a_borrow_waits_with_sea_orm() {
     let connection = sea_orm::Database::connect(database().await).await.unwrap();
     let counter = stage.pactum.sea_orm("counter", connection).await.unwrap();
     check_borrows!(stage, counter, execute_unprepared);
+
+    let nested_before_lock = stage.pactum.atomic(async |tx| -> Done {
+        let branch = counter.begin_with(&tx, BeginOptions::new().repeatable_read()).await?;
+        let nested = sea_orm::TransactionTrait::begin(&*branch).await?;
+        stage.in_locks(&tx, TOUCH).await?;
+        nested.execute_unprepared(MARK).await?;
+        Ok(nested.commit().await?)
+    });
+    assert!(nested_before_lock.await.unwrap_err().to_string().contains("under REPEATABLE READ"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -327,7 +349,7 @@ async fn a_borrow_waits_with_mysql() {
         let pool = sqlx::MySqlPool::connect(&bank.url).await.unwrap();
         pool.execute(TABLE).await.unwrap();
         let counter = stage.pactum.mysql("counter", pool).await.unwrap();
-        check_borrows!(stage, counter, execute);
+        check_borrows!(stage, counter, execute, [""; 0]);
         check_handles_and_views!(stage, counter);
     }
 }

@@ -16,7 +16,7 @@ from .rounds import Round
 COMMITS_PER_FAILURE = 200
 
 #: The words with which refusals name their cures, and the conflict of a level that the program has chosen.
-CURE = re.compile(r"drop the first|BeginOptions::separate|tx\.spawn|could not serialize")
+CURE = re.compile(r"drop the first|take the lock before|BeginOptions::separate|tx\.spawn|could not serialize")
 
 
 def judge(site: str, rounds: Sequence[Round]) -> bool:

@@ -14,8 +14,8 @@ pub(crate) enum Lesson {
     /// a savepoint, where PostgreSQL refuses that command. So the next run begins read-only branches without the
     /// savepoint, and checks afterwards that they have not written.
     ReaderSetsTransaction,
-    /// The program calls another service, and sets the transaction's header by hand. Statements that were declared with
-    /// `at_commit` must run before such a call, but the SDK cannot delay the call for them. So the next run executes
+    /// The program calls another service, and sets the transaction's header by hand, or it reads a store. Statements of
+    /// `at_commit` must run before that, but the SDK cannot delay it for them. So the next run executes
     /// each such statement as soon as it is declared.
     CallsByHand,
     /// The program borrows a raw connection that is behind, in a thread that cannot block for the wait. So in the next run, each

@@ -42,7 +42,7 @@ pub(crate) enum Snapshot {
     Settled,
     /// The cursor takes it at the branch's first use, which must therefore not be behind.
     Pending(BranchId),
-    /// The cursor has taken it, and the SDK does not see whether a statement has followed.
+    /// The cursor has taken it, and the SDK has seen no query of the program since.
     Early(BranchId),
 }
 
@@ -168,6 +168,8 @@ struct Borrower {
     name: ResourceName,
     database: Arc<dyn HeldDatabase>,
     number: u64,
+    /// Whether the watched statement would take no snapshot by itself, as `SET LOCAL` and `SAVEPOINT`.
+    is_setting: bool,
 }
 
 impl Loan {
@@ -190,7 +192,7 @@ impl Loan {
             can_block,
             is_left_behind: false,
         });
-        Self(Borrower { context: context.clone(), name, database, number })
+        Self(Borrower { context: context.clone(), name, database, number, is_setting: false })
     }
 
     /// Catches up with work that has ended during the begin, and so has not waited for this branch.
@@ -240,7 +242,8 @@ impl Borrower {
             };
             return Err(incomplete(&format!(
                 "the raw connections of {other} and {} are both in use, so a lock in one would not guard the other: drop the \
-                 first, or run the statements on handles or on the branches themselves{cure}, or begin `without_waiting_rule`",
+                 first, or run the statements on handles, with their `savepoint` for a nested transaction, or on the branches \
+                 themselves{cure}, or begin `without_waiting_rule`",
                 self.name
             )));
         }
@@ -267,7 +270,7 @@ impl Borrower {
         if let Some(held) = self.context.lock().loans.get(self.number)
             && let Snapshot::Pending(branch) = held.snapshot
         {
-            held.snapshot = if is_raw { Snapshot::Early(branch) } else { Snapshot::Settled };
+            held.snapshot = Snapshot::Early(branch);
         }
     }
 }
@@ -296,6 +299,29 @@ impl Watch {
         self.0.as_ref().map(|borrower| super::running::Joined::new(&borrower.context))
     }
 
+    /// Reads the statement's text, if it matters whether that is a query.
+    #[cfg(any(feature = "executor", feature = "diesel", feature = "sea-orm", feature = "tokio-postgres"))]
+    pub(crate) fn of_text<T: AsRef<str>>(mut self, text: impl FnOnce() -> T) -> Self {
+        use pactum_guards::lexer::{Syntax, read};
+
+        let is_early = |held: &mut Held| matches!(held.snapshot, Snapshot::Early(_));
+        if let Some(borrower) = &mut self.0
+            && borrower.context.lock().loans.get(borrower.number).is_some_and(is_early)
+        {
+            borrower.is_setting = !read(text().as_ref().as_bytes(), Syntax::default()).has_query;
+        }
+        self
+    }
+
+    /// From its first query on, the branch has the snapshot that it would have without Pactum.
+    fn note_query(&self) {
+        if let Some(borrower) = self.0.as_ref().filter(|borrower| !borrower.is_setting)
+            && let Some(held) = borrower.context.lock().loans.get(borrower.number)
+        {
+            held.snapshot = Snapshot::Settled;
+        }
+    }
+
     async fn before(&self) {
         let Some(Borrower { context, name, database, .. }) = &self.0 else { return };
         if context.is_wait_due(name) {
@@ -311,11 +337,14 @@ impl Watch {
     }
 
     /// Runs a statement, which must not be sent before it is polled.
-    pub(crate) async fn run<F: Future>(self, statement: F) -> F::Output {
-        self.before().await;
-        let output = statement.await;
-        self.after().await;
-        output
+    pub(crate) fn run<F: Future>(self, statement: F) -> impl Future<Output = F::Output> {
+        self.note_query();
+        async move {
+            self.before().await;
+            let output = statement.await;
+            self.after().await;
+            output
+        }
     }
 
     /// The same for a statement's rows. Each of them may have taken a lock.
@@ -327,6 +356,7 @@ impl Watch {
     ) -> impl futures::Stream<Item = S::Item> {
         use futures::{FutureExt as _, StreamExt as _, stream};
 
+        self.note_query();
         let batches = stream::unfold(Some((self, rows, is_sent)), |state| async move {
             let (watch, mut rows, is_sent) = state?;
             if !is_sent {

@@ -1,8 +1,8 @@
 //! The statements of `at_commit` run before all later work, which may need their rows and locks.
 //!
 //! They wait for the vote only while this context can start them in time: before the next `begin`, and before the next call
-//! through the layer. A call with a header that was set by hand overtakes them. The transaction then aborts, and the next run of its
-//! closure lets no statement wait. Work after statements that wait in another service is refused too.
+//! through the layer. A call with a header that was set by hand overtakes them, and so does the read of a store. The transaction then
+//! aborts, and the next run of its closure lets no statement wait. Work after statements that wait in another service is refused too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -112,6 +112,16 @@ impl Context {
         let enlisted = self.lock();
         let earlier = enlisted.statements.waiting.keys().filter(|other| *other < resource);
         earlier.filter(|_| !enlisted.sightings.is_declined).cloned().collect()
+    }
+
+    /// The program reads a store now, from code that cannot await the statements and their locks.
+    pub(crate) fn check_read_after_statements(&self, store: &ResourceName) {
+        let mut enlisted = self.lock();
+        let waiting = enlisted.statements.waiting.keys().next().cloned();
+        if let Some(waiting) = waiting.filter(|_| !enlisted.sightings.is_declined && !enlisted.read) {
+            enlisted.lessons.add(Lesson::CallsByHand);
+            enlisted.refuse_overtaking(store, &waiting);
+        }
     }
 
     /// Calls `add`, unless statements cannot wait any more. `run` is called if later work comes.

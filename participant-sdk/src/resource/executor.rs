@@ -8,6 +8,7 @@ macro_rules! branch_executor {
             use futures::future::BoxFuture;
             use futures::stream::BoxStream;
             use sqlx::{Database, Either, Error, Execute, Executor, SqlStr};
+            use $crate::resource::handle::executor::Owned;
 
             type Db = $database;
             type Raw = <Db as Database>::Connection;
@@ -24,7 +25,8 @@ macro_rules! branch_executor {
                     'c: 'e,
                 {
                     let (raw, watch) = self.for_statement();
-                    Box::pin(watch.stream(raw.fetch_many(query), false))
+                    let query = Owned::new(query);
+                    Box::pin(watch.of_text(|| query.sql.as_str()).stream(raw.fetch_many(query), false))
                 }
 
                 fn fetch_optional<'e, 'q: 'e, E: 'q + Execute<'q, Db>>(
@@ -35,7 +37,8 @@ macro_rules! branch_executor {
                     'c: 'e,
                 {
                     let (raw, watch) = self.for_statement();
-                    Box::pin(watch.run(raw.fetch_optional(query)))
+                    let query = Owned::new(query);
+                    Box::pin(watch.of_text(|| query.sql.as_str()).run(raw.fetch_optional(query)))
                 }
 
                 fn prepare_with<'e>(

@@ -5,7 +5,7 @@
 
 mod connection;
 #[cfg(feature = "executor")]
-mod executor;
+pub(super) mod executor;
 pub(super) mod lending;
 mod savepoint;
 mod statement;

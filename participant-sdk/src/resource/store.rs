@@ -148,8 +148,12 @@ impl<S: Store> StoreResource<S> {
         Ok(())
     }
 
-    /// Returns your store, so that you can read from it.
+    /// Returns your store, so that you can read from it. Call this for each read. If statements of `at_commit` have yet to take their
+    /// locks, the closure then runs again, and runs them at once.
     pub fn store(&self) -> &S {
+        if let Some(context) = Context::current() {
+            context.check_read_after_statements(&self.inner.name);
+        }
         &self.inner.store
     }
 }

@@ -310,7 +310,7 @@ pub enum EnlistError {
     NotAttached,
     /// The transaction's coordinator has ended, or did not answer before the deadline. It may know the
     /// branch, which will vote no.
-    #[error("the coordinator that owns the transaction did not answer")]
+    #[error("the deadline has passed, or the coordinator that owns the transaction did not answer")]
     Unanswered,
     /// The coordinator refused the branch. The transaction is committing, has ended, or is too old.
     #[error("the coordinator refused the branch: {0}")]

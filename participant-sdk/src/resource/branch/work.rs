@@ -190,4 +190,4 @@ impl<D: Database> Work<D> {
 }
 
 const INHERITED_SNAPSHOT: &str = "a writer keeps the snapshot of an earlier read-only branch, so its locks do not refresh what it \
-    reads: begin the reader with `BeginOptions::separate`, or name the isolation level for the writer if you intend this";
+    reads: begin the reader with `BeginOptions::separate`, or name the same isolation level for the writer to keep the old snapshot";

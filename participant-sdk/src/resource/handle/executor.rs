@@ -13,17 +13,17 @@ use crate::context::Context;
 use crate::resource::turn::Purpose;
 
 /// A query that borrows nothing, so that a task can run it.
-pub(super) struct Owned<DB: Database> {
+pub(in crate::resource) struct Owned<DB: Database> {
     arguments: Result<Option<DB::Arguments>, BoxDynError>,
     statement: Option<DB::Statement>,
     is_persistent: bool,
-    sql: SqlStr,
+    pub(in crate::resource) sql: SqlStr,
     /// What it does in PostgreSQL, with the default syntax. MySQL's texts are not read.
     reading: Reading,
 }
 
 impl<DB: Database> Owned<DB> {
-    fn new<'q>(mut query: impl Execute<'q, DB>) -> Self {
+    pub(in crate::resource) fn new<'q>(mut query: impl Execute<'q, DB>) -> Self {
         let (arguments, statement, is_persistent) =
             (query.take_arguments(), query.statement().cloned(), query.persistent());
         let sql = query.sql();

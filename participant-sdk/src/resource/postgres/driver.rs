@@ -40,4 +40,6 @@ pub use self::traits::{Driver, Pooled, Session, SqlFuture};
 #[cfg(feature = "sea-orm")]
 pub use self::with_sea_orm::statements::NestedTransaction;
 pub(super) use self::with_sqlx::is_outermost;
+#[cfg(feature = "tokio-postgres")]
+pub use self::with_tokio_postgres::statements::StatementText;
 pub use crate::resource::pool::PoolStatus;

@@ -225,9 +225,9 @@ const HAS_TABLE_LOCK: &str = "\
 SELECT EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE pid = pg_backend_pid() AND locktype = 'relation' \
     AND mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))::text";
 
-/// The guard cursor of a raw connection takes the snapshot (`guard.rs`).
-const SNAPSHOT_BEFORE_LOCK: &str = "under REPEATABLE READ, a raw connection may have taken its snapshot before a lock that should \
-    guard it: use a handle, or hold it during no other work and use no table lock";
+/// The guard cursor takes the snapshot at a branch's first use (`guard.rs`).
+const SNAPSHOT_BEFORE_LOCK: &str = "under REPEATABLE READ, the branch may have taken its snapshot before a lock that should \
+    guard it: take the lock before you first use the branch, or use a handle, which also allows a table lock";
 
 /// Checks a local transaction whose work is done, and finds its xid. If it cannot be prepared, this fails
 /// now, and not only at Prepare.

@@ -2,7 +2,7 @@
 //!
 //! Its notices go to the task that drives the connection, so warnings are not seen here.
 
-mod statements;
+pub(super) mod statements;
 
 use std::ops::{Deref, DerefMut};
 use std::pin::pin;

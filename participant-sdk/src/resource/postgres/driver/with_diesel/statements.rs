@@ -40,7 +40,7 @@ impl Deref for Connection {
 impl SimpleAsyncConnection for Connection {
     async fn batch_execute(&mut self, query: &str) -> QueryResult<()> {
         let (raw, watch) = self.for_statement();
-        watch.run(Box::pin(raw.batch_execute(query))).await
+        watch.of_text(|| query).run(Box::pin(raw.batch_execute(query))).await
     }
 }
 
@@ -69,6 +69,7 @@ impl AsyncConnectionCore for Connection {
         T: QueryFragment<Pg> + QueryId + 'query,
     {
         let (raw, watch) = self.for_statement();
+        let watch = watch.of_text(|| diesel::debug_query::<Pg, _>(&source).to_string());
         Box::pin(watch.run(raw.execute_returning_count(source)))
     }
 }

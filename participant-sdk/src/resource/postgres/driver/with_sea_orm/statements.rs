@@ -109,12 +109,12 @@ macro_rules! traits {
 
             async fn execute_raw(&self, statement: Statement) -> Result<ExecResult, DbErr> {
                 let (raw, watch) = self.for_shared_statement();
-                watch.run(raw.execute_raw(statement)).await
+                watch.of_text(|| &statement.sql).run(raw.execute_raw(statement)).await
             }
 
             async fn execute_unprepared(&self, sql: &str) -> Result<ExecResult, DbErr> {
                 let (raw, watch) = self.for_shared_statement();
-                watch.run(raw.execute_unprepared(sql)).await
+                watch.of_text(|| sql).run(raw.execute_unprepared(sql)).await
             }
 
             async fn query_one_raw(&self, statement: Statement) -> Result<Option<QueryResult>, DbErr> {
@@ -167,7 +167,8 @@ macro_rules! traits {
                 options: TransactionOptions,
             ) -> Result<NestedTransaction, DbErr> {
                 let (raw, watch) = self.for_shared_statement();
-                let transaction = watch.clone().run(raw.begin_with_options(options)).await?;
+                let savepoint = watch.clone().of_text(|| "SAVEPOINT");
+                let transaction = savepoint.run(raw.begin_with_options(options)).await?;
                 Ok(NestedTransaction { transaction, _open: watch.hold_commit(), watch })
             }
 

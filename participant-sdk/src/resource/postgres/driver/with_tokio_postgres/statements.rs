@@ -12,8 +12,31 @@ use crate::resource::postgres::PostgresBranch;
 type Values<'a> = &'a [&'a (dyn ToSql + Sync)];
 type TypedValues<'a> = &'a [(&'a (dyn ToSql + Sync), Type)];
 
+/// What `execute` takes: a text, or a prepared statement.
+pub trait StatementText: ToStatement {
+    /// A statement that was prepared has had its snapshot, like a query.
+    #[doc(hidden)]
+    fn text(&self) -> &str {
+        "SELECT"
+    }
+}
+
+impl StatementText for Statement {}
+
+impl StatementText for str {
+    fn text(&self) -> &str {
+        self
+    }
+}
+
+impl StatementText for String {
+    fn text(&self) -> &str {
+        self
+    }
+}
+
 macro_rules! statements {
-    ($($name:ident [$($generics:tt)*] ($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
+    ($($name:ident [$($generics:tt)*] ($($argument:ident: $type:ty),*) -> $result:ty $(= $text:expr)?;)*) => {
         impl PostgresBranch<Pool> {$(
             #[doc = concat!("As `", stringify!($name), "` of the client.")]
             ///
@@ -21,6 +44,7 @@ macro_rules! statements {
             /// Those of the client.
             pub async fn $name<$($generics)*>(&self, $($argument: $type),*) -> Result<$result, Error> {
                 let (client, watch) = self.0.for_shared_statement();
+                $(let watch = watch.of_text(|| $text);)?
                 watch.run(Box::pin(client.$name($($argument),*))).await
             }
         )*}
@@ -41,11 +65,11 @@ statements! {
     query_typed[](query: &str, values: TypedValues<'_>) -> Vec<Row>;
     query_typed_one[](query: &str, values: TypedValues<'_>) -> Row;
     query_typed_opt[](query: &str, values: TypedValues<'_>) -> Option<Row>;
-    execute[T: ?Sized + ToStatement](statement: &T, values: Values<'_>) -> u64;
-    execute_typed[](statement: &str, values: TypedValues<'_>) -> u64;
+    execute[T: ?Sized + StatementText](statement: &T, values: Values<'_>) -> u64 = statement.text();
+    execute_typed[](statement: &str, values: TypedValues<'_>) -> u64 = statement;
     execute_raw[T: ?Sized + ToStatement, P: BorrowToSql, I: IntoIterator<Item = P, IntoIter: ExactSizeIterator>](
         statement: &T, values: I
     ) -> u64;
-    simple_query[](query: &str) -> Vec<SimpleQueryMessage>;
-    batch_execute[](query: &str) -> ();
+    simple_query[](query: &str) -> Vec<SimpleQueryMessage> = query;
+    batch_execute[](query: &str) -> () = query;
 }
