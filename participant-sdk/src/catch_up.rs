@@ -22,6 +22,7 @@ use futures::future::BoxFuture;
 use pactum_core::id::{ResourceName, TransactionId};
 
 use crate::application::Pactum;
+use crate::context::Context;
 use crate::resource::backlog::AsListing;
 pub use crate::resource::waiting::CatchUpError;
 use crate::resource::waiting::Wait;
@@ -74,7 +75,7 @@ impl<'a> IntoFuture for CatchUp<'a> {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async {
             // Their locks must come before the wait.
-            if let Some(context) = crate::Context::current() {
+            if let Some(context) = Context::current() {
                 context.run_statements().await;
             }
             self.0.run().await
