@@ -228,7 +228,7 @@ macro_rules! suite {
                 };
                 assert_refused(
                     pactum.atomic(|tx| after_report(tx, BeginOptions::new())).await,
-                    "name the isolation",
+                    "name the same isolation",
                 );
                 pactum.atomic(|tx| after_report(tx, level)).await.unwrap();
 

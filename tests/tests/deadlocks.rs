@@ -98,7 +98,8 @@ async fn a_closure_runs_again_after_a_deadlock() {
             drop((one, two));
             Ok::<_, BoxError>(())
         };
-        town.pactum.begin().timeout(Duration::from_mins(1)).atomic(work).await
+        // Both connections are raw.
+        town.pactum.begin().without_waiting_rule().timeout(Duration::from_mins(1)).atomic(work).await
     };
     let both = async { tokio::join!(transfer(&town.a, &town.b), transfer(&town.b, &town.a)) };
     let (one, two) = timeout(SOON, both).await.expect("the deadlock is noticed");
@@ -191,7 +192,7 @@ async fn statements_that_are_sent_with_the_vote_take_part() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn work_that_runs_at_the_vote_causes_no_deadlock_in_whatever_order_it_was_given() {
+async fn work_at_the_vote_without_the_waiting_rule_causes_no_deadlock_in_any_order() {
     // All change the same two rows, and none runs twice.
     let town = Town::new().await;
     let transfer = async |number: usize| {
@@ -201,7 +202,7 @@ async fn work_that_runs_at_the_vote_causes_no_deadlock_in_whatever_order_it_was_
             let add = |submit: Submit, (name, _)| submit.operation(name, APPLY, entry("1").payload());
             return banks.into_iter().fold(town.pactum.submit(), add).outcome().await.unwrap();
         }
-        let tx = town.begin().await;
+        let tx = town.pactum.begin().without_waiting_rule().timeout(Duration::from_mins(1)).await.unwrap();
         for (_, bank) in banks {
             bank.resource.at_commit(tx.context(), add("1")).await.unwrap();
         }

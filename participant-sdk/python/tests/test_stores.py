@@ -40,10 +40,7 @@ class Site:
         self.hooks.prepare.reset_mock()
 
     def sell(self, key: str, number: int = 1) -> None:
-        """Writes to the store and then to the database, in one transaction.
-
-        Branches commit in the reverse order of their first use, so the store commits after the database.
-        """
+        """Writes to the store and then to the database, in one transaction."""
         with pactum.transaction():
             self.files.add((key, number))
             write(self.orders, key)
@@ -112,7 +109,7 @@ def test_a_commit_is_repeated_after_an_error(site: Site) -> None:
 
 
 @pytest.mark.parametrize("who", ["writer", "reader"])
-def test_a_late_commit_is_awaited(who: str, site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_late_commit_is_awaited(who: str, site: Site, orders: Database, monkeypatch: pytest.MonkeyPatch) -> None:
     is_late, go_on, pause = threading.Event(), threading.Event(), CatchUp._pause
 
     def late(id: str) -> None:
@@ -127,8 +124,10 @@ def test_a_late_commit_is_awaited(who: str, site: Site, monkeypatch: pytest.Monk
     with ThreadPoolExecutor() as threads:
         first = threads.submit(site.sell, "a", 1)
         assert is_late.wait(PATIENCE)
+        assert orders.keys() == [], "the store commits first, although it was used first"
         if who == "writer":
-            site.sell("a", 2)
+            with pactum.transaction():
+                site.files.add(("a", 2))
         else:
             pactum.catch_up(site.files, after=[site.orders])
             assert site.folder.read("a") == 1
