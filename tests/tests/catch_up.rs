@@ -32,7 +32,8 @@ macro_rules! check_that_all_count {
         let (commits, waits) = (AtomicI32::new(0), AtomicI32::new(0));
         let count = async |_| {
             while waits.load(Relaxed) < 5 {
-                let counted = $pactum.atomic(async |tx| {
+                // Otherwise the SDK would wait by itself, before the call by hand.
+                let counted = $pactum.begin().without_waiting_rule().atomic(async |tx| {
                     let mut work = $counter.begin(&tx).await?;
                     lock(&locks, &tx).await?;
                     let waited = $pactum.catch_up(&$counter).after(&locks).await?;
