@@ -14,24 +14,23 @@ type TypedValues<'a> = &'a [(&'a (dyn ToSql + Sync), Type)];
 
 /// What `execute` takes: a text, or a prepared statement.
 pub trait StatementText: ToStatement {
-    /// A statement that was prepared has had its snapshot, like a query.
     #[doc(hidden)]
-    fn text(&self) -> &str {
-        "SELECT"
+    fn text(&self) -> Option<&str> {
+        None
     }
 }
 
 impl StatementText for Statement {}
 
 impl StatementText for str {
-    fn text(&self) -> &str {
-        self
+    fn text(&self) -> Option<&str> {
+        Some(self)
     }
 }
 
 impl StatementText for String {
-    fn text(&self) -> &str {
-        self
+    fn text(&self) -> Option<&str> {
+        Some(self)
     }
 }
 
@@ -65,7 +64,8 @@ statements! {
     query_typed[](query: &str, values: TypedValues<'_>) -> Vec<Row>;
     query_typed_one[](query: &str, values: TypedValues<'_>) -> Row;
     query_typed_opt[](query: &str, values: TypedValues<'_>) -> Option<Row>;
-    execute[T: ?Sized + StatementText](statement: &T, values: Values<'_>) -> u64 = statement.text();
+    // A prepared statement counts as a query.
+    execute[T: ?Sized + StatementText](statement: &T, values: Values<'_>) -> u64 = statement.text().unwrap_or("SELECT");
     execute_typed[](statement: &str, values: TypedValues<'_>) -> u64 = statement;
     execute_raw[T: ?Sized + ToStatement, P: BorrowToSql, I: IntoIterator<Item = P, IntoIter: ExactSizeIterator>](
         statement: &T, values: I
