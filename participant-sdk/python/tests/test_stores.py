@@ -10,7 +10,7 @@ import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 from unittest.mock import DEFAULT, Mock, patch
 
 import pytest
@@ -39,9 +39,9 @@ class Site:
         self.participant = self.pactum._participant
         self.hooks.prepare.reset_mock()
 
-    def sell(self, key: str, number: int = 1) -> None:
+    def sell(self, key: str, number: int = 1, order: Literal["none"] | None = None) -> None:
         """Writes to the store and then to the database, in one transaction."""
-        with pactum.transaction():
+        with pactum.transaction(commit_order=order):
             self.files.add((key, number))
             write(self.orders, key)
 
@@ -122,13 +122,13 @@ def test_a_late_commit_is_awaited(who: str, site: Site, orders: Database, monkey
     monkeypatch.setattr("pactum._backlog.LINGERS", 0)
     monkeypatch.setattr(CatchUp, "_pause", lambda wait: (go_on.set(), pause(wait))[1])
     with ThreadPoolExecutor() as threads:
-        first = threads.submit(site.sell, "a", 1)
+        # In the default order, the database would keep its lock until the store has committed.
+        first = threads.submit(site.sell, "a", 1, "none" if who == "writer" else None)
         assert is_late.wait(PATIENCE)
-        assert orders.keys() == [], "the store commits first, although it was used first"
         if who == "writer":
-            with pactum.transaction():
-                site.files.add(("a", 2))
+            site.sell("a", 2)
         else:
+            assert orders.keys() == [], "the store commits first, although it was used first"
             pactum.catch_up(site.files, after=[site.orders])
             assert site.folder.read("a") == 1
         go_on.set()

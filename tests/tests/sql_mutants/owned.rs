@@ -64,7 +64,10 @@ async fn preparing_as_the_role_of_the_work_is_caught() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_that_writes_outside_of_its_branches_is_caught() {
-    let mutant = [Rule::Replace("SET default_transaction_read_only = on; PREPARE", "PREPARE")];
+    let mutant = [
+        Rule::Replace("SET default_transaction_read_only = on; PREPARE", "PREPARE"),
+        Rule::Replace("set_config('default_transaction_read_only', 'on', false)", "''"),
+    ];
     caught_with(true, "the session is not read-only", &mutant, async |front: &Front| -> Verdict {
         let bank = Bank::shared(front).await;
         vote(&bank, &Bank::branch(), "rollback; insert into ledger values (1)").await.unwrap_err();

@@ -123,7 +123,11 @@ async fn all_learn_the_same_outcome(front: &Front) -> Verdict {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_marker_insert_that_ignores_conflicts_is_caught() {
     // H5.
-    let mutant = [Rule::Replace(", true); COMMIT", ", true) ON CONFLICT DO NOTHING; COMMIT")];
+    // The first rule keeps the second from changing the opening of a branch.
+    let mutant = [
+        Rule::Replace("; COMMIT AND CHAIN", " ; COMMIT AND CHAIN"),
+        Rule::Replace(", true); COMMIT", ", true) ON CONFLICT DO NOTHING; COMMIT"),
+    ];
     caught_on_both("marker insert unchecked", &mutant, all_learn_the_same_outcome).await;
 }
 
@@ -165,8 +169,12 @@ async fn a_yes_vote_keeps_what_was_checked(front: &Front, end: &'static str) -> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn preparing_without_a_guard_is_caught() {
-    // In a failed transaction, the message's CLOSE ALL is a guard too.
-    let mutant = [NO_GUARD, Rule::Replace("CLOSE ALL; ", "")];
+    // In a failed transaction, the message's other commands are guards too.
+    let mutant = [
+        NO_GUARD,
+        Rule::Replace("CLOSE ALL; ", ""),
+        Rule::Cut("SET LOCAL lock_timeout", "PREPARE TRANSACTION"),
+    ];
     caught("no guard before PREPARE TRANSACTION", &mutant, async |front: &Front| {
         a_yes_vote_keeps_what_was_checked(front, "select 1 / 0").await
     })
@@ -224,7 +232,7 @@ async fn preparing_an_operation_without_a_guard_is_caught() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_begin_that_does_not_name_its_branch_is_caught() {
     // AC4.
-    let mutant = [Rule::Cut("; SET LOCAL pactum.branch", "; SET LOCAL lock_timeout")];
+    let mutant = [Rule::Cut("SET LOCAL pactum.branch", "SET LOCAL idle_in")];
     let scenario = async |front: &Front| {
         let bank = Bank::shared(front).await;
         let (branch, work) = bank.begun(1).await;
@@ -236,9 +244,7 @@ async fn a_begin_that_does_not_name_its_branch_is_caught() {
             other => Err(format!("AC4: nothing failed, but the vote is {other:?}")),
         }
     };
-    caught("a plain BEGIN", &mutant, scenario).await;
-    let mutant = [Rule::Replace("set_config('pactum.branch', $1, true), ", "")];
-    caught_with(true, "a prepared begin without the name", &mutant, scenario).await;
+    caught_on_both("a plain BEGIN", &mutant, scenario).await;
 }
 
 /// A branch that was rolled back by hand must not be acknowledged as committed (D3, D8).
