@@ -39,6 +39,12 @@ class Item:
             return f"UPDATE counters SET value = {read} + 1 WHERE id = {self.id}"
         return f"INSERT INTO tickets VALUES ({self.id}, {read} + 1)"
 
+    def increment(self) -> str:
+        """Reads and writes in one statement, so that the program needs no result."""
+        if self.table == "counters":
+            return self.write("value")
+        return f"INSERT INTO tickets SELECT {self.id}, count(*) + 1 FROM tickets WHERE id = {self.id}"
+
     def rows_after(self, writes: int) -> list[int]:
         return [writes] if self.table == "counters" else list(range(1, writes + 1))
 
@@ -96,7 +102,8 @@ def draw_program(dice: Random, locks: Sequence[Lock], mariadb: Collection[str]) 
     isolated = dice.choice(unlocked) if unlocked and dice.random() < 0.2 else None
 
     actions: list[Action] = []
-    glanced = dice.sample(DATABASES, dice.randint(0, 2))
+    needs_results = dice.random() < 0.7
+    glanced = dice.sample(DATABASES, dice.randint(0, 2) * needs_results)
     waiting = [Action("glance", name, "SELECT count(*) FROM counters") for name in glanced]
     while ahead or waiting:
         # Above READ COMMITTED, the first query fixes the transaction's snapshot. So while locks remain to be taken, do
@@ -106,7 +113,10 @@ def draw_program(dice: Random, locks: Sequence[Lock], mariadb: Collection[str]) 
             lock = ahead.pop(0)
             actions.append(Action("lock", lock.database, dice.choice(lock.statements)))
             items = dice.sample(lock.items, dice.randint(1, 3))
-            waiting += [Action("read", item.database, item.read(), item) for item in items]
+            if needs_results:
+                waiting += [Action("read", item.database, item.read(), item) for item in items]
+            else:
+                waiting += [Action("write", item.database, item.increment(), item) for item in items]
             continue
 
         action = dice.choice(allowed)

@@ -101,9 +101,15 @@ class Handler:
         #: The probability that a branch stays open after a statement. With 0, each statement opens its branch again.
         self.keeps = self.dice.choice((0, 0.5, 1, 1))
         self.declares = self.dice.choice((0, 0, 0.7))
+        if service.is_rust and not writer.program.items("read") and self.dice.random() < 0.7:
+            self.keeps, self.declares = 0, 1
 
     def write(self) -> Iterator[Step]:
         writer = self.writer
+        # A store must commit first even if the program has used it before any database.
+        if self.service.is_rust and self.dice.random() < 0.5:
+            stores = [name for name in writer.own(self.service) if name not in writer.site.mariadb]
+            yield from ({"do": "store", "database": name, "sql": "SELECT 1"} for name in stores)
         if self.keeps and self.dice.random() < 0.4:
             own = writer.own(self.service)
             for name in self.dice.sample(own, len(own)):
@@ -136,7 +142,7 @@ class Handler:
 
         # Make `at_commit` more likely for a service's last statement.
         is_last = all(self.writer.owners[later.database] != self.service for later in self.writer.left)
-        if self._may_declare(action) and self.dice.random() < (0.6 if is_last else self.declares):
+        if self._may_declare(action) and self.dice.random() < max(0.6 * is_last, self.declares):
             self.writer.has_declared = True
             for held in list(self.held) if self.dice.random() < 0.5 else [name]:
                 yield from self._end(held)
