@@ -130,7 +130,7 @@ async fn a_log_whose_table_was_dropped_or_whose_rights_were_revoked_is_not_avail
     assert_fails(fixture.log.probe().await, "migrations/README.md");
     server().sql(name, &format!("GRANT INSERT ON pactum.decisions TO writes_{name}"));
     lanes.until(true).await;
-    server().sql(name, "DROP TABLE pactum.decisions");
+    server().sql(name, "DROP TABLE pactum.decisions CASCADE");
     lanes.until(false).await;
     let error = postgres::migrate(&fixture.url).await.unwrap_err().to_string();
     assert!(error.contains("\"pactum.decisions\" does not exist") && error.contains("backup"), "{error}");

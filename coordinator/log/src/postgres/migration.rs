@@ -33,6 +33,13 @@ CREATE TABLE IF NOT EXISTS pactum.migrations (
     success boolean NOT NULL, checksum bytea NOT NULL, execution_time bigint NOT NULL
 );";
 
+const GUARD: &str = schema::migration!("postgres/guard.sql");
+
+/// Whether the log's function is there without its tables. A step makes both in one transaction.
+const WAS_DROPPED: &str = "\
+SELECT EXISTS (SELECT FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
+               WHERE n.nspname = 'pactum' AND p.proname = 'audit_takes_the_next')";
+
 /// Upgrades the schema of the log at `url`. The role must have the right to do so. Repeatable. Concurrent runs wait for
 /// each other. Each step is applied completely or not at all.
 ///
@@ -65,6 +72,7 @@ fn migrate_as(url: &str, is_member: bool) -> BoxFuture<'_, Result<Migrated, Deci
         session.try_write().await?;
         moving::migrate(&mut session.connection).await?;
         notes::create(&mut session.connection).await?;
+        guard(&mut session.connection).await?;
         Ok(migrated)
     })
 }
@@ -100,8 +108,33 @@ pub(super) async fn prepare(
     if access != Access::Read {
         moving::prepare(&mut session.connection).await?;
         notes::create(&mut session.connection).await?;
+        guard(&mut session.connection).await?;
     }
     Ok(())
+}
+
+/// Keeps migration tools from dropping the tables. A role that may not do that works without.
+async fn guard(connection: &mut PgConnection) -> Result<(), DecisionLogError> {
+    match sqlx::raw_sql(GUARD).execute(connection).await {
+        Err(sqlx::Error::Database(error)) => {
+            let error = error.message();
+            tracing::warn!(
+                "the log's tables are not guarded against DROP ({error}); run `pactum log migrate` as the log's owner"
+            );
+            Ok(())
+        }
+        made => Ok(made.map(drop).map_err(SessionError::from)?),
+    }
+}
+
+/// A new log would know nothing of the decisions in the dropped one.
+async fn refuse_a_dropped_log(connection: &mut PgConnection) -> Result<(), DecisionLogError> {
+    if !sqlx::query_scalar(WAS_DROPPED).fetch_one(connection).await.map_err(SessionError::from)? {
+        return Ok(());
+    }
+    let problem = "its tables were dropped, perhaps by a migration tool. Restore the log from a backup. To begin a new one, \
+                   first settle all prepared branches, and then run DROP SCHEMA pactum CASCADE";
+    Err(DecisionLogError::SchemaNotReady { problem: problem.into() })
 }
 
 /// What is at an address, which need not be a log.
@@ -237,6 +270,9 @@ async fn run_once(options: &PgConnectOptions, is_member: bool) -> Result<Migrate
     // An application's own migrations may keep the lock of sqlx for hours.
     migrator.set_locking(false);
     let found = applied(&mut connection).await.map_err(not_ready_if_denied)?;
+    if found.is_empty() {
+        refuse_a_dropped_log(&mut connection).await?;
+    }
     let missing = schema::missing(&migrator, &found)?;
     if !missing.is_empty() {
         if let Err(error) = rehearse(&mut connection, &migrator, &missing).await {

@@ -117,3 +117,13 @@ EXCEPTION WHEN insufficient_privilege OR lock_not_available OR undefined_table T
     RAISE WARNING USING MESSAGE = 'deletes from outbox_dropped fail if it is published, and that cannot be mended now ('
         || SQLERRM || '). As its owner, run: ALTER TABLE pactum_participant.outbox_dropped REPLICA IDENTITY FULL';
 END $identity$;
+
+-- A migration tool that does not know these tables would drop them. DROP TABLE fails while a view depends on a table.
+DO $guard$ BEGIN
+IF pg_catalog.to_regclass('pactum_participant.do_not_drop_the_messages') IS NULL THEN
+    CREATE VIEW pactum_participant.do_not_drop_the_messages AS
+    SELECT FROM pactum_participant.outbox, pactum_participant.outbox_dropped, pactum_participant.inbox WHERE false;
+END IF;
+-- A service that installs at each start may have another role than the tables' owner.
+EXCEPTION WHEN insufficient_privilege OR undefined_table OR duplicate_table OR unique_violation THEN NULL;
+END $guard$;
