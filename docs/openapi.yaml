@@ -45,6 +45,9 @@ paths:
                   type: string
                   maxLength: 64
                   description: Repeated with the same id while the transaction is open, the call returns the same name.
+                separate_branches:
+                  type: boolean
+                  description: Lets a database have several local transactions, which do not see each other's changes.
       responses:
         "200":
           description: The transaction.

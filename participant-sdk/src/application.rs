@@ -484,7 +484,11 @@ impl Shared {
     /// processes choose the owner by the same function.
     ///
     /// It has the age of `earlier`, as far as that is possible. Returns `None` if no gid is left above the floor.
-    async fn name_new(&self, earlier: Option<Gid>) -> Result<Option<(TransactionId, Hold)>, Unreachable> {
+    async fn name_new(
+        &self,
+        earlier: Option<Gid>,
+        has_separate_branches: bool,
+    ) -> Result<Option<(TransactionId, Hold)>, Unreachable> {
         let usable = || {
             let pipelines = self.pipelines();
             let usable: Vec<_> = pipelines.iter().filter_map(|it| Some((it, it.takes_new()?))).collect();
@@ -506,6 +510,7 @@ impl Shared {
         let mark = usable.iter().find_map(|takes| takes.mark);
         let Some(gid) = self.gids.make(floor, log_clock, mark) else { return Ok(None) };
         let gid = earlier.map_or(gid, |earlier| gid::as_old_as(earlier, gid, floor));
+        let gid = if has_separate_branches { gid.with_separate_branches() } else { gid };
         let owner = rendezvous::winner(gid, usable.iter().map(|takes| takes.incarnation));
         let owner = usable.into_iter().find(|takes| Some(takes.incarnation) == owner);
         Ok(owner.map(|TakesNew { incarnation, hold, .. }| (TransactionId { incarnation, gid }, hold)))

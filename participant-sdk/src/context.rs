@@ -121,6 +121,8 @@ impl Drop for Closure {
 struct Enlisted {
     /// In the order of their begin.
     branches: Vec<Branch>,
+    /// Whether the transaction has declared that its work may be split.
+    has_separate_branches: bool,
     /// Closed when the branch that was begun last has enlisted.
     enlisting: Option<oneshot::Receiver<()>>,
     /// Set if the transaction can only abort: more than [`BRANCHES_MAX`] branches enlisted, a response could not be
@@ -181,7 +183,8 @@ impl Context {
 
     fn make(id: TransactionId, time_left: Duration, traceparent: Option<&str>, own: bool) -> Self {
         let traceparent = traceparent.filter(|text| is_traceparent(text));
-        let mut enlisted = Enlisted::default();
+        let mut enlisted =
+            Enlisted { has_separate_branches: id.gid.has_separate_branches(), ..Enlisted::default() };
         if !own {
             enlisted.note_service();
         }

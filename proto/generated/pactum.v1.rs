@@ -433,6 +433,9 @@ pub struct BeginRequest {
     /// Makes a repeated Begin return the same transaction. Empty, or at most 64 bytes.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
+    /// Lets a database have several local transactions, which do not see each other's changes. The gid then says so to all services.
+    #[prost(bool, tag = "4")]
+    pub separate_branches: bool,
 }
 /// The transaction that was begun.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -105,9 +105,13 @@ async fn draw(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer 
 }
 
 async fn begin(State(owners): State<Owners>, from: Parts, body: Bytes) -> Answer {
-    let Begin { name, labels, timeout_seconds: timeout, request_id } = read(&body)?;
-    let mut request =
-        Request::new(v1::BeginRequest { details: Some(details(name, labels, &from)), timeout, request_id });
+    let Begin { name, labels, timeout_seconds: timeout, request_id, separate_branches } = read(&body)?;
+    let mut request = Request::new(v1::BeginRequest {
+        details: Some(details(name, labels, &from)),
+        timeout,
+        request_id,
+        separate_branches,
+    });
     if let Some(caller) = from.extensions.get::<Caller>() {
         request.extensions_mut().insert(caller.clone());
     }

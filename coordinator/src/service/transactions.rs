@@ -104,8 +104,12 @@ impl Transactions {
         request: v1::BeginRequest,
         caller: Option<Caller>,
     ) -> Result<v1::BeginResponse, ServiceError> {
+        let has_separate_branches = request.separate_branches;
         let begin = wire::begin(request, &self.limits)?;
-        let drawn = self.draw(caller.as_ref())?;
+        let mut drawn = self.draw(caller.as_ref())?;
+        if has_separate_branches {
+            drawn.gid = drawn.gid.with_separate_branches();
+        }
         let fresh = || drawn;
         // Applications do not know each other's request ids, and may choose the same.
         let owner = caller.as_ref().map_or_default(Caller::name);

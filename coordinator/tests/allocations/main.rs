@@ -221,7 +221,7 @@ fn an_open_transaction_holds_at_most_a_kibibyte() {
     let request = v1::BeginRequest {
         details: Some(Scene::details()),
         timeout: Some(prost_types::Duration { seconds: 3600, nanos: 0 }),
-        request_id: String::new(),
+        ..v1::BeginRequest::default()
     };
     let request = frame(&request);
     let (transactions, _) = pactum_coordinator::bench::services(&scene.coordinator);

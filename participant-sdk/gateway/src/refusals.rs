@@ -183,9 +183,16 @@ pub(crate) fn by_hand(statement: &str) -> Report {
 pub(crate) fn split(database: &str) -> Report {
     let problem = format!(
         "the work in {database} is split between two branches, which do not see each other's changes: use one pool for each \
-         database, and give a service all its work in one call"
+         database, and give a service all its work in one call. If the branches need not see each other, declare that where the \
+         transaction begins: with pactum.begin_separate(), or with the client's option for separate branches, such as \
+         separate_branches=True in Django"
     );
     Report::error("25002", &problem)
+}
+
+pub(crate) fn too_many_settings() -> Report {
+    let problem = "the local settings of a helper's transaction may have 30 KiB, and those of all helpers in a block 8 MiB";
+    Report::error("54000", problem)
 }
 
 pub(crate) fn malformed(fault: &dyn Error) -> Report {

@@ -2,6 +2,7 @@
 //! [`Dialect`] has what differs, in `session/postgres.rs` and `session/mysql.rs`.
 
 mod calls;
+mod helpers;
 mod managed;
 pub(crate) mod mysql;
 mod origin;
@@ -22,7 +23,6 @@ use pactum_proto::v1::FailureKind;
 use pactum_timers::gateway::{CLEAR_WITHIN, REASON_WITHIN};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use self::calls::Branches;
 use self::managed::Managed;
 use crate::cancellable::Signals;
 use crate::link::{Closed, Link};
@@ -67,7 +67,6 @@ pub(crate) trait Dialect: Sized + Send + Sync {
     fn lend(
         session: &mut Session<Self>,
         context: &Context,
-        branches: Branches,
     ) -> impl Future<Output = Result<Self::Branch, JoinError>> + Send;
 
     fn opened(proxy: &mut Self::Proxy, _branch: &Self::Branch, role: Role) {

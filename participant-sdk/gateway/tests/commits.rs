@@ -137,7 +137,8 @@ async fn only_its_own_rollback_withdraws_a_branch_that_is_not_included() {
     ];
     for (id, end, answer) in cases {
         let ((mut a, mut fallback), mut first) = (stand.both().await, stand.client("b").await);
-        let context = a.begin().await;
+        a.run("BEGIN").await;
+        let context = a.run("SELECT pactum.begin_separate()").await;
         first.join(&context).await;
         first.insert(0).await;
         match end {

@@ -194,7 +194,7 @@ impl Submit {
     }
 
     async fn draw(&self) -> Result<TransactionId, CommitError> {
-        self.shared.name_new(None).await?.map(|(id, _hold)| id).ok_or(CommitError::FloorTooHigh)
+        self.shared.name_new(None, false).await?.map(|(id, _hold)| id).ok_or(CommitError::FloorTooHigh)
     }
 }
 

@@ -36,6 +36,7 @@ pub struct Begin {
     pub(super) details: Details,
     pub(super) total_timeout: Option<Duration>,
     has_waiting_rule: bool,
+    has_separate_branches: bool,
 }
 
 impl Begin {
@@ -45,6 +46,7 @@ impl Begin {
             shared,
             total_timeout: None,
             has_waiting_rule: true,
+            has_separate_branches: false,
         }
     }
 
@@ -63,6 +65,13 @@ impl Begin {
     /// Other transactions still wait, and so do the services that this one calls.
     pub fn without_waiting_rule(mut self) -> Self {
         self.has_waiting_rule = false;
+        self
+    }
+
+    /// Lets the services that it calls have several local transactions in one database, as for one call with each item of an
+    /// order. These do not see each other's changes, so a transaction without this declaration aborts at the second one.
+    pub fn separate_branches(mut self) -> Self {
+        self.has_separate_branches = true;
         self
     }
 
@@ -91,7 +100,11 @@ impl Begin {
     ) -> Result<Transaction, BeginError> {
         self.details.check()?;
         join_current_trace(&mut self.details);
-        let (id, hold) = self.shared.name_new(earlier).await?.ok_or(BeginError::FloorTooHigh)?;
+        let (id, hold) = self
+            .shared
+            .name_new(earlier, self.has_separate_branches)
+            .await?
+            .ok_or(BeginError::FloorTooHigh)?;
         let context = Context::begin(id, self.details.timeout, self.details.traceparent.as_deref());
         if !self.has_waiting_rule {
             context.decline_waiting_rule();

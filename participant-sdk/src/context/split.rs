@@ -1,6 +1,6 @@
 //! Refuses *split work*: a transaction has two local transactions in one database, which do not see each other's changes.
 //!
-//! The names of the branches show if two processes have worked for one resource, so no database is asked. Whether that
+//! The names of the branches show this, so no database is asked. Whether that
 //! does harm cannot be known: an UPDATE that has missed a row of the other branch looks like one that rightly finds none.
 
 use pactum_core::id::{Branch, ResourceName};
@@ -22,9 +22,10 @@ impl Context {
 impl Enlisted {
     /// Compares a new branch with the known ones.
     pub(super) fn look_for_split(&mut self, new: &Branch) {
-        let is_elsewhere = |known: &Branch| known.resource == new.resource && known.instance != new.instance;
-        if !new.id.is_remote() && self.branches.iter().any(is_elsewhere) {
-            self.set_rollback_only(&describe(&new.resource, "two processes have worked there"));
+        if !self.has_separate_branches && self.branches.iter().any(|known| new.is_split_from(known)) {
+            let cause = "two processes or two sessions of a gateway have worked there. Give a service all its work in one call, or \
+                 begin the transaction with `separate_branches()`";
+            self.set_rollback_only(&describe(&new.resource, cause));
         }
     }
 }

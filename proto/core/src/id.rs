@@ -131,6 +131,18 @@ impl Gid {
         self.as_uuid().as_u64_pair().0 >> 16
     }
 
+    /// The same gid for a transaction that may have several branches in one database. The declaration is a part of the gid, so that
+    /// it reaches every service with the context. It sets the second bit of the UUID's variant, which is 0 in any other gid.
+    #[must_use]
+    pub const fn with_separate_branches(self) -> Self {
+        Self::from_uuid(Uuid::from_u128(self.as_uuid().as_u128() | 0b11 << 62))
+    }
+
+    /// Whether it comes from [`Self::with_separate_branches`].
+    pub const fn has_separate_branches(&self) -> bool {
+        self.as_uuid().as_u128() >> 62 & 0b11 == 0b11
+    }
+
     /// The greatest value of that millisecond: used as a floor, never for a transaction.
     pub fn last_of(millis: u64) -> Self {
         let millis = millis.min((1 << 48) - 1);
@@ -434,6 +446,18 @@ pub struct Branch {
     /// Whether the resource keeps a marker table, which can be the register if this is the only branch. Set at
     /// enlist from the resource's registration.
     pub marker: bool,
+}
+
+impl Branch {
+    /// Whether this branch and an earlier one are two local transactions in one database, which do not see each other's changes.
+    ///
+    /// One process of an SDK continues its local transaction under a new id. At a gateway, whose branches are withdrawable, each id
+    /// has its own. A remote system has no local transactions.
+    pub fn is_split_from(&self, earlier: &Self) -> bool {
+        let is_another =
+            self.instance != earlier.instance || self.id != earlier.id && self.id.is_withdrawable();
+        self.resource == earlier.resource && is_another && !self.id.is_remote()
+    }
 }
 
 #[cfg(test)]

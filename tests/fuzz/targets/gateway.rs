@@ -16,7 +16,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
             .extend_from_slice(piece);
         loop {
             match proxy.advance() {
-                Err(_) | Ok(Some(Event::Escaped | Event::Ping | Event::NotBegun(_) | Event::ByHand(_))) => return,
+                Err(_) | Ok(Some(Event::Escaped | Event::Chore(_) | Event::Ping | Event::NotBegun(_) | Event::ByHand(_))) => return,
                 Ok(None) => break,
                 Ok(Some(Event::Call(..))) => {
                     proxy.joined(Role::Root);

@@ -68,6 +68,7 @@ pub enum Kind {
 
 /// What a text does.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 pub struct Reading {
     /// Its first statement that would end the transaction, such as `COMMIT`.
     pub ending: Option<&'static str>,
@@ -83,6 +84,8 @@ pub struct Reading {
     pub has_begin: bool,
     /// Whether it may make a setting that outlasts the transaction, other than through a function of the database.
     pub may_set: bool,
+    /// The same for a setting that ends with the transaction.
+    pub may_set_locally: bool,
 }
 
 /// Reads a whole text.
@@ -305,6 +308,7 @@ impl Lexer {
         }
         let follows_begin = std::mem::replace(&mut statement.follows_begin, token == b"begin");
         let of_true = std::mem::take(&mut statement.of_true);
+        self.reading.may_set_locally |= matches!(token, b"set_config" | b"\"set_config");
         match token {
             b"(" => statement.brackets += 1,
             b")" => {
@@ -335,6 +339,7 @@ impl Lexer {
             // A function that is created here is gone after an abort, when its body would be searched.
             [first, ..] => matches!(first, b"reset" | b"do") || statement.defines_routine(),
         };
+        reading.may_set_locally |= matches!(words, [b"set", b"local", ..] | [b"do", ..]);
         let kind = match words {
             [b"", ..] => return,
             [b"end", ..] if std::mem::take(&mut self.is_in_body) => return,

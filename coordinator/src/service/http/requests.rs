@@ -33,6 +33,8 @@ pub(super) struct Begin {
     pub(super) timeout_seconds: Option<prost_types::Duration>,
     #[serde(default, deserialize_with = "or_null")]
     pub(super) request_id: String,
+    #[serde(default, deserialize_with = "or_null")]
+    pub(super) separate_branches: bool,
 }
 
 #[derive(Deserialize)]

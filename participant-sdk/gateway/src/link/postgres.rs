@@ -9,7 +9,7 @@ use crate::protocol::{Event, Proxy, Replay, Reply};
 
 impl Link<Proxy> {
     /// Waits for the answer to a message of the gateway. If the future is dropped, the session stays lost.
-    async fn ask(&mut self, send: impl FnOnce(&mut Proxy)) -> Result<Reply, SqlError> {
+    pub(crate) async fn ask(&mut self, send: impl FnOnce(&mut Proxy)) -> Result<Reply, SqlError> {
         let reply = match self.exchange(send).await.map_err(SqlError::lost)? {
             Some(Event::Replied(reply)) => reply,
             Some(Event::NotBegun(_)) => return Err(SqlError::lost("the server has refused BEGIN")),

@@ -2,6 +2,7 @@
 //!
 //! ReadyForQuery tells it exactly. In a pipeline there is none between two statements, so their tags count too.
 
+use super::helpers::Helpers;
 use super::message::Status;
 use super::savepoints::{Name, Savepoints};
 use super::scan::{Function, Verb};
@@ -51,6 +52,7 @@ pub struct Block {
     pub(super) role: Option<Role>,
     pub(super) managed: Option<Managed>,
     pub(super) snapshot: Snapshot,
+    pub(crate) helpers: Helpers,
     /// Why it could not catch up. It then commits no change.
     pub(crate) behind: Option<String>,
     /// Why its global transaction has aborted. The client gets this instead of any error.
@@ -221,12 +223,12 @@ impl Block {
                 "needs the transaction that has called pactum.begin",
                 "A service that has joined returns the branches to its caller, separated by commas.",
             ),
-            (Function::Begin | Function::Join | Function::Enter, _, Some(_)) => refuse(
+            (_, _, Some(_)) => refuse(
                 "25001",
                 "was called in a transaction that is a branch already",
                 "Call it once in each transaction.",
             ),
-            (Function::Begin | Function::Join | Function::Enter, _, None) => None,
+            (Function::Begin | Function::BeginSeparate | Function::Join | Function::Enter, _, None) => None,
         }
     }
 }

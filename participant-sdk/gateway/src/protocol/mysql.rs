@@ -373,7 +373,11 @@ impl Proxy {
         let refusal = match function {
             Function::RollBack => None,
             Function::Enter if !self.is_bound() => None,
-            Function::Begin | Function::Join | Function::Include | Function::Snapshot => Some(
+            Function::Begin
+            | Function::BeginSeparate
+            | Function::Join
+            | Function::Include
+            | Function::Snapshot => Some(
                 Report::error("0A000", &format!("MySQL and MariaDB have no pactum.{name}"))
                     .hint("Their calls are enter, turn, finish, commit, roll_back, outcome and catch_up."),
             ),

@@ -35,6 +35,8 @@ pub(super) enum Meaning {
     Savepoint(Verb, Name, Option<Quiet>),
     /// It takes no snapshot.
     Quiet(Quiet),
+    /// A query whose text [has effects](super::effects::has_effects) on the session.
+    Notable(Arc<[u8]>),
     /// With the `traceparent` from the comment of a `pactum.begin`.
     Call(Function, Value, Option<Arc<str>>),
 }
@@ -63,7 +65,7 @@ impl Value {
         let Some(bytes) = bind.value()? else { return Some(Self::Known(None)) };
         // No valid timeout begins with the byte of a digit. A float gives a number far above the longest.
         let is_integer = matches!(bytes.len(), 2 | 4 | 8) && !bytes[0].is_ascii_digit();
-        if is_binary && function == Function::Begin && is_integer {
+        if is_binary && function.is_begin() && is_integer {
             let number = bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
             return Some(Self::text(number.to_string().as_bytes()));
         }
@@ -89,7 +91,7 @@ impl Meaning {
             Argument::Parameter => Value::Parameter,
             Argument::TooLong => Value::TooLong,
         };
-        let traceparent = text.filter(|_| call.function == Function::Begin).and_then(traceparent);
+        let traceparent = text.filter(|_| call.function.is_begin()).and_then(traceparent);
         Self::Call(call.function, value, traceparent.map(Arc::from))
     }
 
@@ -103,6 +105,15 @@ impl Meaning {
         }
     }
 
+    /// The text, if it is kept.
+    pub(super) fn text(&self) -> Option<&[u8]> {
+        match self {
+            Self::Quiet(quiet) | Self::Savepoint(_, _, Some(quiet)) => Some(quiet.text.as_bytes()),
+            Self::Notable(text) => Some(text),
+            _ => None,
+        }
+    }
+
     pub(super) fn may_end(&self) -> bool {
         matches!(self, Self::Commit | Self::RollBack | Self::Ends(_) | Self::Executes(_))
     }
@@ -110,7 +121,7 @@ impl Meaning {
     /// Whether each transaction may prepare another one of its kind.
     fn is_passing(&self) -> bool {
         match self {
-            Self::Savepoint(..) | Self::Quiet(_) | Self::Call(_, _, Some(_)) => true,
+            Self::Savepoint(..) | Self::Quiet(_) | Self::Notable(_) | Self::Call(_, _, Some(_)) => true,
             Self::Call(function, Value::Known(_), None) => {
                 matches!(
                     function,
@@ -128,8 +139,7 @@ impl Meaning {
     fn bytes(&self) -> usize {
         match self {
             Self::Call(_, Value::Known(Some(argument)), _) => ENTRY_BYTES + argument.len(),
-            Self::Quiet(quiet) | Self::Savepoint(_, _, Some(quiet)) => ENTRY_BYTES + quiet.text.len(),
-            _ => ENTRY_BYTES,
+            _ => ENTRY_BYTES + self.text().map_or(0, <[u8]>::len),
         }
     }
 }

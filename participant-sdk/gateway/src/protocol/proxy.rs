@@ -7,6 +7,7 @@
 //! The server parses and describes a stand-in for a call, and the gateway adds the row. The server also gets a statement that fails
 //! whenever the client gets an error. So both agree on the state of the transaction, and on what is skipped.
 
+mod helping;
 mod own;
 mod reading;
 mod shortcuts;
@@ -25,6 +26,7 @@ use self::statements::{Taken, begins_call};
 use super::block::{Block, End, Role};
 use super::common::{BUFFER_MAX, Buffers, CALL_MAX, LOOK_MAX, Protocol, Rest};
 use super::flow::{Flow, Owner};
+use super::helpers::Chore;
 use super::message::{Backend, Field, Frontend, Status};
 use super::names::{ENDINGS_MAX, Names};
 use super::savepoints::Name;
@@ -72,6 +74,8 @@ pub enum Event {
     Replied(Reply),
     /// The branch must roll back, and run these statements in a new local transaction.
     BeginAgain(Replay),
+    /// The settings of a helper's transaction need this before the client's next statement.
+    Chore(Chore),
     /// A rollback may have undone the settings and locks that mark the branch.
     Unmarked,
     /// The COMMIT of a transaction that is no branch and must not write, because it is [strict](Proxy::is_strict) or
@@ -285,7 +289,7 @@ impl Proxy {
         self.begin = Begin::MayBeDelayed;
     }
 
-    /// The gateway's query has taken the snapshot of the new branch. `is_kept`: whether its level is above READ COMMITTED.
+    /// The gateway's query has taken the transaction's snapshot. `is_kept`: whether its level is above READ COMMITTED.
     pub fn took_snapshot(&mut self, is_kept: bool) {
         (self.block.snapshot.is_taken, self.block.snapshot.is_kept) = (true, is_kept);
     }

@@ -11,6 +11,8 @@ use pactum_proto::headers::is_traceparent;
 pub enum Function {
     /// `pactum.begin([seconds])`
     Begin,
+    /// `pactum.begin_separate([seconds])`
+    BeginSeparate,
     /// `pactum.join(context)`
     Join,
     /// `pactum.include(enlisted)`
@@ -34,8 +36,9 @@ pub enum Function {
 }
 
 impl Function {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Begin,
+        Self::BeginSeparate,
         Self::Join,
         Self::Include,
         Self::Outcome,
@@ -48,10 +51,20 @@ impl Function {
         Self::RollBack,
     ];
 
+    /// Whether it is one of the two forms of `begin`.
+    pub(crate) fn is_begin(self) -> bool {
+        matches!(self, Self::Begin | Self::BeginSeparate)
+    }
+
+    pub(crate) fn opens_branch(self) -> bool {
+        self.is_begin() || matches!(self, Self::Join | Self::Enter)
+    }
+
     /// Its name in SQL, without the schema.
     pub fn name(self) -> &'static str {
         match self {
             Self::Begin => "begin",
+            Self::BeginSeparate => "begin_separate",
             Self::Join => "join",
             Self::Include => "include",
             Self::Outcome => "outcome",
@@ -384,7 +397,7 @@ impl Call<'_> {
     pub(super) fn instead(&self, value: &str) -> Vec<u8> {
         let alias = self.alias.unwrap_or(self.function.name().as_bytes());
         let parameter: &[u8] = match (self.argument, self.function) {
-            (Argument::Parameter, Function::Begin) => b" WHERE $1::int4 IS NULL OR true",
+            (Argument::Parameter, function) if function.is_begin() => b" WHERE $1::int4 IS NULL OR true",
             (Argument::Parameter, _) => b" WHERE $1::text IS NULL OR true",
             (Argument::None | Argument::Literal(_) | Argument::TooLong, _) => b"",
         };

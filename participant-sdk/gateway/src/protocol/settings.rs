@@ -13,6 +13,8 @@ pub(crate) struct Settings {
     in_transaction: bool,
     /// Whether the session has prepared such a statement, which any later transaction can run.
     in_prepared: bool,
+    /// Whether a managed branch may have taken an advisory lock for the whole session.
+    pub(crate) has_session_lock: bool,
 }
 
 impl Settings {

@@ -116,6 +116,11 @@ impl Snapshot {
         Some(Replay { texts, are_single: self.settings.iter().all(|setting| setting.is_single) })
     }
 
+    /// The gateway changes settings, which a new beginning would not repeat.
+    pub(super) fn bind(&mut self) {
+        self.is_bound = true;
+    }
+
     /// The client has waited for commits, and expects to see them.
     pub(super) fn caught_up(&mut self) {
         self.is_stale |= self.hinders(Kind::Query) && !self.can_begin_again();

@@ -1,5 +1,6 @@
 //! The calls of the schema `pactum` that all kinds of database have, and how a branch is opened.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use http::{HeaderMap, HeaderValue};
 use pactum::context::ENLISTED_HEADER;
 use pactum::resource::BranchError;
 use pactum::resource::lent::JoinError;
-use pactum::{Context, Transaction};
+use pactum::{Branch, Context, Transaction};
 use pactum_proto::headers::{self, EnlistedHeader};
 
 use super::{Dialect, Open, Session, Step, origin};
@@ -51,13 +52,7 @@ pub(super) struct Root {
     pub(super) timeout: Duration,
     pub(super) name: Option<String>,
     pub(super) traceparent: Option<Arc<str>>,
-}
-
-/// How many branches a transaction may have in the session's database.
-#[derive(Clone, Copy)]
-pub(crate) enum Branches {
-    One,
-    Any,
+    pub(super) has_separate_branches: bool,
 }
 
 impl<D: Dialect> Session<D> {
@@ -80,8 +75,9 @@ impl<D: Dialect> Session<D> {
 
     /// Gives the client the result of its call.
     pub(super) fn conclude(&mut self, function: Function, result: Result<String, Failed>) -> Step {
-        let opens_branch = matches!(function, Function::Begin | Function::Join | Function::Enter);
-        if opens_branch && let Err(Failed::Refused(error) | Failed::Fatal(error)) = &result {
+        if function.opens_branch()
+            && let Err(Failed::Refused(error) | Failed::Fatal(error)) = &result
+        {
             self.note_refusal(error);
         }
         match result {
@@ -92,20 +88,23 @@ impl<D: Dialect> Session<D> {
         Continue(())
     }
 
-    pub(super) async fn open_root(&mut self, options: Root, branches: Branches) -> Result<(), Failed> {
+    pub(super) async fn open_root(&mut self, options: Root) -> Result<(), Failed> {
         self.admit().await?;
         let mut begin = self.shared.pactum.begin().timeout(options.timeout);
         if let Some(traceparent) = options.traceparent {
             begin = begin.traceparent(&*traceparent);
         }
+        if options.has_separate_branches {
+            begin = begin.separate_branches();
+        }
         let mut root = begin.clone().await.map_err(|error| refusals::not_begun(&error))?;
-        let mut joined = self.lend(root.context(), branches).await;
+        let mut joined = self.lend(root.context()).await;
         // Its coordinator may have begun to stop after it was chosen.
         if let Err(JoinError::Branch(BranchError::NotEnlisted(_))) = joined
             && let Some(Ok(other)) = begin.into_future().now_or_never()
             && other.id().incarnation != root.id().incarnation
         {
-            (joined, root) = (self.lend(other.context(), branches).await, other);
+            (joined, root) = (self.lend(other.context()).await, other);
         }
         let context = root.context().clone();
         let branch = joined.map_err(|error| Failed::not_joined(self.served.name(), error))?;
@@ -115,13 +114,13 @@ impl<D: Dialect> Session<D> {
         Ok(())
     }
 
-    pub(super) async fn open_joined(&mut self, context: Context, branches: Branches) -> Result<(), Failed> {
+    pub(super) async fn open_joined(&mut self, context: Context) -> Result<(), Failed> {
         self.admit().await?;
         let neighbour = self.shared.neighbour(context.id()).await;
         if neighbour.is_some_and(|neighbour| neighbour.is_gone()) {
             return Err(refusals::aborted_for("the gateway of its root has ended", true).into());
         }
-        let joined = self.lend(&context, branches).await;
+        let joined = self.lend(&context).await;
         let branch = joined.map_err(|error| Failed::not_joined(self.served.name(), error))?;
         self.opened(branch, context, None);
         Ok(())
@@ -181,9 +180,9 @@ impl<D: Dialect> Session<D> {
         D::admit(&mut self.link).await
     }
 
-    async fn lend(&mut self, context: &Context, branches: Branches) -> Result<D::Branch, JoinError> {
+    async fn lend(&mut self, context: &Context) -> Result<D::Branch, JoinError> {
         self.served.takers().insert(self.client.login.clone());
-        D::lend(self, context, branches).await
+        D::lend(self, context).await
     }
 
     fn opened(&mut self, branch: D::Branch, context: Context, root: Option<Transaction>) {
@@ -200,12 +199,27 @@ impl<B> Open<B> {
     }
 
     /// Adds branches to those that the root's commit names. Returns the receipt.
-    pub(super) fn include(&self, enlisted: &EnlistedHeader) -> String {
+    pub(super) fn include(&self, enlisted: &EnlistedHeader) -> Result<String, Report> {
+        self.refuse_split(&[self.context.enlisted(), enlisted.branches.clone()].concat())?;
         if let Some(Ok(value)) = headers::format_enlisted(enlisted).map(HeaderValue::try_from) {
             let name = http::HeaderName::from_static(ENLISTED_HEADER);
             self.context.record_response(&HeaderMap::from_iter([(name, value)]));
         }
-        receipt(&self.context)
+        Ok(receipt(&self.context))
+    }
+
+    /// The lock that a branch takes in its database misses those of an SDK, and those that are read-only.
+    pub(super) fn refuse_split(&self, branches: &[Branch]) -> Result<(), Report> {
+        if self.context.id().gid.has_separate_branches() {
+            return Ok(());
+        }
+        let mut first_branches = BTreeMap::new();
+        let is_split = |branch: &&Branch| {
+            branch.is_split_from(
+                first_branches.entry(branch.resource.clone()).or_insert_with(|| (*branch).clone()),
+            )
+        };
+        branches.iter().find(is_split).map_or(Ok(()), |branch| Err(refusals::split(branch.resource.as_str())))
     }
 }
 

@@ -9,18 +9,16 @@
 //! A joined branch in the log's database can commit together with the decision, which saves two forced writes. Its COMMIT then
 //! waits for the root's, so a client must offer to send both at once.
 
-use std::collections::BTreeMap;
 use std::future::pending;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use pactum::Context;
 use pactum::context::TIME_LEFT_MAX;
-use pactum::{Branch, Context};
-use pactum_core::id::ResourceName;
 use pactum_proto::headers::{self, EnlistedHeader};
 
-use super::calls::{Branches, Failed, Root, parse_branches};
+use super::calls::{Failed, Root, parse_branches};
 use super::{Dialect, Open, Session, or_never};
 use crate::outcome::why_aborted;
 use crate::protocol::scan::Function;
@@ -62,11 +60,11 @@ impl<D: Dialect> Session<D> {
             // The wait has its own connection, so it runs while the branch is opened.
             tokio::select! {
                 biased;
-                opened = self.open_joined(context, Branches::One) => opened?,
+                opened = self.open_joined(context) => opened?,
                 () = or_never(wait.clone().map(|wait| wait.then(|_| pending()))) => {}
             }
         } else {
-            self.open_root(root, Branches::One).await?;
+            self.open_root(root).await?;
         }
         self.link.proxy.block().manage(savepoint_prefix);
         let has_offered = managed.commit == CommitTime::WithRootIfFirst;
@@ -127,12 +125,10 @@ impl<D: Dialect> Session<D> {
         }
         let open = self.open_branch()?;
         enlisted.branches.push(open.branch.as_ref().enlisted().clone());
-        if let Some(database) = split_database(&enlisted.branches) {
-            return Err(refusals::split(database.as_str()));
-        }
+        open.refuse_split(&enlisted.branches)?;
 
         let answer = match open.root {
-            Some(_) => open.include(&enlisted),
+            Some(_) => open.include(&enlisted)?,
             None => headers::format_enlisted(&enlisted).unwrap_or_default(),
         };
         self.link.proxy.block().finished();
@@ -157,22 +153,6 @@ impl<D: Dialect> Session<D> {
     }
 }
 
-/// Finds a database in which the transaction has two separate local transactions, which would not see each other's
-/// changes. The lock that `enter` takes in the database prevents this only among managed branches.
-///
-/// Two branch ids do not always mean two local transactions. One process of an SDK continues its earlier local
-/// transaction under a new id. At a gateway, each id is a separate local transaction, and `is_withdrawable` recognises
-/// such ids. A remote system, such as a payment provider, has no local transactions.
-fn split_database(branches: &[Branch]) -> Option<&ResourceName> {
-    let mut first_branches = BTreeMap::new();
-    branches.iter().filter(|branch| !branch.id.is_remote()).find_map(|branch| {
-        let first: &Branch = first_branches.entry(&branch.resource).or_insert(branch);
-        let is_split =
-            first.instance != branch.instance || first.id != branch.id && branch.id.is_withdrawable();
-        is_split.then_some(&branch.resource)
-    })
-}
-
 /// The argument of `pactum.enter`, which has the form of a URL's query.
 struct Options {
     /// The transaction to join. Without one, the branch is the root of a new transaction.
@@ -185,10 +165,10 @@ struct Options {
 impl Options {
     fn parse(text: &str, timeout: Duration) -> Result<Self, Report> {
         let invalid = |problem: &str| {
-            let hint = "The options are context, timeout_ms, name, traceparent, savepoints, waiting_rule and commit, as in a URL's query.";
+            let hint = "The options are context, timeout_ms, name, traceparent, branches, savepoints, waiting_rule and commit, as in a URL's query.";
             refusals::invalid(&format!("pactum.enter needs {problem}"), hint)
         };
-        let root = Root { timeout, name: None, traceparent: None };
+        let root = Root { timeout, name: None, traceparent: None, has_separate_branches: false };
         let managed = Managed { has_waiting_rule: true, commit: CommitTime::BeforeRoot };
         let mut options = Self { context: None, root, managed, savepoint_prefix: String::from("pactum_") };
 
@@ -209,6 +189,8 @@ impl Options {
                 "traceparent" => {
                     options.root.traceparent = headers::is_traceparent(&value).then(|| value.into());
                 }
+                "branches" if value == "separate" => options.root.has_separate_branches = true,
+                "branches" => return Err(invalid("separate in the option branches")),
                 "savepoints" if value.is_empty() => return Err(invalid("a prefix in the option savepoints")),
                 "savepoints" => options.savepoint_prefix = value.into_owned(),
                 "waiting_rule" if value == "on" || value == "off" => {

@@ -13,7 +13,7 @@ use pactum::{AbortKind, AbortReason, Context};
 use pactum_timers::gateway::CLEAR_WITHIN;
 use tokio::time::timeout;
 
-use super::calls::{Branches, Failed};
+use super::calls::Failed;
 use super::{Dialect, Open, Session, Step, decide};
 use crate::metrics::Ending;
 use crate::protocol::mysql::{Event, Proxy};
@@ -64,11 +64,7 @@ impl Dialect for AtMysql {
         OptionFuture::from(self.xa.as_ref().map(XaSession::cancel)).await;
     }
 
-    async fn lend(
-        session: &mut Session<Self>,
-        context: &Context,
-        _: Branches,
-    ) -> Result<Enlistment, JoinError> {
+    async fn lend(session: &mut Session<Self>, context: &Context) -> Result<Enlistment, JoinError> {
         let (enlistment, xa) = session.dialect.resource.join(context, &mut session.link).await?;
         session.dialect.xa = Some(xa);
         Ok(enlistment)

@@ -13,9 +13,9 @@ use pactum_guards::settings::HAS_SETTER;
 use pactum_timers::gateway::CLEAR_WITHIN;
 use tokio::time::timeout;
 
-use super::calls::{Branches, Failed, Root, parse_branches};
+use super::calls::{Failed, Root, parse_branches};
 use super::managed::Managed;
-use super::{Dialect, Open, Session, Step, decide, origin};
+use super::{Dialect, Open, Session, Step, decide, helpers, origin};
 use crate::cancellable::cancellable;
 use crate::database::postgres::{Cancel, Postgres};
 use crate::link::Link;
@@ -73,17 +73,9 @@ impl Dialect for AtPostgres {
         Ok(())
     }
 
-    async fn lend(
-        session: &mut Session<Self>,
-        context: &Context,
-        branches: Branches,
-    ) -> Result<LentBranch, JoinError> {
+    async fn lend(session: &mut Session<Self>, context: &Context) -> Result<LentBranch, JoinError> {
         let Session { link, dialect, served, client, .. } = session;
-        let resource = dialect.database.resource();
-        let branch = match branches {
-            Branches::One => resource.join_as_sole_branch(context, link).await?,
-            Branches::Any => resource.join(context, link).await?,
-        };
+        let branch = dialect.database.resource().join(context, link).await?;
 
         // A pooler can have another mode for each login, and the gateway cannot use a client's login for a check of its own.
         let process = branch.server_process();
@@ -144,6 +136,7 @@ impl Session<AtPostgres> {
                 if let Some(open) = self.end(Ending::RolledBack) {
                     open.branch.withdraw().await;
                 }
+                self.free_session_locks().await;
             }
             Event::Ping => return Break(refusals::stopping()),
             Event::NotBegun(error) => return Break(error),
@@ -169,6 +162,9 @@ impl Session<AtPostgres> {
             }
             Event::Clear => return self.clear().await,
             Event::BeginAgain(replay) => return self.begin_again(&replay).await,
+            Event::Chore(chore) => {
+                return helpers::run(&mut self.link, chore).await.map_or_else(Break, Continue);
+            }
             Event::Unmarked => {
                 if let Some(open) = &self.open
                     && let Err(error) = open.branch.mark_again(&mut self.link).await
@@ -181,14 +177,15 @@ impl Session<AtPostgres> {
         Continue(())
     }
 
-    /// Gives a branch that has only made settings a local transaction without a snapshot.
+    /// Replaces a local transaction that has only made settings by one without a snapshot.
     async fn begin_again(&mut self, replay: &Replay) -> Step {
-        let Some(Open { branch, .. }) = &self.open else { return Continue(()) };
-        let link = &mut self.link;
+        let (link, open) = (&mut self.link, &self.open);
         let failed = |error: pactum::SqlError| refusals::unavailable(&error.to_string());
         let begun = async {
             link.commands(&["ROLLBACK AND CHAIN"]).await.map_err(failed)?;
-            branch.set_again(link).await.map_err(|error| refusals::not_joined(&error))?;
+            if let Some(Open { branch, .. }) = open {
+                branch.set_again(link).await.map_err(|error| refusals::not_joined(&error))?;
+            }
             if replay.texts.is_empty() { Ok(()) } else { link.replay(replay).await.map_err(failed) }
         };
         begun.await.map_or_else(Break, Continue)
@@ -251,6 +248,7 @@ impl Session<AtPostgres> {
         let is_spoiled = result.is_err()
             && (ending == Ending::Unknown
                 || returned == Returned::Prepared && (may_have_set || self.has_setter().await));
+        self.free_session_locks().await;
         let is_lost = self.link.is_lost() || self.link.proxy.is_in_transaction();
         match result {
             Ok(warning) => self.link.proxy.committed(warning.as_ref()),
@@ -258,6 +256,15 @@ impl Session<AtPostgres> {
             Err(error) => self.link.proxy.refuse(error),
         }
         if is_lost { Break(refusals::lost()) } else { Continue(()) }
+    }
+
+    /// The connection of a managed branch now returns to its pool, where the application cannot reach it. The application's own
+    /// unlock may have failed with the transaction.
+    async fn free_session_locks(&mut self) {
+        if std::mem::take(&mut self.link.proxy.settings.has_session_lock) {
+            let unlocking = self.link.commands(&["SELECT pg_catalog.pg_advisory_unlock_all()"]);
+            timeout(CLEAR_WITHIN.get(), unlocking).await.ok();
+        }
     }
 
     async fn has_setter(&mut self) -> bool {
@@ -285,6 +292,7 @@ impl Session<AtPostgres> {
         if self.link.proxy.is_in_transaction() {
             timeout(CLEAR_WITHIN.get(), self.link.commands(&["ROLLBACK"])).await.ok();
         }
+        self.free_session_locks().await;
         if self.link.is_lost() || self.link.proxy.is_in_transaction() {
             return Break(error);
         }
@@ -305,7 +313,7 @@ impl Session<AtPostgres> {
 
     async fn call(&mut self, function: Function, argument: Option<&str>) -> Step {
         let result = match function {
-            Function::Begin => self.begin(argument).await,
+            Function::Begin | Function::BeginSeparate => self.begin(function, argument).await,
             Function::Join => self.join(argument).await,
             Function::Include => self.include(argument).await.map_err(Failed::from),
             Function::Snapshot => {
@@ -319,7 +327,7 @@ impl Session<AtPostgres> {
         self.conclude(function, result)
     }
 
-    async fn begin(&mut self, seconds: Option<&str>) -> Result<String, Failed> {
+    async fn begin(&mut self, function: Function, seconds: Option<&str>) -> Result<String, Failed> {
         let time = seconds
             .map_or(Some(self.shared.options.timeout), |text| text.parse().ok().map(Duration::from_secs));
         let Some(time) = time.filter(|time| !time.is_zero() && *time <= TIME_LEFT_MAX) else {
@@ -328,7 +336,8 @@ impl Session<AtPostgres> {
         };
         let name = self.link.proxy.held_query().and_then(origin::name_in_comment).map(str::to_owned);
         let traceparent = self.link.proxy.traceparent.take();
-        self.open_root(Root { timeout: time, name, traceparent }, Branches::Any).await?;
+        let has_separate_branches = function == Function::BeginSeparate;
+        self.open_root(Root { timeout: time, name, traceparent, has_separate_branches }).await?;
         Ok(self.open_branch()?.context_text())
     }
 
@@ -337,13 +346,13 @@ impl Session<AtPostgres> {
             let hint = "Pass the result of pactum.begin, or the header pactum-context of the request.";
             refusals::invalid(&format!("pactum.join needs a context: {}", error.rule), hint)
         })?;
-        self.open_joined(context, Branches::Any).await?;
+        self.open_joined(context).await?;
         Ok(list(vec![self.open_branch()?.branch.enlisted().clone()]))
     }
 
     async fn include(&mut self, enlisted: Option<&str>) -> Result<String, Report> {
         AtPostgres::receive_pending_answers(&mut self.link).await?;
         let enlisted = parse_branches(Function::Include, enlisted.unwrap_or_default())?;
-        Ok(self.open_branch()?.include(&enlisted))
+        self.open_branch()?.include(&enlisted)
     }
 }

@@ -102,9 +102,11 @@ class Pactum:
         join: bool | None = None,
         commit_order: CommitOrder | None = None,
         waiting_rule: bool = True,
+        separate_branches: bool = False,
     ) -> Transaction:
         """See :func:`pactum.transaction`."""
         request = t.BeginRequest(details=types.Details(name=name or caller(), labels=labels))
+        request.separate_branches = separate_branches
         return Transaction(self, request, timeout, join, _checked(commit_order or self._commit_order), waiting_rule)
 
     def snapshot(self, *databases: Postgres) -> Snapshot:
@@ -507,6 +509,7 @@ def transaction(
     join: bool | None = None,
     commit_order: CommitOrder | None = None,
     waiting_rule: bool = True,
+    separate_branches: bool = False,
 ) -> Transaction:
     """Begins a transaction, for use with ``with`` or ``async with``.
 
@@ -524,11 +527,20 @@ def transaction(
     With ``waiting_rule=False``, its statements do not catch up when they turn to another database. A lock or a row in
     one database then says nothing about the others.
 
+    With ``separate_branches=True``, the services that it calls may have several local transactions in one database.
+    These do not see each other's changes, so the transaction otherwise aborts at the second one.
+
     Raises at the end of the block: :class:`Aborted`, :class:`OutcomeUnknown`, :class:`Refused`, and
     :class:`HeuristicOutcome`. Without an exception it is committed, durably.
     """
     return _connected().transaction(
-        name, timeout=timeout, labels=labels, join=join, commit_order=commit_order, waiting_rule=waiting_rule
+        name,
+        timeout=timeout,
+        labels=labels,
+        join=join,
+        commit_order=commit_order,
+        waiting_rule=waiting_rule,
+        separate_branches=separate_branches,
     )
 
 

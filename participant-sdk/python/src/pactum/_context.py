@@ -11,7 +11,6 @@ from uuid import UUID
 
 from . import _spelling as spelling
 from ._failure import Failure
-from ._log import log
 from ._spelling import BranchKind
 from ._tasks import Tasks
 from ._threads import complete
@@ -30,10 +29,6 @@ if TYPE_CHECKING:
 #: The limits of coordinators: for branches with work, and for calls that continue such work.
 BRANCHES_MAX = 64
 CALLS_MAX = 4096
-
-#: The resources of whose split work this process has warned, and how many there may be: responses can name any.
-_warned: set[str] = set()
-_WARNED_MAX = 1000
 
 #: The current context, for each thread and each asyncio task.
 active: ContextVar[Context | None] = ContextVar("pactum", default=None)
@@ -87,10 +82,8 @@ class Context:
         self._enlisted_work: set[Work[Any]] = set()
         #: Why the transaction must abort.
         self._failure: Failure | None = None
-        #: The resources in which two processes have worked, and whether the transaction then aborts.
+        #: The resources in which the transaction has two local transactions, although it has not declared that.
         self._split: list[str] = []
-        #: The resources in which two calls have each left a branch at the same gateway. That is never refused.
-        self._split_at_gateway: list[str] = []
         self._unfinished: tuple[str, ...] = ()
 
     @classmethod
@@ -311,16 +304,9 @@ class Context:
         for resource in list(self._split):
             problem = (
                 f"the work in {resource} is split between two local transactions, which do not see each other's "
-                "changes: two processes have worked there"
+                "changes: give a service all its work in one call, or begin with separate_branches=True"
             )
             self._fail(Failure(problem))
-
-        for resource in filter(_is_first_warning, list(self._split_at_gateway)):
-            log.warning(
-                "transaction %s: the work in %s is split between two local transactions at a gateway, which do not see "
-                "each other's changes: give that service all related work in one call",
-                *(self.id, resource),
-            )
 
     def _break(self, failure: Failure) -> None:
         self._broken = self._broken or failure
@@ -342,10 +328,10 @@ class Context:
             return
         kind = BranchKind.of(branch.id)
         instances = {known.instance for known in self._with_work if known.resource == branch.resource}
-        if kind is not BranchKind.REMOTE and instances - {branch.instance}:
+        # One process of an SDK continues its local transaction. At a gateway, each branch has its own.
+        others = instances if kind is BranchKind.WITHDRAWABLE else instances - {branch.instance}
+        if others and kind is not BranchKind.REMOTE and not spelling.has_separate_branches(self._id.gid):
             self._split.append(branch.resource)
-        elif kind is BranchKind.WITHDRAWABLE and instances:
-            self._split_at_gateway.append(branch.resource)
         self._branches[branch.id] = branch
         if kind is not BranchKind.CALL:
             self._with_work.append(branch)
@@ -358,13 +344,6 @@ class Context:
         """The known branches, whether others may have enlisted, and why they can never be committed."""
         with self._lock:
             return list(self._branches.values()), self._unanswered > 0, self._broken
-
-
-def _is_first_warning(resource: str) -> bool:
-    if resource in _warned or len(_warned) >= _WARNED_MAX:
-        return False
-    _warned.add(resource)
-    return True
 
 
 def current() -> Context | None:

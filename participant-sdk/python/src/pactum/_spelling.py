@@ -137,3 +137,8 @@ def is_lone_commit(reason: types.AbortReason) -> bool:
 def anchor_without_writes(anchor: str) -> str:
     """Marks a branch that has only read, so that its commit does not hide from operators that all writes fail."""
     return anchor.replace("/", "/+", 1)
+
+
+def has_separate_branches(gid: bytes) -> bool:
+    """Whether a transaction has declared that a database may have several of its local transactions."""
+    return gid[8] >> 6 == 0b11

@@ -154,7 +154,8 @@ impl XaSession {
         };
         (self.id, self.is_read_only) = (id, answer.is_read_only);
 
-        if is_sole && (context.is_own() || !self.has_prepared_sibling().await?) {
+        let may_be_several = self.name.id.gid.has_separate_branches();
+        if may_be_several || is_sole && (context.is_own() || !self.has_prepared_sibling().await?) {
             Ok(())
         } else {
             Err(JoinError::SecondBranch)

@@ -8,6 +8,7 @@ use pactum_guards::lexer::{Kind, Lexer, Reading, Syntax, read};
 use super::statements::Taken;
 use super::{Event, Proxy};
 use crate::protocol::common::Protocol as _;
+use crate::protocol::effects::has_effects;
 use crate::protocol::message::{Frontend, Status};
 use crate::protocol::names::Meaning;
 use crate::protocol::snapshot::Quiet;
@@ -27,7 +28,9 @@ pub(super) fn meaning_of(text: &[u8], is_whole: bool, syntax: Syntax) -> Option<
     match (reading.ending, reading.executed.pop()) {
         (Some(statement), _) => Some(Meaning::Ends(statement)),
         (None, Some(name)) => Some(Meaning::Executes(name.into())),
-        (None, None) if is_whole => Quiet::of(&reading, text).map(Meaning::Quiet),
+        (None, None) if is_whole => Quiet::of(&reading, text)
+            .map(Meaning::Quiet)
+            .or_else(|| has_effects(text).then(|| Meaning::Notable(text.into()))),
         (None, None) => {
             (reading.statements == 0).then_some(Meaning::Ends("a statement after 64 KiB of comments"))
         }
@@ -117,12 +120,13 @@ impl Proxy {
     pub(super) fn make_ready(&mut self, meaning: Option<&Meaning>, text: Option<&[u8]>) -> Option<Taken> {
         let block = &self.block;
         let may_be_due = block.is_unmarked || block.snapshot.hinders(Kind::Mode);
-        if !may_be_due || block.role.is_none() || block.doom.is_some() || self.flow.is_deaf() {
+        let has_own_queries = block.role.is_some() || block.helpers.has_asked;
+        if !may_be_due || !has_own_queries || block.doom.is_some() || self.flow.is_deaf() {
             return None;
         }
         let kind = match meaning {
             Some(Meaning::Quiet(quiet)) => quiet.first,
-            None | Some(Meaning::Executes(_)) => {
+            None | Some(Meaning::Executes(_) | Meaning::Notable(_)) => {
                 text.map_or(Some(Kind::Query), |text| read(text, self.syntax).first)
             }
             Some(_) => None,
@@ -159,7 +163,7 @@ impl Proxy {
                 snapshot.sent(quiet);
             }
             Some(Meaning::Call(..)) => snapshot.is_taken = true,
-            None | Some(Meaning::Executes(_)) => snapshot.has_query = true,
+            None | Some(Meaning::Executes(_) | Meaning::Notable(_)) => snapshot.has_query = true,
             Some(_) => {}
         }
     }

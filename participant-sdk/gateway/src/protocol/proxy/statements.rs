@@ -106,9 +106,17 @@ impl Proxy {
             kind,
             Frontend::Query | Frontend::Parse | Frontend::Bind | Frontend::Execute | Frontend::FunctionCall
         );
-        if is_statement
-            && let Some(taken) = self.make_ready(meaning.as_ref(), text.filter(|_| kind == Frontend::Query))
-        {
+        let for_helper = match kind {
+            Frontend::Query => self.serve_helper(meaning.as_ref(), text.unwrap_or(body), None),
+            Frontend::Bind => {
+                let (mut values, kept) = (reader, meaning.as_ref().and_then(Meaning::text));
+                let _statement = values.text();
+                self.serve_helper(meaning.as_ref(), kept.unwrap_or_default(), Some(values))
+            }
+            _ => None,
+        };
+        let query = text.filter(|_| kind == Frontend::Query);
+        if is_statement && let Some(taken) = for_helper.or_else(|| self.make_ready(meaning.as_ref(), query)) {
             self.long_query = None;
             return taken;
         }
@@ -178,6 +186,7 @@ impl Proxy {
                 meaning,
                 Meaning::Call(
                     Function::Begin
+                        | Function::BeginSeparate
                         | Function::Join
                         | Function::Include
                         | Function::Enter
@@ -204,7 +213,7 @@ impl Proxy {
             Frontend::Bind => rest.text().and_then(|statement| self.statements.get(statement)),
             _ => None,
         };
-        matches!(meaning, Some(Meaning::Call(Function::Begin | Function::Join | Function::Enter, ..)))
+        matches!(meaning, Some(Meaning::Call(function, ..)) if function.opens_branch())
     }
 
     /// Whether the statement must wait for all earlier ones. This is asked again then.
@@ -219,7 +228,7 @@ impl Proxy {
             Meaning::Savepoint(verb, ..) => *verb != Verb::Define && self.block.doom.is_some(),
             Meaning::Call(..) => true,
             Meaning::Ends(_) => self.is_watched(),
-            Meaning::Executes(_) | Meaning::Quiet(_) => false,
+            Meaning::Executes(_) | Meaning::Quiet(_) | Meaning::Notable(_) => false,
         }
     }
 
@@ -303,7 +312,9 @@ impl Proxy {
             Meaning::Savepoint(Verb::Release, ..) => self.complete(b"RELEASE\0"),
             Meaning::Savepoint(..) => self.complete(b"ROLLBACK\0"),
             Meaning::Ends(statement) => self.refuse(refusal(statement)),
-            Meaning::Executes(_) | Meaning::Quiet(_) => unreachable!("these do not matter"),
+            Meaning::Executes(_) | Meaning::Quiet(_) | Meaning::Notable(_) => {
+                unreachable!("these do not matter")
+            }
             Meaning::Call(_, Value::Parameter, _) => {
                 self.refuse(Report::error("42P02", "there is no parameter $1"));
             }

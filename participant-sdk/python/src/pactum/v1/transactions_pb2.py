@@ -27,7 +27,7 @@ from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__
 from pactum.v1 import types_pb2 as pactum_dot_v1_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cpactum/v1/transactions.proto\x12\tpactum.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15pactum/v1/types.proto\"s\n\x0c\x42\x65ginRequest\x12#\n\x07\x64\x65tails\x18\x01 \x01(\x0b\x32\x12.pactum.v1.Details\x12*\n\x07timeout\x18\x02 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x12\n\nrequest_id\x18\x03 \x01(\t\"F\n\rBeginResponse\x12$\n\x02id\x18\x01 \x01(\x0b\x32\x18.pactum.v1.TransactionId\x12\x0f\n\x07\x63ontext\x18\x02 \x01(\t\"L\n\tOperation\x12\x0e\n\x06\x62ranch\x18\x01 \x01(\x06\x12\x10\n\x08resource\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x0f\n\x07payload\x18\x04 \x01(\x0c\"\xcf\x01\n\rSubmitRequest\x12$\n\x02id\x18\x01 \x01(\x0b\x32\x18.pactum.v1.TransactionId\x12(\n\noperations\x18\x02 \x03(\x0b\x32\x14.pactum.v1.Operation\x12#\n\x07\x64\x65tails\x18\x03 \x01(\x0b\x32\x12.pactum.v1.Details\x12*\n\x07timeout\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x1d\n\x04wait\x18\x05 \x01(\x0e\x32\x0f.pactum.v1.Wait\"5\n\x0eSubmitResponse\x12#\n\x07outcome\x18\x01 \x01(\x0b\x32\x12.pactum.v1.Outcome\"\xca\x01\n\rCommitRequest\x12$\n\x02id\x18\x01 \x01(\x0b\x32\x18.pactum.v1.TransactionId\x12#\n\x08\x62ranches\x18\x02 \x03(\x0b\x32\x11.pactum.v1.Branch\x12\x1d\n\x04wait\x18\x03 \x01(\x0e\x32\x0f.pactum.v1.Wait\x12#\n\x07\x64\x65tails\x18\x04 \x01(\x0b\x32\x12.pactum.v1.Details\x12*\n\x07timeout\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\"5\n\x0e\x43ommitResponse\x12#\n\x07outcome\x18\x01 \x01(\x0b\x32\x12.pactum.v1.Outcome\"j\n\x0c\x41\x62ortRequest\x12$\n\x02id\x18\x01 \x01(\x0b\x32\x18.pactum.v1.TransactionId\x12#\n\x08\x62ranches\x18\x02 \x03(\x0b\x32\x11.pactum.v1.Branch\x12\x0f\n\x07message\x18\x03 \x01(\t\"4\n\rAbortResponse\x12#\n\x07outcome\x18\x01 \x01(\x0b\x32\x12.pactum.v1.Outcome\"b\n\x15GetTransactionRequest\x12$\n\x02id\x18\x01 \x01(\x0b\x32\x18.pactum.v1.TransactionId\x12#\n\x08\x62ranches\x18\x02 \x03(\x0b\x32\x11.pactum.v1.Branch\"=\n\x16GetTransactionResponse\x12#\n\x07outcome\x18\x01 \x01(\x0b\x32\x12.pactum.v1.Outcome\"9\n\x0fPipelineRequest\x12&\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32\x17.pactum.v1.PipelineCall\"\xe6\x01\n\x0cPipelineCall\x12\x0f\n\x07\x63\x61ll_id\x18\x01 \x01(\x04\x12*\n\x06\x63ommit\x18\x02 \x01(\x0b\x32\x18.pactum.v1.CommitRequestH\x00\x12*\n\x06submit\x18\x03 \x01(\x0b\x32\x18.pactum.v1.SubmitRequestH\x00\x12(\n\x05\x61\x62ort\x18\x04 \x01(\x0b\x32\x17.pactum.v1.AbortRequestH\x00\x12;\n\x0fget_transaction\x18\x05 \x01(\x0b\x32 .pactum.v1.GetTransactionRequestH\x00\x42\x06\n\x04\x63\x61ll\"c\n\x10PipelineResponse\x12#\n\x07welcome\x18\x01 \x01(\x0b\x32\x12.pactum.v1.Welcome\x12*\n\x07\x61nswers\x18\x02 \x03(\x0b\x32\x19.pactum.v1.PipelineAnswer\"\xd3\x01\n\x07Welcome\x12\x0f\n\x07\x63luster\x18\x01 \x01(\t\x12\x13\n\x0bincarnation\x18\x02 \x01(\x0c\x12\r\n\x05\x66loor\x18\x03 \x01(\x0c\x12,\n\x0c\x63oordinators\x18\x04 \x03(\x0b\x32\x16.pactum.v1.Coordinator\x12$\n\x08\x66\x65\x61tures\x18\x05 \x03(\x0e\x32\x12.pactum.v1.Feature\x12-\n\tlog_clock\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x10\n\x08gid_mark\x18\x07 \x01(\x0c\"3\n\x0b\x43oordinator\x12\x13\n\x0bincarnation\x18\x01 \x01(\x0c\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\"y\n\x0ePipelineAnswer\x12\x0f\n\x07\x63\x61ll_id\x18\x01 \x01(\x04\x12%\n\x07outcome\x18\x02 \x01(\x0b\x32\x12.pactum.v1.OutcomeH\x00\x12%\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x14.pactum.v1.CallErrorH\x00\x42\x08\n\x06\x61nswer2\xab\x03\n\x13TransactionsService\x12:\n\x05\x42\x65gin\x12\x17.pactum.v1.BeginRequest\x1a\x18.pactum.v1.BeginResponse\x12=\n\x06Submit\x12\x18.pactum.v1.SubmitRequest\x1a\x19.pactum.v1.SubmitResponse\x12=\n\x06\x43ommit\x12\x18.pactum.v1.CommitRequest\x1a\x19.pactum.v1.CommitResponse\x12:\n\x05\x41\x62ort\x12\x17.pactum.v1.AbortRequest\x1a\x18.pactum.v1.AbortResponse\x12U\n\x0eGetTransaction\x12 .pactum.v1.GetTransactionRequest\x1a!.pactum.v1.GetTransactionResponse\x12G\n\x08Pipeline\x12\x1a.pactum.v1.PipelineRequest\x1a\x1b.pactum.v1.PipelineResponse(\x01\x30\x01\x42X\n\rdev.pactum.v1P\x01Z9github.com/pactum-project/pactum/proto/pactum/v1;pactumv1\xaa\x02\tPactum.V1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cpactum/v1/transactions.proto\x12\tpactum.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15pactum/v1/types.proto\"\x8e\x01\n\x0c\x42\x65ginRequest\x12#\n\x07\x64\x65tails\x18\x01 \x01(\x0b\x32\x12.pactum.v1.Details\x12*\n\x07timeout\x18\x02 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x12\n\nrequest_id\x18\x03 \x01(\t\x12\x19\n\x11separate_branches\x18\x04 \x01(\x08\"F\n\rBeginResponse\x12$\n\x02id\x18\x01 \x01(\x0b\x32\x18.pactum.v1.TransactionId\x12\x0f\n\x07\x63ontext\x18\x02 \x01(\t\"L\n\tOperation\x12\x0e\n\x06\x62ranch\x18\x01 \x01(\x06\x12\x10\n\x08resource\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x0f\n\x07payload\x18\x04 \x01(\x0c\"\xcf\x01\n\rSubmitRequest\x12$\n\x02id\x18\x01 \x01(\x0b\x32\x18.pactum.v1.TransactionId\x12(\n\noperations\x18\x02 \x03(\x0b\x32\x14.pactum.v1.Operation\x12#\n\x07\x64\x65tails\x18\x03 \x01(\x0b\x32\x12.pactum.v1.Details\x12*\n\x07timeout\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x1d\n\x04wait\x18\x05 \x01(\x0e\x32\x0f.pactum.v1.Wait\"5\n\x0eSubmitResponse\x12#\n\x07outcome\x18\x01 \x01(\x0b\x32\x12.pactum.v1.Outcome\"\xca\x01\n\rCommitRequest\x12$\n\x02id\x18\x01 \x01(\x0b\x32\x18.pactum.v1.TransactionId\x12#\n\x08\x62ranches\x18\x02 \x03(\x0b\x32\x11.pactum.v1.Branch\x12\x1d\n\x04wait\x18\x03 \x01(\x0e\x32\x0f.pactum.v1.Wait\x12#\n\x07\x64\x65tails\x18\x04 \x01(\x0b\x32\x12.pactum.v1.Details\x12*\n\x07timeout\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\"5\n\x0e\x43ommitResponse\x12#\n\x07outcome\x18\x01 \x01(\x0b\x32\x12.pactum.v1.Outcome\"j\n\x0c\x41\x62ortRequest\x12$\n\x02id\x18\x01 \x01(\x0b\x32\x18.pactum.v1.TransactionId\x12#\n\x08\x62ranches\x18\x02 \x03(\x0b\x32\x11.pactum.v1.Branch\x12\x0f\n\x07message\x18\x03 \x01(\t\"4\n\rAbortResponse\x12#\n\x07outcome\x18\x01 \x01(\x0b\x32\x12.pactum.v1.Outcome\"b\n\x15GetTransactionRequest\x12$\n\x02id\x18\x01 \x01(\x0b\x32\x18.pactum.v1.TransactionId\x12#\n\x08\x62ranches\x18\x02 \x03(\x0b\x32\x11.pactum.v1.Branch\"=\n\x16GetTransactionResponse\x12#\n\x07outcome\x18\x01 \x01(\x0b\x32\x12.pactum.v1.Outcome\"9\n\x0fPipelineRequest\x12&\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32\x17.pactum.v1.PipelineCall\"\xe6\x01\n\x0cPipelineCall\x12\x0f\n\x07\x63\x61ll_id\x18\x01 \x01(\x04\x12*\n\x06\x63ommit\x18\x02 \x01(\x0b\x32\x18.pactum.v1.CommitRequestH\x00\x12*\n\x06submit\x18\x03 \x01(\x0b\x32\x18.pactum.v1.SubmitRequestH\x00\x12(\n\x05\x61\x62ort\x18\x04 \x01(\x0b\x32\x17.pactum.v1.AbortRequestH\x00\x12;\n\x0fget_transaction\x18\x05 \x01(\x0b\x32 .pactum.v1.GetTransactionRequestH\x00\x42\x06\n\x04\x63\x61ll\"c\n\x10PipelineResponse\x12#\n\x07welcome\x18\x01 \x01(\x0b\x32\x12.pactum.v1.Welcome\x12*\n\x07\x61nswers\x18\x02 \x03(\x0b\x32\x19.pactum.v1.PipelineAnswer\"\xd3\x01\n\x07Welcome\x12\x0f\n\x07\x63luster\x18\x01 \x01(\t\x12\x13\n\x0bincarnation\x18\x02 \x01(\x0c\x12\r\n\x05\x66loor\x18\x03 \x01(\x0c\x12,\n\x0c\x63oordinators\x18\x04 \x03(\x0b\x32\x16.pactum.v1.Coordinator\x12$\n\x08\x66\x65\x61tures\x18\x05 \x03(\x0e\x32\x12.pactum.v1.Feature\x12-\n\tlog_clock\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x10\n\x08gid_mark\x18\x07 \x01(\x0c\"3\n\x0b\x43oordinator\x12\x13\n\x0bincarnation\x18\x01 \x01(\x0c\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\"y\n\x0ePipelineAnswer\x12\x0f\n\x07\x63\x61ll_id\x18\x01 \x01(\x04\x12%\n\x07outcome\x18\x02 \x01(\x0b\x32\x12.pactum.v1.OutcomeH\x00\x12%\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x14.pactum.v1.CallErrorH\x00\x42\x08\n\x06\x61nswer2\xab\x03\n\x13TransactionsService\x12:\n\x05\x42\x65gin\x12\x17.pactum.v1.BeginRequest\x1a\x18.pactum.v1.BeginResponse\x12=\n\x06Submit\x12\x18.pactum.v1.SubmitRequest\x1a\x19.pactum.v1.SubmitResponse\x12=\n\x06\x43ommit\x12\x18.pactum.v1.CommitRequest\x1a\x19.pactum.v1.CommitResponse\x12:\n\x05\x41\x62ort\x12\x17.pactum.v1.AbortRequest\x1a\x18.pactum.v1.AbortResponse\x12U\n\x0eGetTransaction\x12 .pactum.v1.GetTransactionRequest\x1a!.pactum.v1.GetTransactionResponse\x12G\n\x08Pipeline\x12\x1a.pactum.v1.PipelineRequest\x1a\x1b.pactum.v1.PipelineResponse(\x01\x30\x01\x42X\n\rdev.pactum.v1P\x01Z9github.com/pactum-project/pactum/proto/pactum/v1;pactumv1\xaa\x02\tPactum.V1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,40 +35,40 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'pactum.v1.transactions_pb2'
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.pactum.v1P\001Z9github.com/pactum-project/pactum/proto/pactum/v1;pactumv1\252\002\tPactum.V1'
-  _globals['_BEGINREQUEST']._serialized_start=131
-  _globals['_BEGINREQUEST']._serialized_end=246
-  _globals['_BEGINRESPONSE']._serialized_start=248
-  _globals['_BEGINRESPONSE']._serialized_end=318
-  _globals['_OPERATION']._serialized_start=320
-  _globals['_OPERATION']._serialized_end=396
-  _globals['_SUBMITREQUEST']._serialized_start=399
-  _globals['_SUBMITREQUEST']._serialized_end=606
-  _globals['_SUBMITRESPONSE']._serialized_start=608
-  _globals['_SUBMITRESPONSE']._serialized_end=661
-  _globals['_COMMITREQUEST']._serialized_start=664
-  _globals['_COMMITREQUEST']._serialized_end=866
-  _globals['_COMMITRESPONSE']._serialized_start=868
-  _globals['_COMMITRESPONSE']._serialized_end=921
-  _globals['_ABORTREQUEST']._serialized_start=923
-  _globals['_ABORTREQUEST']._serialized_end=1029
-  _globals['_ABORTRESPONSE']._serialized_start=1031
-  _globals['_ABORTRESPONSE']._serialized_end=1083
-  _globals['_GETTRANSACTIONREQUEST']._serialized_start=1085
-  _globals['_GETTRANSACTIONREQUEST']._serialized_end=1183
-  _globals['_GETTRANSACTIONRESPONSE']._serialized_start=1185
-  _globals['_GETTRANSACTIONRESPONSE']._serialized_end=1246
-  _globals['_PIPELINEREQUEST']._serialized_start=1248
-  _globals['_PIPELINEREQUEST']._serialized_end=1305
-  _globals['_PIPELINECALL']._serialized_start=1308
-  _globals['_PIPELINECALL']._serialized_end=1538
-  _globals['_PIPELINERESPONSE']._serialized_start=1540
-  _globals['_PIPELINERESPONSE']._serialized_end=1639
-  _globals['_WELCOME']._serialized_start=1642
-  _globals['_WELCOME']._serialized_end=1853
-  _globals['_COORDINATOR']._serialized_start=1855
-  _globals['_COORDINATOR']._serialized_end=1906
-  _globals['_PIPELINEANSWER']._serialized_start=1908
-  _globals['_PIPELINEANSWER']._serialized_end=2029
-  _globals['_TRANSACTIONSSERVICE']._serialized_start=2032
-  _globals['_TRANSACTIONSSERVICE']._serialized_end=2459
+  _globals['_BEGINREQUEST']._serialized_start=132
+  _globals['_BEGINREQUEST']._serialized_end=274
+  _globals['_BEGINRESPONSE']._serialized_start=276
+  _globals['_BEGINRESPONSE']._serialized_end=346
+  _globals['_OPERATION']._serialized_start=348
+  _globals['_OPERATION']._serialized_end=424
+  _globals['_SUBMITREQUEST']._serialized_start=427
+  _globals['_SUBMITREQUEST']._serialized_end=634
+  _globals['_SUBMITRESPONSE']._serialized_start=636
+  _globals['_SUBMITRESPONSE']._serialized_end=689
+  _globals['_COMMITREQUEST']._serialized_start=692
+  _globals['_COMMITREQUEST']._serialized_end=894
+  _globals['_COMMITRESPONSE']._serialized_start=896
+  _globals['_COMMITRESPONSE']._serialized_end=949
+  _globals['_ABORTREQUEST']._serialized_start=951
+  _globals['_ABORTREQUEST']._serialized_end=1057
+  _globals['_ABORTRESPONSE']._serialized_start=1059
+  _globals['_ABORTRESPONSE']._serialized_end=1111
+  _globals['_GETTRANSACTIONREQUEST']._serialized_start=1113
+  _globals['_GETTRANSACTIONREQUEST']._serialized_end=1211
+  _globals['_GETTRANSACTIONRESPONSE']._serialized_start=1213
+  _globals['_GETTRANSACTIONRESPONSE']._serialized_end=1274
+  _globals['_PIPELINEREQUEST']._serialized_start=1276
+  _globals['_PIPELINEREQUEST']._serialized_end=1333
+  _globals['_PIPELINECALL']._serialized_start=1336
+  _globals['_PIPELINECALL']._serialized_end=1566
+  _globals['_PIPELINERESPONSE']._serialized_start=1568
+  _globals['_PIPELINERESPONSE']._serialized_end=1667
+  _globals['_WELCOME']._serialized_start=1670
+  _globals['_WELCOME']._serialized_end=1881
+  _globals['_COORDINATOR']._serialized_start=1883
+  _globals['_COORDINATOR']._serialized_end=1934
+  _globals['_PIPELINEANSWER']._serialized_start=1936
+  _globals['_PIPELINEANSWER']._serialized_end=2057
+  _globals['_TRANSACTIONSSERVICE']._serialized_start=2060
+  _globals['_TRANSACTIONSSERVICE']._serialized_end=2487
 # @@protoc_insertion_point(module_scope)

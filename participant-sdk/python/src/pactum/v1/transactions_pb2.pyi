@@ -12,14 +12,16 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class BeginRequest(_message.Message):
-    __slots__ = ("details", "timeout", "request_id")
+    __slots__ = ("details", "timeout", "request_id", "separate_branches")
     DETAILS_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    SEPARATE_BRANCHES_FIELD_NUMBER: _ClassVar[int]
     details: _types_pb2.Details
     timeout: _duration_pb2.Duration
     request_id: str
-    def __init__(self, details: _Optional[_Union[_types_pb2.Details, _Mapping]] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[str] = ...) -> None: ...
+    separate_branches: bool
+    def __init__(self, details: _Optional[_Union[_types_pb2.Details, _Mapping]] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[str] = ..., separate_branches: _Optional[bool] = ...) -> None: ...
 
 class BeginResponse(_message.Message):
     __slots__ = ("id", "context")

@@ -104,19 +104,7 @@ impl LentResource {
         context: &'a Context,
         session: &'a mut dyn Session,
     ) -> BoxFuture<'a, Result<LentBranch, JoinError>> {
-        Box::pin(join(&self.inner, context, session, false))
-    }
-
-    /// Like [`join`](Self::join), but at most one branch of a transaction can write to a database in this way.
-    ///
-    /// # Errors
-    /// Also [`JoinError::SecondBranch`].
-    pub fn join_as_sole_branch<'a>(
-        &'a self,
-        context: &'a Context,
-        session: &'a mut dyn Session,
-    ) -> BoxFuture<'a, Result<LentBranch, JoinError>> {
-        Box::pin(join(&self.inner, context, session, true))
+        Box::pin(join(&self.inner, context, session))
     }
 
     /// Whether a branch has neither voted nor aborted. It would abort if its participant stopped.
@@ -139,10 +127,9 @@ async fn join(
     inner: &Arc<Inner>,
     context: &Context,
     session: &mut dyn Session,
-    is_sole: bool,
 ) -> Result<LentBranch, JoinError> {
     let named = Named::new(&**inner, context).await?;
-    let admitted = admit(inner, session, &named.branch, is_sole).await?;
+    let admitted = admit(inner, session, &named.branch).await?;
     let age = inner.ages.begin(&named.branch.name);
     let place = named.enlist(AnyLent(Arc::<Inner>::clone(inner)), age, context).await?;
     Ok(LentBranch { inner: Arc::clone(inner), place, admitted })

@@ -134,12 +134,12 @@ pub(super) async fn admit(
     inner: &Inner,
     session: &mut dyn Session,
     branch: &BranchContext,
-    is_sole: bool,
 ) -> Result<Admitted, JoinError> {
     let phase_two = &inner.phase_two().connections;
     let no_connection = |error: HookError| BranchError::NoConnection { message: error.to_string().into() };
     let owner = phase_two.role().await.map_err(no_connection)?;
-    let sole_lock = is_sole.then(|| format!("pactum-branch:{}:{}", branch.name.id.gid, inner.name));
+    let gid = branch.name.id.gid;
+    let sole_lock = (!gid.has_separate_branches()).then(|| format!("pactum-branch:{gid}:{}", inner.name));
     let is_beside_log =
         inner.last_branches().is_some_and(|last| last.fits(branch.name.id, &phase_two.purpose().place()));
     let query = if is_beside_log { MARK_BESIDE_LOG } else { MARK };
