@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from django.db import connections
-from django.test import RequestFactory
+from django.test import RequestFactory, override_settings
 from django.test.client import BOUNDARY, MULTIPART_CONTENT, encode_multipart
 from rest_framework.decorators import api_view
 
@@ -29,9 +29,11 @@ def patch(view, key, tenant):
 
 
 @pytest.mark.parametrize(("key", "view"), [("plain", order), ("rest", api_view(["PATCH"])(order))])
-def test_only_its_tenant_gets_a_stored_response(key, view):
+def test_a_stored_key_never_runs_again(key, view):
     with connections["default"].cursor() as cursor:
         cursor.execute(STORE, json.loads(SAMPLE.read_text())[key])
     response = patch(view, key, "north")
     assert (response.status_code, json.loads(response.content)) == (201, {"order": 7})
-    assert patch(view, key, "south").status_code == 422
+    # Its tenant was guessed, so a site with tenants cannot tell whose response it is.
+    with override_settings(PACTUM_TENANT=lambda request: request.headers["X-Tenant"]):
+        assert [patch(view, key, tenant).status_code for tenant in ("north", "south")] == [409, 409]

@@ -11,14 +11,14 @@ from django.contrib.auth.models import User
 from django.core.asgi import get_asgi_application
 from django.core.servers.basehttp import ThreadedWSGIServer, WSGIRequestHandler
 from django.core.wsgi import get_wsgi_application
-from django.db import connections, transaction
+from django.db import DatabaseError, connections, transaction
 from django.test import Client, modify_settings
 from kit import IS_FULL, side_by_side, until
 from shop.models import names, write
 from shop.urls import hooks
 from support import No, rows
 
-from pactum_django import Aborted, atomic, call, gateway, splits
+from pactum_django import Aborted, atomic, call, gateway
 from pactum_django.backend import current
 
 OURS = {"Authorization": "ours"}
@@ -109,21 +109,26 @@ def test_a_service_commits_and_runs_its_hooks_with_its_caller(service, post):
     assert hooks == [rows()] == [{"caller", "200"}]
 
 
-@pytest.mark.parametrize("warns", ["caller", "service"])
-def test_a_second_call_commits_with_one_warning(service, warns, caplog, monkeypatch):
-    def on_one_side(*args):
-        if (threading.current_thread() is threading.main_thread()) == (warns == "caller"):
-            splits.warn_of_split_work(*args)
+def test_a_second_call_needs_a_declaration(service):
+    def reserve(*paths):
+        for path in paths:
+            call(requests.post, f"{service}/view/{path}", headers=OURS)
 
-    monkeypatch.setattr(splits, "_warned", set())
-    monkeypatch.setattr("pactum_django.branches.warn_of_split_work", on_one_side)
-    for paths, warnings in (["a/409", "b/200"], 0), (["c/200", "d/200"], 1), (["e/200", "f/200"], 1):
-        with atomic():
-            for path in paths:
-                call(requests.post, f"{service}/view/{path}", headers=OURS)
-        assert caplog.text.count("'stock' is split") == warnings
-    until("the hooks have run", lambda: len(hooks) == 5)
-    assert rows() == set("bcdef")
+    with atomic():
+        reserve("a/409", "b/200")
+    with pytest.raises(DatabaseError, match="separate_branches=True"), atomic():
+        reserve("c/200", "d/200")
+    with pytest.raises(DatabaseError, match="separate_branches=True"), atomic():
+        reserve("e/200")
+        write("caller", "stock")
+    with pytest.raises(DatabaseError, match="too late"), atomic("default", "stock"):
+        write("late")
+        with atomic(separate_branches=True):
+            reserve("f/200")
+    with atomic(separate_branches=True):
+        reserve("g/200", "h/200")
+    until("the hooks have run", lambda: len(hooks) == 3)
+    assert rows() == set("bgh")
 
 
 def test_an_inner_block_cannot_undo_a_service(service):

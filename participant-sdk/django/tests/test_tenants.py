@@ -1,25 +1,22 @@
 """Projects with tenants: backends that remember a schema, and stored responses."""
 
-import json
+import time
 import uuid
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, nullcontext, suppress
-from contextvars import ContextVar, copy_context
-from datetime import UTC, datetime
+from contextlib import contextmanager, nullcontext, suppress
 from importlib import import_module, reload
-from types import SimpleNamespace
 
 import pytest
+from django.conf import settings
 from django.contrib.auth.models import User
+from django.core.exceptions import ImproperlyConfigured
 from django.db import DatabaseError, IntegrityError, connections, transaction
 from django.db.backends.postgresql.base import DatabaseWrapper
 from django.http import HttpResponse
 from django.test import RequestFactory, override_settings
-from django.utils.functional import SimpleLazyObject
 from django_pgschemas import Schema, activate
-from rest_framework.decorators import api_view
-from rest_framework.test import force_authenticate
-from shop.models import Row, names, write
+from kit import side_by_side
+from shop.models import names, write
 from support import No, sql
 
 from pactum_django import AtomicRequests, PactumMixin, atomic, call, idempotent, snapshot
@@ -195,128 +192,97 @@ def test_the_hook_of_a_called_service_runs_for_its_tenant(library):
     assert_rows(b={"view", "hook"}, public=set())
 
 
+def setting(alias):
+    return sql(alias, "SELECT coalesce(current_setting('my.role', true), '')")[0][0]
+
+
+def as_admin(alias):
+    with transaction.atomic(alias):
+        sql(alias, "SET LOCAL my.role = 'admin'")
+        with transaction.atomic(alias):
+            sql(alias, "SELECT set_config('my.role', 'owner', true)")
+        write(setting(alias), alias)
+
+
+@pytest.mark.parametrize("block", [nullcontext(), atomic("third"), atomic("third", timeout=30)])
+def test_the_local_settings_of_a_helper_end_with_it(block):
+    with block:
+        for alias in BOTH:
+            as_admin(alias)
+            assert setting(alias) == ""
+    assert names("default") == names("stock") == {"owner"}
+
+
+@pytest.mark.parametrize("block", [transaction.atomic("stock"), atomic(*BOTH)])
+def test_a_block_inside_one_on_its_database_is_a_savepoint(block):
+    with block:
+        as_admin("stock")
+        assert setting("stock") == "owner"
+
+
+def test_a_tenant_that_a_helper_selects_stays_selected(library):
+    select("a")
+    with atomic("third"):
+        with transaction.atomic():
+            sql("default", "SET LOCAL search_path = public")
+            select("b")
+            sql("default", "SELECT 1")
+        write("b")
+    assert_rows(a=set(), b={"b"})
+
+
 def new_order(_):
     return HttpResponse(str(uuid.uuid4()))
 
 
-def post(view, key, prepare):
-    """Each request has a new trace id, token and basket. `prepare` is the middleware, and may return a block."""
-    new = uuid.uuid4()
-    headers = dict.fromkeys(["Traceparent", "X-Request-Id", "X-Shop-Token", "X-Of-Some-Proxy"], str(new))
-    request = RequestFactory().post("/", headers={"Idempotency-Key": key, "Cookie": f"sessionid={new}", **headers})
-    request.user, request.session, request.id = User(pk=1), {"seen": str(new)}, new
-    request.access_token = request.basket = Row(pk=new.int)
-
-    def run():
-        with prepare(request) or nullcontext():
-            return view(request)
-
-    return copy_context().run(run)
+def clinic(request):
+    return request.headers["X-Clinic"]
 
 
-def assert_apart(prepare, view):
-    key = str(uuid.uuid4())
-    first, other, again = [post(view, key, lambda request, name=name: prepare(request, name)) for name in "aba"]
-    assert [each.status_code for each in (first, other, again)] == [200, 422, 200]
-    assert again.content == first.content and set(again.headers) - set(first.headers) == {"Idempotent-Replayed"}
+def post(view, key, name, body=""):
+    request = RequestFactory().post("/", body, "text/plain", headers={"Idempotency-Key": key, "X-Clinic": name})
+    request.user = User(pk=1)
+    return view(request)
 
 
-def test_a_response_stays_in_its_schema(library):
-    assert_apart(lambda _, name: select(name), idempotent(new_order))
+@pytest.mark.parametrize("body", ["", "another request"])
+@pytest.mark.parametrize(("stated", "options"), [("test_tenants.clinic", {}), (None, {"tenant": clinic})])
+def test_each_tenant_has_its_own_keys(stated, options, body):
+    view, key = idempotent(**options)(new_order), str(uuid.uuid4())
+    with override_settings(PACTUM_TENANT=stated):
+        answers = [post(view, key, *each) for each in [("north",), ("south", body)] * 2]
+        assert post(view, key, "south", "a third request").status_code == 422
+    assert [each.status_code for each in answers] == [200] * 4
+    north, south, *again = (each.content for each in answers)
+    assert north != south and again == [north, south]
+    assert set(answers[3].headers) - set(answers[1].headers) == {"Idempotent-Replayed"}
 
 
-def setting(name, value):
-    stack = ExitStack()
-    sql("default", f"SET {name} = {value}")
-    stack.callback(sql, "default", f"RESET {name}")
-    return stack
+def test_tenants_may_send_one_key_at_once():
+    view, key = idempotent(tenant=clinic)(lambda request: time.sleep(0.1) or new_order(request)), str(uuid.uuid4())
+
+    def send(name):
+        try:
+            return name, post(view, key, name).content
+        finally:
+            connections.close_all()
+
+    answers = set(side_by_side(6, send, ["north", "south", "east"] * 2))
+    assert len(answers) == len({uuid.UUID(content.decode()) for _, content in answers}) == 3
 
 
-def by_router(_, name):
-    router = SimpleNamespace(db_for_write=lambda _: {"a": "stock", "b": "third"}[name])
-    return override_settings(DATABASE_ROUTERS=[router])
+def test_a_key_outlasts_that_of_another_tenant():
+    long, key = idempotent(tenant=clinic)(new_order), str(uuid.uuid4())
+    post(idempotent(tenant=clinic, keep=1)(new_order), key, "north")
+    first = post(long, key, "south")
+    time.sleep(1.1)
+    assert post(long, key, "south").content == first.content
 
 
-def by_variable(_, name):
-    ContextVar("current_tenant").set(name)
-
-
-WAYS = {
-    "header": lambda request, name: request.META.update(HTTP_X_TENANT_ID=name),
-    "attribute": lambda request, name: setattr(request, "tenant", SimpleNamespace(slug=name, loaded=uuid.uuid4())),
-    "lazy row": lambda request, name: setattr(request, "org", SimpleLazyObject(lambda: Row(pk=ord(name)))),
-    "search_path": lambda _, name: setting("search_path", name),
-    "router": by_router,
-    "variable": by_variable,
-}
-
-
-@pytest.mark.parametrize("way", WAYS)
-@pytest.mark.parametrize("view", [idempotent(new_order), api_view(["POST"])(idempotent(new_order, scope=lambda _: 1))])
-def test_a_response_stays_with_its_tenant(way, view):
-    def prepare(request, name):
-        force_authenticate(request, request.user)
-        return WAYS[way](request, name)
-
-    assert_apart(prepare, view)
-
-
-def test_a_refreshed_token_counts_by_its_tenant():
-    def prepare(request, name):
-        request.META["HTTP_AUTHORIZATION"] = f"Bearer {uuid.uuid4()}"
-        force_authenticate(request, request.user, SimpleNamespace(payload={"org_id": name, "jti": uuid.uuid4()}))
-
-    assert_apart(prepare, api_view(["POST"])(idempotent(new_order)))
-
-
-def test_users_with_the_same_number_are_told_apart():
-    def prepare(request, name):
-        request.user = User.from_db("default", ["id", "date_joined"], [1, datetime.fromtimestamp(ord(name), UTC)])
-
-    assert_apart(prepare, idempotent(new_order))
-
-
-@pytest.mark.parametrize("rule", ["current_setting('my.clinic')", "a.clinic()"])
-def test_a_response_stays_with_the_setting_of_a_policy(rule):
-    with atomic():
-        sql(
-            "default", "CREATE FUNCTION a.clinic() RETURNS text LANGUAGE sql AS $$SELECT current_setting('my.clinic')$$"
-        )
-        sql("default", f"CREATE POLICY own ON a.shop_row USING (name = {rule})")
-        assert_apart(lambda _, name: setting("my.clinic", name), idempotent(new_order))
-        transaction.set_rollback(True)
-
-
-def test_a_project_can_name_the_tenant_itself():
-    def prepare(request, name):
-        request.META.update(HTTP_X_CLINIC=name, HTTP_X_TEAM=str(uuid.uuid4()))
-
-    assert_apart(prepare, idempotent(tenant=lambda request: request.headers["X-Clinic"])(new_order))
-
-
-def test_what_other_requests_change_does_not_refuse_a_repetition():
-    def prepare(request):
-        new = uuid.uuid4()
-        request.session["last_project_id"] = request.COOKIES["last_store"] = str(new)
-        request.visit = Row(pk=new.int)
-
-    view = idempotent(new_order)
-    assert post(view, "changed", prepare).content == post(view, "changed", prepare).content
-
-
-def test_a_variable_with_its_default_is_like_one_that_was_never_set():
-    def reset(_):
-        ContextVar("tenant", default="public").set("public")
-
-    view = idempotent(new_order)
-    assert post(view, "default", reset).content == post(view, "default", lambda _: None).content
-
-
-def test_keys_keep_their_released_form():
-    view = idempotent(new_order)
-    first = post(view, "released", lambda request: WAYS["header"](request, "a"))
-    where = "WHERE consumer = 'request:user 1' AND id = 'released'"
-    ((stored,),) = sql("default", f"SELECT result FROM pactum_participant.inbox {where}")
-    assert set(json.loads(stored)) == {"status", "headers", "body"}
-    sql("default", f"UPDATE pactum_participant.inbox SET result = result::jsonb #- '{{headers,Pactum-Tenant}}' {where}")
-    assert post(view, "released", lambda request: WAYS["header"](request, "a")).content == first.content
+def test_a_site_must_state_its_tenant():
+    with override_settings():
+        del settings.PACTUM_TENANT
+        with pytest.raises(ImproperlyConfigured, match="PACTUM_TENANT"):
+            idempotent(new_order)
+    with pytest.raises(TypeError, match="A tenant must be"):
+        post(idempotent(tenant=lambda _: object())(new_order), "no tenant", "north")

@@ -54,9 +54,12 @@ def block(
     if in_snapshot():
         raise transaction.TransactionManagementError("A snapshot only reads. Use pactum_django.atomic after its block.")
     shared = current() or SharedTransaction(first, without, caller)
-    is_outermost = not shared.levels
+    depth = len(shared.levels)
+    is_outermost = not depth
     try:
         with transaction.atomic(first.alias, savepoint=savepoint or is_outermost):
+            for level in shared.levels[depth:]:
+                level.databases = named or [each for each in shared.members if each.settings_dict["ATOMIC_REQUESTS"]]
             shared.branches.name(named)
             yield shared
     finally:
@@ -75,6 +78,7 @@ class Atomic:
     timeout: float | None
     retries: int
     waiting_rule: bool = True
+    separate_branches: bool = False
 
     @async_unsafe
     @contextmanager
@@ -87,6 +91,8 @@ class Atomic:
             if not is_nested:
                 shared.has_waiting_rule = self.waiting_rule is not False
             branches = shared.branches
+            if self.separate_branches:
+                branches.declare_separate()
             if self.timeout and not branches.deadline:
                 branches.deadline = time.monotonic() + self.timeout
             yield shared
@@ -137,6 +143,7 @@ def atomic(
     timeout: float | None = None,
     retries: int = 0,
     waiting_rule: bool = True,
+    separate_branches: bool = False,
 ) -> Atomic: ...
 def atomic(
     *aliases: Any,
@@ -146,6 +153,7 @@ def atomic(
     timeout: float | None = None,
     retries: int = 0,
     waiting_rule: bool = True,
+    separate_branches: bool = False,
 ) -> Any:
     """Like `transaction.atomic`, for all databases. Those that are not named join when they are used.
 
@@ -154,6 +162,7 @@ def atomic(
     `timeout`: the transaction aborts after so many seconds. The default is the gateway's.
     `retries`: how often a function runs again after a conflict or a lost connection, if nothing has committed.
     `waiting_rule`: with False on the outermost block, a lock or a row in one database says nothing about the others.
+    `separate_branches`: a service may be called several times, although its calls do not see each other's changes.
     """
     if len(aliases) == 1 and callable(aliases[0]):
         return atomic(
@@ -163,6 +172,7 @@ def atomic(
             timeout=timeout,
             retries=retries,
             waiting_rule=waiting_rule,
+            separate_branches=separate_branches,
         )(aliases[0])
     aliases = (using, *aliases) if using else aliases or (DEFAULT_DB_ALIAS,)
     if not all(isinstance(alias, str) for alias in aliases):
@@ -171,4 +181,4 @@ def atomic(
         raise ValueError(f"The timeout must be above 0, and at most {TIMEOUT_MAX} seconds.")
     if not isinstance(retries, int) or retries < 0:
         raise ValueError("retries must be a whole number, and at least 0.")
-    return Atomic(aliases, savepoint, durable, timeout, retries, waiting_rule)
+    return Atomic(aliases, savepoint, durable, timeout, retries, waiting_rule, separate_branches)

@@ -8,6 +8,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from django.db import Error, NotSupportedError
+from django.db.transaction import TransactionManagementError
 
 from . import gateway, statements, testing
 from .backend import PactumMixin
@@ -15,7 +16,6 @@ from .config import job_queue
 from .errors import Aborted, OutcomeUnknown, is_outage, sqlstate
 from .gateway import Status
 from .hooks import when_committed, when_visible
-from .splits import read_branches, warn_of_split_work
 from .traces import EndSpan
 from .waiting import program
 
@@ -64,6 +64,9 @@ class Branches:
         self.may_have_committed = False
         #: Statements that should have freed locks of a session, with their parameters. No rollback frees these locks.
         self.unlocks: list[tuple[PactumMixin, str, Any]] = []
+        self._are_separate = False
+        #: For each database, the helper that its gateway was last told of.
+        self._helpers: dict[PactumMixin, str] = {}
         self._has_committed = False
         self._joined: dict[PactumMixin, str] = {}
         self._in_transaction: set[PactumMixin] = set()
@@ -109,6 +112,22 @@ class Branches:
             # A test may have no access to all of them.
             for member in [] if self.is_test else members:
                 self.begin(member)
+
+    def declare_separate(self) -> None:
+        """A database may have several local transactions. The gateway must know that from the start."""
+        if self.context and not gateway.has_separate_branches(self.context):
+            raise TransactionManagementError(
+                "separate_branches=True comes too late. Give it to the outermost block, in the first service."
+            )
+        self._are_separate = True
+
+    def announce(self, member: PactumMixin, helper: str) -> None:
+        """Tells the gateway to which helper's transaction the next statements belong."""
+        is_due = self._helpers.get(member, "") != helper and member in self.begun and not self.is_test
+        if is_due and gateway.status(member) in (Status.IDLE, Status.BUSY, Status.OPEN):
+            with self.or_abort():
+                gateway.run(member, f"/*pactum_helper={helper}*/ SHOW transaction_read_only")
+            self._helpers[member] = helper
 
     def place(self, members: list[PactumMixin]) -> None:
         self._used += [each for each in members if each not in self._used]
@@ -199,7 +218,7 @@ class Branches:
             raise Aborted("The timeout has passed.")
         if self._queue:
             gateway.run(self.root, gateway.WITHOUT_ORDER)
-        self.context = gateway.call(self.root, "begin", seconds)
+        self.context = gateway.call(self.root, "begin_separate" if self._are_separate else "begin", seconds)
         self.has_run(self.root)
 
     def begin(self, member: PactumMixin) -> None:
@@ -222,6 +241,7 @@ class Branches:
                 member.set_autocommit(True)
             self.begun.remove(member)
             self._joined.pop(member, None)
+            self._helpers.pop(member, None)
             self._in_transaction.discard(member)
 
     def end(self, commit: bool) -> None:
@@ -246,8 +266,6 @@ class Branches:
         span.end(outcome, self.failure)
 
     def commit(self) -> None:
-        if self.context and (self.has_caller or self.remote):
-            warn_of_split_work(self.context, self.enlisted)
         members = [each for each in self.begun if not each.test_blocks]
         if self.is_test and len(members) > 1:
             for member in members:
@@ -306,7 +324,7 @@ class Branches:
     def close(self) -> None:
         """Rolls back what is open, and returns to autocommit."""
         if self.is_global:
-            program.end_transaction([database for _, database, _ in read_branches(",".join(self.remote))])
+            program.end_transaction(gateway.databases_in(",".join(self.remote)))
         for member in reversed(self.begun):
             if member.connection and not member.test_blocks:
                 try:

@@ -9,7 +9,7 @@ from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, Error, NotSupportedError, connections
 
-from . import foreign, gateway, middleware
+from . import foreign, gateway, middleware, tenants
 from .backend import PactumMixin
 from .blocks import member
 from .config import independent, job_queue
@@ -17,7 +17,7 @@ from .config import independent, job_queue
 
 @checks.register("pactum")
 def check_settings(**_: Any) -> list[checks.CheckMessage]:
-    return [*_databases(), *_middleware(), *_caches()]
+    return [*_databases(), *_middleware(), *_caches(), *_tenant()]
 
 
 def _databases() -> Iterator[checks.CheckMessage]:
@@ -74,6 +74,15 @@ def _caches() -> Iterator[checks.CheckMessage]:
         if cached[app]:
             hint = "Cache only models that no transaction of Pactum changes, and then silence this check."
             yield checks.Error(f"{app} would keep rows that Pactum rolls back.", hint, id="pactum.E007")
+
+
+def _tenant() -> Iterator[checks.CheckMessage]:
+    """`@idempotent` itself refuses a missing setting, when its view is imported."""
+    try:
+        if hasattr(settings, "PACTUM_TENANT"):
+            tenants.finder()
+    except (ImproperlyConfigured, ImportError) as error:
+        yield checks.Error(f"PACTUM_TENANT is invalid: {error}", id="pactum.E011")
 
 
 def _middleware() -> Iterator[checks.CheckMessage]:

@@ -19,6 +19,9 @@ OUTCOME_WAIT = 10
 #: How many branches every gateway takes in one statement.
 _INCLUDE_MAX = 64
 
+#: How the id of a branch begins that is in a remote system, such as a payment provider.
+_REMOTE = "7e407eca11"
+
 #: The form of a transaction's context. The gateway checks the rest.
 CONTEXT_TEXT = re.compile(r"\w{32}-\w{32}-\d{1,7}", re.ASCII)
 
@@ -71,7 +74,7 @@ def check_is_postgres(database: BaseDatabaseWrapper) -> None:
 
 def call(database: BaseDatabaseWrapper, function: str, argument: object = None) -> str:
     check_is_postgres(database)
-    comment = origin.comment() + traces.comment() if function == "begin" else ""
+    comment = origin.comment() + traces.comment() if function.startswith("begin") else ""
     try:
         return run(database, f"SELECT pactum.{function}(%s){comment}", argument)
     except ProgrammingError as error:
@@ -88,6 +91,17 @@ def include(database: BaseDatabaseWrapper, enlisted: str) -> str:
     for start in range(0, len(entries), _INCLUDE_MAX):
         receipt = call(database, "include", ",".join(entries[start : start + _INCLUDE_MAX]))
     return receipt
+
+
+def databases_in(enlisted: str) -> list[str]:
+    """The databases in the header `pactum-enlisted`. The gateway refuses a malformed entry later."""
+    entries = (entry.strip().split(":") for entry in enlisted.split(","))
+    return [each[1] for each in entries if len(each) == 4 and not each[0].startswith(_REMOTE)]
+
+
+def has_separate_branches(context: str) -> bool:
+    """The declaration is in the variant of the transaction's UUID: see docs/reference/protocol.md."""
+    return context.split("-")[1][16] in "cdef"
 
 
 def check_version(database: BaseDatabaseWrapper) -> None:

@@ -18,7 +18,6 @@ from uuid import UUID, uuid4
 
 from django.core.exceptions import ImproperlyConfigured, PermissionDenied
 from django.db import DEFAULT_DB_ALIAS, DatabaseError, DataError, Error, connections, transaction
-from django.db.models import Model
 from django.db.models.signals import post_migrate
 from django.dispatch import receiver
 from django.http import HttpResponseBase
@@ -27,7 +26,7 @@ from . import tenants
 from .blocks import atomic
 from .digests import bookmark, digests_of, hash_of
 from .errors import sqlstate
-from .responses import REUSED, head_of, record_of, record_of_data, refuse, replay, watch
+from .responses import REUSED, head_of, is_of_another, record_of, record_of_data, refuse, replay, watch
 from .testing import IS_FOR_TESTS
 
 logger = logging.getLogger("pactum_django")
@@ -43,6 +42,11 @@ PAUSES = 0.01, 0.04, 0.15, 0.8
 PADDING = "\"'\\, \t"
 CLAIM = "SELECT pactum_participant.claim_key(%s::text, %s, %s, %s) FROM set_config('pactum.result_follows', 'on', true)"
 STORE = "SELECT pactum_participant.store_result(%s::text, %s, %s)"
+LOOK = "SELECT max(result) FROM pactum_participant.inbox WHERE (consumer, id) = (%s, %s) AND expires_at >= now()"
+#: No transaction lasts longer than an hour.
+KEEP = """UPDATE pactum_participant.inbox
+SET expires_at = greatest(expires_at, now() + coalesce(%s::interval, '24 hours') + '1 hour')
+WHERE (consumer, id) = (%s, %s)"""
 COMPLETE = "UPDATE pactum_participant.inbox SET result = %s WHERE (consumer, id, result) = (%s, %s, %s)"
 
 
@@ -92,12 +96,14 @@ def idempotent(
     """Runs a view in `atomic()`, and once for each `Idempotency-Key`. A repetition gets the first response.
 
     `scope` says whose key it is. It is kept for `keep` seconds, by default a day, in the database `using`.
-    Another tenant never gets the response. `tenant` names that of a request, in the place of Pactum's search for it.
+    Each tenant has its own keys. `tenant` returns that of a request, in the place of the setting PACTUM_TENANT.
     """
     if view is None:
         return partial(idempotent, scope=scope, tenant=tenant, keep=keep, using=using)
     if inspect.iscoroutinefunction(view):
         raise TypeError("An async view would run after the transaction. Decorate a plain function.")
+    if not tenant:
+        tenants.check_is_stated()
     expiry = None if keep is None else timedelta(seconds=keep)
 
     def run(sql: str, values: Any = None) -> Any:
@@ -105,16 +111,17 @@ def idempotent(
             cursor.execute(sql, values)
             return cursor.fetchone()[0] if cursor.description else None
 
-    def signs_of(request: Any) -> tenants.Signs:
-        if tenant:
-            return {"given": tenants.identity(tenant(request))}
-        signs = tenants.signs(request, using)
-        # Each tenant may have a user with this number, wherever its table is.
-        if scope is user_of and isinstance(request.user, Model) and not request.user._state.adding:
-            signs["joined"] = getattr(request.user, "date_joined", None)
-        return signs
+    def scope_for(owner: object, keys: list[str], for_tenant: str) -> object:
+        """A key has its plain scope, unless another tenant has taken it there."""
+        for key in keys:
+            stored = run(LOOK, [f"request:{owner}", key])
+            if stored and is_of_another(json.loads(stored), for_tenant):
+                # That row leads repetitions to this tenant's own, so it must not expire first.
+                run(KEEP, [expiry, f"request:{owner}", key])
+                return f"tenant {hash_of([for_tenant, str(owner)])}"
+        return owner
 
-    def store(owner: object, keys: list[str], request: Any, response: Any, for_tenant: str) -> None:
+    def store(owner: object, keys: list[str], request: Any, response: Any, for_tenant: str | None) -> None:
         def complete(final: str | None) -> None:
             try:
                 for key in keys if final else ():
@@ -140,9 +147,13 @@ def idempotent(
 
     def attempt(request: Any, keys: list[str], digest: str, work: View) -> tuple[Any, str]:
         """Returns the response, and why another attempt may get a better one."""
-        if not isinstance(owner := scope(request), str | int | UUID):
+        owner: object = scope(request)
+        if not isinstance(owner, str | int | UUID):
             raise TypeError(f"The scope of a key must be a text, a number or a UUID, not {type(owner).__name__}.")
+        find = tenant or tenants.finder()
+        for_tenant = hash_of({"given": tenants.identity(find(request))}) if find else None
         try:
+            owner = scope_for(owner, keys, for_tenant) if for_tenant else owner
             stored = next(filter(None, (run(CLAIM, [owner, key, digest, expiry]) for key in keys)), None)
         except DatabaseError as error:
             transaction.set_rollback(True, using)
@@ -150,14 +161,16 @@ def idempotent(
                 return refuse(400, str(error).splitlines()[0]), ""
             if refusal := REFUSALS.get(sqlstate(error)):
                 return refuse(*refusal), sqlstate(error)
-            if sqlstate(error) in ("3F000", "42883"):
+            if sqlstate(error) in ("3F000", "42883", "42P01"):
                 raise ImproperlyConfigured(f"Run `pactum outbox install --keys` on database {using!r}.") from error
             raise
-        for_tenant = hash_of(signs_of(request))
         if stored:
             transaction.set_rollback(True, using)
-            response = replay(json.loads(stored), for_tenant)
-            return response, "unstored" if response.status_code == UNSTORED[0] else ""
+            record = json.loads(stored)
+            reason = "unstored" if record["status"] == UNSTORED[0] else ""
+            if for_tenant and is_of_another(record, for_tenant):
+                reason = "taken"
+            return replay(record, for_tenant), reason
         response = work()
         if not transaction.get_rollback(using):
             store(owner, keys, request, response, for_tenant)
@@ -167,7 +180,7 @@ def idempotent(
         rewind = bookmark(request)
         digests = digests_of(request, rewind)
         pauses = iter(PAUSES)
-        level = None
+        level, has_looked_again = None, False
         watched = connections[using].execute_wrapper(_report_too_late)(work)  # type: ignore[operator]
         while True:
             rewind()
@@ -184,7 +197,10 @@ def idempotent(
                     level = run("SHOW transaction_isolation")
                     transaction.set_rollback(True, using)
                 continue
-            if reason == "23505" and digests[1:]:
+            if reason in ("23505", "taken") and not has_looked_again:
+                # Another tenant may have taken the key while this request waited for it.
+                has_looked_again = True
+            elif reason == "23505" and digests[1:]:
                 del digests[0]
             elif reason in ("40001", "unstored") and (pause := next(pauses, None)):
                 time.sleep(pause)

@@ -2,7 +2,6 @@
 
 import base64
 import json
-import logging
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import suppress
 from io import BytesIO
@@ -14,17 +13,18 @@ from django.http import HttpResponse, JsonResponse
 from django.utils.functional import Promise
 from django.utils.module_loading import import_string
 
-logger = logging.getLogger("pactum_django")
-
 REUSED = 422, "The Idempotency-Key was used for another request."
 BODY_MAX = 16 << 20
-#: In a stored response: for which tenant it is. It is among the headers, since 0.2.0 fails on any other new field.
-TENANT = "Pactum-Tenant"
+OF_UNKNOWN_TENANT = 409, "A request with this Idempotency-Key has committed, but its tenant is not known."
+#: Among the headers of a stored response: the hash of its tenant. Without the prefix, it may be the hash of a guess,
+#: which proves nothing if it differs.
+TENANT, STATED = "Pactum-Tenant", "of "
 
 
-def head_of(response: Any, tenant: str) -> dict[str, Any]:
+def head_of(response: Any, tenant: str | None) -> dict[str, Any]:
+    stated = {TENANT: STATED + tenant} if tenant else {}
     reason = {"reason": response.reason_phrase} if response._reason_phrase else {}
-    return {"status": response.status_code, "headers": {**response.headers, TENANT: tenant}, **reason}
+    return {"status": response.status_code, "headers": {**response.headers, **stated}, **reason}
 
 
 def record_of(head: dict[str, Any], body: bytes) -> str | None:
@@ -71,11 +71,17 @@ def refuse(status: int, detail: str, **more: object) -> JsonResponse:
     return JsonResponse({"detail": detail, **more}, status=status)
 
 
-def replay(record: dict[str, Any], tenant: str) -> Any:
-    # 0.2.0 has stored no tenant, and its clients still need their answers.
-    if record["headers"].pop(TENANT, tenant) != tenant:
-        logger.warning("An Idempotency-Key came again for another tenant. If it is the same, give @idempotent tenant=.")
-        return refuse(*REUSED)
+def is_of_another(record: dict[str, Any], tenant: str) -> bool:
+    """Whether the response is known to be for another tenant."""
+    stored = str(record["headers"].get(TENANT, ""))
+    return stored.startswith(STATED) and stored != STATED + tenant
+
+
+def replay(record: dict[str, Any], tenant: str | None) -> Any:
+    """`tenant` is the hash of the request's tenant, or None if the site has no tenants."""
+    stored = record["headers"].pop(TENANT, "")
+    if tenant and stored.removeprefix(STATED) != tenant:
+        return refuse(*OF_UNKNOWN_TENANT)
     record["headers"]["Idempotent-Replayed"] = "true"
     if "data" in record:
         return import_string("rest_framework.response.Response")(**record)

@@ -30,6 +30,8 @@ class Level:
     sid: str
     #: For each database that was used inside: the savepoint before that. Several levels may have the same.
     savepoints: dict[PactumMixin, str] = field(default_factory=dict)
+    #: The databases in which it is a transaction without Pactum. `None` stands for that of its owner.
+    databases: Collection[PactumMixin] | None = None
     has_called_service: bool = False
     is_rolled_back: bool = False
     #: The exception in whose handler it began.
@@ -84,6 +86,14 @@ class SharedTransaction:
                 name = str(member.savepoint())
             for level in self.levels:
                 level.savepoints.setdefault(member, name)
+
+    def announce(self, member: PactumMixin) -> None:
+        """An inner block that is the first on its database is a *helper's transaction*, with its own local settings."""
+        covering = (
+            each for each in self.levels if member in ([each.owner] if each.databases is None else each.databases)
+        )
+        level = next(covering, self.levels[0])
+        self.branches.announce(member, "" if level is self.levels[0] else level.sid)
 
     def release_savepoints(self, member: PactumMixin) -> None:
         """For a database without work. `open` makes them again.
@@ -153,6 +163,9 @@ class SharedTransaction:
         del self.levels[place:]
         if place == 0:
             self.end(commit=not level.is_rolled_back)
+        elif not self.branches.failure:
+            for member in level.savepoints:
+                self.announce(member)
 
     def check_no_error_was_caught(self) -> None:
         if self.needs_rollback and not self.is_rollback_asked:

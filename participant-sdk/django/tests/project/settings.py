@@ -37,6 +37,7 @@ DATABASES = {
 }
 DATABASES |= {alias: {**SERVER, "ENGINE": "django.db.backends.postgresql", "NAME": alias} for alias in ("plain", "log")}
 PACTUM_INDEPENDENT = ["log"]
+PACTUM_TENANT = None
 PACTUM_TRUSTED_CALLER = "shop.urls.is_ours"
 # Once a test has imported django-pgschemas, it reads this at each deletion.
 TENANTS = {}
