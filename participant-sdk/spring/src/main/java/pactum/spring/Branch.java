@@ -2,8 +2,6 @@ package pactum.spring;
 
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.util.ArrayDeque;
-import java.util.Deque;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
@@ -33,10 +31,16 @@ final class Branch {
     final DataSource pool;
 
     /**
-     * The statements whose rows the application has not asked for, and whether a routing key led elsewhere for each.
-     * Other statements may write too, so this serves only to refuse work.
+     * Counts the statements whose rows the application has not asked for. Other statements may write too, so this
+     * serves only to refuse work.
      */
-    final Deque<Boolean> writes = new ArrayDeque<>();
+    int writes;
+
+    Schemas schemas = new Schemas(this);
+    Login login = Login.OF_POOL;
+
+    /** Whether the connection stays after the transaction, because Hibernate's provider must still clean it up. */
+    boolean isKept;
 
     /** Whether code that calls getConnection itself has used this branch. */
     boolean isShared;
@@ -87,8 +91,8 @@ final class Branch {
         route = Routes.current(pool);
         seat = HAS_HIKARI ? Seat.in(pool) : null;
         // The pool may wrap another bean, which must not answer with this transaction's connection.
-        JoiningDataSources.with(DataSource::getConnection, () -> {
-            connection = seat == null ? pool.getConnection() : seat.connect(pool);
+        JoiningDataSources.with(Login::connect, () -> {
+            connection = seat == null ? login.connect(pool) : seat.connect(pool, login);
             previousAutoCommit = connection.getAutoCommit();
             driver = connection.isWrapperFor(BaseConnection.class) ? connection.unwrap(BaseConnection.class) : null;
         });
@@ -125,9 +129,12 @@ final class Branch {
         return driver != null;
     }
 
-    /** Whether the branch is known to have written. Only PostgreSQL can also prove that it has not. */
+    /** Whether the branch may have written. Only PostgreSQL can prove that it has not. */
     boolean hasWritten() throws SQLException {
-        return driver == null || hasFailed() ? !writes.isEmpty() : call("SELECT txid_current_if_assigned()") != null;
+        if (driver == null) {
+            return !isReadOnly;
+        }
+        return hasFailed() ? writes > 0 : call("SELECT txid_current_if_assigned()") != null;
     }
 
     void begin(TransactionDefinition definition, boolean entersNext) throws SQLException {
@@ -209,6 +216,31 @@ final class Branch {
         }
     }
 
+    /** Rolls back what has not committed. The connection returns to its pool, unless it is kept. */
+    void end() {
+        if (!isKept || connection == null) {
+            release();
+            return;
+        }
+        try {
+            reset(connection);
+        } catch (SQLException _) {
+            release();
+        }
+    }
+
+    private void reset(Connection used) throws SQLException {
+        if (needsEndingCall) {
+            execute("SELECT pactum.roll_back()");
+            needsEndingCall = false;
+        } else if (!used.getAutoCommit()) {
+            used.rollback();
+        }
+        schemas.restore();
+        used.setAutoCommit(previousAutoCommit);
+        DataSourceUtils.resetConnectionAfterTransaction(used, previousIsolation, isReadOnly);
+    }
+
     /** Rolls back what has not committed, and returns the connection to its pool. */
     void release() {
         try (var used = connection) {
@@ -216,13 +248,7 @@ final class Branch {
                 return;
             }
             try {
-                if (needsEndingCall) {
-                    execute("SELECT pactum.roll_back()");
-                } else if (!used.getAutoCommit()) {
-                    used.rollback();
-                }
-                used.setAutoCommit(previousAutoCommit);
-                DataSourceUtils.resetConnectionAfterTransaction(used, previousIsolation, isReadOnly);
+                reset(used);
             } catch (SQLException error) {
                 // The rollback has failed. Close the connection, so that its next user does not inherit this
                 // transaction.
@@ -232,12 +258,13 @@ final class Branch {
         } catch (SQLException error) {
             LOG.debug("Discarded a broken connection", error);
         } finally {
-            connection = null;
-            needsEndingCall = false;
             if (seat != null) {
-                seat.release();
+                seat.release(connection);
                 seat = null;
             }
+            connection = null;
+            needsEndingCall = false;
+            schemas = new Schemas(this);
         }
     }
 }

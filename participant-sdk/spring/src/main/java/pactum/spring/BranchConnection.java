@@ -24,6 +24,9 @@ final class BranchConnection implements InvocationHandler {
     private final Transaction transaction;
     private final Branch branch;
 
+    /** What its user has chosen with setSchema. Null stands for the schema of the pool. */
+    private @Nullable String schema;
+
     BranchConnection(Resources resources, Branch branch) {
         this.resources = resources;
         this.transaction = resources.transaction;
@@ -52,19 +55,27 @@ final class BranchConnection implements InvocationHandler {
                     || (boolean) forward(open(), method, arguments);
             case "getWarnings", "clearWarnings" -> branch.isConnected()
                     ? forward(branch.connection(), method, arguments) : null;
-            case "setAutoCommit" -> arguments[0].equals(true) ? refuse(method) : null;
+            case "setAutoCommit" -> arguments[0].equals(true) && !resources.isClosing ? refuse(method) : null;
             case "commit" -> resources.continueCommit() ? null : refuse(method);
             case "rollback" -> {
                 if (arguments != null) {
+                    branch.schemas.forget();
                     yield execute(open(), method, arguments);
                 }
                 transaction.fail("one of its connections was rolled back");
                 yield null;
             }
+            case "setSchema" -> {
+                schema = (String) arguments[0];
+                yield null;
+            }
+            // Hibernate asks only to restore the schema later, which is no reason to connect.
+            case "getSchema" -> resources.isLending ? schema : forward(inSchema(open()), method, arguments);
             case "setSavepoint", "releaseSavepoint" -> execute(open(), method, arguments);
-            case "unwrap" -> ((Class<?>) arguments[0]).isInstance(self) ? self : execute(open(), method, arguments);
+            case "unwrap" -> ((Class<?>) arguments[0]).isInstance(self) ? self
+                    : execute(inSchema(open()), method, arguments);
             default -> {
-                var result = forward(open(), method, arguments);
+                var result = forward(inSchema(open()), method, arguments);
                 yield result instanceof Statement statement ? watch(statement, method.getReturnType(), self) : result;
             }
         };
@@ -80,17 +91,16 @@ final class BranchConnection implements InvocationHandler {
                     "executeLargeBatch" -> {
                 checkAccess(resources.isClosed || isInTransaction && transaction.isOver);
                 branch.hasHiddenWork |= statement.getFetchSize() > 0;
+                checkStatement(method);
+                inSchema(branch.connection());
                 var result = execute(statement, method, arguments);
                 isCounted.set(!method.getName().equals("executeQuery") && !transaction.definition.isReadOnly());
-                if (isCounted.get()) {
-                    // At the commit, Hibernate writes entities to where they came from, whatever the key is by then.
-                    branch.writes.push(resources.uncommitted == null && Routes.hasMoved(branch));
-                }
+                branch.writes += isCounted.get() ? 1 : 0;
                 yield result;
             }
             case "getResultSet" -> {
                 if (isCounted.getAndSet(false)) {
-                    branch.writes.pop();
+                    branch.writes--;
                 }
                 yield forward(statement, method, arguments);
             }
@@ -98,10 +108,33 @@ final class BranchConnection implements InvocationHandler {
         });
     }
 
+    private void checkStatement(Method method) throws SQLException {
+        if (transaction.isOver) {
+            return;
+        }
+        // At the commit, Hibernate writes entities to where they came from, whatever the key is by then.
+        if (resources.uncommitted == null && Routes.hasMoved(branch)) {
+            throw transaction.fail(branch.pool + " has changed its key, but the transaction's connection leads to the "
+                    + "database of the earlier one. Give each database a DataSource bean of its own, or use "
+                    + "REQUIRES_NEW");
+        }
+        // Only PostgreSQL can make a part of a transaction read-only.
+        if (!branch.isPostgres() && transaction.isReadOnlyNow() && method.getName().matches(".*(Update|Batch)")) {
+            throw new SQLException("A read-only method cannot write", "25006");
+        }
+    }
+
+    private Connection inSchema(Connection connection) throws SQLException {
+        branch.schemas.select(schema);
+        return connection;
+    }
+
     private Connection open() throws SQLException {
         checkAccess(resources.isClosed);
         if (!transaction.isOver) {
             transaction.open(branch);
+        } else if (branch.isKept && !resources.isClosing && !(resources.hasCommitted && branch.isConnected())) {
+            throw new SQLException("The session has lost its tenant together with its transaction", "25000");
         } else if (!branch.isConnected()) {
             // The transaction is over, but an after-commit listener may still load lazy associations of its entities.
             // Use a read-only connection for that.

@@ -35,22 +35,20 @@ final class Engine extends AbstractPlatformTransactionManager {
         units = HAS_JPA ? JpaUnit.findAll(beans, settings) : List.of();
         var declared = beans.getBeansOfType(DataSource.class).values().stream().map(Resources::poolOf);
         pools = Stream.concat(declared, units.stream().map(unit -> unit.pool))
-                .filter(pool -> !settings.isIndependent(pool)).distinct().toList();
+                .filter(pool -> pool != null && !settings.isIndependent(pool)).distinct().toList();
         Assert.state(!pools.isEmpty(), "Pactum needs a DataSource bean");
 
         setNestedTransactionAllowed(true);
         beans.getBeanProvider(TransactionExecutionListener.class).orderedStream().forEach(this::addListener);
     }
 
-    /** Warns of other transaction managers. They are not refused, since they are safe for one database. */
-    void warnOfOtherManagers(ListableBeanFactory beans) {
+    /** A method that names another manager could commit half of its work. */
+    void refuseOtherManagers(ListableBeanFactory beans) {
         beans.getBeansOfType(ResourceTransactionManager.class, false, false).forEach((name, manager) -> {
             var pool = Resources.poolBehind(manager.getResourceFactory());
-            if (pool != null && pools.contains(pool)) {
-                logger.warn("The transaction manager '" + name + "' covers only one database, so a method that names "
-                        + "it can commit half of its work. Remove that bean, and its name from each @Transactional "
-                        + "and transactionManagerRef.");
-            }
+            Assert.state(pool == null || !pools.contains(pool), () -> "The transaction manager '" + name + "' covers "
+                    + "only one database. Remove that bean, and its name from each @Transactional and "
+                    + "transactionManagerRef. If that database must take no part, list it in pactum.independent.");
         });
     }
 

@@ -1,6 +1,7 @@
 package pactum.spring;
 
 import java.time.Duration;
+import java.util.List;
 import java.util.Objects;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
@@ -23,14 +24,18 @@ public record IdempotencyKey(DataSource database, String scope, String key, Stri
         this(database, scope, key, request, null);
     }
 
-    /** Claims the key for this transaction. Returns the stored result, or null if the key is new. */
-    @Nullable String claim() {
+    /**
+     * Claims the key for this transaction. Returns the stored result, or null if the key is new. The tenants of
+     * Hibernate's sessions count as a part of the request, so that no tenant gets the result of another.
+     */
+    @Nullable String claim(List<String> tenants) {
+        var asked = tenants.isEmpty() ? request : tenants.toString().length() + " " + tenants + request;
         Assert.state(!new JdbcTemplate(database).execute((ConnectionCallback<Boolean>) Mysql::isBehind),
                 "MySQL stores no idempotency keys: give the key a database in PostgreSQL");
         var sql = "SELECT pactum_participant.claim_key(?, ?, ?, ?::interval)";
         var interval = Objects.toString(keep, null);
         try {
-            return new JdbcTemplate(database).queryForObject(sql, String.class, scope, key, request, interval);
+            return new JdbcTemplate(database).queryForObject(sql, String.class, scope, key, asked, interval);
         } catch (DuplicateKeyException error) {
             throw new KeyReusedException(error);
         }

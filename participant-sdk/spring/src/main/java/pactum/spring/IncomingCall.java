@@ -24,7 +24,7 @@ public final class IncomingCall implements AutoCloseable {
         Assert.state(Resources.current() == null, "A caller's transaction cannot be joined inside another one");
 
         this.manager = manager;
-        status = manager.getTransaction(null);
+        status = manager.begin(null);
         transaction = Resources.current().transaction;
         transaction.join(context);
         transaction.traceparent = traceparent;

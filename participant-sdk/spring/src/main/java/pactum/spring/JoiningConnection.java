@@ -77,7 +77,7 @@ final class JoiningConnection implements InvocationHandler {
         }
 
         if (own == null && needsOwn()) {
-            JoiningDataSources.with(DataSource::getConnection, () -> own = pool.getConnection());
+            JoiningDataSources.with(Login::connect, () -> own = pool.getConnection());
         }
         return own == null ? join(method, arguments) : BranchConnection.forward(own, method, arguments);
     }

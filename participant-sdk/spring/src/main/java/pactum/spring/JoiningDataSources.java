@@ -1,15 +1,12 @@
 package pactum.spring;
 
 import java.lang.reflect.Modifier;
-import java.lang.reflect.Proxy;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.List;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
-import org.apache.commons.logging.Log;
-import org.apache.commons.logging.LogFactory;
 import org.jspecify.annotations.Nullable;
 import org.springframework.aop.RawTargetAccess;
 import org.springframework.aop.framework.ProxyFactory;
@@ -24,8 +21,6 @@ import org.springframework.util.ClassUtils;
  * getConnection themselves, and would otherwise commit alone. A wrapper is a subclass, so injection by type works.
  */
 final class JoiningDataSources implements BeanPostProcessor {
-    private static final Log LOG = LogFactory.getLog(JoiningDataSources.class);
-
     /** While it is set, it decides what the beans return on this thread. */
     private static final ThreadLocal<@Nullable Source> OVERRIDE = new ThreadLocal<>();
 
@@ -46,7 +41,7 @@ final class JoiningDataSources implements BeanPostProcessor {
 
     /** Provides a connection in place of a bean, given the pool behind that bean. */
     interface Source {
-        Connection connect(DataSource pool) throws SQLException;
+        Connection connect(Login login, DataSource pool) throws SQLException;
     }
 
     /** Work that asks a bean for a connection. */
@@ -64,51 +59,67 @@ final class JoiningDataSources implements BeanPostProcessor {
         }
     }
 
+    /** Hibernate gets the transaction's connection through a wrapper, even if its DataSource is no bean. */
+    @Override
+    public Object postProcessBeforeInitialization(Object bean, String name) {
+        if (Engine.HAS_JPA) {
+            JpaUnit.wrapSource(bean, pool -> pool instanceof Wrapper ? pool : wrap(pool, false));
+        }
+        return bean;
+    }
+
     @Override
     public Object postProcessAfterInitialization(Object bean, String name) {
         if (!(bean instanceof DataSource pool) || bean instanceof TransactionAwareDataSourceProxy
                 || meaning == Settings.Meaning.SEPARATE) {
             return bean;
         }
+        return wrap(pool, canSubclass(ClassUtils.getUserClass(bean)));
+    }
 
-        var type = ClassUtils.getUserClass(bean);
-        var factory = new ProxyFactory(bean);
-        factory.setProxyTargetClass(!Modifier.isPrivate(type.getModifiers()) && !Proxy.isProxyClass(type));
-        if (factory.isProxyTargetClass() && !canSubclass(type)) {
-            LOG.warn("Connections from getConnection() of the bean '" + name + "' commit alone, because its class or "
-                    + "a method is final. Wrap it in a DelegatingDataSource.");
-            return bean;
-        }
+    /** A wrapper that is no subclass has only the pool's interfaces. An injection by its class then fails the start. */
+    private DataSource wrap(DataSource pool, boolean isSubclass) {
+        var factory = new ProxyFactory(pool);
+        factory.setProxyTargetClass(isSubclass);
 
         // Spring binds resources under the wrapped object, so code that has the pool itself finds them too.
         factory.addInterface(Wrapper.class);
         factory.addAdvice((MethodInterceptor) call -> switch (call.getMethod().getName()) {
             case "getWrappedObject" -> Resources.poolOf(pool);
-            case "getConnection" -> call.getArguments().length == 0 ? connect(pool) : call.proceed();
+            case "getConnection" -> switch (call.getArguments().length) {
+                case 0 -> connect(Login.OF_POOL, pool);
+                case 2 -> connect(new Login((String) call.getArguments()[0], (String) call.getArguments()[1]), pool);
+                default -> call.proceed();
+            };
             default -> call.proceed();
         });
-        return factory.getProxy();
+        return (DataSource) factory.getProxy();
     }
 
     private static boolean canSubclass(Class<?> type) {
-        return !Modifier.isFinal(type.getModifiers()) && Stream.of(type.getMethods()).noneMatch(
+        var isOpen = !Modifier.isFinal(type.getModifiers()) && !Modifier.isPrivate(type.getModifiers());
+        return isOpen && Stream.of(type.getMethods()).noneMatch(
                 method -> method.getDeclaringClass() != Object.class && Modifier.isFinal(method.getModifiers()));
     }
 
-    private static Connection connect(DataSource pool) throws SQLException {
+    private Connection connect(Login login, DataSource pool) throws SQLException {
         var source = OVERRIDE.get();
         if (source != null) {
-            return source.connect(pool);
+            return source.connect(login, pool);
         }
 
-        var resources = IS_ISOLATED.get() ? null : Resources.current();
+        var resources = IS_ISOLATED.get() || meaning == Settings.Meaning.SEPARATE ? null : Resources.current();
         for (var branch : resources == null ? List.<Branch>of() : resources.transaction.branches) {
             // Another manager may have suspended the branch.
             var bound = TransactionSynchronizationManager.getResource(pool);
             if (bound != null && bound == resources.holders.get(branch.pool)) {
+                if (!login.equals(Login.OF_POOL) && !login.equals(branch.login)) {
+                    throw resources.transaction.fail("a connection with " + login + " would commit alone. Give that "
+                            + "login a DataSource bean of its own, or use the propagation NOT_SUPPORTED");
+                }
                 return JoiningConnection.of(resources, branch, pool);
             }
         }
-        return pool.getConnection();
+        return login.connect(pool);
     }
 }

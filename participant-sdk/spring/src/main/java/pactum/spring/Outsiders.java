@@ -36,7 +36,7 @@ final class Outsiders {
             var writers = writersAmong(branches);
             if (!writers.isEmpty() && !transaction.mayBypass
                     && writers.size() + writersAmong(transaction.used).size() + services > 1) {
-                throw transaction.fail("a write would commit alone: " + writers.get(0).pool + " " + CURE);
+                throw transaction.fail("work that may write would commit alone: " + writers.get(0).pool + " " + CURE);
             }
             hasWorkElsewhere = writers.isEmpty() && transaction.used.size() + services > 0;
 

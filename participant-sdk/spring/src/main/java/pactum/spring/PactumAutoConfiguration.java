@@ -42,7 +42,7 @@ public final class PactumAutoConfiguration {
 
     @Bean
     SmartInitializingSingleton pactumStartupCheck(PactumTransactionManager manager, ListableBeanFactory beans) {
-        return () -> manager.engine.warnOfOtherManagers(beans);
+        return () -> manager.engine.refuseOtherManagers(beans);
     }
 
     /**

@@ -27,20 +27,33 @@ public final class PactumTemplate {
     private final PactumTransactionManager manager;
     private final TransactionTemplate template;
     private final int retries;
-    private final @Nullable String traceparent;
-    private final boolean declinesWait;
 
-    public PactumTemplate(PactumTransactionManager manager) {
-        this(manager, new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_NESTED), 0, null, false);
+    /** Gives a new transaction the options that Spring's definition lacks. */
+    private final Consumer<Transaction> options;
+
+    @SuppressWarnings("serial")
+    private final class Definition extends TransactionTemplate implements Transaction.Options {
+        Definition(TransactionDefinition given) {
+            super(manager, given);
+        }
+
+        @Override
+        public void applyTo(Transaction transaction) {
+            options.accept(transaction);
+        }
     }
 
-    private PactumTemplate(PactumTransactionManager manager, TransactionDefinition definition,
-            int retries, @Nullable String traceparent, boolean declinesWait) {
+    public PactumTemplate(PactumTransactionManager manager) {
+        this(manager, new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_NESTED), 0,
+                transaction -> transaction.isGlobal = true);
+    }
+
+    private PactumTemplate(PactumTransactionManager manager, TransactionDefinition definition, int retries,
+            Consumer<Transaction> options) {
         this.manager = manager;
-        this.template = new TransactionTemplate(manager, definition);
+        this.template = new Definition(definition);
         this.retries = retries;
-        this.traceparent = traceparent;
-        this.declinesWait = declinesWait;
+        this.options = options;
     }
 
     /** Sets the time limit for each attempt. */
@@ -65,25 +78,34 @@ public final class PactumTemplate {
 
     /** Has the effect of {@link PactumTransactionManager#WITHOUT_WAITING_RULE}. */
     public PactumTemplate withoutWaitingRule() {
-        return new PactumTemplate(manager, template, retries, traceparent, true);
+        return withOption(transaction -> transaction.declinesWait = true);
+    }
+
+    /** Has the effect of {@link PactumTransactionManager#SEPARATE_BRANCHES}. */
+    public PactumTemplate withSeparateBranches() {
+        return withOption(transaction -> transaction.hasSeparateBranches = true);
     }
 
     /** Sets how often the block is retried after a conflict, such as a deadlock. The default is 0. */
     public PactumTemplate withRetries(int count) {
-        return new PactumTemplate(manager, template, count, traceparent, declinesWait);
+        return new PactumTemplate(manager, template, count, options);
     }
 
     /**
      * Sets the parent span of the commit in a trace, as a W3C traceparent. The default is OpenTelemetry's current span.
      */
     public PactumTemplate withTraceparent(String header) {
-        return new PactumTemplate(manager, template, retries, header, declinesWait);
+        return withOption(transaction -> transaction.traceparent = header);
+    }
+
+    private PactumTemplate withOption(Consumer<Transaction> option) {
+        return new PactumTemplate(manager, template, retries, options.andThen(option));
     }
 
     private PactumTemplate with(Consumer<DefaultTransactionDefinition> change) {
         var definition = new DefaultTransactionDefinition(template);
         change.accept(definition);
-        return new PactumTemplate(manager, definition, retries, traceparent, declinesWait);
+        return new PactumTemplate(manager, definition, retries, options);
     }
 
     /** Runs a block that has no result. */
@@ -101,7 +123,8 @@ public final class PactumTemplate {
     public <T extends @Nullable Object> T execute(IdempotencyKey key, Class<T> type, Supplier<T> block) {
         Assert.state(Resources.current() == null, "Only the outermost transaction can have an idempotency key");
         return execute(() -> {
-            var json = key.claim();
+            var tenants = Resources.current().contexts.stream().flatMap(context -> context.tenant().stream());
+            var json = key.claim(tenants.map(String::valueOf).distinct().sorted().toList());
             if (json == null) {
                 json = JsonMapper.shared().writeValueAsString(block.get());
                 key.store(json);
@@ -119,7 +142,11 @@ public final class PactumTemplate {
             outer.transaction.demandIsolation(template.getIsolationLevel());
             // A savepoint cannot restore entities. With them, the block joins the transaction, as in Spring's template.
             var canNest = outer.contexts.stream().allMatch(Entities::isEmpty);
-            return (canNest ? template : new TransactionTemplate(manager)).execute(status -> block.get());
+            var inner = new TransactionTemplate(manager, template);
+            if (!canNest) {
+                inner.setPropagationBehavior(TransactionDefinition.PROPAGATION_REQUIRED);
+            }
+            return inner.execute(status -> block.get());
         }
 
         var limit = new AtomicInteger(retries);
@@ -132,7 +159,7 @@ public final class PactumTemplate {
                     if (!Resources.current().contexts.stream().allMatch(Entities::isEmpty)) {
                         limit.set(0);
                     }
-                    return runGlobally(block);
+                    return runBlock(block);
                 });
             } catch (RuntimeException error) {
                 if (!Errors.isConflict(error)) {
@@ -152,11 +179,8 @@ public final class PactumTemplate {
         }
     }
 
-    private <T extends @Nullable Object> T runGlobally(Supplier<T> block) {
+    private <T extends @Nullable Object> T runBlock(Supplier<T> block) {
         var transaction = Resources.current().transaction;
-        transaction.isGlobal = true;
-        transaction.traceparent = traceparent;
-        transaction.declinesWait = declinesWait;
         try {
             return block.get();
         } catch (RuntimeException error) {

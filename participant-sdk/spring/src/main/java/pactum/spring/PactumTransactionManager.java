@@ -27,6 +27,12 @@ public final class PactumTransactionManager implements PlatformTransactionManage
      */
     public static final String GLOBAL = "pactum.global";
 
+    /**
+     * A label for {@code @Transactional}. The transaction may then call a service several times, although those calls
+     * do not see each other's changes.
+     */
+    public static final String SEPARATE_BRANCHES = "pactum.separate-branches";
+
     final Engine engine;
 
     /** Manages each DataSource and each EntityManagerFactory among these beans. */
@@ -49,23 +55,34 @@ public final class PactumTransactionManager implements PlatformTransactionManage
 
     @Override
     public TransactionStatus getTransaction(@Nullable TransactionDefinition definition) {
-        var status = engine.getTransaction(definition);
+        var status = begin(definition);
         var resources = Resources.current();
+        try {
+            if (status.isNewTransaction()) {
+                resources.contexts.forEach(Entities::open);
+            } else if (resources != null && resources.transaction.isJoined) {
+                resources.methods.begin(status, definition == null ? TransactionDefinition.withDefaults() : definition);
+            }
+        } catch (RuntimeException error) {
+            rollback(status);
+            throw error;
+        }
+        return status;
+    }
 
+    /** Begins or joins a transaction, and makes no session of Hibernate yet. */
+    TransactionStatus begin(@Nullable TransactionDefinition definition) {
+        var status = engine.getTransaction(definition);
         if (status.isNewTransaction()) {
+            var resources = Resources.current();
+            var transaction = resources.transaction;
             TransactionSynchronizationManager.registerSynchronization(resources.hooks);
             var labels = definition instanceof TransactionAttribute it ? it.getLabels() : List.<String>of();
-            resources.transaction.declinesWait = labels.contains(WITHOUT_WAITING_RULE);
-            resources.transaction.isDeclared = labels.contains(GLOBAL) || engine.settings.isAlwaysGlobal();
-        } else if (resources != null && resources.transaction.isJoined && definition != null) {
-            // Spring ignores the isolation level of a method that joins an existing transaction. But this method may be
-            // the application's outermost one, which joins only because PactumFilter began the transaction. So apply
-            // the method's isolation level here.
-            try {
-                resources.transaction.demandIsolation(definition.getIsolationLevel());
-            } catch (IllegalStateException error) {
-                engine.rollback(status);
-                throw error;
+            transaction.declinesWait = labels.contains(WITHOUT_WAITING_RULE);
+            transaction.hasSeparateBranches = labels.contains(SEPARATE_BRANCHES);
+            transaction.isDeclared = labels.contains(GLOBAL) || engine.settings.isAlwaysGlobal();
+            if (definition instanceof Transaction.Options options) {
+                options.applyTo(transaction);
             }
         }
         return status;
@@ -73,11 +90,25 @@ public final class PactumTransactionManager implements PlatformTransactionManage
 
     @Override
     public void commit(TransactionStatus status) {
+        var resources = Resources.current();
+        if (resources != null) {
+            try {
+                resources.methods.flush(status);
+            } catch (RuntimeException error) {
+                rollback(status);
+                throw error;
+            }
+            resources.methods.end(status, status.isRollbackOnly());
+        }
         engine.commit(status);
     }
 
     @Override
     public void rollback(TransactionStatus status) {
+        var resources = Resources.current();
+        if (resources != null) {
+            resources.methods.end(status, true);
+        }
         engine.rollback(status);
     }
 }

@@ -1,5 +1,6 @@
 package pactum.spring;
 
+import java.sql.Connection;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.Iterator;
@@ -29,31 +30,41 @@ final class Resources {
     final Map<Object, ResourceHolderSupport> holders = new HashMap<>();
     final Hooks hooks = new Hooks(this);
     final Savepoints savepoints;
+    final ServiceMethods methods;
+
+    /** Whether a session is taking its connection, and whether the sessions are giving theirs back. */
+    boolean isLending;
+    boolean isClosing;
     boolean isClosed;
+    boolean hasCommitted;
 
     /** It is null until the commit begins. */
     @Nullable Iterator<Entities> uncommitted;
     private @Nullable RuntimeException commitError;
-    private boolean hasCommitted;
+
+    /** The connections of the holders that no session shares yet. */
+    private final Map<Branch, Connection> unlent = new HashMap<>();
 
     Resources(Transaction transaction, List<JpaUnit> units) {
         this.transaction = transaction;
         savepoints = new Savepoints(this);
+        methods = new ServiceMethods(this);
 
-        units.forEach(JpaUnit::refuseInitializedFilters);
-
-        var definition = transaction.definition;
         for (var branch : transaction.branches) {
             var connection = BranchConnection.of(this, branch);
+            unlent.put(branch, connection);
             add(branch.pool, new ConnectionHolder(connection, true));
-            for (var unit : units) {
-                if (unit.pool == branch.pool) {
-                    var context = unit.new Context(branch, connection, definition.isReadOnly());
-                    contexts.add(context);
-                    add(unit.factory, context.newHolder());
-                }
-            }
         }
+        for (var unit : units) {
+            var context = new JpaContext(unit, this);
+            contexts.add(context);
+            add(unit.factory, context.newHolder());
+        }
+    }
+
+    /** As in plain Spring, JdbcTemplate shares the connection of a session, and so its tenant. */
+    Connection connectionForSession(Branch branch) {
+        return Objects.requireNonNullElseGet(unlent.remove(branch), () -> BranchConnection.of(this, branch));
     }
 
     static @Nullable Resources current() {
@@ -77,8 +88,7 @@ final class Resources {
         if (TransactionSynchronizationManager.hasResource(key)) {
             close();
             throw new IllegalTransactionStateException(key + " is already in use on this thread. Remove other "
-                    + "transaction managers. With spring.jpa.open-in-view, its DataSource must be a bean, and "
-                    + Settings.GET_CONNECTION + " must not be separate.");
+                    + "transaction managers.");
         }
 
         holder.setSynchronizedWithTransaction(true);
@@ -208,7 +218,12 @@ final class Resources {
 
     void close() {
         end();
-        contexts.forEach(context -> context.close(hasCommitted));
-        isClosed = true;
+        isClosing = true;
+        try {
+            contexts.forEach(context -> context.close(hasCommitted));
+        } finally {
+            transaction.branches.forEach(Branch::release);
+            isClosed = true;
+        }
     }
 }

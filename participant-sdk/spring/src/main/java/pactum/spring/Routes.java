@@ -11,7 +11,6 @@ import org.springframework.util.ReflectionUtils;
 /** Finds out where a routing DataSource leads. Its key, such as a tenant, can change during a transaction. */
 final class Routes {
     private static final Method TARGET = protectedMethod("determineTargetDataSource");
-    private static final Method KEY = protectedMethod("determineCurrentLookupKey");
 
     private Routes() {}
 
@@ -23,19 +22,16 @@ final class Routes {
 
     /** Returns the pool that a new connection would come from, or null if this DataSource does not route. */
     static @Nullable DataSource current(DataSource source) {
-        return (DataSource) ask(source, TARGET);
-    }
-
-    /** Whether the application has set a key that leads to another pool than that of the branch's connection. */
-    static boolean hasMoved(Branch branch) {
-        return branch.route != null && ask(branch.pool, KEY) != null && current(branch.pool) != branch.route;
-    }
-
-    private static @Nullable Object ask(DataSource source, Method method) {
         var pool = Resources.poolOf(source);
         if (pool instanceof DelegatingDataSource wrapper && wrapper.getTargetDataSource() != null) {
-            return ask(wrapper.getTargetDataSource(), method);
+            return current(wrapper.getTargetDataSource());
         }
-        return pool instanceof AbstractRoutingDataSource ? ReflectionUtils.invokeMethod(method, pool) : null;
+        return pool instanceof AbstractRoutingDataSource
+                ? (DataSource) ReflectionUtils.invokeMethod(TARGET, pool) : null;
+    }
+
+    /** Whether the present key leads to another pool than that of the branch's connection. */
+    static boolean hasMoved(Branch branch) {
+        return branch.route != null && current(branch.pool) != branch.route;
     }
 }

@@ -30,9 +30,8 @@ final class Savepoints {
 
         var depth = transaction.savepoints.size();
         var name = "pactum_" + depth;
-        transaction.executeEverywhere("SAVEPOINT " + name);
+        transaction.setSavepoint(new Transaction.Savepoint("SAVEPOINT " + name, false));
         transaction.check();
-        transaction.savepoints.add(name);
         return new Mark(name, depth, transaction.enlisted.size(), resources.isRollbackOnly(), Hooks.all());
     }
 
@@ -46,7 +45,7 @@ final class Savepoints {
         }
 
         transaction.executeEverywhere("ROLLBACK TO SAVEPOINT " + mark.name);
-        keep(mark.depth + 1);
+        transaction.keepSavepoints(mark.depth + 1);
         resources.contexts.forEach(Entities::clear);
         resources.hooks.undoAllExcept(mark.hooks);
         if (!mark.wasRollbackOnly) {
@@ -57,10 +56,6 @@ final class Savepoints {
     void release(Object savepoint) {
         var mark = (Mark) savepoint;
         transaction.executeEverywhere("RELEASE SAVEPOINT " + mark.name);
-        keep(mark.depth);
-    }
-
-    private void keep(int count) {
-        transaction.savepoints.subList(count, transaction.savepoints.size()).clear();
+        transaction.keepSavepoints(mark.depth);
     }
 }

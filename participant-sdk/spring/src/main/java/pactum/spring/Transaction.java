@@ -38,8 +38,8 @@ final class Transaction {
     /** The branches that called services have reported in their pactum-enlisted headers. */
     final List<String> enlisted = new ArrayList<>();
 
-    /** The names of the open savepoints. If another database is used later, all of them are set there too. */
-    final List<String> savepoints = new ArrayList<>();
+    /** The open savepoints. If another database is used later, all of them are set there too. */
+    final List<Savepoint> savepoints = new ArrayList<>();
 
     @Nullable String traceparent;
 
@@ -65,6 +65,7 @@ final class Transaction {
     boolean isJoined;
     boolean isOver;
     boolean declinesWait;
+    boolean hasSeparateBranches;
 
     /** Whether the application has said that the transaction may go on from MySQL to another database or a service. */
     boolean isDeclared;
@@ -79,6 +80,21 @@ final class Transaction {
     private final long began = System.nanoTime();
     private @Nullable String context;
     private boolean wasEndedByHand;
+
+    /** A definition that has options of Pactum. */
+    interface Options {
+        void applyTo(Transaction transaction);
+    }
+
+    /** A savepoint that covers all databases. They may be read-only until its end. */
+    record Savepoint(String statement, boolean isReadOnly) {
+        void setIn(Branch branch) throws SQLException {
+            branch.execute(statement);
+            if (isReadOnly && branch.isPostgres()) {
+                branch.execute("SET TRANSACTION READ ONLY");
+            }
+        }
+    }
 
     Transaction(DefaultTransactionDefinition definition, Engine engine) {
         this.definition = definition;
@@ -180,8 +196,8 @@ final class Transaction {
 
         try {
             begin(branch);
-            for (var name : savepoints) {
-                branch.execute("SAVEPOINT " + name);
+            for (var savepoint : savepoints) {
+                savepoint.setIn(branch);
             }
         } catch (SQLException error) {
             throw fail(error);
@@ -229,6 +245,7 @@ final class Transaction {
             return options + option("context", context);
         }
 
+        options += option("branches", hasSeparateBranches ? "separate" : null);
         options += option("name", definition.getName()) + option("traceparent", Traces.orCurrent(traceparent));
         if (definition.getTimeout() == TransactionDefinition.TIMEOUT_DEFAULT) {
             return options;
@@ -270,6 +287,27 @@ final class Transaction {
         }
     }
 
+    void setSavepoint(Savepoint savepoint) {
+        steps++;
+        savepoints.add(savepoint);
+        try {
+            for (var branch : opened()) {
+                savepoint.setIn(branch);
+            }
+        } catch (SQLException error) {
+            fail(error);
+        }
+    }
+
+    void keepSavepoints(int count) {
+        savepoints.subList(count, savepoints.size()).clear();
+    }
+
+    /** Whether a read-only method of a called service is running. */
+    boolean isReadOnlyNow() {
+        return savepoints.stream().anyMatch(Savepoint::isReadOnly);
+    }
+
     /**
      * Runs a savepoint statement in all used databases. An error is only recorded, and thrown by the next check, so
      * that it does not hide the exception that caused a rollback.
@@ -279,6 +317,7 @@ final class Transaction {
         try {
             for (var branch : opened()) {
                 branch.execute(sql);
+                branch.schemas.forget();
             }
         } catch (SQLException error) {
             fail(error);
@@ -316,13 +355,8 @@ final class Transaction {
 
     private void refuseLostWork() {
         for (var branch : opened()) {
-            if (branch.writes.contains(true)) {
-                throw fail(branch.pool + " has changed its key, so a write has gone to the database of the earlier "
-                        + "key. Give each database a DataSource bean of its own, or use REQUIRES_NEW");
-            }
-
             // After an error that the application has caught, the driver would roll back and report a commit.
-            var mayHaveWritten = !branch.writes.isEmpty() || branch.isShared && steps > 1 && !definition.isReadOnly();
+            var mayHaveWritten = branch.writes > 0 || branch.isShared && steps > 1 && !definition.isReadOnly();
             if (mayHaveWritten && branch.hasFailed() && !(isGlobal && used.contains(branch))) {
                 throw fail(new SQLException("a statement has failed, and its error was caught", "25P02"));
             }
@@ -346,9 +380,9 @@ final class Transaction {
         }
     }
 
-    /** Marks the transaction as over, rolls back the branches that have not committed, and releases all connections. */
+    /** Marks the transaction as over, and rolls back the branches that have not committed. */
     void end() {
         isOver = true;
-        branches.forEach(Branch::release);
+        branches.forEach(Branch::end);
     }
 }
