@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"fmt"
 	"slices"
 )
 
@@ -14,6 +13,8 @@ type block struct {
 	transaction *transaction
 	parent      *block
 	savepoint   string
+	helper      string // To which helper's transaction its statements belong: see savepoints.go.
+	isReadOnly  bool   // Whether it is read-only in a transaction that may write.
 	failure     error
 	hasEnded    bool
 	hasEnlisted bool
@@ -32,7 +33,9 @@ func (b *block) run(ctx context.Context, work func(context.Context) error) error
 	return b.end(work(context.WithValue(ctx, contextKey{}, b)))
 }
 
-func (b *block) nest(isolation sql.IsolationLevel) (*block, error) {
+// nest begins a nested block. It is a helper's transaction, unless it is a savepoint without Pactum too. If it runs on a
+// Conn, that has the given session.
+func (b *block) nest(mode sql.TxOptions, isSavepoint bool, on *session) (*block, error) {
 	t := b.transaction
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -40,13 +43,17 @@ func (b *block) nest(isolation sql.IsolationLevel) (*block, error) {
 	if err := b.refusal(); err != nil {
 		return nil, err
 	}
-	if isolation > max(t.mode.Isolation, sql.LevelReadCommitted) {
+	if mode.Isolation > max(t.mode.Isolation, sql.LevelReadCommitted) {
 		return nil, errNestedMode
 	}
 	b.unfinished++
-	t.savepoints++
-	name := fmt.Sprint("pactum_", t.savepoints)
-	return &block{transaction: t, parent: b, savepoint: name, stepsBefore: t.outermost.steps}, nil
+	name := t.newName("t")
+	inner := &block{transaction: t, parent: b, savepoint: "pactum_" + name, stepsBefore: t.outermost.steps}
+	inner.isReadOnly = b.isReadOnly || mode.ReadOnly && !t.mode.ReadOnly
+	if inner.helper = on.helperIn(b); !isSavepoint {
+		inner.helper = innerHelper(inner.helper, name)
+	}
+	return inner, nil
 }
 
 // refusal returns the error with which new work is refused, if this block or an enclosing block has ended or failed.
@@ -138,17 +145,6 @@ func (b *block) hasFailedIn(br *branch) bool {
 	return br.running == nil && slices.Contains(br.savepoints, b) && br.conn.status() == statusFailed
 }
 
-func (b *block) setSavepoints(ctx context.Context, br *branch) error {
-	if b.parent == nil || slices.Contains(br.savepoints, b) {
-		return nil
-	}
-	if err := b.parent.setSavepoints(ctx, br); err != nil {
-		return err
-	}
-	br.savepoints = append(br.savepoints, b)
-	return br.conn.exec(ctx, "SAVEPOINT "+b.savepoint)
-}
-
 func (b *block) rollBack(ctx context.Context) {
 	t := b.transaction
 	if b.hasEnlisted {
@@ -157,7 +153,8 @@ func (b *block) rollBack(ctx context.Context) {
 	}
 	// Other code has worked in the transaction since this block's savepoint. That work may belong to this block, or to
 	// a goroutine that expects it to commit. Neither keeping nor undoing it is safe, so the enclosing block fails.
-	if t.outermost.steps != b.stepsBefore+b.steps {
+	// The savepoint of a read-only block encloses no such work, because it ends when another block needs its database.
+	if !b.isReadOnly && t.outermost.steps != b.stepsBefore+b.steps {
 		b.parent.fail(errOverlap)
 		return
 	}
@@ -166,27 +163,9 @@ func (b *block) rollBack(ctx context.Context) {
 	for _, br := range t.branches {
 		if i := slices.Index(br.savepoints, b); i >= 0 {
 			br.savepoints = br.savepoints[:i+1]
-			if err := br.conn.exec(ctx, "ROLLBACK TO SAVEPOINT "+b.savepoint); err != nil {
+			if err := br.execFor(ctx, b.helper, "ROLLBACK TO SAVEPOINT "+b.savepoint); err != nil {
 				t.fail(err)
 			}
 		}
-	}
-}
-
-// releaseSavepoints releases the savepoints of blocks that have ended. It keeps a savepoint while a later one is still
-// in use, because RELEASE would remove both.
-func (t *transaction) releaseSavepoints(ctx context.Context) {
-	for _, br := range t.branches {
-		kept := len(br.savepoints)
-		for kept > 0 && br.savepoints[kept-1].hasEnded {
-			kept--
-		}
-		if kept == len(br.savepoints) || br.running != nil {
-			continue
-		}
-		if err := br.conn.exec(ctx, "RELEASE SAVEPOINT "+br.savepoints[kept].savepoint); err != nil {
-			t.fail(err)
-		}
-		br.savepoints = br.savepoints[:kept]
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"log/slog"
 	"math/rand/v2"
-	"sync"
 	"time"
 )
 
@@ -29,11 +28,12 @@ type Client struct {
 // Run runs work in one transaction, which commits if work returns nil. Any error other than an
 // [OutcomeUnknownError] means that nothing has committed. The work runs once, unless [WithRetries] allows more.
 //
-// Inside another block, Run sets a savepoint in all databases instead, and the outer block's options apply.
+// Inside another block, Run sets a savepoint in all databases instead. Of its options, only [WithReadOnly] and
+// [WithIsolation] then count.
 func (c *Client) Run(ctx context.Context, work func(context.Context) error, options ...Option) error {
 	settings := c.settings(ctx, options)
 	if outer := blockOf(ctx); outer != nil {
-		inner, err := outer.nest(settings.mode.Isolation)
+		inner, err := outer.nest(settings.mode, false, nil)
 		if err != nil {
 			return err
 		}
@@ -52,9 +52,6 @@ func (c *Client) Run(ctx context.Context, work func(context.Context) error, opti
 			err = t.resolve(context.WithoutCancel(ctx))
 		}
 		if err == nil {
-			if t.id == "" && len(c.pools) > 0 && !t.mayBypass {
-				warnOfEmptyBlock()
-			}
 			for _, hook := range t.hooks {
 				runHook(ctx, hook.run)
 			}
@@ -73,13 +70,13 @@ func (c *Client) Run(ctx context.Context, work func(context.Context) error, opti
 	}
 }
 
-var warnOfEmptyBlock = sync.OnceFunc(func() {
-	slog.Warn("pactum: a block has seen no statement. Work on a pool commits alone: use the pool's handle")
-})
-
 type hook struct {
 	block *block
 	run   func(context.Context) error
+
+	// step and goroutine say when and where it was added.
+	step      int
+	goroutine uint64
 }
 
 // AfterCommit runs a function once the transaction in ctx has committed. The function runs outside of it, and its
@@ -101,7 +98,7 @@ func AfterCommit(ctx context.Context, run func(context.Context) error) error {
 		return t.fail(errHookInService)
 	}
 	b.countStep()
-	t.hooks = append(t.hooks, hook{b, run})
+	t.hooks = append(t.hooks, hook{b, run, t.outermost.steps, goroutineID()})
 	return nil
 }
 
@@ -113,7 +110,7 @@ func runHook(ctx context.Context, run func(context.Context) error) {
 	}()
 
 	// The transaction has committed, so the hook must run even if the request was cancelled.
-	if err := run(context.WithoutCancel(ctx)); err != nil {
+	if err := run(Outside(context.WithoutCancel(ctx))); err != nil {
 		slog.ErrorContext(ctx, "pactum: a hook failed after the commit", "error", err)
 	}
 }

@@ -26,6 +26,8 @@ const (
 type pool interface {
 	acquire(context.Context) (connection, error)
 	size() int
+	// isFull reports whether one more caller would have to wait until another gives its connection back.
+	isFull() bool
 	// newSpare returns a pool with the same connections, but without a limit.
 	newSpare() pool
 	close()

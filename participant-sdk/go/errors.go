@@ -21,22 +21,26 @@ var (
 	errNestedKey  = errors.New("pactum: only the outermost block can have an idempotency key")
 	errKeyInMySQL = errors.New("pactum: MySQL stores no idempotency keys: give the key a Database in PostgreSQL")
 	errNestedJoin = errors.New("pactum: a block cannot join another transaction")
-	errNestedMode = errors.New("pactum: a transaction in a block cannot change the isolation level or mode")
+	errNestedMode = errors.New("pactum: a transaction in a block cannot raise the isolation level or have its own BEGIN")
+
+	errLostSession = errors.New("pactum: a Conn has made a setting or taken a lock in a block, and its session has " +
+		"ended with that block: finish its work there")
 )
 
 // These errors appear as the Cause of an AbortedError.
 var (
-	errHookInService = errors.New("a called service cannot have hooks: write to the outbox instead")
-	errForeignTx     = errors.New("the block used a Tx that began outside of it: begin the Tx in the block")
-	errForeignConn   = errors.New("the block used a Conn whose session lies outside of it: take the Conn in the block")
-	errMixed         = errors.New("one pool leads to a gateway and another does not, so they cannot commit together")
-	errUnfinished    = errors.New("a block ended before its statements, rows, calls or inner transactions did")
-	errBranchEnded   = errors.New("a connection was lost, or its transaction was ended by hand")
-	errSwallowed     = errors.New("a statement failed, and its error was ignored")
-	errCallUndone    = errors.New("no rollback to a savepoint can undo the work of a called service")
-	errNotJoined     = errors.New("a called service has not joined, and may have committed alone")
-	errRedirect      = errors.New("a transaction does not follow redirects")
-	errOverlap       = errors.New("the rollback of a Tx or nested block enclosed work that was not its own: " +
+	errHookInService   = errors.New("a called service cannot have hooks: write to the outbox instead")
+	errForeignTx       = errors.New("the block used a Tx that began outside of it: begin the Tx in the block")
+	errForeignConn     = errors.New("the block used a Conn whose session lies outside of it: take the Conn in the block")
+	errReadOnlyInMySQL = errors.New("MySQL cannot make a part of a transaction read-only: remove that option from the helper")
+	errMixed           = errors.New("one pool leads to a gateway and another does not, so they cannot commit together")
+	errUnfinished      = errors.New("a block ended before its statements, rows, calls or inner transactions did")
+	errBranchEnded     = errors.New("a connection was lost, or its transaction was ended by hand")
+	errSwallowed       = errors.New("a statement failed, and its error was ignored")
+	errCallUndone      = errors.New("no rollback to a savepoint can undo the work of a called service")
+	errNotJoined       = errors.New("a called service has not joined, and may have committed alone")
+	errRedirect        = errors.New("a transaction does not follow redirects")
+	errOverlap         = errors.New("the rollback of a Tx or nested block enclosed work that was not its own: " +
 		"put all that work into one nested Run, and use its context")
 )
 

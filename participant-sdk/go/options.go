@@ -15,6 +15,7 @@ type settings struct {
 	mode              sql.TxOptions
 	name, traceparent string
 	declinesWait      bool
+	isSeparate        bool
 }
 
 // WithTimeout sets the time limit for each attempt to run the transaction. The default is set by the gateway, and is
@@ -38,6 +39,10 @@ func WithReadOnly() Option { return func(s *settings) { s.mode.ReadOnly = true }
 // WithoutWaitingRule lets the block turn to another database without waiting for the commits that are under way there.
 // It still commits in all databases or in none, but a lock or a row in one database says nothing about the others.
 func WithoutWaitingRule() Option { return func(s *settings) { s.declinesWait = true } }
+
+// WithSeparateBranches lets the block call a service several times, although those calls do not see each other's
+// changes.
+func WithSeparateBranches() Option { return func(s *settings) { s.isSeparate = true } }
 
 // WithTraceparent sets the parent span of the commit in a trace. span is a W3C traceparent.
 func WithTraceparent(span string) Option { return func(s *settings) { s.traceparent = span } }

@@ -59,20 +59,21 @@ func (p *Pool) Config() *pgxpool.Config { return p.pool.Config() }
 func (p *Pool) Reset() { p.pool.Reset() }
 
 // Close closes the pool.
-func (p *Pool) Close() {
-	p.pool.Close()
-	closeSpare(p.pool)
-}
+func (p *Pool) Close() { p.pool.Close() }
 
 type pgxPool struct{ *pgxpool.Pool }
 
 func (p pgxPool) size() int { return int(p.Stat().TotalConns()) }
 func (p pgxPool) close()    { p.Close() }
 
+func (p pgxPool) isFull() bool {
+	stat := p.Stat()
+	return stat.AcquiredConns()+stat.ConstructingConns() >= stat.MaxConns()
+}
+
 func (p pgxPool) newSpare() pool {
 	config := p.Config()
 	config.MaxConns, config.MinConns, config.MinIdleConns = math.MaxInt32, 0, 0
-	config.MaxConnIdleTime, config.HealthCheckPeriod = spareIdleTime, spareIdleTime/2
 	// The only possible error is a size below 1.
 	spare, _ := pgxpool.NewWithConfig(context.Background(), config)
 	return pgxPool{spare}

@@ -31,7 +31,7 @@ func (r *pgxRouter) start(ctx context.Context) (context.Context, pgxTarget, *sta
 	if b == nil {
 		return ctx, r.outside, nil, err
 	}
-	s, err := b.start(ctx, r.pool)
+	s, err := b.start(ctx, r.pool, nil)
 	if err != nil {
 		return ctx, nil, nil, err
 	}
@@ -45,7 +45,7 @@ func (r *pgxRouter) Exec(ctx context.Context, query string, args ...any) (pgconn
 		return pgconn.CommandTag{}, err
 	}
 	tag, err := target.Exec(ctx, query, args...)
-	return tag, s.end(err)
+	return tag, s.afterExec(query, err)
 }
 
 // Query runs a query. Inside a transaction, the next statement in this database waits until the rows are read or
@@ -115,13 +115,13 @@ func (r *pgxRouter) begin(
 	case b == nil:
 		tx.localTx, err = beginLocal(ctx)
 		tx.outside, tx.plain = tx.localTx, cmp.Or(r.plain, &plainTx{transactionOfGoroutine(), tx.execLocal})
-	case options.AccessMode == pgx.ReadOnly && !b.transaction.mode.ReadOnly,
-		options.BeginQuery != "", options.CommitQuery != "":
+	case options.BeginQuery != "", options.CommitQuery != "":
 		err = errNestedMode
 	default:
 		// Connect now, because Conn cannot report an error later.
 		if tx.branch, err = b.connect(ctx, r.pool); err == nil {
-			tx.block, err = b.nest(strictLevels[options.IsoLevel])
+			mode := sql.TxOptions{Isolation: strictLevels[options.IsoLevel], ReadOnly: options.AccessMode == pgx.ReadOnly}
+			tx.block, err = b.nest(mode, r.block != nil, nil)
 		}
 	}
 
@@ -190,7 +190,7 @@ func (tx *pgxTx) Conn() *pgx.Conn {
 
 	// Set the savepoint and catch up, as for a statement. After an error the block cannot commit, and reports why.
 	if !hasOwnRows {
-		s, err := tx.block.start(t.ctx, tx.pool)
+		s, err := tx.block.start(t.ctx, tx.pool, nil)
 		s.end(err)
 	}
 	return tx.branch.conn.(pgxConnection).conn

@@ -2,59 +2,72 @@ package pactum
 
 import (
 	"context"
-	"maps"
+	"slices"
 	"sync"
 	"time"
 )
 
-// A transaction waits in the application's pools. But once the process has used pools in a circle, a transaction's
-// later connections come from spare pools. docs/reference/clients.md explains the rule, under "Pools".
+// A transaction waits in the application's pools. It gets a spare connection only if that pool is full, and the open
+// transactions use their pools in a circle. docs/reference/clients.md explains the rule, under "Pools".
 
-const spareIdleTime = 10 * time.Second
-
-// order records that a transaction has asked for the pool next while it held a connection of the pool held.
-type order struct{ held, next pool }
+// lookAgain is how often a waiting transaction looks for a circle. A pool does not announce that it has become full.
+const lookAgain = 10 * time.Millisecond
 
 var (
 	sparesMu sync.Mutex
-	orders   = map[order]bool{}
-	spares   = map[pool]pool{}
-	// hasCircle is cancelled once the orders form a circle, which wakes the transactions that wait in a pool.
-	hasCircle, closeCircle = context.WithCancel(context.Background())
+	// routes has the pools of each open transaction with several, in the order in which it has asked for them.
+	routes = map[*transaction][]pool{}
+	spares = map[pool]*spare{}
 )
 
-// laterPool stands for a pool if the transaction holds a connection already.
-type laterPool struct{ pool }
+// spare is a copy of a pool without a limit. It is closed when its last user ends.
+type spare struct {
+	of, pool pool
+	users    int
+}
 
-func later(held []*branch, next pool) pool {
+// laterPool stands for a pool if the transaction holds a connection already.
+type laterPool struct {
+	pool
+	user *transaction
+	held []pool
+}
+
+func (t *transaction) later(next pool) pool {
+	var held []pool
+	for _, br := range t.branches {
+		held = append(held, br.pool)
+	}
 	sparesMu.Lock()
 	defer sparesMu.Unlock()
-	for _, br := range held {
-		if key := (order{br.pool, next}); !orders[key] && hasCircle.Err() == nil {
-			if orders[key] = true; leadsTo(next, br.pool, map[pool]bool{}) {
-				closeCircle()
+	routes[t] = append(slices.Clip(held), next)
+	return laterPool{next, t, held}
+}
+
+func (p laterPool) needsSpare() bool {
+	if !p.isFull() {
+		return false
+	}
+	sparesMu.Lock()
+	defer sparesMu.Unlock()
+	reached := []pool{p.pool}
+	for i := 0; i < len(reached); i++ {
+		for _, route := range routes {
+			if place := slices.Index(route, reached[i]); place >= 0 {
+				isKnown := func(each pool) bool { return slices.Contains(reached, each) }
+				reached = append(reached, slices.DeleteFunc(slices.Clone(route[place:]), isKnown)...)
 			}
 		}
 	}
-	return laterPool{next}
-}
-
-func leadsTo(from, goal pool, seen map[pool]bool) bool {
-	seen[from] = true
-	for o := range orders {
-		if o.held == from && !seen[o.next] && leadsTo(o.next, goal, seen) {
-			return true
-		}
-	}
-	return from == goal
+	return slices.ContainsFunc(p.held, func(each pool) bool { return slices.Contains(reached, each) })
 }
 
 func (p laterPool) acquire(ctx context.Context) (connection, error) {
-	if hasCircle.Err() == nil {
+	if !p.needsSpare() {
 		waiting, stop := context.WithCancel(ctx)
 		defer stop()
-		defer context.AfterFunc(hasCircle, stop)()
-		if conn, err := p.pool.acquire(waiting); err == nil || hasCircle.Err() == nil {
+		p.stopInCircle(waiting, stop)
+		if conn, err := p.pool.acquire(waiting); err == nil || waiting.Err() == nil || ctx.Err() != nil {
 			return conn, err
 		}
 	}
@@ -65,30 +78,51 @@ func (p laterPool) acquire(ctx context.Context) (connection, error) {
 	return p.pool.acquire(ctx)
 }
 
+// stopInCircle ends the wait once the transaction needs a spare connection.
+func (p laterPool) stopInCircle(waiting context.Context, stop func()) {
+	time.AfterFunc(lookAgain, func() {
+		switch {
+		case waiting.Err() != nil:
+		case p.needsSpare():
+			stop()
+		default:
+			p.stopInCircle(waiting, stop)
+		}
+	})
+}
+
 func (p laterPool) spare() pool {
 	sparesMu.Lock()
 	defer sparesMu.Unlock()
 	if spares[p.pool] == nil {
-		spares[p.pool] = p.newSpare()
+		spares[p.pool] = &spare{of: p.pool, pool: p.newSpare()}
 	}
-	return spares[p.pool]
+	found := spares[p.pool]
+	found.users++
+	p.user.spares = append(p.user.spares, found)
+	return found.pool
 }
 
 // size includes the spare connections, since a deploy closes those too.
 func (p laterPool) size() int {
-	if hasCircle.Err() == nil {
-		return p.pool.size()
-	}
-	return p.pool.size() + p.spare().size()
-}
-
-// closeSpare closes the spare of a pool that is closed, and forgets both.
-func closeSpare(p pool) {
 	sparesMu.Lock()
 	defer sparesMu.Unlock()
-	maps.DeleteFunc(orders, func(o order, _ bool) bool { return o.held == p || o.next == p })
-	if spare, ok := spares[p]; ok {
-		delete(spares, p)
-		go spare.close()
+	if found := spares[p.pool]; found != nil {
+		return p.pool.size() + found.pool.size()
 	}
+	return p.pool.size()
+}
+
+// leavePools follows when the transaction has given back all its connections.
+func (t *transaction) leavePools() {
+	sparesMu.Lock()
+	defer sparesMu.Unlock()
+	delete(routes, t)
+	for _, used := range t.spares {
+		if used.users--; used.users == 0 {
+			delete(spares, used.of)
+			go used.pool.close()
+		}
+	}
+	t.spares = nil
 }

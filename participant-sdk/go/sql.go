@@ -1,20 +1,21 @@
 package pactum
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 )
 
 // SQL wraps a pool that connects to the gateway. Statements on the returned handle run in the transaction of their
-// context. The handle has no connections of its own, so read statistics on the pool. SetMaxOpenConns on the handle
-// limits the pool, and closing the handle closes the pool.
+// context. The handle has no connections of its own, so read statistics on the pool. The limits that you set on the
+// handle apply to the pool, and closing the handle closes the pool.
 func (c *Client) SQL(pool *sql.DB) *sql.DB {
 	if slices.Contains(c.handles, any(pool)) {
 		return pool
@@ -32,18 +33,28 @@ type sqlConnector struct {
 	handle *sql.DB
 }
 
-// Connect moves a limit from the handle to the pool. The handle would count statements, so those that wait for a lock
-// could keep the holder of that lock from sending its next statement.
+// Connect moves the limits from the handle to the pool. The handle would count statements, so those that wait for a
+// lock could keep the holder of that lock from sending its next statement.
 func (c *sqlConnector) Connect(context.Context) (driver.Conn, error) {
-	if limit := c.handle.Stats().MaxOpenConnections; limit > 0 {
-		c.SetMaxOpenConns(min(limit, cmp.Or(c.Stats().MaxOpenConnections, limit)))
-		c.handle.SetMaxOpenConns(0)
-	}
+	moveLimit(c.handle, "maxOpen", (*sql.DB).SetMaxOpenConns, c.DB)
+	moveLimit(c.handle, "maxIdleCount", (*sql.DB).SetMaxIdleConns, c.DB)
+	moveLimit(c.handle, "maxLifetime", (*sql.DB).SetConnMaxLifetime, c.DB)
+	moveLimit(c.handle, "maxIdleTime", (*sql.DB).SetConnMaxIdleTime, c.DB)
 	return &sqlRouter{pool: c.sqlPool}, nil
 }
 
+// moveLimit reads a private field, because database/sql does not tell most of its limits.
+func moveLimit[T int | time.Duration](handle *sql.DB, field string, set func(*sql.DB, T), pool *sql.DB) {
+	mu, stored := privateField[sync.Mutex](handle, "mu"), privateField[T](handle, field)
+	mu.Lock()
+	defer mu.Unlock()
+	if *stored != 0 {
+		set(pool, *stored)
+		*stored = 0
+	}
+}
+
 func (c *sqlConnector) Close() error {
-	closeSpare(c.sqlPool)
 	kinds.Delete(c.DB)
 	return c.DB.Close()
 }
@@ -54,12 +65,16 @@ type sqlPool struct{ *sql.DB }
 func (p sqlPool) size() int { return p.Stats().OpenConnections }
 func (p sqlPool) close()    { p.Close() }
 
+func (p sqlPool) isFull() bool {
+	stats := p.Stats()
+	return stats.MaxOpenConnections > 0 && stats.InUse >= stats.MaxOpenConnections
+}
+
 // newSpare reads a private field, because database/sql has no other way to open one more connection of a full pool.
 func (p sqlPool) newSpare() pool {
 	// The struct hides the connector's Close, which only the application's pool may call.
 	spare := sql.OpenDB(struct{ driver.Connector }{*privateField[driver.Connector](p.DB, "connector")})
 	spare.SetMaxIdleConns(math.MaxInt)
-	spare.SetConnMaxIdleTime(spareIdleTime)
 	return sqlPool{spare}
 }
 
@@ -75,6 +90,8 @@ type sqlConnection struct {
 	isMySQL bool
 	// inUse keeps discard from closing the connection just as another goroutine starts a statement.
 	inUse sync.Mutex
+	// sessions counts the Conns that have not undone what they did to its session.
+	sessions atomic.Int32
 	// testTx is the transaction in tests without a gateway. Mocks and fixtures recognise only the driver's own.
 	testTx *sql.Tx
 }
@@ -146,7 +163,12 @@ func (c *sqlConnection) status() byte {
 	return status
 }
 
-func (c *sqlConnection) release() { c.conn.Close() }
+func (c *sqlConnection) release() {
+	if c.sessions.Load() > 0 && c.testTx == nil {
+		c.discard()
+	}
+	c.conn.Close()
+}
 
 func (c *sqlConnection) discard() {
 	c.inUse.Lock()

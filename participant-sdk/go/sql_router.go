@@ -16,6 +16,7 @@ type sqlRouter struct {
 	pool     sqlPool
 	borrowed *sql.Conn
 	localTx  *sql.Tx
+	session  *session
 }
 
 type sqlTarget interface {
@@ -37,6 +38,7 @@ func (r *sqlRouter) Ping(ctx context.Context) error {
 }
 
 func (r *sqlRouter) Close() error {
+	r.session.close()
 	if r.borrowed == nil {
 		return nil
 	}
@@ -61,11 +63,15 @@ func (r *sqlRouter) borrow(ctx context.Context, use func() error) (err error) {
 	return err
 }
 
-func (r *sqlRouter) send(ctx context.Context, use func(context.Context, sqlTarget) error) (*statement, error) {
+func (r *sqlRouter) send(
+	ctx context.Context, query string, use func(context.Context, sqlTarget) error,
+) (*statement, error) {
 	b, err := r.route(ctx)
 	switch {
 	case err != nil:
 		return nil, err
+	case r.hasLeftSession(b):
+		return nil, errLostSession
 	case r.plain != nil:
 		return nil, use(ctx, r.localTx)
 	case b == nil:
@@ -74,28 +80,45 @@ func (r *sqlRouter) send(ctx context.Context, use func(context.Context, sqlTarge
 		return nil, b.transaction.lockAndFail(errForeignConn)
 	}
 
-	s, err := b.start(ctx, r.pool)
+	// The settings of a Tx are those of its block.
+	var on *session
+	if r.block == nil {
+		if r.session == nil {
+			r.session = b.sessionFor(query)
+		}
+		on = r.session
+	}
+	s, err := b.start(ctx, r.pool, on)
 	if err != nil {
 		return nil, err
 	}
 	c := s.branch.conn.(*sqlConnection)
+	if on != nil && on.conn == nil {
+		on.conn = c
+		c.sessions.Add(1)
+	}
 	c.inUse.Lock()
 	defer c.inUse.Unlock()
 	return s, use(s.ctx, c.conn)
 }
 
+// hasLeftSession reports whether a statement of this block would miss what the Conn has done to its session.
+func (r *sqlRouter) hasLeftSession(b *block) bool {
+	return r.session != nil && (b == nil || b.transaction != r.session.block.transaction)
+}
+
 func (r *sqlRouter) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
 	var result sql.Result
-	s, err := r.send(ctx, func(ctx context.Context, target sqlTarget) (err error) {
+	s, err := r.send(ctx, query, func(ctx context.Context, target sqlTarget) (err error) {
 		result, err = target.ExecContext(ctx, query, arguments(args)...)
 		return err
 	})
-	return result, s.end(err)
+	return result, s.afterExec(query, err)
 }
 
 func (r *sqlRouter) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
 	rows := new(sqlRows)
-	s, err := r.send(ctx, func(ctx context.Context, target sqlTarget) (err error) {
+	s, err := r.send(ctx, query, func(ctx context.Context, target sqlTarget) (err error) {
 		if rows.rows, err = target.QueryContext(ctx, query, arguments(args)...); err == nil {
 			rows.types, err = rows.rows.ColumnTypes()
 		}
@@ -117,23 +140,23 @@ func arguments(values []driver.NamedValue) []any {
 }
 
 func (r *sqlRouter) BeginTx(ctx context.Context, options driver.TxOptions) (driver.Tx, error) {
-	level := sql.IsolationLevel(options.Isolation)
+	mode := sql.TxOptions{Isolation: sql.IsolationLevel(options.Isolation), ReadOnly: options.ReadOnly}
 	b, err := r.route(ctx)
 	switch {
 	case err != nil:
 		return nil, err
+	case r.hasLeftSession(b):
+		return nil, errLostSession
 	case b == nil:
 		err = r.borrow(ctx, func() (err error) {
-			r.localTx, err = r.borrowed.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: options.ReadOnly})
+			r.localTx, err = r.borrowed.BeginTx(ctx, &mode)
 			return err
 		})
 		if err == nil {
 			r.plain = &plainTx{transactionOfGoroutine(), (&sqlConnection{conn: r.borrowed}).exec}
 		}
-	case options.ReadOnly && !b.transaction.mode.ReadOnly:
-		err = errNestedMode
 	default:
-		r.block, err = b.nest(level)
+		r.block, err = b.nest(mode, false, r.session)
 	}
 	return r, err
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
 	"io"
 	"reflect"
 )
@@ -13,6 +14,7 @@ import (
 type sqlRows struct {
 	rows      *sql.Rows
 	types     []*sql.ColumnType
+	targets   []any
 	statement *statement
 }
 
@@ -24,15 +26,36 @@ func (r *sqlRows) Columns() []string {
 	return names
 }
 
-func (r *sqlRows) Next(values []driver.Value) error {
+// Next belongs to the interface, but database/sql calls NextRow and ScanColumn instead.
+func (r *sqlRows) Next([]driver.Value) error { return errors.ErrUnsupported }
+
+func (r *sqlRows) NextRow() error {
 	if !r.rows.Next() {
 		return cmp.Or(r.rows.Err(), io.EOF)
 	}
-	targets := make([]any, len(values))
-	for i := range values {
-		targets[i] = (*any)(&values[i])
+	return nil
+}
+
+// ScanColumn collects the application's targets, and scans the row with the last one. So the real driver sees them.
+func (r *sqlRows) ScanColumn(_ driver.ScanContext, index int, target any) error {
+	if r.targets = append(r.targets[:index], target); len(r.targets) < len(r.types) {
+		return nil
 	}
-	return r.rows.Scan(targets...)
+	return r.rows.Scan(r.targets...)
+}
+
+// HasNextResultSet relies on the pool's rows, which close themselves after their last result set.
+func (r *sqlRows) HasNextResultSet() bool {
+	_, err := r.rows.Columns()
+	return err == nil
+}
+
+func (r *sqlRows) NextResultSet() (err error) {
+	if !r.rows.NextResultSet() {
+		return cmp.Or(r.rows.Err(), io.EOF)
+	}
+	r.types, err = r.rows.ColumnTypes()
+	return err
 }
 
 func (r *sqlRows) Close() error { return r.statement.end(cmp.Or(r.rows.Close(), r.rows.Err())) }

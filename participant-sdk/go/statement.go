@@ -16,6 +16,9 @@ type branch struct {
 	hadError    bool // Whether PostgreSQL has refused one of its statements.
 	isExposed   bool // Whether the application has the driver's connection, on which it can take locks unseen.
 	savepoints  []*block
+	helper      string // The helper whose settings the connection has.
+
+	sqlSavepoints map[string]*sqlSavepoint
 
 	// commitsWithRoot says that its COMMIT goes together with the root's, if no other branch has finished before it.
 	commitsWithRoot bool
@@ -43,7 +46,8 @@ func (b *block) connect(ctx context.Context, p pool) (*branch, error) {
 
 // start reserves the transaction's connection to the pool's database for one statement of the application. If the
 // transaction has not used that database yet, start first opens a connection and a local transaction there.
-func (b *block) start(ctx context.Context, p pool) (*statement, error) {
+// The statement may belong to the session of a Conn.
+func (b *block) start(ctx context.Context, p pool, on *session) (*statement, error) {
 	t := b.transaction
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -59,7 +63,7 @@ func (b *block) start(ctx context.Context, p pool) (*statement, error) {
 	b.unfinished++
 	s := &statement{block: b, branch: br, ended: make(chan struct{})}
 	s.ctx, s.cancel = t.bounded(ctx)
-	if err := s.prepare(); err != nil {
+	if err := s.prepare(on); err != nil {
 		s.cancel()
 		return nil, t.fail(err)
 	}
@@ -68,7 +72,7 @@ func (b *block) start(ctx context.Context, p pool) (*statement, error) {
 	return s, nil
 }
 
-func (s *statement) prepare() error {
+func (s *statement) prepare(on *session) error {
 	t, br := s.block.transaction, s.branch
 	for br.running != nil {
 		ended := br.running.ended
@@ -103,7 +107,10 @@ func (s *statement) prepare() error {
 		}
 		br.needsTurn = false
 	}
-	return s.block.setSavepoints(s.ctx, br)
+	for _, mark := range br.sqlSavepoints {
+		mark.isShared = mark.isShared || !s.block.isWithin(mark.block)
+	}
+	return s.block.enter(s.ctx, br, on.helperIn(s.block))
 }
 
 // checkOpen returns an error if the local transaction has ended, since a statement would then commit alone.

@@ -43,6 +43,7 @@ type fixture struct{ *plainTx }
 
 func (f fixture) acquire(context.Context) (connection, error) { return f, nil }
 func (f fixture) size() int                                   { return 1 }
+func (f fixture) isFull() bool                                { return false }
 func (f fixture) newSpare() pool                              { return f }
 func (f fixture) close()                                      {}
 func (f fixture) status() byte                                { return statusUnknown }

@@ -41,7 +41,8 @@ type transaction struct {
 	hasBypassed bool
 	hooks       []hook
 	enlisted    []string
-	savepoints  int
+	names       int
+	spares      []*spare
 	abortSent   string // The first pactum-aborted header that a called service has sent.
 	finished    string // The last answer of pactum.finish: the receipt, or the branches of a joined transaction.
 	lostAnswer  error
@@ -108,6 +109,9 @@ func (t *transaction) enterOptions() string {
 		return options.Encode()
 	}
 	options.Set("traceparent", t.traceparent)
+	if t.isSeparate {
+		options.Set("branches", "separate")
+	}
 	if t.name != "" {
 		options.Set("name", t.name)
 	}
@@ -133,9 +137,9 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 	}
 
 	_, isFixture := p.(fixture)
-	opened, source := &branch{pool: p}, p
+	opened, source := &branch{pool: p, sqlSavepoints: map[string]*sqlSavepoint{}}, p
 	if len(t.branches) > 0 && t.id != "" && !isFixture {
-		source = later(t.branches, p)
+		source = t.later(p)
 	}
 	conn, err := connect(ctx, source, func(conn connection) (err error) {
 		ctx, cancel := t.bounded(ctx)
@@ -254,4 +258,5 @@ func (t *transaction) close() {
 		}
 	}
 	t.branches, t.lastBranch = nil, nil
+	t.leavePools()
 }

@@ -27,6 +27,10 @@ final class Everywhere
     /** For each open savepoint, the number of branches at its start. */
     private array $savepoints = [];
     private bool $copiesSavepoints = true;
+    /** For each connection's name, the level of the helper's transaction that is open there. */
+    private array $helperLevels = [];
+    private int $helpers = 0;
+    private bool $isCalled;
     /** For each connection's name, whether the block has used another database since it last waited there. */
     private array $behind = [];
     /** Once the application has the context, it may call a service between any two statements without telling us. */
@@ -34,10 +38,13 @@ final class Everywhere
     private ?string $flaw = null;
     private object $hooks;
 
-    /** Runs $work in a transaction of each connection. They commit together, or none does. */
-    public static function atomic(array $names, callable $work): mixed
+    /**
+     * Runs $work in a transaction of each connection. They commit together, or none does. With $separateBranches, it
+     * may call a service several times, although those calls do not see each other's changes.
+     */
+    public static function atomic(array $names, callable $work, bool $separateBranches = false): mixed
     {
-        return (new self($names, null))->run($work);
+        return (new self($names, null, $separateBranches))->run($work);
     }
 
     /** The same in a called service. Takes the header pactum-context, and returns the header pactum-enlisted. */
@@ -69,7 +76,7 @@ final class Everywhere
         $this->branches[] = $enlisted ?: throw new RuntimeException($this->flaw = 'a service has not joined');
     }
 
-    private function __construct(array $names, private ?string $context)
+    private function __construct(array $names, private ?string $context, private bool $separateBranches = false)
     {
         $app = Container::getInstance();
         if (self::$current || array_filter($app['db']->getConnections(), fn ($db) => $db->transactionLevel())) {
@@ -77,7 +84,7 @@ final class Everywhere
         }
         $this->connections = array_map($app['db']->connection(...), array_values(array_unique($names)));
         $this->hooks = $app['db.transactions'];
-        $this->contextShared = $context !== null;
+        $this->contextShared = $this->isCalled = $context !== null;
 
         array_map(self::watch(...), $app['db']->getConnections());
         self::watchNewConnections();
@@ -129,7 +136,7 @@ final class Everywhere
         $this->behind[$db->getName()] = false;
         $db->beginTransaction();
         if ($this->context === null) {
-            $this->context = self::call($db, 'begin()');
+            $this->context = self::call($db, $this->separateBranches ? 'begin_separate()' : 'begin()');
         } else {
             $this->include(self::call($db, 'join(?)', $this->context));
         }
@@ -305,11 +312,34 @@ final class Everywhere
                     default => $db->commit(),
                 };
             }
+            if ($this->isCalled) {
+                $this->announceHelper($begins ? $event->connection : null);
+            }
         } catch (Throwable $error) {
             $this->flaw ??= 'a savepoint has failed in one database';
             throw $error;
         } finally {
             $this->copiesSavepoints = true;
+        }
+    }
+
+    /**
+     * In a called service, a transaction that would stand alone without Pactum is a helper's transaction. The gateway
+     * ends its local settings with it. $beginning is the connection on which a transaction has just begun, if any.
+     */
+    private function announceHelper(?Connection $beginning): void
+    {
+        foreach ($this->connections as $db) {
+            $level = $this->helperLevels[$db->getName()] ?? null;
+            if ($level === null && $db === $beginning) {
+                $this->helperLevels[$db->getName()] = $db->transactionLevel();
+                $db->getPdo()->exec('/*pactum_helper=t' . ++$this->helpers . '*/ SHOW transaction_read_only');
+            } elseif ($level !== null && $level > $db->transactionLevel()) {
+                unset($this->helperLevels[$db->getName()]);
+                // Laravel releases no savepoint, so a read-only mode would stay.
+                $release = $level === $db->transactionLevel() + 1 ? "RELEASE SAVEPOINT trans$level" : 'SELECT 1';
+                $db->getPdo()->exec("/*pactum_helper=*/ $release");
+            }
         }
     }
 

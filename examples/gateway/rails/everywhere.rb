@@ -16,7 +16,8 @@ class Everywhere
   end
 
   # Runs the block in a transaction of each database. They commit together, or none does.
-  def self.atomic(*models, &work) = new(models, nil).run(&work)
+  # With separate_branches, it may call a service several times, although those calls do not see each other's changes.
+  def self.atomic(*models, separate_branches: false, &work) = new(models, nil, separate_branches).run(&work)
 
   # The same in a called service. Takes the header pactum-context, and returns the header pactum-enlisted.
   def self.join(context, *models, &work) = new(models, context.to_s).run(&work)
@@ -59,8 +60,10 @@ class Everywhere
   # Reports to the open block. All connections have this module, because Rails may replace one in the middle of a block.
   module Adapter
     def transaction(alone: false, **options, &work)
-      return super(**options, &work) if alone || !everywhere || !options[:requires_new] || options[:isolation]
-      everywhere.savepoint { work.call(current_transaction.try(:user_transaction)) }
+      return super(**options, &work) if alone || !everywhere || options[:isolation]
+      inner = proc { work.call(current_transaction.try(:user_transaction)) }
+      return everywhere.helper(self, &inner) if everywhere.begins_helper?(self)
+      options[:requires_new] ? everywhere.savepoint(&inner) : super(**options, &work)
     end
 
     def commit_db_transaction
@@ -76,6 +79,13 @@ class Everywhere
     # exec_query does not use the query cache.
     def pactum(function, value = nil)
       exec_query("SELECT pactum.#{function}(#{value && quote(value)})", "TRANSACTION").rows[0][0]
+    end
+
+    # Tells the gateway to which helper's transaction the next statements belong. The comment must come first.
+    def announce_helper(name)
+      clear_query_cache
+      return unless driver_transaction_status == PG::PQTRANS_INTRANS
+      (@raw_connection || @connection).async_exec("/*pactum_helper=#{name}*/")
     end
 
     # Calling raw_connection instead would turn off lazy transactions and automatic reconnects.
@@ -100,12 +110,13 @@ class Everywhere
     ActiveRecord::ConnectionAdapters::PostgreSQLAdapter.prepend(self)
   end
 
-  def initialize(models, context)
+  def initialize(models, context, separate_branches = false)
     @models, @connections = models, models.map(&:connection).uniq
     @pools = @connections.map(&:pool)
     @root = @connections.first unless context
     @context, @context_shared = context, !context.nil?
-    @branches, @behind, @hooks = [], [], []
+    @begin_call = separate_branches ? "begin_separate" : "begin"
+    @branches, @behind, @hooks, @helping, @helpers = [], [], [], [], 0
     @outcome = "aborted"
 
     pools = ActiveRecord::Base.connection_handler.connection_pool_list(ActiveRecord::Base.current_role)
@@ -146,6 +157,18 @@ class Everywhere
     connection == @root ? commit_root(&statement) : yield
   end
 
+  # In a called service, a transaction that would stand alone without Pactum keeps its own rollback and local settings.
+  def begins_helper?(connection) = !@root && !@helping.include?(connection)
+
+  def helper(connection, &work)
+    @helping << connection
+    connection.announce_helper("t#{@helpers += 1}")
+    savepoint(&work)
+  ensure
+    @helping.delete(connection)
+    connection.announce_helper("")
+  end
+
   def savepoint
     branches, result, finished = @branches.size, nil, false
     released = nest(@connections) { result, finished = yield, true }
@@ -179,7 +202,7 @@ class Everywhere
   end
 
   def enlist(connection)
-    connection == @root ? @context = connection.pactum("begin") : include(connection.pactum("join", @context))
+    connection == @root ? @context = connection.pactum(@begin_call) : include(connection.pactum("join", @context))
     connection.current_transaction.tap { |transaction| hold_hooks(transaction) }
   end
 

@@ -4,11 +4,15 @@ import type { Block } from "./block";
 import type { Database } from "./database";
 import { UsageError } from "./errors";
 import { controlOf, LibraryTransaction } from "./library-transaction";
+import { innerHelper } from "./savepoints";
 import { currentBlock, scopes } from "./scope";
 import { shareClass } from "./shared";
 
 type Callback = (error: unknown, result?: QueryResult) => void;
 type Statement = string | (QueryConfig & { callback?: Callback; submit?: unknown });
+
+/** A text that may make a setting for the whole session. */
+const SESSION_SETTING = /(^|;|\*\/)\s*set\s+(?!\s|local\b|transaction\b|constraints\b)|set_config[^;]{0,500}\bfalse\b/i;
 
 /**
  * The stand-in for a connection that the application gets inside a block (a call of `transaction` or `join`). A real
@@ -21,9 +25,14 @@ export class BlockClient extends EventEmitter {
   readonly #owner: Block;
   /** The open transaction of a library on this client. After a failed BEGIN or COMMIT, a ROLLBACK may follow. */
   #nested: LibraryTransaction | "failed" | undefined;
+  readonly #isHeld: boolean;
+  /** Set once it has made a setting for its session, which the block's other clients must not see meanwhile. */
+  #session: { block: Block; outer: string; helper: string } | undefined;
 
-  constructor(owner: Block, source: Database) {
+  /** `isHeld` is false for the client of a single `pool.query`. */
+  constructor(owner: Block, source: Database, isHeld = true) {
     super();
+    this.#isHeld = isHeld;
     this.#owner = owner;
     this.source = source;
   }
@@ -56,15 +65,17 @@ export class BlockClient extends EventEmitter {
   async #send(config: QueryConfig, values?: unknown[]): Promise<QueryResult> {
     if (scopes.getStore()?.isMuted) return emptyResult("");
     const { block } = this;
-    const { command, isolation } = controlOf(config.text) ?? {};
+    const control = controlOf(config.text);
+    const command = control?.command;
     const nested = this.#nested === "failed" ? undefined : this.#nested;
 
-    if (command === "BEGIN" && !nested) {
+    if (control && command === "BEGIN" && !nested) {
       this.#nested = "failed";
-      block.checkIsolation(isolation);
-      this.#nested = new LibraryTransaction(block, this.source);
-    } else if (command === "SET" && nested) {
-      block.checkIsolation(isolation);
+      block.checkIsolation(control.isolation);
+      this.#nested = new LibraryTransaction(block, this.source, this.#session?.helper ?? block.helper);
+      await this.#nested.setMode(control);
+    } else if (control && command === "SET" && nested) {
+      await nested.setMode(control);
     } else if (command === "COMMIT" && nested) {
       this.#nested = "failed";
       await nested.commit();
@@ -72,14 +83,31 @@ export class BlockClient extends EventEmitter {
     } else if (command === "ROLLBACK" && this.#nested) {
       this.#nested = undefined;
       await nested?.rollBack();
+    } else if (nested) {
+      return nested.query(block, config, values);
     } else {
-      return nested ? nested.query(block, config, values) : block.query(this.source, config, values);
+      if (this.#isHeld && !this.#session && SESSION_SETTING.test(config.text)) {
+        const outer = block.helper;
+        this.#session = { block, outer, helper: innerHelper(outer, block.transaction.newName("c")) };
+        block.transaction.dirtyClients.add(this);
+      }
+      return block.query(this.source, config, values, this.#session?.helper);
     }
     return emptyResult(command);
   }
 
-  /** Does nothing, because the transaction keeps the connection until it ends. */
-  release(): void {}
+  /**
+   * The transaction keeps the connection until it ends. Settings that are left on it pass to the block, as they would
+   * to the pool's next user. With an argument, the connection does not return to the pool.
+   */
+  readonly release = (mustClose?: unknown): void => {
+    const session = this.#session;
+    this.#session = undefined;
+    const { dirtyClients } = this.#owner.transaction;
+    if (mustClose) dirtyClients.add(this);
+    else if (session) dirtyClients.delete(this);
+    if (session && !mustClose && session.block.helper === session.outer) session.block.helper = session.helper;
+  };
 }
 
 shareClass("BlockClient", BlockClient);

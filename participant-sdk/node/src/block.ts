@@ -5,11 +5,28 @@ import type { QueryConfig, QueryResult } from "pg";
 import type { Connection, Database } from "./database";
 import { waitUntil } from "./deadline";
 import { TransactionAborted, UsageError } from "./errors";
+import { innerHelper, type Level } from "./savepoints";
 import { runIn, type Work } from "./scope";
 import { ISOLATION_LEVELS, type Isolation, type Transaction } from "./transaction";
 
-export class Block {
+export interface NestOptions {
+  isolation?: Isolation | undefined;
+  readOnly?: boolean | undefined;
+  /** Whether it is a savepoint without Pactum too, so that its local settings outlast it. */
+  isSavepoint?: boolean;
+}
+
+interface Within {
+  level?: Level;
+  helper?: string | undefined;
+}
+
+export class Block implements Level {
   readonly transaction: Transaction;
+  readonly savepoint: string;
+  readonly isReadOnly: boolean;
+  /** The helper to which its statements belong. The outermost block has the empty name. */
+  helper: string;
   /** The blocks from the outermost one to this one. */
   readonly path: Block[];
   readonly hooks: Work<unknown>[] = [];
@@ -19,22 +36,20 @@ export class Block {
   #state: "open" | "succeeded" | "failed" = "open";
   /** How many statements, calls and nested blocks are still running in this block and in those nested in it. */
   #running = 0;
-  /**
-   * The connections on which this block's savepoint is set. It is set just before the block's first statement on each.
-   */
-  readonly #saved = new Set<Connection>();
+  /** The connections that a nested block has used. */
+  readonly #used = new Set<Connection>();
   /** Set if a rollback to this block's savepoint would undo too little or too much. The text gives the reason. */
   #irreversible: string | undefined;
   #child: Block | undefined;
   #children: Promise<unknown> = Promise.resolve();
 
-  constructor(transaction: Transaction, parent?: Block) {
+  constructor(transaction: Transaction, parent?: Block, { readOnly, isSavepoint }: NestOptions = {}) {
     this.transaction = transaction;
     this.path = [...(parent?.path ?? []), this];
-  }
-
-  get #savepoint(): string {
-    return `SAVEPOINT pactum_${this.path.length}`;
+    this.savepoint = `pactum_${this.path.length}`;
+    this.isReadOnly = Boolean(readOnly && !transaction.options.readOnly);
+    this.helper =
+      !parent || isSavepoint ? (parent?.helper ?? "") : innerHelper(parent.helper, transaction.newName("t"));
   }
 
   get #isRolledBack(): boolean {
@@ -60,7 +75,7 @@ export class Block {
     try {
       const result = await runIn({ block: this }, work);
       // Report an abort first, because it can be the reason why a statement is still running, as after a timeout.
-      this.transaction.check(this.#saved);
+      this.transaction.check(this.#used);
       if (this.failure) throw this.failure;
       if (this.#running > 0) {
         throw new UsageError("the block has ended while a statement, call or nested block was running: await it");
@@ -86,14 +101,17 @@ export class Block {
     }
   }
 
-  query(database: Database, statement: string | QueryConfig, values?: unknown[]): Promise<QueryResult> {
-    return this.use(database, (branch) => branch.query(statement, values));
+  query(database: Database, statement: string | QueryConfig, values?: unknown[], helper?: string) {
+    return this.use<QueryResult>(database, (branch) => branch.query(statement, values), { helper });
   }
 
-  /** Runs one step on the transaction's connection to a database. */
-  use<T>(database: Database, statements: (branch: Connection) => Promise<T>): Promise<T> {
+  /** Runs one step on the transaction's connection to a database. It may belong to a library's transaction. */
+  use<T>(database: Database, statements: (branch: Connection) => Promise<T>, within: Within): Promise<T> {
+    const levels = [...this.path.slice(1), ...(within.level ? [within.level] : [])];
+    const helper = within.helper ?? this.helper;
     const send = async (branch: Connection) => {
-      await this.#setSavepoints(branch);
+      this.#noteUse(branch);
+      await branch.savepoints.enter(levels, helper);
       this.transaction.steps++;
       return statements(branch);
     };
@@ -104,14 +122,10 @@ export class Block {
     return this.track(() => this.transaction.enqueue(step));
   }
 
-  async #setSavepoints(branch: Connection): Promise<void> {
-    for (const block of this.path.slice(1)) {
-      if (block.#saved.has(branch)) continue;
-      await branch.query(block.#savepoint);
-      block.#saved.add(branch);
-    }
-
+  #noteUse(branch: Connection): void {
+    for (const block of this.path.slice(1)) block.#used.add(branch);
     for (let inner = this.#child; inner; inner = inner.#child) {
+      if (inner.isReadOnly) break;
       inner.#irreversible =
         "an outer block has worked at the same time: put all that work into one nested transaction()";
     }
@@ -130,6 +144,16 @@ export class Block {
     for (const block of this.path) block.#irreversible = "it has called a service";
   }
 
+  /** Lets a function run after the transaction has committed. */
+  addHook(hook: Work<unknown>): void {
+    if (this.transaction.isJoined) {
+      const problem = "a called service never learns the outcome, so it cannot have hooks: use the outbox";
+      throw this.transaction.doom(new UsageError(problem));
+    }
+    this.check();
+    this.hooks.push(hook);
+  }
+
   checkIsolation(isolation: Isolation | undefined): void {
     const level = this.transaction.options.isolation ?? "read committed";
     if (isolation && ISOLATION_LEVELS.indexOf(isolation) > ISOLATION_LEVELS.indexOf(level)) {
@@ -138,21 +162,21 @@ export class Block {
   }
 
   /** Runs a nested block. It first waits for nested blocks that started earlier, because savepoints cannot overlap. */
-  async nest<T>(work: (inner: Block) => T | PromiseLike<T>, isolation?: Isolation): Promise<T> {
-    this.checkIsolation(isolation);
+  async nest<T>(work: (inner: Block) => T | PromiseLike<T>, options: NestOptions): Promise<T> {
+    this.checkIsolation(options.isolation);
 
     const earlier = this.#children;
     const result = this.track(async () => {
       await waitUntil(this.transaction.deadline, "the end of another nested block", earlier);
       this.check();
-      return this.#runChild(work);
+      return this.#runChild(work, options);
     });
     this.#children = Promise.allSettled([earlier, result]).then(() => undefined);
     return result;
   }
 
-  async #runChild<T>(work: (inner: Block) => T | PromiseLike<T>): Promise<T> {
-    const child = new Block(this.transaction, this);
+  async #runChild<T>(work: (inner: Block) => T | PromiseLike<T>, options: NestOptions): Promise<T> {
+    const child = new Block(this.transaction, this, options);
     this.#child = child;
     try {
       const result = await child.run(() => work(child));
@@ -161,12 +185,12 @@ export class Block {
     } finally {
       // Release or roll back the nested block's savepoints. That is not needed if an outer block has failed, because
       // the outer rollback removes these savepoints too.
-      if (!this.#isRolledBack) await this.transaction.enqueue(() => child.#endSavepoints());
+      if (!this.#isRolledBack) await this.transaction.enqueue(() => child.#endSavepoints(this));
       this.#child = undefined;
     }
   }
 
-  async #endSavepoints(): Promise<void> {
+  async #endSavepoints(outer: Block): Promise<void> {
     this.transaction.steps++;
     const hasFailed = this.#state === "failed";
     if (hasFailed && this.#irreversible) {
@@ -175,9 +199,9 @@ export class Block {
     if (this.transaction.failure) return;
 
     try {
-      for (const branch of this.#saved) {
-        if (hasFailed) await branch.query(`ROLLBACK TO ${this.#savepoint}`);
-        await branch.query(`RELEASE ${this.#savepoint}`);
+      for (const { savepoints } of this.#used) {
+        if (hasFailed) await savepoints.rollBack(this);
+        await savepoints.release(this, outer.helper);
       }
     } catch (error) {
       this.transaction.doom(error);

@@ -4,6 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { ClientBase, QueryConfig, QueryResult } from "pg";
 import { waitUntil } from "./deadline";
 import { ignore, sqlState, UsageError } from "./errors";
+import { Savepoints } from "./savepoints";
 import { outside, scopes } from "./scope";
 import { shared } from "./shared";
 
@@ -26,8 +27,10 @@ export interface Lease {
 /** A pool of node-postgres or Sequelize. */
 export interface Database {
   acquire(): Promise<Lease>;
-  /** Takes a connection from a second pool with the same settings, which never makes its caller wait. */
-  acquireSpare?(): Promise<Lease>;
+  /** Whether one more caller would have to wait until another gives its connection back. */
+  isFull(): boolean;
+  /** Makes a second pool with the same settings and hooks, but without a limit. */
+  newSpare(): { acquire(): Promise<Lease>; close(): Promise<unknown> };
   /** How long the pool lets a caller wait for a connection. */
   limits(): { waitMs: number | undefined };
 }
@@ -58,6 +61,9 @@ export class Connection {
   isBroken = false;
   /** Whether the branch is an open savepoint in the transaction of a test's fixture. */
   isInFixture = false;
+  /** Whether it must not return to the pool after its rollback or commit. */
+  mustClose = false;
+  readonly savepoints = new Savepoints((text) => this.query(text));
   #isBusy = false;
   #lease: Lease | undefined;
 
@@ -141,7 +147,7 @@ export class Connection {
     } catch {
       mustClose = true;
     }
-    outside(() => lease.release(mustClose)).catch(ignore);
+    outside(() => lease.release(mustClose || this.mustClose)).catch(ignore);
   }
 }
 

@@ -3,11 +3,16 @@ import { overlay } from "./overlay";
 import { currentBlock, runIn } from "./scope";
 import type { Isolation } from "./transaction";
 
+interface Config {
+  isolationLevel?: Isolation;
+  accessMode?: "read only" | "read write";
+}
+
 /**
  * The part of Drizzle that is used here. Drizzle's own types are avoided, as they differ for `import` and `require`.
  */
 interface Drizzle {
-  transaction<T>(work: (tx: Drizzle) => Promise<T>, config?: { isolationLevel?: Isolation }): Promise<T>;
+  transaction<T>(work: (tx: Drizzle) => Promise<T>, config?: Config): Promise<T>;
 }
 
 /**
@@ -17,17 +22,19 @@ interface Drizzle {
 export function wrapDrizzle<D extends Drizzle>(db: D): D {
   // This throws if `db` uses an unwrapped pool, whose statements would commit outside the transaction.
   databaseOf(db);
-  return withNestedBlocks(db);
+  return withNestedBlocks(db, false);
 }
 
-function withNestedBlocks<D extends Drizzle>(db: D): D {
+/** `isSavepoint` says that `db` is a transaction, whose own transactions are savepoints without Pactum too. */
+function withNestedBlocks<D extends Drizzle>(db: D, isSavepoint: boolean): D {
   const transaction: Drizzle["transaction"] = async (work, config) => {
     const outer = currentBlock();
     if (outer) {
+      const options = { isolation: config?.isolationLevel, readOnly: config?.accessMode === "read only", isSavepoint };
       return outer.nest((block) => {
-        const unmuted = (tx: Drizzle) => runIn({ block }, () => work(withNestedBlocks(tx)));
+        const unmuted = (tx: Drizzle) => runIn({ block }, () => work(withNestedBlocks(tx, true)));
         return runIn({ block, isMuted: true }, () => db.transaction(unmuted));
-      }, config?.isolationLevel);
+      }, options);
     }
 
     let isOpen = true;

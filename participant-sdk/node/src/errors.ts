@@ -1,4 +1,4 @@
-import { shareClass, shared } from "./shared";
+import { shareClass } from "./shared";
 
 /** The transaction or a nested `transaction()` was rolled back. Errors from a database are not wrapped in this class. */
 export class TransactionAborted extends Error {
@@ -35,13 +35,6 @@ export class UsageError extends Error {
 
 for (const [name, type] of Object.entries({ TransactionAborted, OutcomeUnknown, KeyReused, UsageError })) {
   shareClass(name, type);
-}
-
-const warnings = shared("warnings", new Set<string>());
-
-export function warnOnce(text: string): void {
-  if (!warnings.has(text)) console.warn(`pactum: ${text}`);
-  warnings.add(text);
 }
 
 /**

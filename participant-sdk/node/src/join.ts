@@ -3,8 +3,8 @@
 import { Block } from "./block";
 import { firstDatabase } from "./database";
 import { isConflict, sqlState, UsageError } from "./errors";
+import { watchLibraries } from "./libraries";
 import type { Work } from "./scope";
-import { watchDriver } from "./strays";
 import { Transaction, type TransactionOptions } from "./transaction";
 
 export type JoinOptions = Pick<TransactionOptions, "isolation" | "traceparent">;
@@ -31,7 +31,7 @@ export async function join<T>(context: unknown, work: Work<T>, options: JoinOpti
     return { ok: false, error: new UsageError("the request needs a valid pactum-context"), headers: {} };
   }
 
-  watchDriver();
+  watchLibraries();
   const transaction = new Transaction(options, context);
   try {
     const value = await new Block(transaction).run(work);

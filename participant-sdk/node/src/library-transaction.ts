@@ -5,7 +5,8 @@
 import type { QueryConfig, QueryResult } from "pg";
 import type { Block } from "./block";
 import type { Connection, Database } from "./database";
-import { ignore, TransactionAborted } from "./errors";
+import { TransactionAborted } from "./errors";
+import { innerHelper, type Level } from "./savepoints";
 import { ISOLATION_LEVELS, type Isolation } from "./transaction";
 
 const MODES = `( isolation level (${ISOLATION_LEVELS.join("|")})| read (only|write)|( not)? deferrable)*`;
@@ -19,90 +20,110 @@ const CONTROLS = {
 /** Longer statements are not looked at. */
 const CONTROL_LENGTH_MAX = 500;
 
+export interface Control {
+  command: string;
+  isolation: Isolation | undefined;
+  readOnly: boolean | undefined;
+}
+
 /** Recognises a statement that begins, configures or ends a transaction. */
-export function controlOf(text: unknown): { command: string; isolation: Isolation | undefined } | undefined {
+export function controlOf(text: unknown): Control | undefined {
   if (typeof text !== "string" || text.length > CONTROL_LENGTH_MAX) return undefined;
   const words = text
     .toLowerCase()
     .replace(/(\/\*.*?\*\/|[\s,;])+/g, " ")
     .trim();
   const [command] = Object.entries(CONTROLS).find(([, form]) => form.test(words)) ?? [];
-  return command ? { command, isolation: ISOLATION_LEVELS.find((level) => words.includes(level)) } : undefined;
+  if (!command) return undefined;
+  const access = words.match(/read (only|write)/g)?.at(-1);
+  const isolation = ISOLATION_LEVELS.find((level) => words.includes(level));
+  return { command, isolation, readOnly: access === undefined ? undefined : access === "read only" };
 }
 
 /**
  * A library's transaction inside a block. Only the statements on its own connection are known to belong to it. Other
  * work in the meantime may be a part of it, or of another task, so a rollback around such work fails the block.
  */
-export class LibraryTransaction {
+export class LibraryTransaction implements Level {
+  readonly savepoint: string;
+  readonly helper: string;
+  isReadOnly = false;
+
   readonly #block: Block;
   readonly #database: Database;
-  #end: () => void = ignore;
-  /** The savepoint is set with the first statement, so that BEGIN does not wait for the pool. */
-  #savepoint: string | undefined;
+  /** The helper of its connection, which goes on after it. */
+  readonly #outer: string;
+  readonly #ended = Promise.withResolvers<void>();
+  /** It is set with the first statement, so that BEGIN does not wait for the pool. */
+  #branch: Connection | undefined;
+  #hasStatements = false;
   /** What the transaction's count of steps is while nobody else has worked. */
   #steps: number;
 
-  constructor(block: Block, database: Database) {
+  constructor(block: Block, database: Database, outer: string) {
     block.check();
     this.#block = block;
     this.#database = database;
+    this.#outer = outer;
     this.#steps = block.transaction.steps;
 
-    const ended = new Promise<void>((resolve) => {
-      this.#end = resolve;
-    });
-    block.track(() => ended);
+    const name = block.transaction.newName("t");
+    this.savepoint = `pactum_${name}`;
+    this.helper = innerHelper(outer, name);
+    block.track(() => this.#ended.promise);
   }
 
-  /** Whether this transaction has done all work since its BEGIN. */
+  /** Whether it has done all work since its BEGIN, or others cannot lose anything by its rollback. */
   get #isAlone(): boolean {
-    return this.#steps === this.#block.transaction.steps;
+    return this.isReadOnly || this.#steps === this.#block.transaction.steps;
   }
 
-  #use<T>(block: Block, send: (branch: Connection) => Promise<T>): Promise<T> {
-    return block.use(this.#database, (branch) => {
-      this.#steps++;
-      return send(branch);
-    });
+  async setMode({ isolation, readOnly }: Control): Promise<void> {
+    this.#block.checkIsolation(isolation);
+    if (readOnly === undefined || this.#block.transaction.options.readOnly) return;
+    if (!this.#hasStatements) this.isReadOnly = readOnly;
+    else await this.query(this.#block, { text: `SET TRANSACTION READ ${readOnly ? "ONLY" : "WRITE"}` });
   }
 
   query(block: Block, statement: QueryConfig, values?: unknown[]): Promise<QueryResult> {
-    return this.#use(block, async (branch) => {
-      if (!this.#savepoint) {
-        this.#savepoint = `SAVEPOINT pactum_library_${block.transaction.steps}`;
-        await branch.query(this.#savepoint);
-      }
+    this.#hasStatements = true;
+    const send = async (branch: Connection) => {
+      this.#branch = branch;
+      this.#steps++;
       const result = await branch.query(statement, values);
       // The library has rolled back to a savepoint of its own.
       if ([result].flat().some(({ command }) => command === "ROLLBACK") && !this.#isAlone) this.#failBlock();
       return result;
-    });
+    };
+    return block.use(this.#database, send, { level: this, helper: this.helper });
   }
 
   async commit(): Promise<void> {
     try {
-      await this.#use(this.#block, async (branch) => {
-        this.#block.transaction.check([branch]);
+      await this.#inTurn(async () => {
+        this.#block.transaction.check(this.#branch && [this.#branch]);
         // RELEASE would also remove the later savepoints of others.
-        if (this.#savepoint && this.#isAlone) await branch.query(`RELEASE ${this.#savepoint}`);
+        if (this.#isAlone) await this.#branch?.savepoints.release(this, this.#outer);
       });
     } catch (error) {
       await this.rollBack();
       throw error;
     }
-    this.#end();
+    this.#ended.resolve();
   }
 
   /** Never throws, since a library would report that error instead of the one that has caused the rollback. */
   async rollBack(): Promise<void> {
-    await this.#use(this.#block, async (branch) => {
+    await this.#inTurn(async () => {
       if (!this.#isAlone) return this.#failBlock();
-      if (!this.#savepoint) return;
-      await branch.query(`ROLLBACK TO ${this.#savepoint}`);
-      await branch.query(`RELEASE ${this.#savepoint}`);
+      await this.#branch?.savepoints.rollBack(this);
+      await this.#branch?.savepoints.release(this, this.#outer);
     }).catch((cause) => this.#failBlock(cause));
-    this.#end();
+    this.#ended.resolve();
+  }
+
+  #inTurn(step: () => Promise<void>): Promise<void> {
+    return this.#block.track(() => this.#block.transaction.enqueue(step));
   }
 
   #failBlock(cause?: unknown): void {

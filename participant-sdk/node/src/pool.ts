@@ -25,21 +25,21 @@ export function wrapPool(pool: Pool): Pool {
   if (known) return known;
   if ("getConnection" in pool && !("connect" in pool)) throw new UsageError(NO_MYSQL);
 
-  let spare: Pool | undefined;
   const lease = (from: Pool) => from.connect().then((client) => ({ client, release: client.release }));
   const database: Database = {
     limits: () => ({ waitMs: pool.options?.connectionTimeoutMillis }),
     acquire: () => lease(pool),
-    acquireSpare() {
-      spare ??= pool.ending ? undefined : newSpare(pool);
-      return lease(spare ?? pool);
+    isFull: () => pool.waitingCount + pool.totalCount - pool.idleCount >= pool.options?.max,
+    newSpare() {
+      const spare = newSpare(pool);
+      return { acquire: () => lease(spare), close: () => spare.end() };
     },
   };
 
   const wrapper = overlay(pool, {
     query(...parameters: unknown[]) {
       const block = currentBlock();
-      const target = block ? new BlockClient(block, database) : pool;
+      const target = block ? new BlockClient(block, database, false) : pool;
       return Reflect.apply(target.query, target, parameters);
     },
 
@@ -57,7 +57,6 @@ export function wrapPool(pool: Pool): Pool {
 
     end(...parameters: unknown[]) {
       databases.delete(wrapper);
-      spare?.end().catch(ignore);
       return Reflect.apply(pool.end, pool, parameters);
     },
   });
@@ -72,7 +71,7 @@ export function wrapPool(pool: Pool): Pool {
 
 function newSpare(pool: Pool): Pool {
   // The password is hidden from the spread.
-  const options = { ...pool.options, password: pool.options.password, ...SPARE, allowExitOnIdle: true };
+  const options = { ...pool.options, password: pool.options.password, ...SPARE };
   const spare: Pool = Reflect.construct(pool.constructor, [options]);
   // The application's listeners may set up each connection, for example with a search_path.
   spare.emit = pool.emit.bind(pool);

@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { Block } from "./block";
-import { isConflict, UsageError, warnOnce } from "./errors";
+import { isConflict, UsageError } from "./errors";
 import { type IdempotencyKey, runOnce } from "./idempotency";
+import { watchLibraries } from "./libraries";
 import { currentBlock, outside, type Work } from "./scope";
-import { watchDriver } from "./strays";
 import { activeTraceparent } from "./trace";
 import { Transaction, type TransactionOptions } from "./transaction";
 
@@ -19,15 +19,15 @@ export interface BlockOptions extends TransactionOptions {
 
 /**
  * Runs the work, called a block, in one transaction across all databases. Inside another block, it sets a savepoint
- * instead, and the options of the outermost block apply.
+ * instead, and only the options `readOnly` and `isolation` count.
  */
 export async function transaction<T>(work: Work<T>, options: BlockOptions = {}): Promise<T> {
-  watchDriver();
+  watchLibraries();
   const { retries = 0, idempotency, traceparent = activeTraceparent() } = options;
 
   const outer = currentBlock();
   if (outer && idempotency) throw new UsageError("only the outermost block can have an idempotency key");
-  if (outer) return outer.nest(() => work(), options.isolation);
+  if (outer) return outer.nest(() => work(), options);
 
   for (let run = 0; ; run++) {
     const transaction = new Transaction({ ...options, traceparent });
@@ -49,11 +49,6 @@ export async function transaction<T>(work: Work<T>, options: BlockOptions = {}):
     }
 
     await transaction.close();
-    if (transaction.isEmpty && !transaction.mayBypass) {
-      warnOnce(
-        "a block has seen no statement. If it has used a database, that work has committed alone: wrap the pool",
-      );
-    }
     for (const hook of block.hooks) {
       await outside(hook).catch((error) => console.error("pactum: a hook has failed after the commit:", error));
     }
@@ -65,11 +60,6 @@ export async function transaction<T>(work: Work<T>, options: BlockOptions = {}):
 export function afterCommit(hook: Work<unknown>): void {
   const block = currentBlock();
   if (!block) throw new UsageError("afterCommit() needs a block of transaction()");
-  if (block.transaction.isJoined) {
-    throw new UsageError("a called service never learns the outcome, so it cannot have hooks: use the outbox");
-  }
-
-  block.check();
+  block.addHook(hook);
   block.transaction.steps++;
-  block.hooks.push(hook);
 }

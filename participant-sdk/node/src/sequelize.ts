@@ -4,13 +4,22 @@ import type { ClientBase } from "pg";
 import { BlockClient } from "./block-client";
 import { type Database, databases } from "./database";
 import { UsageError } from "./errors";
+import { holdSequelizeHooks } from "./library-hooks";
 import { currentBlock } from "./scope";
 import { SPARE } from "./spares";
 import { testing } from "./testing";
 
+interface Usage {
+  using: number;
+  waiting: number;
+  maxSize: number;
+}
+
 /** The part of Sequelize's connection manager that is used here. It is private, so `wrapSequelize` checks it. */
 interface Manager {
   config: { pool: { acquire?: number } };
+  /** With replicas, `write` is the primary's pool. */
+  pool: Usage & { write?: Usage };
   initPools(): void;
   getConnection(options?: object): Promise<unknown>;
   releaseConnection(connection: unknown): unknown;
@@ -43,7 +52,6 @@ export function wrapSequelize<S extends Sequelize>(sequelize: S): S {
     throw new UsageError("wrapSequelize does not support this version of Sequelize: use Sequelize 6");
   }
 
-  let spare: Manager | undefined;
   const lease = async (from: Manager) => {
     const client = (await getConnection.call(from)) as ClientBase;
     return { client, release: (isBad: boolean) => (isBad ? destroyConnection : releaseConnection).call(from, client) };
@@ -51,9 +59,13 @@ export function wrapSequelize<S extends Sequelize>(sequelize: S): S {
   const database: Database = {
     limits: () => ({ waitMs: manager.config.pool.acquire }),
     acquire: () => lease(manager),
-    async acquireSpare() {
-      spare ??= newSpare(manager);
-      return lease(spare);
+    isFull() {
+      const { using, waiting, maxSize } = manager.pool.write ?? manager.pool;
+      return using + waiting >= maxSize;
+    },
+    newSpare() {
+      const spare = newSpare(manager);
+      return { acquire: () => lease(spare), close: async () => close.call(spare) };
     },
   };
 
@@ -61,21 +73,23 @@ export function wrapSequelize<S extends Sequelize>(sequelize: S): S {
     const block = currentBlock();
     return block ? new BlockClient(block, database) : getConnection.call(manager, options);
   };
-  manager.releaseConnection = (client) => client instanceof BlockClient || releaseConnection.call(manager, client);
+  manager.releaseConnection = (client) =>
+    client instanceof BlockClient ? client.release() : releaseConnection.call(manager, client);
   manager.destroyConnection = (client) => client instanceof BlockClient || destroyConnection.call(manager, client);
   manager.close = () => {
     databases.delete(sequelize);
-    return Promise.all([spare && close.call(spare), close.call(manager)]).then(() => undefined);
+    return close.call(manager);
   };
 
   avoidTemporaryFunctions(inserter);
+  holdSequelizeHooks(Object(sequelize.constructor).Transaction.prototype);
   databases.set(sequelize, database);
   return sequelize;
 }
 
 /** Returns a manager that has a pool of its own, and shares the settings and hooks. */
 function newSpare(manager: Manager): Manager {
-  const pool = { ...manager.config.pool, ...SPARE, idle: SPARE.idleTimeoutMillis };
+  const pool = { ...manager.config.pool, ...SPARE };
   const spare: Manager = Object.assign(Object.create(manager), { config: { ...manager.config, pool } });
   spare.initPools();
   return spare;
@@ -90,6 +104,6 @@ function avoidTemporaryFunctions(inserter: Inserter): void {
   inserter.insert = (row, table, values, options) => {
     const block = currentBlock();
     if (!block || !options?.exception) return insert(row, table, values, options);
-    return block.nest(() => insert(row, table, values, { ...options, exception: false }));
+    return block.nest(() => insert(row, table, values, { ...options, exception: false }), { isSavepoint: true });
   };
 }

@@ -1,46 +1,74 @@
-// A transaction waits in the application's pools. But once the process has used pools in a circle, a transaction's
-// later connections come from spare pools. docs/reference/clients.md explains the rule, under "Pools".
+// A transaction waits in the application's pools. It gets a spare connection only if that pool is full, and the open
+// transactions use their pools in a circle. docs/reference/clients.md explains the rule, under "Pools".
 
 import type { Database, Lease } from "./database";
 import { ignore } from "./errors";
 import { shared } from "./shared";
 
-/** A spare pool has no real limit, and closes idle connections. */
-export const SPARE = { min: 0, max: 1_000_000, idleTimeoutMillis: 10_000 };
+/** A spare pool has no real limit. */
+export const SPARE = { min: 0, max: 1_000_000 };
 
-const state = shared("spares", {
-  hasCircle: false,
-  /** For each pool, those that transactions have asked for while they held a connection of it. */
-  leadsTo: new WeakMap<Database, Set<Database>>(),
-  /** For each transaction that waits in a pool for a later connection, a function that ends that wait. */
+const state = shared("sparePools", {
+  /** For each open transaction with several pools, those pools in the order in which it has asked for them. */
+  routes: new Map<object, Database[]>(),
+  /** For each transaction that waits in a full pool, a function that makes it look for a circle again. */
   waiters: new Set<() => void>(),
+  spares: new Map<Database, { pool: ReturnType<Database["newSpare"]>; users: number }>(),
 });
 
 /** Takes a connection for a transaction that has connections of the `held` pools. */
-export async function acquireLater(held: Database[], wanted: Database): Promise<Lease> {
-  for (const pool of held) state.leadsTo.set(pool, (state.leadsTo.get(pool) ?? new Set<Database>()).add(wanted));
-  if (!state.hasCircle) {
-    const reached = new Set([wanted]);
-    for (const pool of reached) for (const next of state.leadsTo.get(pool) ?? []) reached.add(next);
-    state.hasCircle = held.some((pool) => reached.has(pool));
-  }
-  if (state.hasCircle) for (const wake of state.waiters) wake();
+export async function acquireLater(transaction: object, held: Database[], wanted: Database): Promise<Lease> {
+  state.routes.set(transaction, [...held, wanted]);
+  const isInCircle = () => reaches(wanted, held);
+  if (isInCircle()) for (const look of state.waiters) look();
+  if (!wanted.isFull()) return wanted.acquire();
 
-  const lease = state.hasCircle ? undefined : await waitInPool(wanted);
+  const lease = isInCircle() ? undefined : await waitInPool(wanted, isInCircle);
   // If no spare can be opened, the server may have room only for the connections of the pool.
-  return lease ?? (await wanted.acquireSpare?.().catch(ignore)) ?? wanted.acquire();
+  return lease ?? acquireSpare(wanted).catch(() => wanted.acquire());
+}
+
+export function forgetRoute(transaction: object): void {
+  state.routes.delete(transaction);
+}
+
+function reaches(from: Database, goals: Database[]): boolean {
+  const reached = new Set([from]);
+  for (const pool of reached) {
+    for (const route of state.routes.values()) {
+      if (route.includes(pool)) for (const next of route.slice(route.indexOf(pool))) reached.add(next);
+    }
+  }
+  return goals.some((goal) => reached.has(goal));
 }
 
 /** Takes a connection of the pool. Returns nothing if a circle closes meanwhile. */
-async function waitInPool(database: Database): Promise<Lease | undefined> {
+async function waitInPool(database: Database, isInCircle: () => boolean): Promise<Lease | undefined> {
   const request = database.acquire();
-  let wake = ignore;
-  const lease = await new Promise<Lease | undefined>((resolve, reject) => {
-    wake = () => resolve(undefined);
-    state.waiters.add(wake);
-    request.then(resolve, reject);
-  }).finally(() => state.waiters.delete(wake));
+  const circle = Promise.withResolvers<undefined>();
+  const look = () => isInCircle() && circle.resolve(undefined);
+  state.waiters.add(look);
+  const lease = await Promise.race([request, circle.promise]).finally(() => state.waiters.delete(look));
 
   if (!lease) request.then((late) => late.release(false)).catch(ignore);
   return lease;
+}
+
+/** The spare pool is closed when its last connection comes back. */
+async function acquireSpare(database: Database): Promise<Lease> {
+  const spare = state.spares.getOrInsertComputed(database, () => ({ pool: database.newSpare(), users: 0 }));
+  const leave = async () => {
+    if (--spare.users > 0) return;
+    state.spares.delete(database);
+    await spare.pool.close();
+  };
+
+  spare.users++;
+  try {
+    const { client, release } = await spare.pool.acquire();
+    return { client, release: (mustClose) => Promise.try(release, mustClose).finally(leave) };
+  } catch (error) {
+    await leave();
+    throw error;
+  }
 }

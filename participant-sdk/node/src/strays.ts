@@ -3,15 +3,13 @@
 
 import type { Client, Pool } from "pg";
 import * as driver from "pg";
-import { ignore, UsageError, warnOnce } from "./errors";
+import { ignore, UsageError } from "./errors";
 import { controlOf } from "./library-transaction";
 import { currentBlock, scopes } from "./scope";
 import { shared } from "./shared";
 
 const DRIVER_PATH = /[\\/]pg[\\/]lib[\\/]index\.js$/;
 
-let isWatching = false;
-export const prisma = shared("prisma", { isWrapped: false });
 const watchedDrivers = shared("watchedDrivers", new WeakSet<object>());
 const independentClients = shared("independentClients", new WeakSet<object>());
 /** The block, if any, in which a client has connected by itself. */
@@ -24,18 +22,9 @@ export function independent<P extends Pool>(pool: P): P {
 
 /** Watches our copy of the driver, and all others that are loaded by now. pg-promise brings its own, for example. */
 export function watchDriver(): void {
-  if (isWatching) return;
-  isWatching = true;
-
   watch(driver);
   for (const [path, loaded] of Object.entries(require.cache ?? {})) {
     if (DRIVER_PATH.test(path)) watch(Object(loaded?.exports));
-  }
-  try {
-    require.resolve("@prisma/adapter-pg");
-    if (!prisma.isWrapped) warnOnce("a Prisma client needs wrapPrisma(), or its queries can run in another block");
-  } catch {
-    // Prisma's statements look like any others, so this can only ask whether its adapter is installed.
   }
 }
 

@@ -6,7 +6,7 @@ import { waitUntil } from "./deadline";
 import { ignore, isConflict, sqlState, TransactionAborted, UsageError } from "./errors";
 import { recoverOutcome } from "./outcome";
 import { scopes } from "./scope";
-import { acquireLater } from "./spares";
+import { acquireLater, forgetRoute } from "./spares";
 import { testing } from "./testing";
 
 export const ISOLATION_LEVELS = ["read uncommitted", "read committed", "repeatable read", "serializable"] as const;
@@ -32,6 +32,8 @@ export interface TransactionOptions {
    * still commits in all databases or in none, but a lock or a row in one database says nothing about the others.
    */
   waitingRule?: boolean | undefined;
+  /** Lets the block call a service several times, although those calls do not see each other's changes. */
+  separateBranches?: boolean | undefined;
   /**
    * The parent span of the commit in a trace, as a W3C traceparent. The default is the active span of OpenTelemetry.
    */
@@ -46,6 +48,8 @@ export class Transaction {
   readonly mayBypass: boolean;
   /** The branches that called services have reported in their `pactum-enlisted` headers. */
   readonly enlisted: string[] = [];
+  /** The clients whose connection must not return to its pool, because they have not undone what they did to it. */
+  readonly dirtyClients = new Set<{ source: Database }>();
   context: string | undefined;
   deadline: number;
   /** Why the transaction cannot commit, even if the application has caught the error. */
@@ -66,6 +70,7 @@ export class Transaction {
   /** The branches whose COMMIT goes together with the root's, if no other branch has finished before them. */
   readonly #withRoot = new Set<Connection>();
   #queue: Promise<unknown> = Promise.resolve();
+  #names = 0;
   #isClosed = false;
 
   constructor(options: TransactionOptions, context?: string) {
@@ -85,6 +90,11 @@ export class Transaction {
 
   get isEmpty(): boolean {
     return this.#branches.size === 0 && this.enlisted.length === 0;
+  }
+
+  /** Returns a name for a helper. The kind is "t" for a transaction, and "c" for a connection. */
+  newName(kind: "t" | "c"): string {
+    return `${kind}${++this.#names}`;
   }
 
   /** Records the error as the reason why the transaction cannot commit, and returns the error. */
@@ -150,8 +160,8 @@ export class Transaction {
     // Without a deadline yet, the transaction waits for the pool as long as it would without Pactum.
     const deadline = this.context || timeoutMs ? this.deadline : Infinity;
     try {
-      const held = this.context ? [...this.#branches.keys()] : [];
-      const source = held.length > 0 ? { ...database, acquire: () => acquireLater(held, database) } : database;
+      const held = this.context && !this.#isClosed ? [...this.#branches.keys()] : [];
+      const source = held.length > 0 ? { ...database, acquire: () => acquireLater(this, held, database) } : database;
       const { connection } = await connect(source, deadline, async (branch) => {
         await branch.begin({ isolation, readOnly }, this.mayBypass);
         const real = [branch, ...this.#branches.values()].filter((each) => !each.isInFixture);
@@ -169,6 +179,7 @@ export class Transaction {
       });
       return connection;
     } catch (cause) {
+      if (this.#isClosed) forgetRoute(this);
       if (!["3F000", "42883"].includes(sqlState(cause) ?? "")) throw this.doom(cause);
       const problem = "the pool leads to PostgreSQL itself, and not to a gateway: in tests, call withoutGateway()";
       throw this.doom(new UsageError(problem, { cause }));
@@ -192,7 +203,8 @@ export class Transaction {
 
   #enterOptions(): string {
     const { timeoutMs, name, traceparent } = this.options;
-    const options = this.context ? { context: this.context } : { timeout_ms: timeoutMs, name, traceparent };
+    const branches = this.options.separateBranches ? "separate" : undefined;
+    const options = this.context ? { context: this.context } : { timeout_ms: timeoutMs, name, traceparent, branches };
 
     const query = new URLSearchParams(this.options.waitingRule === false ? "waiting_rule=off" : "");
     for (const [key, value] of Object.entries(options)) {
@@ -244,6 +256,11 @@ export class Transaction {
   /** Rolls back what has not committed, and returns the connections to their pools. */
   async close(): Promise<void> {
     this.#isClosed = true;
+    forgetRoute(this);
+    for (const { source } of this.dirtyClients) {
+      const branch = this.#branches.get(source);
+      if (branch && !branch.isInFixture) branch.mustClose = true;
+    }
     await Promise.all([...this.#branches.values()].map((branch) => branch.release()));
   }
 }

@@ -14,6 +14,7 @@ DRIVERS = "psycopg", "psycopg2", "asyncpg"
 ENTER = text("SELECT pactum.enter(:options)")
 TURN = text("SELECT pactum.turn()")
 FINISH = text("SELECT pactum.finish(:branches)")
+READ_ONLY = text("SET TRANSACTION READ ONLY")
 OUTCOME = text("SELECT pactum.outcome(:receipt)")
 
 #: Begins a local transaction, and so finds a closed connection while it can still be replaced. It takes no snapshot.
@@ -60,6 +61,15 @@ class Branch:
             if problem := (problems | {"25P01": "uses AUTOCOMMIT"}).get(sqlstate(error)):
                 raise self.unfit(problem) from error
             raise
+
+    def announce(self, helper: str) -> None:
+        """Tells the gateway to which helper's transaction the next statements belong."""
+        if self.connection.dialect.driver in DRIVERS:
+            self.ask(text(f"/*pactum_helper={helper}*/ SHOW transaction_read_only"))
+
+    def make_read_only(self) -> None:
+        """It lasts until the end of the newest savepoint."""
+        self.connection.execute(READ_ONLY, execution_options=OWN_CALL)
 
     def unfit(self, problem: str) -> Refused:
         return Refused(f"{self.connection.engine.url} {problem}. {OTHER_DATABASES}")

@@ -5,6 +5,7 @@ from contextlib import ExitStack
 
 from sqlalchemy.orm import Session
 
+from . import spares
 from .branches import FINISH, Branch
 from .errors import Aborted, OutcomeUnknown, is_conflict, sqlstate
 from .transactions import Transaction
@@ -100,6 +101,7 @@ def roll_back_service(transaction: Transaction) -> dict[str, str]:
 
 
 def close_branches(transaction: Transaction) -> None:
+    spares.forget_route(transaction)
     for link in list(transaction.links):
         link.detach()
     with ExitStack() as closing:

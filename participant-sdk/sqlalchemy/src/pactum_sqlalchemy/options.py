@@ -14,3 +14,4 @@ class Options:
     traceparent: str | None = None
     waiting_rule: bool = True
     always_global: bool = False
+    separate_branches: bool = False

@@ -18,6 +18,8 @@ from .transactions import Transaction, current
 #: The attribute of a session's outermost `SessionTransaction` that holds its `Link`.
 LINK = "pactum_link"
 
+READ_ONLY = "postgresql_readonly"
+
 BYPASSED = "this version of SQLAlchemy has bypassed Pactum: use a version that the README names"
 
 
@@ -119,7 +121,10 @@ class Link:
 
 
 class ServiceLink(Link):
-    """In a called service, each transaction of a session is a savepoint in the caller's transaction."""
+    """In a called service, each transaction of a session is a savepoint in the caller's transaction.
+
+    It keeps its own local settings and read-only mode: see "A helper's transaction" in docs/reference/clients.md.
+    """
 
     mode = "create_savepoint"
 
@@ -128,10 +133,12 @@ class ServiceLink(Link):
         #: The branches in which this session has its savepoint.
         self.branches: set[Branch] = set()
         self.options: dict[Engine, ExecutionOptions] = {}
+        self.helper = f"t{next(transaction.link_numbers)}"
         transaction.links.append(self)
 
     def branch(self, engine: Engine, options: ExecutionOptions) -> Branch:
         options = self.options[engine] = {**self.options.get(engine, {}), **options}
+        options = {name: value for name, value in options.items() if name != READ_ONLY}
         branch = self.transaction.branch(engine, options)
 
         # Reset the options of the connection's previous session, such as the schema of another tenant.
@@ -139,9 +146,14 @@ class ServiceLink(Link):
         branch.configure({name: engine.get_execution_options().get(name) for name in stale})
         for other in list(self.transaction.links):
             other.hand_over(branch)
+        branch.announce(self.helper)
         self.branches.add(branch)
         branch.may_have_written = False
         return branch
+
+    def has_set_savepoint(self, branch: Branch) -> None:
+        if self.options[branch.connection.engine].get(READ_ONLY):
+            branch.make_read_only()
 
     def hand_over(self, branch: Branch) -> None:
         """Releases this session's savepoint, since a rollback to it would also undo the work of another session."""
@@ -205,6 +217,8 @@ def listen(sessions: Any, databases: Databases, options: Options) -> None:
         branch = link.transaction.branches.get(connection.engine) if link else None
         if branch and branch.lone_savepoints and (level.nested or isinstance(link, ServiceLink)):
             branch.lone_savepoints.popitem()
+        if branch and isinstance(link, ServiceLink) and not level.nested:
+            link.has_set_savepoint(branch)
 
     def check_commit(session: Session) -> None:
         if (link := link_of(session)) and not (link.has_seen_commit or session.in_nested_transaction()):

@@ -1,4 +1,4 @@
-"""Gives a transaction a spare connection instead of a wait, once the process has used pools in a circle.
+"""Gives a transaction a spare connection if its pool is full, and the open transactions use their pools in a circle.
 
 docs/reference/clients.md explains the rule, under "Pools".
 """
@@ -16,48 +16,64 @@ from sqlalchemy import Pool, QueuePool
 from .databases import Databases
 from .internals import PoolQueue
 
-#: It is set while a transaction that holds a connection takes another one.
-asking: ContextVar[Databases | None] = ContextVar("pactum_asking", default=None)
+#: The pools of a transaction, in the order in which it has asked for them.
+Route = list[Pool]
 
-lock, has_circle = threading.Lock(), threading.Event()
-#: For each pool, those from which transactions have come to it.
-earlier: WeakKeyDictionary[Pool, WeakSet[Pool]] = WeakKeyDictionary()
-#: Each gets an entry of its pool, or None when a circle closes.
-waiters: set[Future[Any]] = set()
+#: It is set while a transaction that holds a connection takes another one.
+asking: ContextVar[tuple[Route, Databases] | None] = ContextVar("pactum_asking", default=None)
+
+lock = threading.Lock()
+adapted: WeakSet[Pool] = WeakSet()
+#: The route of each open transaction that has several pools.
+routes: WeakKeyDictionary[object, Route] = WeakKeyDictionary()
+#: Each gets an entry of its pool, or None when a circle closes around its route.
+waiters: dict[Future[Any], Route] = {}
 
 
 @contextmanager
-def later(held: set[Pool], wanted: Pool, databases: Databases) -> Iterator[None]:
+def later(transaction: object, held: Route, wanted: Pool, databases: Databases) -> Iterator[None]:
     """Surrounds the request of a transaction for a connection, given the pools in which it has one already."""
-    if (held := held - {wanted}) and not all(pool in earlier.get(wanted, ()) for pool in held):
-        note_order(held, wanted)
-    token = asking.set(databases if held else None)
+    route = [*(pool for pool in held if pool is not wanted), wanted]
+    if route[1:]:
+        note_route(transaction, route)
+    token = asking.set((route, databases) if route[1:] else None)
     try:
         yield
     finally:
         asking.reset(token)
 
 
-def note_order(held: set[Pool], wanted: Pool) -> None:
+def note_route(transaction: object, route: Route) -> None:
     with lock:
-        if wanted not in earlier and isinstance(wanted, QueuePool):
+        if (wanted := route[-1]) not in adapted and isinstance(wanted, QueuePool):
             PoolQueue(wanted, take_from_full_pool)
-        earlier.setdefault(wanted, WeakSet()).update(held)
-        reached = list(held)
-        for pool in reached:
-            reached += [other for other in earlier.get(pool, ()) if other not in reached]
-    if wanted in reached:
-        has_circle.set()
-        for waiter in list(waiters):
+            adapted.add(wanted)
+        routes[transaction] = route
+    for waiter, its_route in waiters.copy().items() if is_in_circle(route) else ():
+        if is_in_circle(its_route):
             with suppress(InvalidStateError):
                 waiter.set_result(None)
 
 
+def forget_route(transaction: object) -> None:
+    with lock:
+        routes.pop(transaction, None)
+
+
+def is_in_circle(route: Route) -> bool:
+    with lock:
+        others = list(routes.values())
+    reached = route[-1:]
+    for pool in reached:
+        reached += {after for other in others if pool in other for after in other[other.index(pool) :]} - {*reached}
+    return not set(route[:-1]).isdisjoint(reached)
+
+
 def take_from_full_pool(queue: PoolQueue, timeout: float | None) -> Any:
-    if databases := asking.get():
-        if entry := queue.try_get(False) or wait(queue, timeout, databases):
+    if asker := asking.get():
+        if entry := queue.try_get(False) or wait(queue, timeout, *asker):
             return entry
-        if not has_circle.is_set():
+        if entry is False:
             return queue.get(False)
         # If no spare can be opened, the server may have room only for the connections of the pool.
         with suppress(Exception):
@@ -65,12 +81,12 @@ def take_from_full_pool(queue: PoolQueue, timeout: float | None) -> Any:
     return queue.get(True, timeout)
 
 
-def wait(queue: PoolQueue, timeout: float | None, databases: Databases) -> Any:
-    """Returns None at the timeout, or in a circle. Nothing can end a wait in the pool, so a helper waits there."""
-    waiters.add(waiter := Future[Any]())
+def wait(queue: PoolQueue, timeout: float | None, route: Route, databases: Databases) -> Any:
+    """Returns False at the timeout, and None in a circle. Nothing can end a wait in the pool, so a job waits there."""
+    waiters[waiter := Future[Any]()] = route
     try:
-        if not has_circle.is_set():
-            databases.start(lambda: deliver(waiter, queue.try_get(True, timeout), queue))
+        if not is_in_circle(route):
+            databases.start(lambda: deliver(waiter, queue.try_get(True, timeout) or False, queue))
             databases.is_done_within(waiter, None)
             return waiter.result()
     except BaseException:
@@ -78,7 +94,7 @@ def wait(queue: PoolQueue, timeout: float | None, databases: Databases) -> Any:
             queue.give_back(waiter.result())
         raise
     finally:
-        waiters.discard(waiter)
+        del waiters[waiter]
 
 
 def deliver(waiter: Future[Any], entry: Any, queue: PoolQueue) -> None:

@@ -28,6 +28,7 @@ def commit_together(
     name: str | None = None,
     waiting_rule: bool = True,
     always_global: bool = False,
+    separate_branches: bool = False,
 ) -> Pactum: ...
 
 
@@ -40,6 +41,7 @@ def commit_together(
     name: str | None = None,
     waiting_rule: bool = True,
     always_global: bool = False,
+    separate_branches: bool = False,
 ) -> AsyncPactum: ...
 
 
@@ -51,13 +53,15 @@ def commit_together(
     name: str | None = None,
     waiting_rule: bool = True,
     always_global: bool = False,
+    separate_branches: bool = False,
 ) -> Pactum | AsyncPactum:
     """Makes the `commit()` of these sessions commit all of their binds, or none.
 
     The engines in `independent` take no part, and commit by themselves. `timeout` is in seconds, and counts from a
     transaction's first use of a second database. With `waiting_rule=False`, a lock or a row in one database says
-    nothing about the others. `always_global=True` does what `declare_global` does, for each transaction. The result is
-    needed only for keys, services and outcomes.
+    nothing about the others. `always_global=True` does what `declare_global` does, for each transaction. With
+    `separate_branches=True`, a transaction may call a service several times, although those calls do not see each
+    other's changes. The result is needed only for keys, services and outcomes.
     """
     sessions = getattr(sessions, "session_factory", sessions)
     pactum: Pactum | AsyncPactum
@@ -77,7 +81,13 @@ def commit_together(
             "commit_together takes a sessionmaker, an async_sessionmaker, a scoped session or a Session class"
         )
 
-    options = Options(timeout=timeout, name=name, waiting_rule=waiting_rule, always_global=always_global)
+    options = Options(
+        timeout=timeout,
+        name=name,
+        waiting_rule=waiting_rule,
+        always_global=always_global,
+        separate_branches=separate_branches,
+    )
     statements.listen()
     listen(sessions, pactum.databases, options)
     return pactum

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -57,6 +58,7 @@ class Transaction:
         self.opening = databases.new_lock()
         #: In a called service, the open transactions of the application's sessions.
         self.links: list[ServiceLink] = []
+        self.link_numbers = itertools.count(1)
 
         #: `enlisted` has the branches that called services have reported. `service_abort` is the first `pactum-aborted`
         #: header that a called service has sent.
@@ -136,6 +138,7 @@ class Transaction:
         if self.context is None:
             timeout_ms = None if self.options.timeout is None else round(self.options.timeout * 1000)
             options = {"timeout_ms": timeout_ms, "name": self.options.name, "traceparent": self.traceparent}
+            options["branches"] = "separate" if self.options.separate_branches else None
         context = branch.enter(options | {"waiting_rule": "off" if self.options.waiting_rule is False else None})
         self.context = self.context or context
 
@@ -156,7 +159,7 @@ class Transaction:
 
         if self.branches or self.is_joined or (self.is_declared and is_mysql(bind.engine)):
             self.make_global()
-        with spares.later({engine.pool for engine in self.branches}, bind.engine.pool, self.databases):
+        with spares.later(self, [engine.pool for engine in self.branches], bind.engine.pool, self.databases):
             return connect(bind.engine, options, self._enter if self.is_global else lambda branch: branch.begin())
 
     def _open(self, bind: Engine | Connection, options: ExecutionOptions) -> None:
