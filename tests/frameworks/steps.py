@@ -43,6 +43,11 @@ def plain(db, *steps):
     return {"op": "plain", "db": db, "steps": steps}
 
 
+def helper(db, *steps, **options):
+    """Returns a step that runs the framework's own transaction, as code does that knows nothing of Pactum."""
+    return {"op": "helper", "db": db, "steps": steps, **options}
+
+
 def together(*steps, n=1):
     """Returns a step that runs `n` copies of each step at the same time."""
     return {"op": "together", "n": n, "steps": steps}

@@ -87,11 +87,12 @@ def test_a_route_calls_its_own_process(app, stage):
 
 
 def test_spares_serve_both_orders_and_nothing_else(shop, stage):
-    """The phases share a process, because it remembers the orders that it has seen."""
     for db in DATABASES:
         stage.direct[db].execute("DROP TABLE IF EXISTS sessions")
         stage.direct[db].execute("CREATE TABLE sessions (pid int)")
 
+    # A refund in the other order counts only while it is open.
+    shop.run(once(sql("stock", "SELECT 1"), sql("orders", "SELECT 1")))
     sell_on_a_hot_row(shop, stage, with_pactum, ["orders"])
     assert all(count_sessions(stage, db) <= size for db, size in SIZES.items())
 
@@ -101,6 +102,17 @@ def test_spares_serve_both_orders_and_nothing_else(shop, stage):
     until("spares are closed", lambda: all(count_sessions(stage, db, is_open(db)) <= SIZES[db] for db in SIZES))
 
     sell_on_a_hot_row(shop, stage, without_pactum, DATABASES)
+
+
+def test_both_orders_take_no_spare_while_the_pools_have_room(shop, stage):
+    for db in DATABASES:
+        stage.direct[db].execute("DROP TABLE IF EXISTS sessions")
+        stage.direct[db].execute("CREATE TABLE sessions (pid int)")
+
+    meet = stage.visit(threading.Barrier(2, timeout=LIMIT).wait)
+    for _ in range(10):
+        shop.run(together(*(once(note_session(db), meet, note_session(other(db)), meet) for db in DATABASES)))
+    assert all(count_sessions(stage, db) <= size for db, size in SIZES.items())
 
 
 def note_session(db):

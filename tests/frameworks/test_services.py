@@ -7,6 +7,7 @@ balancer.
 
 from contextlib import ExitStack, closing
 
+import psycopg
 import pymysql
 import pytest
 from clients import Driver
@@ -40,9 +41,9 @@ def service(stage, n, status=200, db="third"):
         with stage.connect(db) as connection:
             try:
                 branch = value(connection, "SELECT pactum.join(%s)", headers["pactum-context"])
-            except pymysql.Error as error:
+            except (psycopg.Error, pymysql.Error) as error:
                 connection.rollback()
-                return 500, {"pactum-aborted": f"failed; {error.args[1].partition(',')[0]}"}
+                return 500, {"pactum-aborted": f"failed; {error.args[-1].partition(',')[0]}"}
             connection.execute(insert(db, n)["text"])
             if status == 409:
                 connection.rollback()

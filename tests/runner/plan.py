@@ -61,7 +61,7 @@ ORDINARY_IN_CI = [f"{way}::ordinary_transactions" for way in ("connection", "han
 CLIENT_PACKAGES = ["spring", "go", "node", "sqlalchemy"]
 
 #: The files of tests/frameworks that the job `clients/PACKAGE` runs. `clients/PACKAGE.more` runs the others.
-CLIENT_CORE = ["test_packages.py", "test_blocks.py", "test_adoption.py"]
+CLIENT_CORE = ["test_packages.py", "test_blocks.py", "test_adoption.py", "test_tenants.py", "test_migration_tools.py"]
 
 #: How many tests of a job that waits run at once, if not three.
 THREADS = {

@@ -8,6 +8,7 @@ import (
 	"database/sql"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"pactum.invalid/pactum"
@@ -69,8 +70,15 @@ func (p program) goStep(ctx context.Context, s step) (err error) {
 			must(0, objects.Unlink(ctx, must(objects.Create(ctx, 0))))
 			return p.run(ctx, s.Steps)
 		})
-	case "read_only_tx":
-		return readOnlyTx(ctx, p.databases[s.DB])
+	case "result_sets":
+		return p.resultSets(ctx, sqlOf(p.databases[s.DB]), s.Text)
+	case "array":
+		var numbers []int
+		err = sqlOf(p.databases[s.DB]).QueryRowContext(ctx, "SELECT 'a', ARRAY[1, 2]").Scan(new(string), &numbers)
+		p.note(fmt.Sprint(numbers))
+		return err
+	case "lifetime":
+		sqlOf(p.databases[s.DB]).SetConnMaxLifetime(time.Duration(s.N) * time.Millisecond)
 	case "conflict_of_bun":
 		return bunError{'C': "40001"}
 	default:
@@ -79,18 +87,21 @@ func (p program) goStep(ctx context.Context, s step) (err error) {
 	return nil
 }
 
-func readOnlyTx(ctx context.Context, handle database) error {
-	if d, ok := handle.(withPgx); ok {
-		pool := d.db.(interface {
-			BeginTx(context.Context, pgx.TxOptions) (pgx.Tx, error)
-		})
-		return pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{AccessMode: pgx.ReadOnly}, func(pgx.Tx) error { return nil })
-	}
-	tx, err := handle.(withSQL).db.(*sql.DB).BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
+// resultSets notes the first value of each result set.
+func (p program) resultSets(ctx context.Context, db *sql.DB, query string) error {
+	rows, err := db.QueryContext(ctx, query)
 	if err != nil {
 		return err
 	}
-	return tx.Commit()
+	defer rows.Close()
+	for hasMore := true; hasMore; hasMore = rows.NextResultSet() {
+		for rows.Next() {
+			var text string
+			must(0, rows.Scan(&text))
+			p.note(text)
+		}
+	}
+	return rows.Err()
 }
 
 // bunError reports its fields as the errors of Bun's pgdriver do.

@@ -29,7 +29,7 @@ type step struct {
 	Retries *int
 	Key     *string
 
-	ReadOnly, WithoutWaitingRule bool
+	ReadOnly, WithoutWaitingRule, SeparateBranches bool
 }
 
 type request struct {
@@ -79,6 +79,13 @@ func (p program) step(ctx context.Context, s step) (err error) {
 			return client.Run(ctx, func(ctx context.Context) error { return p.begin(ctx, s) })
 		}
 		return p.begin(ctx, s)
+	case "helper":
+		return p.begin(ctx, s)
+	case "connection":
+		return p.connection(ctx, s)
+	case "on_pool":
+		p.databases = handles
+		return p.run(ctx, s.Steps)
 	case "plain":
 		p.databases = pools
 		return p.begin(ctx, s)
@@ -146,6 +153,9 @@ func (p program) atomic(ctx context.Context, s step) error {
 	if s.WithoutWaitingRule {
 		options = append(options, pactum.WithoutWaitingRule())
 	}
+	if s.SeparateBranches {
+		options = append(options, pactum.WithSeparateBranches())
+	}
 	if s.Key == nil {
 		return client.Run(ctx, func(ctx context.Context) error { return p.run(ctx, s.Steps) }, options...)
 	}
@@ -160,11 +170,19 @@ func (p program) atomic(ctx context.Context, s step) error {
 }
 
 func (p program) begin(ctx context.Context, s step) error {
-	return p.databases[s.DB].transaction(ctx, func(tx database) error {
+	return p.databases[s.DB].transaction(ctx, s.ReadOnly, func(tx database) error {
 		p.databases = maps.Clone(p.databases)
 		p.databases[s.DB] = tx
 		return p.run(ctx, s.Steps)
 	})
+}
+
+func (p program) connection(ctx context.Context, s step) error {
+	conn := must(sqlOf(p.databases[s.DB]).Conn(ctx))
+	defer conn.Close()
+	p.databases = maps.Clone(p.databases)
+	p.databases[s.DB] = withSQL{conn, "pgx"}
+	return p.run(ctx, s.Steps)
 }
 
 func check(response *http.Response, err error) error {
@@ -180,12 +198,12 @@ func check(response *http.Response, err error) error {
 
 func byHand(ctx context.Context, first, second string) error {
 	const enter, finish = "SELECT pactum.enter($1)", "SELECT pactum.finish($1)"
-	return pools["orders"].transaction(ctx, func(orders database) error {
+	return pools["orders"].transaction(ctx, false, func(orders database) error {
 		joining := "context=" + must(orders.text(ctx, enter, ""))
 		must(0, orders.exec(ctx, first))
 
 		var branches string
-		must(0, pools["stock"].transaction(ctx, func(stock database) (err error) {
+		must(0, pools["stock"].transaction(ctx, false, func(stock database) (err error) {
 			must(stock.text(ctx, enter, joining))
 			must(0, stock.exec(ctx, second))
 			branches, err = stock.text(ctx, finish, "")

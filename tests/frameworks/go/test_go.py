@@ -98,12 +98,48 @@ def test_the_connection_and_the_large_objects_of_a_tx_belong_to_it(variant, stag
     stage.expect([2], [2])
 
 
-@pytest.mark.parametrize("name", [pytest.param("go:pgx", marks=pytest.mark.postgres), "go:sql"])
-def test_a_read_only_tx_needs_a_read_only_block(variant, stage, name):
-    with Driver(name, stage) as app:
-        app.run(atomic(op("read_only_tx", db="stock"), readOnly=True))
-        with fails("cannot change the isolation level or mode"):
-            app.run(atomic(op("read_only_tx", db="stock")))
+def test_a_hook_starts_blocks_at_once(app, stage):
+    app.run(once(*both(1), hook(op("together", *(once(*both(n)) for n in range(2, 6))))))
+    stage.expect(range(1, 6), range(1, 6))
+
+
+@pytest.mark.only("go:gorm")
+def test_a_savepoint_of_gorm_takes_its_hooks_along(app, stage):
+    def attempt(name, *more):
+        return caught(begin(write("orders", 2), hook(note(name)), *more))
+
+    assert app.run(once(begin(write("orders", 1), attempt("first", RAISE), attempt("second"))))[1:] == ["second"]
+    stage.expect([1, 2])
+    with fails("not its own"):
+        app.run(once(begin(attempt("first", op("on_pool", write("orders", 3)), RAISE))))
+
+
+@pytest.mark.only("go:gorm", "go:sql")
+@pytest.mark.mysql
+def test_a_handle_returns_all_result_sets(app, stage):
+    stage.direct["stock"].execute("DROP PROCEDURE IF EXISTS three")
+    stage.direct["stock"].execute("CREATE PROCEDURE three() BEGIN SELECT 1; SELECT 2; SELECT 3; END")
+    read = op("result_sets", db="stock", text="CALL three()")
+    assert app.run(op("plain", read, db="stock"), read, once(read)) == ["1", "2", "3"] * 3
+
+
+@pytest.mark.only("go:gorm", "go:sql")
+@pytest.mark.postgres("stock")
+def test_a_handle_scans_what_its_driver_does(app):
+    read = op("array", db="stock")
+    assert app.run(read, once(read)) == ["[1 2]"] * 2
+
+
+@pytest.mark.only("go:gorm", "go:sql")
+@pytest.mark.postgres("stock")
+def test_the_limits_of_a_handle_are_those_of_its_pool(variant, stage):
+    process = op("result_sets", db="stock", text="SELECT pg_backend_pid()")
+    with Driver(variant, stage) as app:
+        assert len(set(app.run(process, process))) == 1
+        assert (
+            len(set(app.run(op("lifetime", db="stock", n=1), process, sql("stock", "SELECT pg_sleep(0.01)"), process)))
+            == 2
+        )
 
 
 def test_a_conflict_of_buns_driver_is_repeated(app):

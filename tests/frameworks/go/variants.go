@@ -19,6 +19,7 @@ import (
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
+	"pactum.invalid/pactum"
 )
 
 const insert = "INSERT INTO notes (n) VALUES ($1) RETURNING id::text"
@@ -28,7 +29,7 @@ const insertInMySQL = "INSERT INTO notes (n) VALUES (?)"
 type database interface {
 	exec(ctx context.Context, query string) error
 	text(ctx context.Context, query string, argument any) (string, error)
-	transaction(context.Context, func(database) error) error
+	transaction(ctx context.Context, isReadOnly bool, work func(database) error) error
 	write(ctx context.Context, n int) error
 	// writeOtherwise inserts n and n+1 with prepared statements, batches or COPY.
 	writeOtherwise(ctx context.Context, n int) error
@@ -63,6 +64,14 @@ func open(variant, name string, size int) (handle, plain database) {
 	return openGorm(wrapped, driver), openGorm(pool, driver)
 }
 
+// sqlOf returns the handle or pool behind GORM or database/sql.
+func sqlOf(d database) *sql.DB {
+	if orm, isGorm := d.(withGorm); isGorm {
+		return must(orm.db.DB())
+	}
+	return d.(withSQL).db.(*sql.DB)
+}
+
 func mysqlTLS() string {
 	if os.Getenv("MYSQL_TLS") == "" {
 		return "tls=false"
@@ -91,8 +100,9 @@ func (d withGorm) text(ctx context.Context, query string, argument any) (text st
 	return text, err
 }
 
-func (d withGorm) transaction(ctx context.Context, work func(database) error) error {
-	return d.db.WithContext(ctx).Transaction(func(tx *gorm.DB) error { return work(withGorm{tx}) })
+func (d withGorm) transaction(ctx context.Context, isReadOnly bool, work func(database) error) error {
+	run := func(tx *gorm.DB) error { return work(withGorm{tx}) }
+	return d.db.WithContext(ctx).Transaction(run, &sql.TxOptions{ReadOnly: isReadOnly})
 }
 
 func (d withGorm) write(ctx context.Context, n int) error {
@@ -124,8 +134,8 @@ func (d withSQL) text(ctx context.Context, query string, argument any) (text str
 	return text, err
 }
 
-func (d withSQL) transaction(ctx context.Context, work func(database) error) error {
-	tx, err := d.db.(*sql.DB).BeginTx(ctx, nil)
+func (d withSQL) transaction(ctx context.Context, isReadOnly bool, work func(database) error) error {
+	tx, err := d.db.(*sql.DB).BeginTx(ctx, &sql.TxOptions{ReadOnly: isReadOnly})
 	if err != nil {
 		return err
 	}
@@ -187,8 +197,12 @@ func (d withPgx) text(ctx context.Context, query string, argument any) (text str
 	return text, err
 }
 
-func (d withPgx) transaction(ctx context.Context, work func(database) error) error {
-	return pgx.BeginFunc(ctx, d.db, func(tx pgx.Tx) error { return work(withPgx{tx}) })
+func (d withPgx) transaction(ctx context.Context, isReadOnly bool, work func(database) error) error {
+	run := func(tx pgx.Tx) error { return work(withPgx{tx}) }
+	if isReadOnly {
+		return pgx.BeginTxFunc(ctx, d.db.(*pactum.Pool), pgx.TxOptions{AccessMode: pgx.ReadOnly}, run)
+	}
+	return pgx.BeginFunc(ctx, d.db, run)
 }
 
 func (d withPgx) write(ctx context.Context, n int) error {

@@ -30,7 +30,11 @@ final class Program
         $db = $this->databases->connection($name);
         $block = fn (?Everywhere $all) => $this->run($step->steps, $all);
         match ($step->op) {
-            'atomic' => Everywhere::atomic($step->dbs ?? NAMES, $block),
+            'atomic' => Everywhere::atomic($step->dbs ?? NAMES, $block, $step->separateBranches ?? false),
+            'helper' => $db->transaction(function () use ($db, $step, $block, $all) {
+                ($step->readOnly ?? false) && $db->statement('SET TRANSACTION READ ONLY');
+                $block($all);
+            }),
             'transaction' => $db->transaction(fn () => $block($all)),
             'write' => $db->table('notes')->insert(['n' => $step->n]),
             'sql' => $db->statement($step->text),

@@ -11,7 +11,7 @@ import {
   transaction,
   withoutGateway,
 } from "pactum-pg";
-import { openStore, type Store } from "./variants.mjs";
+import { openStore, pgStore, type Store } from "./variants.mjs";
 
 interface Step {
   op: string;
@@ -29,6 +29,7 @@ interface Step {
   isolation?: "serializable";
   readOnly?: boolean;
   withoutWaitingRule?: boolean;
+  separateBranches?: boolean;
 }
 
 withoutGateway("WITHOUT_GATEWAY" in process.env);
@@ -60,6 +61,14 @@ async function runStep(step: Step, state: State): Promise<unknown> {
       return plainStores[db].sql(text);
     case "transaction":
       return state[db].transaction((inner) => run(steps, { ...state, [db]: inner }), state.isInBlock);
+    case "helper":
+      return state[db].transaction((inner) => run(steps, { ...state, [db]: inner }), false, step.readOnly);
+    case "connection": {
+      const client = await state[db].pool.connect();
+      return run(steps, { ...state, [db]: pgStore(state[db].pool, client) }).finally(client.release);
+    }
+    case "on_pool":
+      return run(steps, { ...state, ...stores });
     case "plain":
       return plainStores[db].transaction((inner) => run(steps, { ...state, [db]: inner }));
     case "together": {
@@ -99,7 +108,7 @@ async function runStep(step: Step, state: State): Promise<unknown> {
 async function runBlock(step: Step, state: State) {
   const { key, request, timeout, name, retries, traceparent, isolation, readOnly } = step;
   const idempotency = key === undefined ? undefined : { database: stores.orders.handle, scope: "test", key, request };
-  const mode = { isolation, readOnly, waitingRule: !step.withoutWaitingRule };
+  const mode = { isolation, readOnly, waitingRule: !step.withoutWaitingRule, separateBranches: step.separateBranches };
   const options = { timeoutMs: timeout && timeout * 1000, name, retries, traceparent, idempotency, ...mode };
 
   const result = await transaction(() => run(step.steps, { ...state, isInBlock: true }).then(() => step.text), options);

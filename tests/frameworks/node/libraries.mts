@@ -53,6 +53,20 @@ function newSequelize(database: string) {
   return db;
 }
 
+async function newTypeOrm(database: string, driver: object) {
+  const columns = { id: { type: Number, primary: true, generated: true }, n: { type: Number } };
+  const entities = [new EntitySchema({ name: "notes", columns })];
+  const db = await new DataSource({
+    ...settings(database),
+    username: "me",
+    type: "postgres",
+    driver,
+    entities,
+  }).initialize();
+  closers.push(() => db.destroy());
+  return db;
+}
+
 const newPrisma = (pool: pg.Pool) => new PrismaClient({ adapter: new PrismaPg(pool) });
 
 const libraries: Record<string, (database: string, isWrapped: boolean) => Promise<Library>> = {
@@ -99,17 +113,7 @@ const libraries: Record<string, (database: string, isWrapped: boolean) => Promis
   },
 
   async TypeORM(database, isWrapped) {
-    const columns = { id: { type: Number, primary: true, generated: true }, n: { type: Number } };
-    const entities = [new EntitySchema({ name: "notes", columns })];
-    const driver = isWrapped ? wrapDriver(pg) : pg;
-    const db = await new DataSource({
-      ...settings(database),
-      username: "me",
-      type: "postgres",
-      driver,
-      entities,
-    }).initialize();
-    closers.push(() => db.destroy());
+    const db = await newTypeOrm(database, isWrapped ? wrapDriver(pg) : pg);
     const writer = (on: Untyped) => (n: number) => on.save("notes", { n });
     return { write: writer(db.manager), transaction: (work) => db.transaction((tx: Untyped) => work(writer(tx))) };
   },
@@ -130,6 +134,14 @@ async function expectRows(...expected: [number[], number[]]) {
 
 afterEach(() => expectRows([], []));
 after(() => Promise.all(closers.map((close) => close())));
+
+// This comes before any call of wrapPrisma, which would mend all clients.
+test("Prisma keeps the queries of concurrent requests apart without wrapPrisma", async () => {
+  const prisma = newPrisma(ordersPool);
+  const write = async (n: number) => prisma.$transaction([prisma.notes.create({ data: { n } })]);
+  await Promise.allSettled([transaction(() => write(1).then(raise)), transaction(() => write(2)), write(3)]);
+  await expectRows([2, 3], []);
+});
 
 for (const [name, open] of Object.entries(libraries)) {
   test(name, async (t) => {
@@ -184,11 +196,90 @@ for (const [name, open] of Object.entries(libraries)) {
   });
 }
 
-test("Prisma keeps the queries of concurrent blocks apart", async () => {
+test("Prisma keeps apart the queries that an extension delays", async () => {
+  const gate = Promise.withResolvers();
+  const findUnique = ({ args, query }: Untyped) => gate.promise.then(() => query(args));
+  const prisma = wrapPrisma(newPrisma(ordersPool)).$extends({ query: { notes: { findUnique } } });
+  const find = async () => (await prisma.notes.findUnique({ where: { id: -1 } }))?.n;
+
+  const written = Promise.withResolvers<void>();
+  const inBlock = transaction(async () => {
+    await prisma.notes.create({ data: { id: -1, n: 1 } });
+    setTimeout(written.resolve, 50);
+    return find();
+  });
+  await written.promise;
+  const outsider = find();
+  setTimeout(gate.resolve, 50);
+  assert.equal(await inBlock, 1);
+  // It may have run after the commit, but not in the block.
+  await outsider;
+  await expectRows([1], []);
+});
+
+test("the tenant of Prisma's extension for row security stays with its query", async () => {
   const prisma = wrapPrisma(newPrisma(ordersPool));
-  const write = async (n: number) => prisma.$transaction([prisma.notes.create({ data: { n } })]);
-  await Promise.allSettled([transaction(() => write(1).then(raise)), transaction(() => write(2)), write(3)]);
-  await expectRows([2, 3], []);
+  const tenantOf = async (name: string, tenant: string) => {
+    const set = prisma.$executeRaw`SELECT set_config(${name}, ${tenant}, TRUE)`;
+    return (await prisma.$transaction([set, prisma.$queryRaw`SELECT current_setting('shop.own') AS it`]))[1][0].it;
+  };
+  await transaction(async () => {
+    assert.deepEqual(await Promise.all(["a", "b", "c"].map((tenant) => tenantOf("shop.own", tenant))), ["a", "b", "c"]);
+    assert.deepEqual((await ordersPool.query("SHOW shop.own")).rows, [{ "shop.own": "" }]);
+  });
+});
+
+/** Each makes a helper that inserts a row in its own transaction, and gives `hook` to its library. */
+const withHooks: Record<string, (hook: () => unknown) => Promise<Write>> = {
+  async Sequelize(hook) {
+    const db = wrapSequelize(newSequelize("orders"));
+    const Note = db.define("note", { n: DataTypes.INTEGER }, { timestamps: false });
+    Note.afterCreate((_: unknown, { transaction }: Untyped) => transaction.afterCommit(hook));
+    return (n) => db.transaction((transaction: Untyped) => Note.create({ n }, { transaction }));
+  },
+
+  async TypeORM(hook) {
+    const db = await newTypeOrm("orders", wrapDriver(pg));
+    db.subscribers.push({ afterTransactionCommit: ({ manager }: Untyped) => manager.query("SELECT 1").then(hook) });
+    return (n) => db.manager.save("notes", { n });
+  },
+
+  async MikroORM(hook) {
+    const { EntitySchema, MikroORM } = require("@mikro-orm/postgresql");
+    const properties = { id: { type: "number", primary: true }, n: { type: "number" } };
+    const Note = new EntitySchema({ name: "Note", tableName: "notes", properties });
+    const driverOptions = new PostgresDialect({ pool: ordersPool });
+    const subscribers = [{ afterTransactionCommit: hook }];
+    const orm = await MikroORM.init({ entities: [Note], dbName: "orders", driverOptions, subscribers });
+    return (n) => orm.em.fork().transactional(async (em: Untyped) => em.create(Note, { n }));
+  },
+};
+
+for (const [name, open] of Object.entries(withHooks)) {
+  test(`the hooks of ${name} wait for the real commit`, async () => {
+    const seen: number[] = [];
+    const write = await open(async () => seen.push((await ordersPool.query("SELECT FROM notes")).rows.length));
+    await write(1);
+    await assert.rejects(
+      transaction(() => write(2).then(raise)),
+      /raised/,
+    );
+    await transaction(() => write(3).then(() => insert(ordersPool, 4)));
+    assert.deepEqual(seen, [1, 3]);
+    await expectRows([1, 3, 4], []);
+  });
+}
+
+test("a client that has not undone its settings does not return to the pool", async () => {
+  const pool = wrapPool(newPool("orders", { max: 1 }));
+  for (const release of [(client: pg.PoolClient) => client.release(true), ignore]) {
+    await transaction(async () => {
+      const client = await pool.connect();
+      await client.query("SET shop.left = 'behind'");
+      release(client);
+    });
+    assert.deepEqual((await pool.query("SELECT current_setting('shop.left', true) AS it")).rows, [{ it: null }]);
+  }
 });
 
 test("a plain query may have the same fields as those of Prisma", async () => {
@@ -208,13 +299,12 @@ test("two transactions of Knex may be open at once", async () => {
 
 test("a spare connection has the setup of its pool", async () => {
   const pools = ["orders", "stock"].map((database) =>
-    wrapPool(newPool(database).on("connect", (client) => client.query("SET shop.tenant = 7"))),
+    wrapPool(newPool(database, { max: 1 }).on("connect", (client) => client.query("SET shop.tenant = 7"))),
   );
-  for (const order of [pools, pools.toReversed(), pools]) {
-    await transaction(async () => {
-      for (const pool of order) assert.deepEqual((await pool.query("SHOW shop.tenant")).rows, [{ "shop.tenant": "7" }]);
-    });
-  }
+  const show = async (order: pg.Pool[]) => {
+    for (const pool of order) assert.deepEqual((await pool.query("SHOW shop.tenant")).rows, [{ "shop.tenant": "7" }]);
+  };
+  await Promise.all([pools, pools.toReversed()].map((order) => transaction(() => show(order))));
 });
 
 test("a Sequelize without the expected private parts is refused", () => {

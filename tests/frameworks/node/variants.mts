@@ -11,10 +11,11 @@ import pg from "pg";
 
 export interface Store {
   handle: object;
+  pool: pg.Pool;
   write(n: number): PromiseLike<unknown>;
   sql(text: string): PromiseLike<unknown>;
   call(name: string, argument: string): Promise<string>;
-  transaction<T>(work: (inner: Store) => Promise<T>, isInBlock?: boolean): Promise<T>;
+  transaction<T>(work: (inner: Store) => Promise<T>, isInBlock?: boolean, readOnly?: boolean): Promise<T>;
 }
 
 export const notes = pgTable("notes", { id: serial().primaryKey(), n: integer() });
@@ -29,52 +30,55 @@ export function openStore(variant: string, database: string, max: number, usesPa
   const pool = new pg.Pool({ ...connection, max });
   // Without the package, a closed idle connection would end the process.
   if (!usesPackage) pool.on("error", () => {});
-  if (variant === "knex") {
-    return knexStore(knex({ client: "pg", connectionPool: usesPackage ? wrapPool(pool) : pool }));
-  }
-  if (variant === "drizzle") return drizzleStore(usesPackage ? wrapDrizzle(drizzle(wrapPool(pool))) : drizzle(pool));
-  return pgStore(usesPackage ? wrapPool(pool) : pool);
+  const used = usesPackage ? wrapPool(pool) : pool;
+  if (variant === "knex") return knexStore(used, knex({ client: "pg", connectionPool: used }));
+  if (variant === "drizzle") return drizzleStore(used, usesPackage ? wrapDrizzle(drizzle(used)) : drizzle(used));
+  return pgStore(used);
 }
 
 /** In a block, a nested block surrounds each transaction of Knex, so that its rollback covers the other databases too. */
-function knexStore(db: Knex): Store {
+function knexStore(pool: pg.Pool, db: Knex): Store {
   return {
+    pool,
     handle: db,
     write: (n) => db("notes").insert({ n }),
     sql: (text) => db.raw(text),
     call: async (name, argument) => (await db.raw(`SELECT pactum.${name}(?) AS a`, [argument])).rows[0].a,
-    transaction(work, isInBlock) {
-      const run = () => db.transaction((trx) => work(knexStore(trx)));
+    transaction(work, isInBlock, readOnly) {
+      const run = () => db.transaction((trx) => work(knexStore(pool, trx)), { readOnly });
       return isInBlock ? transaction(run) : run();
     },
   };
 }
 
-function drizzleStore(db: NodePgDatabase): Store {
+function drizzleStore(pool: pg.Pool, db: NodePgDatabase): Store {
   return {
+    pool,
     handle: db,
     write: (n) => db.insert(notes).values({ n }),
     sql: (text) => db.execute(text),
     call: async (name, argument) =>
       `${(await db.execute(sql`SELECT pactum.${sql.raw(name)}(${argument}) AS a`)).rows[0]?.a}`,
-    transaction: (work) => db.transaction((tx) => work(drizzleStore(tx))),
+    transaction: (work, _, readOnly) =>
+      db.transaction((tx) => work(drizzleStore(pool, tx)), readOnly ? { accessMode: "read only" } : undefined),
   };
 }
 
-function pgStore(pool: pg.Pool, db: pg.Pool | pg.PoolClient = pool): Store {
+export function pgStore(pool: pg.Pool, db: pg.Pool | pg.PoolClient = pool): Store {
   return {
+    pool,
     handle: pool,
     write: (n) => db.query("INSERT INTO notes (n) VALUES ($1)", [n]),
     sql: (text) => db.query(text),
     call: async (name, argument) => (await db.query(`SELECT pactum.${name}($1) AS a`, [argument])).rows[0].a,
 
-    async transaction(work, isInBlock) {
+    async transaction(work, isInBlock, readOnly) {
       const client = await pool.connect();
       // node-postgres has no nested transactions, so inside a Pactum transaction, nest with Pactum's `transaction`.
       if (isInBlock) return transaction(() => work(pgStore(pool, client)));
 
       try {
-        await client.query("BEGIN");
+        await client.query(readOnly ? "BEGIN READ ONLY" : "BEGIN");
         const result = await work(pgStore(pool, client));
         await client.query("COMMIT");
         return result;

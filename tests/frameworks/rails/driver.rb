@@ -28,6 +28,8 @@ end
 
 # Runs the steps of one request.
 class Program
+  READ_ONLY = { "op" => "sql", "text" => "SET TRANSACTION READ ONLY" }.freeze
+
   attr_reader :notes
 
   def initialize
@@ -42,8 +44,9 @@ class Program
     model = MODELS.fetch(step.fetch("db", "stock"))
     steps, text = step.values_at("steps", "text")
     case step["op"]
-    when "atomic" then Everywhere.atomic(*MODELS.values_at(*step.fetch("dbs", MODELS.keys))) { run(steps, _1) }
+    when "atomic" then atomic(step) { run(steps, _1) }
     when "transaction" then model.transaction(requires_new: true) { run(steps, all) }
+    when "helper" then model.transaction { run(step["readOnly"] ? [READ_ONLY.merge(step.slice("db")), *steps] : steps, all) }
     when "write" then model.create!(n: step["n"])
     when "sql" then model.connection.execute(text)
     when "note" then notes << text
@@ -65,6 +68,11 @@ class Program
     when "jump" then throw :jump
     else raise NotImplementedError, step["op"]
     end
+  end
+
+  def atomic(step, &work)
+    models = MODELS.values_at(*step.fetch("dbs", MODELS.keys))
+    Everywhere.atomic(*models, separate_branches: step["separateBranches"], &work)
   end
 
   def attempt(steps, all)

@@ -156,27 +156,31 @@ def test_a_caught_error_fails_only_a_transaction_that_may_have_written(app):
         app.run(once(insert("stock", 1), error))
 
 
-def test_another_kind_of_database_commits_last(app, stage):
+def test_another_kind_of_database_takes_part_only_in_a_read_only_transaction(app):
     def in_h2(text):
         return step("query", db="h2", text=text)
 
     app.run(sql("h2", "CREATE TABLE notes (n int)"))
-    with fails("notes_n_key"):
-        app.run(
-            once(in_h2("SELECT n FROM FINAL TABLE (INSERT INTO notes VALUES (1))"), *both_now(1), insert("stock", 1))
-        )
-    with fails("would commit alone"):
-        app.run(once(insert("h2", 2), *both_now(2)))
-    assert app.run(once(in_h2("SELECT count(*) FROM notes"), *both_now(3))) == ["0"]
-    stage.expect([3], [3])
+    for write_there in insert("h2", 1), in_h2("SELECT n FROM FINAL TABLE (INSERT INTO notes VALUES (1))"):
+        with fails("would commit alone"):
+            app.run(once(write_there, *both_now(1)))
+    reads = (sql(db, "SELECT 1") for db in DATABASES if db not in IN_MYSQL)
+    assert app.run(step("read_only", in_h2("SELECT count(*) FROM notes"), *reads)) == ["0"]
 
 
-def test_a_write_after_a_change_of_the_routing_key_is_refused(app, stage):
-    first, read = step("shard", insert("shards", 1), db="fourth"), step("query", db="shards", text="SELECT 1")
-    with fails("changed its key"):
-        app.run(once(first, step("shard", insert("shards", 2), db="third")))
-    app.run(once(first, step("shard", read, db="third"), insert("shards", 2)))
-    stage.expect(fourth=[1, 2])
+def test_a_statement_after_a_change_of_the_routing_key_is_refused(app, stage):
+    read = step("query", db="shards", text="SELECT 1")
+    in_fourth = step("shard", read, db="fourth")
+    for steps in (in_fourth, insert("shards", 1)), (read, in_fourth), (in_fourth, step("shard", read, db="third")):
+        with fails("changed its key"):
+            app.run(once(*steps))
+    app.run(once(in_fourth, step("shard", insert("shards", 2), db="fourth")))
+    stage.expect(fourth=[2])
+
+
+def test_a_pool_whose_class_is_final_joins(app):
+    with fails("raised"):
+        app.run(once(insert("sealed", 1) | {"op": "stray"}, RAISE))
 
 
 @pytest.mark.postgres("stock")
@@ -208,10 +212,6 @@ def test_a_database_without_the_gateway_can_be_read_but_written_only_alone(app, 
 def test_an_independent_database_commits_alone(app, stage):
     app.run(caught(atomic(*both(1), insert("audit", 1), RAISE)), atomic(*both(2), insert("audit", 2)))
     stage.expect([2], [2], fourth=[1, 2])
-
-
-def test_a_forgotten_manager_is_named_at_the_start(app):
-    assert "'forgottenManager' covers only one database" in app.printed()
 
 
 def test_a_service_refuses_only_the_synchronizations_that_need_the_outcome(app, context):
@@ -338,10 +338,3 @@ def test_the_second_level_cache_gets_only_committed_rows(variant, stage, context
     assert stage.notes("stock") == [3]
     for db in DATABASES:
         stage.direct[db].execute("DELETE FROM notes")
-
-
-@with_jpa
-def test_a_filter_that_would_be_lost_is_refused(variant, stage):
-    with Driver(variant, stage, FILTER="1") as app, fails("the filter tenant"):
-        app.run(atomic(*both(1)))
-    stage.expect()

@@ -62,9 +62,10 @@ models = {db: new_model() for db in engines}
 
 
 @cache
-def set_up(timeout=None, name=None, waiting_rule=True):
+def set_up(timeout=None, name=None, waiting_rule=True, separate_branches=False):
     maker = new_maker(binds={models[db]: engines[db] for db in models})
     options = {"always_global": True} if os.environ.get("ALWAYS_GLOBAL") == "true" else {}
+    options |= {"separate_branches": True} if separate_branches else {}
     return maker, commit_together(maker, timeout=timeout, name=name, waiting_rule=waiting_rule, **options)
 
 
@@ -135,6 +136,9 @@ class Program:
                 wait(session.execute(text(step["text"]), bind_arguments={"bind": blocking(without_transactions)}))
             case "plain":
                 within(new_maker(engines[db]).begin(), lambda own: self.run(steps, {db: own}))
+            case "helper":
+                options = {"postgresql_readonly": True} if "readOnly" in step else {}
+                within(Session(), lambda own: self.helper(own, step, options))
             case "together":
                 self.together([native(self.step, each, sessions) for each in steps * step.get("n", 1)])
             case "write":
@@ -181,6 +185,11 @@ class Program:
             case unknown:
                 raise ValueError(f"unknown step {unknown}")
 
+    def helper(self, session, step, options):
+        wait(session.connection({"mapper": models[step["db"]]}, options))
+        self.run(step["steps"], in_both(session))
+        wait(session.commit())
+
     def together(self, tasks):
         if IS_ASYNC:
             results = wait(asyncio.gather(*(task() for task in tasks), return_exceptions=True))
@@ -208,7 +217,9 @@ class Program:
         event.listen(session, "after_commit", hook)
 
     def repeat(self, step, retries):
-        maker, _ = set_up(step.get("timeout"), step.get("name"), "withoutWaitingRule" not in step)
+        maker, _ = set_up(
+            step.get("timeout"), step.get("name"), "withoutWaitingRule" not in step, "separateBranches" in step
+        )
         span = trace.get_current_span(propagate.extract(step))
         try:
             with trace.use_span(span) if "traceparent" in step else nullcontext():

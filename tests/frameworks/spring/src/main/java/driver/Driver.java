@@ -7,6 +7,7 @@ import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.web.servlet.FilterRegistrationBean;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.support.GenericApplicationContext;
@@ -37,6 +38,9 @@ public class Driver {
             for (var fields : POOLS) {
                 beans.registerBean(fields[0], DataSource.class, () -> {
                     var pool = pool(fields[1]);
+                    if ("login".equals(Tenants.WAY) && fields[0].equals("stock")) {
+                        return new DriverManagerDataSource(pool.getJdbcUrl(), "me", "secret");
+                    }
                     pool.setMaximumPoolSize(Integer.parseInt(fields[2]));
                     // Tests of sizes must also hold behind a wrapper.
                     return fields[2].equals("3") ? new DelegatingDataSource(pool) : pool;
@@ -80,6 +84,18 @@ public class Driver {
         return shards;
     }
 
+    /** Its class is final, so Spring cannot subclass it. */
+    @Bean
+    DataSource sealed() {
+        return new Sealed(pool("fourth"));
+    }
+
+    static final class Sealed extends DelegatingDataSource {
+        Sealed(DataSource target) {
+            super(target);
+        }
+    }
+
     @Bean
     DataSource h2() {
         return new DriverManagerDataSource("jdbc:h2:mem:h2;DB_CLOSE_DELAY=-1");
@@ -98,6 +114,7 @@ public class Driver {
     }
 
     @Bean
+    @ConditionalOnProperty("forgotten")
     JdbcTransactionManager forgottenManager(HikariDataSource direct) {
         return new JdbcTransactionManager(direct);
     }

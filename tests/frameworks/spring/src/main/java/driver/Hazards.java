@@ -70,6 +70,21 @@ class Hazards {
                     Driver.SHARD.remove();
                 }
             }
+            case "tenant" -> {
+                Tenants.CURRENT.set(step.name());
+                try {
+                    inner.run();
+                } finally {
+                    Tenants.CURRENT.remove();
+                }
+            }
+            case "persist" -> {
+                var note = new Note();
+                note.n = step.n();
+                databases.entities(step.db()).persist(note);
+            }
+            case "list" -> databases.entities(step.db()).createQuery("FROM Note", Note.class).getResultList()
+                    .forEach(note -> notes.add(note.n.toString()));
             // Hibernate's generators of ids send their statements in this way.
             case "isolated" -> databases.entities(step.db()).unwrap(SessionImplementor.class).getTransactionCoordinator()
                     .createIsolationDelegate().delegateWork((executor, connection) -> {
@@ -159,7 +174,7 @@ class Hazards {
         });
     }
 
-    private static void execute(Connection connection, String sql) {
+    static void execute(Connection connection, String sql) {
         try (var statement = connection.createStatement()) {
             statement.execute(sql);
         } catch (SQLException error) {

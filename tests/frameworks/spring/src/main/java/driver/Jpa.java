@@ -4,7 +4,6 @@ import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
 import java.util.Map;
 import javax.sql.DataSource;
-import org.hibernate.Session;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Profile;
@@ -52,8 +51,8 @@ class Jpa {
         unit.setJpaPropertyMap(Map.of(
                 "hibernate.cache.use_second_level_cache", System.getenv("CACHE") != null,
                 "hibernate.cache.region_prefix", name));
-        if (System.getenv("FILTER") != null) {
-            unit.setEntityManagerInitializer(entities -> entities.unwrap(Session.class).enableFilter("tenant"));
+        if (name.equals("stock")) {
+            Tenants.configure(unit, pool);
         }
         return unit;
     }

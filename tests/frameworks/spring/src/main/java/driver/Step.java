@@ -12,9 +12,9 @@ import java.util.stream.Stream;
 @JsonInclude(JsonInclude.Include.NON_NULL)
 record Step(String op, List<Step> steps, String db, Integer n, String text, String url, Integer timeout, String name,
         Integer retries, String traceparent, String isolation, String key, String request, Boolean readOnly,
-        Boolean withoutWaitingRule) {
+        Boolean withoutWaitingRule, Boolean separateBranches) {
     boolean hasOptions() {
-        return Stream.of(timeout, name, retries, traceparent, isolation, key, readOnly, withoutWaitingRule)
-                .anyMatch(Objects::nonNull);
+        return Stream.of(timeout, name, retries, traceparent, isolation, key, readOnly, withoutWaitingRule,
+                separateBranches).anyMatch(Objects::nonNull);
     }
 }

@@ -81,6 +81,13 @@ class Steps {
         switch (step.op()) {
             case "atomic" -> atomic(step, inner, notes);
             case "transaction", "once" -> methods.required(inner);
+            case "helper" -> {
+                if (step.readOnly() == null) {
+                    methods.required(inner);
+                } else {
+                    methods.readOnly(inner);
+                }
+            }
             case "plain" -> databases.withOtherManager(step.db(), inner);
             case "together" -> together(step, notes);
             case "write" -> databases.write(step.db(), step.n());
@@ -135,6 +142,7 @@ class Steps {
         template = step.traceparent() == null ? template : template.withTraceparent(step.traceparent());
         template = step.readOnly() == null ? template : template.withReadOnly();
         template = step.withoutWaitingRule() == null ? template : template.withoutWaitingRule();
+        template = step.separateBranches() == null ? template : template.withSeparateBranches();
         return step.isolation() == null ? template : template.withIsolation(Isolation.SERIALIZABLE);
     }
 
