@@ -22,6 +22,8 @@ from pactum_django import Aborted, atomic, call, gateway
 from pactum_django.backend import current
 
 OURS = {"Authorization": "ours"}
+#: The database of a caller. The service has the other two.
+OWN = "third"
 
 
 @pytest.fixture(params=[[], ["default"], ["default", "stock"]])
@@ -57,7 +59,7 @@ def test_a_request_commits_in_all_databases_or_in_none(client):
 
 @pytest.mark.parametrize("query", ["", "bare"])
 @pytest.mark.parametrize("lock", ["select", "update"])
-@pytest.mark.parametrize("post", [requests.post, atomic(lambda url: call(requests.post, url, headers=OURS))])
+@pytest.mark.parametrize("post", [requests.post, atomic(OWN)(lambda url: call(requests.post, url, headers=OURS))])
 def test_the_lock_of_a_view_guards_another_database(service, lock, post, query):
     write("lock", "stock")
     urls = [f"{service}/number/{lock}{each}?{query}" for each in range(30 if IS_FULL else 6)]
@@ -97,10 +99,10 @@ def test_a_block_in_the_admin_commits_with_the_admins(client, without):
 
 @pytest.mark.parametrize("post", [requests.post, httpx.post])
 def test_a_service_commits_and_runs_its_hooks_with_its_caller(service, post):
-    with suppress(No), atomic():
+    with suppress(No), atomic(OWN):
         call(post, f"{service}/view/aborted/200", headers=OURS, timeout=60).raise_for_status()
         raise No
-    with atomic():
+    with atomic(separate_branches=True):
         write("caller")
         for status in (409, 200):
             assert call(post, f"{service}/view/{status}/{status}", headers=OURS, timeout=60).status_code == status
@@ -114,11 +116,11 @@ def test_a_second_call_needs_a_declaration(service):
         for path in paths:
             call(requests.post, f"{service}/view/{path}", headers=OURS)
 
-    with atomic():
+    with atomic(OWN):
         reserve("a/409", "b/200")
-    with pytest.raises(DatabaseError, match="separate_branches=True"), atomic():
+    with pytest.raises(DatabaseError, match="separate_branches=True"), atomic(OWN):
         reserve("c/200", "d/200")
-    with pytest.raises(DatabaseError, match="separate_branches=True"), atomic():
+    with pytest.raises(DatabaseError, match="separate_branches=True"), atomic(OWN):
         reserve("e/200")
         write("caller", "stock")
     with pytest.raises(DatabaseError, match="too late"), atomic("default", "stock"):
@@ -132,7 +134,7 @@ def test_a_second_call_needs_a_declaration(service):
 
 
 def test_an_inner_block_cannot_undo_a_service(service):
-    with pytest.raises(Aborted, match="called a service"), atomic(), suppress(No), transaction.atomic():
+    with pytest.raises(Aborted, match="called a service"), atomic(OWN), suppress(No), transaction.atomic():
         call(requests.post, f"{service}/view/one/200", headers=OURS)
         raise No
     assert rows() == set()
@@ -165,12 +167,12 @@ def test_only_a_conflict_in_a_service_is_repeated():
 
 def test_the_reason_of_a_service_is_passed_on(service, monkeypatch):
     monkeypatch.setattr("shop.urls.write", lambda *_: call(aborting("conflict")))
-    with pytest.raises(Aborted, match="conflict; its reason"), atomic():
+    with pytest.raises(Aborted, match="conflict; its reason"), atomic(OWN):
         call(requests.post, f"{service}/view/one/200", headers=OURS)
 
 
 def test_a_context_is_joined_or_refused(service):
-    with atomic():
+    with atomic(OWN):
         assert call(requests.post, f"{service}/view/stranger/200").status_code == 403
         assert call(requests.post, f"{service}/alone/outside/200", headers=OURS).status_code == 400
         assert call(requests.post, f"{service}/health", headers=OURS).status_code == 200

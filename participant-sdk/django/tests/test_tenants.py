@@ -186,7 +186,7 @@ def test_the_hook_of_a_called_service_runs_for_its_tenant(library):
         return response
 
     middleware = AtomicRequests(view)
-    with ThreadPoolExecutor(1) as service, atomic():
+    with ThreadPoolExecutor(1) as service, atomic(separate_branches=True):
         call(lambda headers: service.submit(serve, headers).result())
     done.result(60)
     assert_rows(b={"view", "hook"}, public=set())

@@ -84,8 +84,9 @@ function describe(?Throwable $error): string
 // Turn PHP's warnings into exceptions, as a full Laravel application does.
 set_error_handler(fn ($level, $message) => throw new ErrorException($message), E_WARNING);
 
-foreach (NAMES as $name) {
-    $capsule->addConnection(['url' => "pgsql://me:secret@127.0.0.1:$port/" . getenv(strtoupper($name))], $name);
+foreach (explode(' ', getenv('POOLS')) as $pool) {
+    [$name, $database] = explode(':', $pool);
+    $capsule->addConnection(['url' => "pgsql://me:secret@127.0.0.1:$port/$database"], $name);
 }
 $program = new Program($app['db']);
 $steps = json_decode(file_get_contents('php://input'));

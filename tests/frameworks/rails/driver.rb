@@ -13,8 +13,11 @@ end
 class OrderNote < Note; end
 class StockNote < Note; end
 
+POOLS = ENV.fetch("POOLS").split.map { _1.split(":") }
+
 MODELS = { "orders" => OrderNote, "stock" => StockNote }.each do |name, model|
-  model.establish_connection "postgres://me:secret@127.0.0.1:#{ENV["GATEWAY_PORT"]}/#{ENV[name.upcase]}?pool=8"
+  _, database, size = POOLS.assoc(name)
+  model.establish_connection "postgres://me:secret@127.0.0.1:#{ENV["GATEWAY_PORT"]}/#{database}?pool=#{size}"
   model.table_name = "notes"
 
   # Only the subclass `Hooked` has commit callbacks. The plain model must have none, because Pactum's helper refuses

@@ -25,6 +25,9 @@ _REMOTE = "7e407eca11"
 #: The form of a transaction's context. The gateway checks the rest.
 CONTEXT_TEXT = re.compile(r"\w{32}-\w{32}-\d{1,7}", re.ASCII)
 
+#: The code with which the gateway refuses a second branch in a database.
+SPLIT = "25002"
+
 #: Lets the root commit together with the decision, if its database has the log. It is then not prepared.
 WITHOUT_ORDER = "SET LOCAL pactum.commit_order = 'none'"
 

@@ -12,8 +12,8 @@ from django.utils.module_loading import import_string
 
 from . import origin
 from .blocks import block, member
-from .errors import AbortedByService
-from .gateway import CONTEXT_TEXT
+from .errors import AbortedByService, sqlstate
+from .gateway import CONTEXT_TEXT, SPLIT
 from .services import ABORTED, CONTEXT, ENLISTED, MUST_ABORT, USED
 from .shared import SharedTransaction
 from .waiting import program
@@ -72,6 +72,10 @@ class View:
         if branches.has_caller and isinstance(branches.failure, AbortedByService):
             self.enlisted = MUST_ABORT
             self.aborted = branches.failure.header
+        elif branches.has_caller and branches.failure and sqlstate(branches.failure) == SPLIT:
+            # Only the caller can mend this, so it gets the reason.
+            self.enlisted = MUST_ABORT
+            self.aborted = "failed; " + str(branches.failure).splitlines()[0]
         with self.stack:
             # Django REST framework turns exceptions into responses, and marks these.
             has_failed = getattr(response, "exception", None) is True
