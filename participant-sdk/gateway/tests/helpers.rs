@@ -68,6 +68,27 @@ async fn a_setting_for_the_session_outlasts_a_transaction_but_not_a_connection()
 }
 
 #[tokio::test]
+async fn a_name_is_found_in_each_spelling_and_in_a_list() {
+    let (_stand, mut a) = Stand::with_client("a").await;
+    let from_json = "SELECT set_config(key, value, true) FROM json_each_text";
+    a.exchange(&[parse("json", &format!("{from_json}($1)")), sync()]).await;
+    for messages in [
+        query("set local SHOP . Tenant = 1"),
+        query("set/* a */local -- b\n shop.tenant = 1"),
+        query(&format!(r#"{from_json}('{{"shop.tenant": 1}}')"#)),
+        [prepared("json", Some(r#"{"shop.tenant": 1, "shop.site": "plpgsql.example"}"#)), sync()].concat(),
+    ] {
+        a.run("BEGIN").await;
+        turn_to(&mut a, "t1").await;
+        a.exchange(&[messages]).await;
+        assert_eq!(a.run(TENANT).await, "=1");
+        turn_to(&mut a, "").await;
+        assert_eq!(a.run(TENANT).await, "=");
+        a.run("ROLLBACK").await;
+    }
+}
+
+#[tokio::test]
 async fn a_value_in_a_text_is_no_setting() {
     let (_stand, mut a) = Stand::with_client("a").await;
     a.run("BEGIN").await;

@@ -13,7 +13,7 @@ use super::wire::Reader;
 
 /// Matches a local setting. Its name is group 1 or 2, or the parameter in group 3. Without a group, the name is computed.
 /// PostgreSQL runs this pattern and the next one too, on the sources of functions.
-pub(crate) const LOCAL: &str = r#"set\s+local\s+(time\s+zone|session\s+authorization|[^\s=;']+)|set_config"?\s*\(\s*(?:(?:e?'+([^']+)'+|\$(\d+))\s*(?:::[\w ]+)?,)?"#;
+pub(crate) const LOCAL: &str = r#"set(?:\s|/\*[^*]*\*/|--[^\n]*\n)+local(?:\s|/\*[^*]*\*/|--[^\n]*\n)+(time\s+zone|session\s+authorization|[^\s=;'.]+(?:\s*\.\s*[^\s=;'.]+)*)|set_config"?\s*\(\s*(?:(?:e?'+([^']+)'+|\$(\d+))\s*(?:::[\w ]+)?,)?"#;
 
 /// Matches a call of `set_config` for the whole session. Group 1 is its name, if that is a literal.
 pub(crate) const SESSION_CALL: &str =
@@ -21,15 +21,20 @@ pub(crate) const SESSION_CALL: &str =
 
 const SESSION_STATEMENT: &str = r"(?:^|;|\*/)\s*(?:re)?set\s+(?:session\s+)??(time\s+zone|session\s+authorization|[^\s=;']+)(\s+[^\s=;']+)?";
 
+/// What looks like the name of a custom setting.
+const CUSTOM_NAME: &str = r"[a-z_]\w{0,62}(?:\.[a-z_]\w{0,62}){1,5}";
+const CUSTOM_NAMES_MAX: usize = 100;
+
 const SESSION_LOCK: &str = r"pg_(?:try_)?advisory_lock";
 
 /// How a text begins that names the helper of the following statements.
 const ANNOUNCEMENT: &[u8] = b"/*pactum_helper=";
 
 static PATTERNS: LazyLock<Patterns> = LazyLock::new(|| {
-    let [any, local, session_call, session_statement, session_lock] =
-        ["set_config|advisory_lock", LOCAL, SESSION_CALL, SESSION_STATEMENT, SESSION_LOCK].map(compile);
-    Patterns { any, local, session_call, session_statement, session_lock }
+    let [any, local, session_call, session_statement, session_lock, custom_name] =
+        ["set_config|advisory_lock", LOCAL, SESSION_CALL, SESSION_STATEMENT, SESSION_LOCK, CUSTOM_NAME]
+            .map(compile);
+    Patterns { any, local, session_call, session_statement, session_lock, custom_name }
 });
 
 struct Patterns {
@@ -38,6 +43,7 @@ struct Patterns {
     session_call: Regex,
     session_statement: Regex,
     session_lock: Regex,
+    custom_name: Regex,
 }
 
 #[expect(clippy::expect_used, reason = "the patterns are constants")]
@@ -78,6 +84,7 @@ impl SettingNames {
 
     fn add(&mut self, written: Option<&[u8]>) {
         let written = String::from_utf8_lossy(written.unwrap_or_default()).to_lowercase().replace('"', "");
+        let written = written.split('.').map(str::trim).collect::<Vec<_>>().join(".");
         let name = match written.split_whitespace().next().unwrap_or_default() {
             "time" => "timezone",
             "session" => "session_authorization",
@@ -126,13 +133,26 @@ impl Effects {
                 effects.local.add(written.or_else(|| parameter(values?, found.get(3)?.as_bytes())));
             }
         }
+        // Computed names often come from a list or a JSON object in the statement.
+        if effects.local.has_computed {
+            let sources = values.and_then(parameters).into_iter().flatten().flatten().chain([text]);
+            for name in
+                sources.flat_map(|source| PATTERNS.custom_name.find_iter(source)).take(CUSTOM_NAMES_MAX)
+            {
+                effects.local.add(Some(name.as_bytes()));
+            }
+        }
         effects
     }
 }
 
-fn parameter<'a>(mut bind: Reader<'a>, number: &[u8]) -> Option<&'a [u8]> {
+fn parameters(mut bind: Reader<'_>) -> Option<impl Iterator<Item = Option<&[u8]>>> {
     let formats = bind.count()?;
     bind.bytes(usize::from(formats) * 2)?;
+    Some((0..bind.count()?).map_while(move |_| bind.value()))
+}
+
+fn parameter<'a>(bind: Reader<'a>, number: &[u8]) -> Option<&'a [u8]> {
     let place = str::from_utf8(number).ok()?.parse::<usize>().ok()?.checked_sub(1)?;
-    (0..bind.count()?).map_while(|_| bind.value()).nth(place)?
+    parameters(bind)?.nth(place)?
 }

@@ -25,9 +25,9 @@ const SETTERS: &str = answer!(
      regexp_matches(regexp_replace(source, $2::text, '', 'gi'), $1::text, 'gi') AS found"
 );
 
-/// If a name is computed, the gateway keeps the settings that decide which rows a statement reaches.
+/// If a name is computed, the gateway keeps the usual settings, and those that the database's code reads.
 const READERS: &str = answer!(
-    "concat_ws(',', 'role,search_path', string_agg(DISTINCT found[1], ','))",
+    "concat_ws(',', 'role,search_path,timezone,statement_timeout,lock_timeout', string_agg(DISTINCT found[1], ','))",
     "(SELECT coalesce(pg_get_function_sqlbody(oid), prosrc) FROM pg_catalog.pg_proc WHERE oid >= 16384 \
        UNION ALL SELECT concat(pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid)) FROM pg_catalog.pg_policy \
        UNION ALL SELECT pg_get_expr(adbin, adrelid) FROM pg_catalog.pg_attrdef \

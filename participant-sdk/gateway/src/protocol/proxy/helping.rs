@@ -20,7 +20,9 @@ impl Proxy {
         if self.flow.is_deaf() {
             return None;
         }
-        self.settings.has_session_lock |= self.block.managed.is_some() && takes_session_lock(text);
+        // A function may have taken a lock too. That matters after a failure, which keeps the application from freeing it.
+        self.settings.has_session_lock |=
+            self.block.managed.is_some() && (self.block.status == Status::Failed || takes_session_lock(text));
         if let Some(helper) = announced(text) {
             self.block.helpers.announce(helper);
         }
