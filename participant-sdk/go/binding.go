@@ -25,7 +25,7 @@ func (bound binding) route(ctx context.Context) (*block, error) {
 	current := blockOf(ctx)
 	switch {
 	case bound.plain != nil && current != nil && current.transaction.mayBypass:
-		s, err := current.start(ctx, fixture{bound.plain}, nil)
+		s, err := current.start(ctx, fixture{bound.plain}, "", nil)
 		return nil, s.end(err)
 	case current != nil && (bound.plain != nil || bound.block != nil && bound.block.transaction != current.transaction):
 		return nil, current.transaction.lockAndFail(errForeignTx)

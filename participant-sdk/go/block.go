@@ -17,8 +17,12 @@ type block struct {
 	isReadOnly  bool   // Whether it is read-only in a transaction that may write.
 	failure     error
 	hasEnded    bool
+	ended       chan struct{} // Only a nested block has it.
 	hasEnlisted bool
 	unfinished  int // How many statements, calls and nested blocks are still running in this block.
+
+	// hasChangedSession says that it has changed a setting of a Conn that was in use before the block.
+	hasChangedSession bool
 
 	// A step is a statement, a call to a service, or a call of AfterCommit. steps counts the steps of this block and
 	// its nested blocks. stepsBefore is the number of steps that the transaction had when this block began. If the
@@ -49,6 +53,7 @@ func (b *block) nest(mode sql.TxOptions, isSavepoint bool, on *session) (*block,
 	b.unfinished++
 	name := t.newName("t")
 	inner := &block{transaction: t, parent: b, savepoint: "pactum_" + name, stepsBefore: t.outermost.steps}
+	inner.ended = make(chan struct{})
 	inner.isReadOnly = b.isReadOnly || mode.ReadOnly && !t.mode.ReadOnly
 	if inner.helper = on.helperIn(b); !isSavepoint {
 		inner.helper = innerHelper(inner.helper, name)
@@ -118,6 +123,7 @@ func (b *block) end(err error) error {
 		return t.commit(ctx)
 	}
 
+	close(b.ended)
 	b.parent.unfinished--
 	b.parent.hasEnlisted = b.parent.hasEnlisted || b.hasEnlisted
 	if err == nil && slices.ContainsFunc(t.branches, b.hasFailedIn) {
@@ -149,6 +155,10 @@ func (b *block) rollBack(ctx context.Context) {
 	t := b.transaction
 	if b.hasEnlisted {
 		t.fail(errCallUndone)
+		return
+	}
+	if b.hasChangedSession {
+		t.fail(errSettingUndone)
 		return
 	}
 	// Other code has worked in the transaction since this block's savepoint. That work may belong to this block, or to

@@ -33,6 +33,8 @@ var (
 	errForeignTx       = errors.New("the block used a Tx that began outside of it: begin the Tx in the block")
 	errForeignConn     = errors.New("the block used a Conn whose session lies outside of it: take the Conn in the block")
 	errReadOnlyInMySQL = errors.New("MySQL cannot make a part of a transaction read-only: remove that option from the helper")
+	errExposed         = errors.New("a Tx has given out its Conn, and so needs its database to itself: end that Tx first")
+	errSettingUndone   = errors.New("a nested block has changed a setting of an older Conn, so it cannot roll back")
 	errMixed           = errors.New("one pool leads to a gateway and another does not, so they cannot commit together")
 	errUnfinished      = errors.New("a block ended before its statements, rows, calls or inner transactions did")
 	errBranchEnded     = errors.New("a connection was lost, or its transaction was ended by hand")

@@ -82,7 +82,7 @@ func (k Key) store(ctx context.Context, p pool, result any) error {
 }
 
 func queryText(ctx context.Context, p pool, query string, args ...any) (string, error) {
-	s, err := blockOf(ctx).start(ctx, p, nil)
+	s, err := blockOf(ctx).start(ctx, p, "", nil)
 	if err != nil {
 		return "", err
 	}

@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"regexp"
+	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -17,6 +20,8 @@ type pgxRouter struct {
 	outside pgxTarget
 }
 
+var localSetting = regexp.MustCompile(`(?i)\bset\s+local\b|\bset_config\b`)
+
 type pgxTarget interface {
 	Begin(context.Context) (pgx.Tx, error)
 	Exec(context.Context, string, ...any) (pgconn.CommandTag, error)
@@ -26,12 +31,17 @@ type pgxTarget interface {
 	CopyFrom(context.Context, pgx.Identifier, []string, pgx.CopyFromSource) (int64, error)
 }
 
-func (r *pgxRouter) start(ctx context.Context) (context.Context, pgxTarget, *statement, error) {
+func (r *pgxRouter) start(ctx context.Context, queries ...string) (context.Context, pgxTarget, *statement, error) {
 	b, err := r.route(ctx)
 	if b == nil {
 		return ctx, r.outside, nil, err
 	}
-	s, err := b.start(ctx, r.pool, nil)
+	// Without Pactum, a batch on the pool is a transaction, with which its local settings end.
+	var on *session
+	if len(queries) > 1 && r.block == nil && slices.ContainsFunc(queries, localSetting.MatchString) {
+		on = b.newSession("t")
+	}
+	s, err := b.start(ctx, r.pool, strings.Join(queries, ";"), on)
 	if err != nil {
 		return ctx, nil, nil, err
 	}
@@ -40,7 +50,7 @@ func (r *pgxRouter) start(ctx context.Context) (context.Context, pgxTarget, *sta
 
 // Exec runs a statement.
 func (r *pgxRouter) Exec(ctx context.Context, query string, args ...any) (pgconn.CommandTag, error) {
-	ctx, target, s, err := r.start(ctx)
+	ctx, target, s, err := r.start(ctx, query)
 	if err != nil {
 		return pgconn.CommandTag{}, err
 	}
@@ -51,7 +61,7 @@ func (r *pgxRouter) Exec(ctx context.Context, query string, args ...any) (pgconn
 // Query runs a query. Inside a transaction, the next statement in this database waits until the rows are read or
 // closed.
 func (r *pgxRouter) Query(ctx context.Context, query string, args ...any) (pgx.Rows, error) {
-	ctx, target, s, err := r.start(ctx)
+	ctx, target, s, err := r.start(ctx, query)
 	if err != nil {
 		return refusedRows{err: err}, err
 	}
@@ -65,7 +75,7 @@ func (r *pgxRouter) Query(ctx context.Context, query string, args ...any) (pgx.R
 // QueryRow runs a query. Inside a transaction, the next statement in this database waits until Scan is called on the
 // row.
 func (r *pgxRouter) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
-	ctx, target, s, err := r.start(ctx)
+	ctx, target, s, err := r.start(ctx, query)
 	if err != nil {
 		return refusedRows{err: err}
 	}
@@ -75,7 +85,11 @@ func (r *pgxRouter) QueryRow(ctx context.Context, query string, args ...any) pgx
 // SendBatch sends a batch. Inside a transaction, the next statement in this database waits until the batch's results
 // are closed.
 func (r *pgxRouter) SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchResults {
-	ctx, target, s, err := r.start(ctx)
+	var queries []string
+	for _, queued := range batch.QueuedQueries {
+		queries = append(queries, queued.SQL)
+	}
+	ctx, target, s, err := r.start(ctx, queries...)
 	if err != nil {
 		return refusedBatch{err: err}
 	}
@@ -184,13 +198,15 @@ func (tx *pgxTx) Conn() *pgx.Conn {
 
 	t := tx.block.transaction
 	t.mu.Lock()
-	tx.branch.isExposed = true
+	if holder := tx.branch.exposedBy; holder == nil || holder.hasEnded {
+		tx.branch.exposedBy = tx.block
+	}
 	hasOwnRows := tx.branch.running != nil && tx.branch.running.block == tx.block
 	t.mu.Unlock()
 
 	// Set the savepoint and catch up, as for a statement. After an error the block cannot commit, and reports why.
 	if !hasOwnRows {
-		s, err := tx.block.start(t.ctx, tx.pool, nil)
+		s, err := tx.block.start(t.ctx, tx.pool, "", nil)
 		s.end(err)
 	}
 	return tx.branch.conn.(pgxConnection).conn

@@ -1,10 +1,13 @@
 package pactum
 
-import "regexp"
+import (
+	"regexp"
+	"slices"
+)
 
 // sessionStatement matches a text that may leave a setting or a lock in its session.
 var sessionStatement = regexp.MustCompile(
-	`(?i)(?:^|;|\*/)\s*(?:use\s|set\s+(local\b|transaction\b|constraints\b)?)|set_config[^;]*\bfalse\b|(?:advisory|get)_lock`)
+	`(?i)(?:^|;|\*/)\s*(?:use\s|(?:re)?set\s+(local\b|transaction\b|constraints\b)?)|set_config[^;]*\bfalse\b|(?:advisory|get)_lock`)
 
 // session is a Conn of a handle, from its first statement in a block that has left something in the session. Without
 // Pactum it would have a connection of its own, so the block's other statements must not see its settings.
@@ -14,17 +17,18 @@ type session struct {
 	outer, helper string
 }
 
-// sessionFor returns a new session if the query needs one, and otherwise nil.
-func (b *block) sessionFor(query string) *session {
-	for _, found := range sessionStatement.FindAllStringSubmatch(query, -1) {
-		if found[1] == "" {
-			t := b.transaction
-			t.mu.Lock()
-			defer t.mu.Unlock()
-			return &session{block: b, outer: b.helper, helper: innerHelper(b.helper, t.newName("c"))}
-		}
-	}
-	return nil
+func leavesSomethingInSession(query string) bool {
+	return slices.ContainsFunc(sessionStatement.FindAllStringSubmatch(query, -1), func(found []string) bool {
+		return found[1] == ""
+	})
+}
+
+// newSession returns a session whose helper is of the given kind: see newName.
+func (b *block) newSession(kind string) *session {
+	t := b.transaction
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return &session{block: b, outer: b.helper, helper: innerHelper(b.helper, t.newName(kind))}
 }
 
 // helperIn returns the helper for a statement of this block. The session may be nil.

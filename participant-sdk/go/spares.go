@@ -71,11 +71,19 @@ func (p laterPool) acquire(ctx context.Context) (connection, error) {
 			return conn, err
 		}
 	}
-	if conn, err := p.spare().acquire(ctx); err == nil {
-		return conn, nil
+	// If no spare can be opened, the server may have room only for the connections of the pool, or it may be restarting.
+	for spare, pause := p.spare(), time.Second; ; pause *= 2 {
+		if conn, err := spare.acquire(ctx); err == nil {
+			return conn, nil
+		}
+		waiting, stop := context.WithTimeout(ctx, pause)
+		conn, err := p.pool.acquire(waiting)
+		isFinal := err == nil || waiting.Err() == nil || ctx.Err() != nil
+		stop()
+		if isFinal {
+			return conn, err
+		}
 	}
-	// The server may have room only for the connections of the pool.
-	return p.pool.acquire(ctx)
 }
 
 // stopInCircle ends the wait once the transaction needs a spare connection.

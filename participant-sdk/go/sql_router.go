@@ -83,12 +83,12 @@ func (r *sqlRouter) send(
 	// The settings of a Tx are those of its block.
 	var on *session
 	if r.block == nil {
-		if r.session == nil {
-			r.session = b.sessionFor(query)
+		if r.session == nil && leavesSomethingInSession(query) {
+			r.session = b.newSession("c")
 		}
 		on = r.session
 	}
-	s, err := b.start(ctx, r.pool, on)
+	s, err := b.start(ctx, r.pool, query, on)
 	if err != nil {
 		return nil, err
 	}

@@ -2,7 +2,6 @@ package pactum
 
 import (
 	"context"
-	"fmt"
 	"slices"
 )
 
@@ -13,8 +12,9 @@ type branch struct {
 	running     *statement
 	isAtGateway bool // Only tests have other branches: see [WithoutGateway].
 	needsTurn   bool
-	hadError    bool // Whether PostgreSQL has refused one of its statements.
-	isExposed   bool // Whether the application has the driver's connection, on which it can take locks unseen.
+	hadError    bool   // Whether PostgreSQL has refused one of its statements.
+	exposedBy   *block // The last Tx that gave out the driver's connection, on which the application can work unseen.
+	lockers     []locker
 	savepoints  []*block
 	helper      string // The helper whose settings the connection has.
 
@@ -47,7 +47,7 @@ func (b *block) connect(ctx context.Context, p pool) (*branch, error) {
 // start reserves the transaction's connection to the pool's database for one statement of the application. If the
 // transaction has not used that database yet, start first opens a connection and a local transaction there.
 // The statement may belong to the session of a Conn.
-func (b *block) start(ctx context.Context, p pool, on *session) (*statement, error) {
+func (b *block) start(ctx context.Context, p pool, query string, on *session) (*statement, error) {
 	t := b.transaction
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -63,7 +63,7 @@ func (b *block) start(ctx context.Context, p pool, on *session) (*statement, err
 	b.unfinished++
 	s := &statement{block: b, branch: br, ended: make(chan struct{})}
 	s.ctx, s.cancel = t.bounded(ctx)
-	if err := s.prepare(on); err != nil {
+	if err := s.prepare(query, on); err != nil {
 		s.cancel()
 		return nil, t.fail(err)
 	}
@@ -72,22 +72,22 @@ func (b *block) start(ctx context.Context, p pool, on *session) (*statement, err
 	return s, nil
 }
 
-func (s *statement) prepare(on *session) error {
+func (s *statement) prepare(query string, on *session) error {
 	t, br := s.block.transaction, s.branch
+	if err := s.waitForLockers(query); err != nil {
+		return err
+	}
 	for br.running != nil {
-		ended := br.running.ended
-		t.mu.Unlock()
-		select {
-		case <-ended:
-		case <-s.ctx.Done():
-		}
-		t.mu.Lock()
-
-		if err := s.block.refusal(); err != nil {
+		if err := s.waitFor(br.running.ended, "an earlier statement in this database runs, or has open rows"); err != nil {
 			return err
 		}
-		if err := s.ctx.Err(); err != nil {
-			return fmt.Errorf("an earlier statement in this database runs, or has open rows: %w", err)
+	}
+	if br.exposedBy != nil && !br.exposedBy.hasEnded && !s.block.isWithin(br.exposedBy) {
+		return errExposed
+	}
+	if on != nil && leavesSomethingInSession(query) {
+		for b := s.block; b != nil && !on.block.isWithin(b); b = b.parent {
+			b.hasChangedSession = true
 		}
 	}
 
@@ -99,7 +99,7 @@ func (s *statement) prepare(on *session) error {
 	// after work in another database or service (needsTurn). Also call it while another database has open rows, since
 	// reading them can take new locks.
 	othersRun := slices.ContainsFunc(t.branches, func(other *branch) bool {
-		return other.running != nil || other != br && other.isExposed
+		return other.running != nil || other != br && other.exposedBy != nil
 	})
 	if (br.needsTurn || othersRun) && br.isAtGateway {
 		if _, err := br.conn.text(s.ctx, "SELECT pactum.turn()"); err != nil {

@@ -139,6 +139,33 @@ def test_helpers_at_the_same_time_keep_their_tenants(app, stage):
     assert_same(app, stage, [11, 22, 33, 101, 202, 303], together(*helpers))
 
 
+@in_blocks
+def test_the_locks_of_helpers_keep_them_apart(app, stage):
+    read = "SELECT set_config('shop.tenant', (SELECT count(*) FROM notes)::text, true)"
+    work = sql(DB, "SELECT FROM locks FOR UPDATE"), sql(DB, read), sql(DB, "SELECT pg_sleep(0.02)"), observe(1)
+    assert_same(app, stage, [1, 2, 3], together(helper(DB, *work), n=3))
+
+
+@in_blocks
+def test_helpers_at_the_same_time_keep_a_tenant_of_the_session(app, stage):
+    def for_tenant(n):
+        work = sql(DB, "SELECT pg_sleep(0.02)"), observe(10 * n)
+        return helper(DB, sql(DB, f"SET shop.tenant = {n}"), *work, sql(DB, "RESET shop.tenant"))
+
+    assert_same(app, stage, [11, 22], together(for_tenant(1), for_tenant(2)))
+
+
+@pytest.mark.only("node")
+def test_a_text_with_several_statements_is_a_helper(app, stage):
+    assert_same(app, stage, [11, 20], sql(DB, f"{become(1)['text']}; {observe(10)['text']}"), observe(20))
+
+
+@pytest.mark.only("go", "node:drizzle")
+def test_a_helper_that_another_one_opens_on_the_pool_has_its_own_settings(app, stage):
+    inner = nested("on_pool", observe(20), helper(DB, observe(30)))
+    assert_same(app, stage, [11, 20, 30], helper(DB, become(1), inner, observe(10)))
+
+
 @overlapping
 def test_the_pool_is_no_part_of_an_open_helper(app, stage):
     beside = nested("on_pool", observe(20)), nested("on_pool", observe(30))
@@ -161,9 +188,19 @@ def test_connections_at_the_same_time_keep_their_tenants(app, stage):
     assert_same(app, stage, [11, 22, 30, 100, 200], together(for_tenant(1), for_tenant(2)), observe(30))
 
 
+@with_connections
+def test_no_rollback_brings_the_tenant_of_a_connection_back(app, stage):
+    failing = caught(atomic(sql(DB, "RESET shop.tenant"), RAISE))
+    with fails("has changed a setting"):
+        app.run(once(nested("connection", sql(DB, "SET shop.tenant = 1"), failing), observe(10)))
+    expect(app, stage, [])
+
+
 @pytest.mark.packages
-def test_a_session_lock_does_not_stay_in_the_pool(app, stage):
-    lock, unlock = (sql(DB, f"SELECT pg_advisory_{verb}(7)") for verb in ("lock", "unlock"))
+@pytest.mark.parametrize("function", ["pg_advisory_lock", "hold"])
+def test_a_session_lock_does_not_stay_in_the_pool(app, stage, function):
+    stage.direct[DB].execute("CREATE OR REPLACE FUNCTION hold(key int) RETURNS text RETURN pg_advisory_lock(key)::text")
+    lock, unlock = (sql(DB, f"SELECT {name}(7)") for name in (function, "pg_advisory_unlock"))
     work = lock, caught(insert(DB, -1)), caught(unlock)
     if app.name in ("go:gorm", "go:sql") or app.client == "node":
         work = [nested("connection", *work)]

@@ -7,12 +7,10 @@ import { controlOf, LibraryTransaction } from "./library-transaction";
 import { innerHelper } from "./savepoints";
 import { currentBlock, scopes } from "./scope";
 import { shareClass } from "./shared";
+import { isImplicitTransaction, setsForSession } from "./statements";
 
 type Callback = (error: unknown, result?: QueryResult) => void;
 type Statement = string | (QueryConfig & { callback?: Callback; submit?: unknown });
-
-/** A text that may make a setting for the whole session. */
-const SESSION_SETTING = /(^|;|\*\/)\s*set\s+(?!\s|local\b|transaction\b|constraints\b)|set_config[^;]{0,500}\bfalse\b/i;
 
 /**
  * The stand-in for a connection that the application gets inside a block (a call of `transaction` or `join`). A real
@@ -86,14 +84,21 @@ export class BlockClient extends EventEmitter {
     } else if (nested) {
       return nested.query(block, config, values);
     } else {
-      if (this.#isHeld && !this.#session && SESSION_SETTING.test(config.text)) {
-        const outer = block.helper;
-        this.#session = { block, outer, helper: innerHelper(outer, block.transaction.newName("c")) };
-        block.transaction.dirtyClients.add(this);
-      }
-      return block.query(this.source, config, values, this.#session?.helper);
+      return block.query(this.source, config, values, this.#helperOf(config.text, block));
     }
     return emptyResult(command);
+  }
+
+  /** Returns the helper for a statement outside of a library's transaction. Without one, it belongs to the block. */
+  #helperOf(text: string, block: Block): string | undefined {
+    const { transaction, helper: outer } = block;
+    if (this.#isHeld && setsForSession(text)) {
+      this.#session ??= { block, outer, helper: innerHelper(outer, transaction.newName("c")) };
+      transaction.dirtyClients.add(this);
+      block.forbidRollback("it has changed a setting of a connection that was in use before", this.#session.block);
+    }
+    const helper = this.#session?.helper;
+    return isImplicitTransaction(text) ? innerHelper(helper ?? outer, transaction.newName("t")) : helper;
   }
 
   /**

@@ -1,12 +1,13 @@
 // A block is one call of transaction() or join(). This file tracks whether it is still open, and manages the savepoints of
 // nested blocks.
 
+import { AsyncResource } from "node:async_hooks";
 import type { QueryConfig, QueryResult } from "pg";
 import type { Connection, Database } from "./database";
 import { waitUntil } from "./deadline";
 import { TransactionAborted, UsageError } from "./errors";
 import { innerHelper, type Level } from "./savepoints";
-import { runIn, type Work } from "./scope";
+import { outside, runIn, type Work } from "./scope";
 import { ISOLATION_LEVELS, type Isolation, type Transaction } from "./transaction";
 
 export interface NestOptions {
@@ -29,7 +30,9 @@ export class Block implements Level {
   helper: string;
   /** The blocks from the outermost one to this one. */
   readonly path: Block[];
-  readonly hooks: Work<unknown>[] = [];
+  readonly hooks: (() => Promise<unknown>)[] = [];
+  /** For each database, the end of the libraries' transactions that have taken or asked for locks there. */
+  readonly lockers = new Map<Database, Promise<unknown>>();
   /** Why this block cannot succeed. Unlike after a failure of the transaction, an outer block can still commit. */
   failure: Error | undefined;
 
@@ -141,7 +144,12 @@ export class Block implements Level {
     }
     this.transaction.steps++;
     this.transaction.enlisted.push(branches);
-    for (const block of this.path) block.#irreversible = "it has called a service";
+    this.forbidRollback("it has called a service");
+  }
+
+  /** Makes the transaction abort if this block or one around it rolls back. That spares `outer` and those around that. */
+  forbidRollback(reason: string, outer?: Block): void {
+    for (const block of this.path) if (!outer?.path.includes(block)) block.#irreversible = reason;
   }
 
   /** Lets a function run after the transaction has committed. */
@@ -151,7 +159,8 @@ export class Block implements Level {
       throw this.transaction.doom(new UsageError(problem));
     }
     this.check();
-    this.hooks.push(hook);
+    // The hook keeps the application's own async scopes, which may name a tenant.
+    this.hooks.push(AsyncResource.bind(() => outside(hook)));
   }
 
   checkIsolation(isolation: Isolation | undefined): void {

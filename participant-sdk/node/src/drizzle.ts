@@ -1,3 +1,4 @@
+import type { Block } from "./block";
 import { databaseOf } from "./database";
 import { overlay } from "./overlay";
 import { currentBlock, runIn } from "./scope";
@@ -25,16 +26,19 @@ export function wrapDrizzle<D extends Drizzle>(db: D): D {
   return withNestedBlocks(db, false);
 }
 
-/** `isSavepoint` says that `db` is a transaction, whose own transactions are savepoints without Pactum too. */
-function withNestedBlocks<D extends Drizzle>(db: D, isSavepoint: boolean): D {
+/**
+ * The nested blocks have no settings of their own, since Drizzle's connection keeps those. If `db` is itself a transaction,
+ * their savepoints replace Drizzle's.
+ */
+function withNestedBlocks<D extends Drizzle>(db: D, isTransaction: boolean): D {
   const transaction: Drizzle["transaction"] = async (work, config) => {
     const outer = currentBlock();
     if (outer) {
-      const options = { isolation: config?.isolationLevel, readOnly: config?.accessMode === "read only", isSavepoint };
-      return outer.nest((block) => {
+      const run = (block: Block) => {
         const unmuted = (tx: Drizzle) => runIn({ block }, () => work(withNestedBlocks(tx, true)));
-        return runIn({ block, isMuted: true }, () => db.transaction(unmuted));
-      }, options);
+        return runIn({ block, isMuted: isTransaction }, () => db.transaction(unmuted, config));
+      };
+      return outer.nest(run, { isSavepoint: true });
     }
 
     let isOpen = true;

@@ -5,8 +5,10 @@
 import type { QueryConfig, QueryResult } from "pg";
 import type { Block } from "./block";
 import type { Connection, Database } from "./database";
+import { waitUntil } from "./deadline";
 import { TransactionAborted } from "./errors";
 import { innerHelper, type Level } from "./savepoints";
+import { setsForSession, takesLock } from "./statements";
 import { ISOLATION_LEVELS, type Isolation } from "./transaction";
 
 const MODES = `( isolation level (${ISOLATION_LEVELS.join("|")})| read (only|write)|( not)? deferrable)*`;
@@ -57,6 +59,7 @@ export class LibraryTransaction implements Level {
   /** It is set with the first statement, so that BEGIN does not wait for the pool. */
   #branch: Connection | undefined;
   #hasStatements = false;
+  #turn: Promise<unknown> | undefined;
   /** What the transaction's count of steps is while nobody else has worked. */
   #steps: number;
 
@@ -85,8 +88,26 @@ export class LibraryTransaction implements Level {
     else await this.query(this.#block, { text: `SET TRANSACTION READ ${readOnly ? "ONLY" : "WRITE"}` });
   }
 
-  query(block: Block, statement: QueryConfig, values?: unknown[]): Promise<QueryResult> {
+  /**
+   * On one connection, no lock keeps two transactions apart, and they have the same settings for the session. So those
+   * that need either take turns.
+   */
+  #waitForOthers(): Promise<unknown> {
+    const { lockers, transaction } = this.#block;
+    const earlier = lockers.get(this.#database) ?? Promise.resolve();
+    lockers.set(this.#database, Promise.all([earlier, this.#ended.promise]));
+    const subject =
+      "another transaction with locks in this block: if one is inside the other, give it a nested transaction()";
+    const startOver = () => {
+      if (!this.#branch) this.#steps = transaction.steps;
+    };
+    return waitUntil(transaction.deadline, subject, earlier).then(startOver, (error) => transaction.doom(error));
+  }
+
+  async query(block: Block, statement: QueryConfig, values?: unknown[]): Promise<QueryResult> {
     this.#hasStatements = true;
+    if (takesLock(statement.text) || setsForSession(statement.text)) this.#turn ??= this.#waitForOthers();
+    if (this.#turn) await this.#turn;
     const send = async (branch: Connection) => {
       this.#branch = branch;
       this.#steps++;
@@ -122,7 +143,8 @@ export class LibraryTransaction implements Level {
     this.#ended.resolve();
   }
 
-  #inTurn(step: () => Promise<void>): Promise<void> {
+  async #inTurn(step: () => Promise<void>): Promise<void> {
+    if (this.#turn) await this.#turn;
     return this.#block.track(() => this.#block.transaction.enqueue(step));
   }
 

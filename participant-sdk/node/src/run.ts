@@ -3,7 +3,7 @@ import { Block } from "./block";
 import { isConflict, UsageError } from "./errors";
 import { type IdempotencyKey, runOnce } from "./idempotency";
 import { watchLibraries } from "./libraries";
-import { currentBlock, outside, type Work } from "./scope";
+import { currentBlock, type Work } from "./scope";
 import { activeTraceparent } from "./trace";
 import { Transaction, type TransactionOptions } from "./transaction";
 
@@ -50,7 +50,7 @@ export async function transaction<T>(work: Work<T>, options: BlockOptions = {}):
 
     await transaction.close();
     for (const hook of block.hooks) {
-      await outside(hook).catch((error) => console.error("pactum: a hook has failed after the commit:", error));
+      await hook().catch((error) => console.error("pactum: a hook has failed after the commit:", error));
     }
     return result;
   }

@@ -11,8 +11,8 @@ export type Work<T> = () => T | PromiseLike<T>;
 interface Scope {
   block?: Block;
   /**
-   * Set while Drizzle begins or ends a transaction that we run as a nested block. The framework's own BEGIN,
-   * COMMIT or ROLLBACK is then not sent.
+   * Set while Drizzle begins or ends a savepoint that we run as a nested block. Its own statements for that are then
+   * not sent.
    */
   isMuted?: boolean;
   /** Set inside a transaction that Drizzle has begun outside of any block. Returns whether it is still open. */

@@ -1,12 +1,14 @@
 // A transaction waits in the application's pools. It gets a spare connection only if that pool is full, and the open
 // transactions use their pools in a circle. docs/reference/clients.md explains the rule, under "Pools".
 
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Database, Lease } from "./database";
 import { ignore } from "./errors";
 import { shared } from "./shared";
 
 /** A spare pool has no real limit. */
 export const SPARE = { min: 0, max: 1_000_000 };
+const SPARE_PAUSE_MS = 500;
 
 const state = shared("sparePools", {
   /** For each open transaction with several pools, those pools in the order in which it has asked for them. */
@@ -24,8 +26,22 @@ export async function acquireLater(transaction: object, held: Database[], wanted
   if (!wanted.isFull()) return wanted.acquire();
 
   const lease = isInCircle() ? undefined : await waitInPool(wanted, isInCircle);
-  // If no spare can be opened, the server may have room only for the connections of the pool.
-  return lease ?? acquireSpare(wanted).catch(() => wanted.acquire());
+  return lease ?? acquireSpare(wanted).catch(() => acquireEither(transaction, wanted));
+}
+
+/** If no spare can be opened, the server may have room only for the connections of the pool, or it may be restarting. */
+async function acquireEither(transaction: object, database: Database): Promise<Lease> {
+  const request = database.acquire();
+  while (state.routes.has(transaction)) {
+    const lease = await Promise.race([request, sleep(SPARE_PAUSE_MS)]);
+    if (lease) return lease;
+
+    const spare = await acquireSpare(database).catch(ignore);
+    if (!spare) continue;
+    request.then((late) => late.release(false)).catch(ignore);
+    return spare;
+  }
+  return request;
 }
 
 export function forgetRoute(transaction: object): void {

@@ -95,6 +95,8 @@ def test_the_connection_and_the_large_objects_of_a_tx_belong_to_it(variant, stag
     first, second = op("raw_connection", RAISE, db="stock", n=1), op("raw_connection", db="stock", n=2)
     with Driver("go:pgx", stage) as app:
         app.run(caught(once(second, RAISE)), once(write("orders", 2), caught(first), second))
+        with fails("has given out its Conn"):
+            app.run(once(op("raw_connection", write("stock", 4), db="stock", n=3)))
     stage.expect([2], [2])
 
 

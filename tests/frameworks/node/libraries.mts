@@ -264,9 +264,9 @@ for (const [name, open] of Object.entries(withHooks)) {
       transaction(() => write(2).then(raise)),
       /raised/,
     );
-    await transaction(() => write(3).then(() => insert(ordersPool, 4)));
-    assert.deepEqual(seen, [1, 3]);
-    await expectRows([1, 3, 4], []);
+    await transaction(() => write(3).then(() => insert(stockPool, 4)));
+    assert.deepEqual(seen, [1, 2]);
+    await expectRows([1, 3], [4]);
   });
 }
 
@@ -275,10 +275,10 @@ test("a client that has not undone its settings does not return to the pool", as
   for (const release of [(client: pg.PoolClient) => client.release(true), ignore]) {
     await transaction(async () => {
       const client = await pool.connect();
-      await client.query("SET shop.left = 'behind'");
+      await client.query("SET shop.rest = 'behind'");
       release(client);
     });
-    assert.deepEqual((await pool.query("SELECT current_setting('shop.left', true) AS it")).rows, [{ it: null }]);
+    assert.deepEqual((await pool.query("SELECT current_setting('shop.rest', true) AS it")).rows, [{ it: null }]);
   }
 });
 

@@ -1,0 +1,24 @@
+// Recognises statements whose meaning depends on having a connection or a transaction of their own.
+
+const SESSION_SETTING =
+  /(^|;|\*\/)\s*(re)?set\s+(?!\s|local\b|transaction\b|constraints\b)|set_config[^;]{0,500}\bfalse\b/i;
+const LOCK = /\bfor\s+(update|share|no\s+key|key)\b|advisory_xact_lock|(^|;|\*\/)\s*lock\s/i;
+const LOCAL_SETTING = /\bset\s+local\b|\bset_config\b/i;
+const QUOTED = /'[^']*'|(\$\w*\$).*?\1|--.*?$|\/\*.*?\*\//gms;
+
+/** Whether the text may change a setting for the whole session. */
+export function setsForSession(text: string): boolean {
+  return SESSION_SETTING.test(text);
+}
+
+export function takesLock(text: string): boolean {
+  return LOCK.test(text);
+}
+
+/** Whether the text makes local settings and then uses them. Without Pactum, it is a transaction by itself. */
+export function isImplicitTransaction(text: string): boolean {
+  if (!LOCAL_SETTING.test(text)) return false;
+  const statements = text.replace(QUOTED, " ").split(";");
+  const sets = statements.filter((each) => each.trim()).map((each) => LOCAL_SETTING.test(each));
+  return sets.includes(true) && sets.at(-1) === false;
+}
