@@ -150,13 +150,13 @@ def test_a_spare_connection_has_the_setup_of_its_pool(shop, stage):
     event.listen(engine, "connect", lambda raw, _: (raw.execute("SET shop.tenant = 7"), raw.commit()))
 
     def tenants(*order):
-        with shop.Session.begin() as session:
-            ask = text("SELECT current_setting('shop.tenant', true)")
-            return [session.scalar(ask, bind_arguments={"mapper": model}) for model in order]
+        session = stack.enter_context(shop.Session())
+        ask = text("SELECT current_setting('shop.tenant', true)")
+        return [session.scalar(ask, bind_arguments={"mapper": model}) for model in order]
 
-    tenants(Item, Order)
     with ExitStack() as stack:
-        for _ in range(4):
+        tenants(Item, Order)
+        for _ in range(3):
             stack.enter_context(engine.connect())
         assert tenants(Order, Item) == [None, "7"]
 
@@ -206,6 +206,45 @@ def test_the_sessions_of_a_service_commit_and_roll_back_as_usual(shop, stage):
     with shop.Session() as session:
         serve(shop, stage, work)
     stage.expect([1, 3], [1, 3])
+
+
+def test_a_kept_connection_works_for_its_own_session(shop, stage):
+    def work():
+        with shop.Session() as writer, shop.Session() as reader:
+            kept = writer.connection()
+            reader.scalar(select(Order))
+            kept.execute(insert(Order).values(n=1))
+            writer.commit()
+
+    serve(shop, stage, work)
+    stage.expect([1])
+
+
+@pytest.mark.postgres
+def test_a_stream_is_not_read_with_the_settings_of_another_session(shop, stage):
+    def work():
+        with (
+            shop.Session() as first,
+            shop.Session() as second,
+            first.execute(select(Order).execution_options(yield_per=1)),
+        ):
+            second.scalar(select(Order))
+
+    with pytest.raises(Refused, match="end one session's work first"):
+        serve(shop, stage, work)
+
+
+@pytest.mark.postgres
+def test_the_begin_listener_of_an_engine_runs_for_each_session(shop, stage):
+    def work():
+        for _ in range(2):
+            with shop.Session.begin() as session:
+                session.execute(text("INSERT INTO notes (n) SELECT current_setting('shop.tenant')::int"))
+
+    tenants = itertools.count(1)
+    event.listen(shop.binds[Order], "begin", lambda c: c.exec_driver_sql(f"SET LOCAL shop.tenant = {next(tenants)}"))
+    serve(shop, stage, work)
+    stage.expect([1, 2])
 
 
 def test_a_service_uses_another_engine_only_if_that_is_independent(shop, stage):

@@ -41,6 +41,8 @@ class Branch:
         self.running: object = None
         #: Whether a statement other than a `select()` has run. A called service resets this for each session.
         self.may_have_written = False
+        #: Whether a server-side cursor was opened, which fetches unseen. A called service resets this too.
+        self.has_cursor = False
         #: The savepoints that cover this connection alone, and whether there was work elsewhere since.
         self.lone_savepoints: dict[str, bool] = {}
 

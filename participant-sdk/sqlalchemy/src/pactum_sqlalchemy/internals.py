@@ -7,10 +7,11 @@ replaced method of a session, the listeners in sessions.py raise `Refused`.
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import wraps
 from typing import Any
 
 from sqlalchemy import Connection, Engine, QueuePool
-from sqlalchemy.orm import SessionTransaction
+from sqlalchemy.orm import Session, SessionTransaction
 from sqlalchemy.util.queue import Empty
 
 from .errors import AFTER_COMMIT
@@ -75,6 +76,44 @@ def supply_connections(
             settings.update(before)
 
     vars(native)["_connection_for_bind"] = connection_for_bind
+
+
+class _View(Connection):
+    """Another object for the same connection, which shows who sends a statement."""
+
+    __slots__ = ("before", "real")
+    before: Callable[[], None]
+    real: Connection
+
+    def execute(self, *args: Any, **kwargs: Any) -> Any:
+        self.before()
+        return self.real.execute(*args, **kwargs)
+
+    def scalar(self, *args: Any, **kwargs: Any) -> Any:
+        self.before()
+        return self.real.scalar(*args, **kwargs)
+
+    def exec_driver_sql(self, *args: Any, **kwargs: Any) -> Any:
+        self.before()
+        return self.real.exec_driver_sql(*args, **kwargs)
+
+
+def view_of(connection: Connection, before: Callable[[], None]) -> Connection:
+    """Returns an object with the connection's state, which calls `before` ahead of each statement."""
+    view = object.__new__(_View)
+    view.__dict__, view.before, view.real = vars(connection), before, connection
+    return view
+
+
+def after_connection(change: Callable[[Session, Connection], Connection]) -> None:
+    """Passes each result of `session.connection()` through `change`."""
+    connection = Session.connection
+
+    @wraps(connection)
+    def changed(session: Session, *args: Any, **kwargs: Any) -> Connection:
+        return change(session, connection(session, *args, **kwargs))
+
+    Session.connection = changed  # type: ignore[method-assign, assignment]
 
 
 def take_back(native: SessionTransaction, connection: Connection) -> None:

@@ -134,9 +134,26 @@ class ServiceLink(Link):
         self.branches: set[Branch] = set()
         self.options: dict[Engine, ExecutionOptions] = {}
         self.helper = f"t{next(transaction.link_numbers)}"
+        #: The engines whose `begin` listeners have run for this session.
+        self.begun: set[Engine] = set()
         transaction.links.append(self)
 
+    def lend(self, connection: Connection) -> Connection:
+        """The application may keep the result of `session.connection()` while another session works."""
+        session = self.native.session
+        if connection.engine not in self.transaction.branches:
+            return connection
+
+        def take_again() -> None:
+            if link_of(session) is not self:
+                self.transaction.refuse("the transaction of this connection's session has ended")
+            session.connection({"bind": connection.engine})
+
+        return internals.view_of(connection, take_again)
+
     def branch(self, engine: Engine, options: ExecutionOptions) -> Branch:
+        if engine not in self.transaction.branches:
+            self.begun.add(engine)
         options = self.options[engine] = {**self.options.get(engine, {}), **options}
         options = {name: value for name, value in options.items() if name != READ_ONLY}
         branch = self.transaction.branch(engine, options)
@@ -148,18 +165,24 @@ class ServiceLink(Link):
             other.hand_over(branch)
         branch.announce(self.helper)
         self.branches.add(branch)
-        branch.may_have_written = False
+        branch.may_have_written = branch.has_cursor = False
         return branch
 
     def has_set_savepoint(self, branch: Branch) -> None:
-        if self.options[branch.connection.engine].get(READ_ONLY):
+        connection = branch.connection
+        if self.options[connection.engine].get(READ_ONLY):
             branch.make_read_only()
+        # A listener of the engine may select the tenant for each transaction.
+        if connection.engine not in self.begun:
+            self.begun.add(connection.engine)
+            connection.dispatch.begin(connection)
+            branch.may_have_written = False
 
     def hand_over(self, branch: Branch) -> None:
         """Releases this session's savepoint, since a rollback to it would also undo the work of another session."""
         if branch not in self.branches:
             return
-        if branch.may_have_written or self.native.session.in_nested_transaction():
+        if branch.may_have_written or branch.has_cursor or self.native.session.in_nested_transaction():
             self.transaction.refuse("a called service has one connection to a database: end one session's work first")
 
         self.branches.remove(branch)

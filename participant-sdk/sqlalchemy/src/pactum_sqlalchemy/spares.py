@@ -3,7 +3,9 @@
 docs/reference/clients.md explains the rule, under "Pools".
 """
 
+import math
 import threading
+import time
 from collections.abc import Iterator
 from concurrent.futures import Future, InvalidStateError
 from contextlib import contextmanager, suppress
@@ -75,10 +77,18 @@ def take_from_full_pool(queue: PoolQueue, timeout: float | None) -> Any:
             return entry
         if entry is False:
             return queue.get(False)
-        # If no spare can be opened, the server may have room only for the connections of the pool.
+        return take_spare_or_wait(queue, time.monotonic() + (math.inf if timeout is None else timeout))
+    return queue.get(True, timeout)
+
+
+def take_spare_or_wait(queue: PoolQueue, deadline: float) -> Any:
+    """If no spare can be opened, the server may have room only for the pool's connections, or it may be restarting."""
+    while time.monotonic() < deadline:
         with suppress(Exception):
             return queue.take_spare()
-    return queue.get(True, timeout)
+        if entry := queue.try_get(True, 0.5):
+            return entry
+    return queue.get(False)
 
 
 def wait(queue: PoolQueue, timeout: float | None, route: Route, databases: Databases) -> Any:

@@ -14,7 +14,7 @@ from sqlalchemy.exc import UnboundExecutionError
 from sqlalchemy.orm import Session, object_mapper
 from sqlalchemy.sql.expression import ReleaseSavepointClause, RollbackToSavepointClause, SavepointClause
 
-from . import mysql
+from . import internals, mysql
 from .branches import OWNER, TURN
 from .engines import gateways
 from .errors import Aborted, Refused, is_conflict
@@ -33,6 +33,11 @@ def listen() -> None:
     event.listen(Engine, "handle_error", after_error)
     event.listen(Engine, "rollback", mysql.before_rollback)
     event.listen(Session, "before_attach", before_attach)
+    internals.after_connection(lend)
+
+
+def lend(session: Session, connection: Connection) -> Connection:
+    return link.lend(connection) if isinstance(link := link_of(session), ServiceLink) else connection
 
 
 def refuse_bypass(engine: Engine) -> None:
@@ -123,7 +128,7 @@ def note_end(connection: Connection, context: Any) -> None:
 
     branch = transaction.branches[connection.engine]
     if context.execution_options.get("stream_results"):
-        transaction.has_cursor = True
+        transaction.has_cursor = branch.has_cursor = True
     clause = clause_of(context)
     if isinstance(clause, SavepointClause):
         branch.lone_savepoints[clause.ident] = False
