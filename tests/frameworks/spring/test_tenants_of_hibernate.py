@@ -11,7 +11,7 @@ import pytest
 from clients import Driver
 from kit import LIMIT
 from kit.sql import value
-from steps import RAISE, atomic, caught, fails, helper, insert, once, plain, sql, together
+from steps import RAISE, atomic, caught, fails, helper, hook, insert, once, plain, sql, together
 
 pytestmark = [pytest.mark.only("spring:jpa"), pytest.mark.postgres]
 
@@ -82,6 +82,7 @@ def test_a_called_service_chooses_its_tenant_after_the_filter(shop, stage):
         context = value(root, "SELECT pactum.begin()")
         mixed = (as_tenant(name, helper("stock", persist(n))) for name, n in TENANTS.items())
         assert shop.join(context, *mixed).status == 500
+        assert shop.join(context, *(as_tenant(name, LIST) for name in TENANTS)).status == 500
 
         response = shop.join(context, as_tenant("eight", helper("stock", persist(8)), helper("stock", LIST)))
         assert json.loads(response.text).get("notes") == ["8"], shop.printed()[-9000:]
@@ -89,6 +90,25 @@ def test_a_called_service_chooses_its_tenant_after_the_filter(shop, stage):
         root.commit()
     assert take_rows(stage) == [[], [8]]
     assert_clean_pool(shop, stage)
+
+
+@pytest.mark.parametrize("shop", ["provider"], indirect=True)
+def test_a_provider_that_fails_after_the_commit_does_not_hide_it(shop, stage):
+    def end_sessions():
+        stage.direct["stock"].execute(
+            "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity "
+            "WHERE datname = 'stock' AND application_name LIKE 'PostgreSQL JDBC%'"
+        )
+
+    shop.run(as_tenant("seven", in_view(once(persist(7), hook(stage.visit(end_sessions))))))
+    assert "could not give back the connection" in shop.printed()
+    assert take_rows(stage) == [[7], []]
+
+
+def test_a_pool_without_auto_commit_works(variant, stage):
+    with Driver(variant, stage, NO_AUTO_COMMIT="true") as app:
+        app.run(once(insert("orders", 1), persist(2)), caught(once(persist(3), LIST, RAISE)))
+    stage.expect([1], [2])
 
 
 def test_the_result_of_a_key_stays_with_its_tenant(shop):

@@ -9,6 +9,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import javax.sql.DataSource;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
 import org.hibernate.FlushMode;
 import org.hibernate.Session;
 import org.hibernate.SessionEventListener;
@@ -23,6 +25,8 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 
 /** A unit's persistence context in one transaction. */
 final class JpaContext implements Entities {
+    private static final Log LOG = LogFactory.getLog(JpaContext.class);
+
     private final JpaUnit unit;
     private final Resources resources;
     private final List<Branch> branches = new ArrayList<>();
@@ -74,7 +78,7 @@ final class JpaContext implements Entities {
             if (method.getDeclaringClass() == Object.class) {
                 return method.getName().equals("equals") ? self == arguments[0] : method.invoke(this);
             }
-            if (session == null) {
+            if (session == null || resources.transaction.isJoined && !resources.methods.isRunning()) {
                 open();
             }
             return BranchConnection.forward(session, method, arguments);
@@ -107,11 +111,14 @@ final class JpaContext implements Entities {
     private void begin(SessionImplementor opened) {
         resources.isLending = true;
         try {
-            JoiningDataSources.with(this::lend, opened::beginTransaction);
-            var connection = opened.getJdbcCoordinator().getLogicalConnection().getPhysicalConnection();
-            if (!connection.isWrapperFor(BranchConnection.class)) {
-                throw resources.transaction.fail(JpaUnit.NEEDS_BEAN);
-            }
+            JoiningDataSources.with(this::lend, () -> {
+                // If its pool has no auto-commit, Hibernate begins without taking a connection.
+                opened.beginTransaction();
+                var connection = opened.getJdbcCoordinator().getLogicalConnection().getPhysicalConnection();
+                if (!connection.isWrapperFor(BranchConnection.class)) {
+                    throw resources.transaction.fail(JpaUnit.NEEDS_BEAN);
+                }
+            });
         } catch (SQLException error) {
             throw resources.transaction.fail(error);
         } catch (RuntimeException error) {
@@ -232,7 +239,12 @@ final class JpaContext implements Entities {
             session.clear();
         }
         session.setHibernateFlushMode(flushMode);
-        disconnect(ofRequest);
+        try {
+            disconnect(ofRequest);
+        } catch (RuntimeException error) {
+            // An error would hide the outcome.
+            LOG.warn("The transaction has ended, but its session could not give back the connection", error);
+        }
     }
 
     private void translating(Runnable step) {

@@ -22,6 +22,10 @@ final class ServiceMethods {
         this.transaction = resources.transaction;
     }
 
+    boolean isRunning() {
+        return running != null;
+    }
+
     void begin(TransactionStatus status, TransactionDefinition definition) {
         transaction.demandIsolation(definition.getIsolationLevel());
         if (running != null || definition.getPropagationBehavior() == TransactionDefinition.PROPAGATION_SUPPORTS) {

@@ -68,6 +68,7 @@ public class Driver {
         pool.setUsername("me");
         pool.setPassword("secret");
         pool.setMaximumPoolSize(8);
+        pool.setAutoCommit(System.getenv("NO_AUTO_COMMIT") == null);
         return pool;
     }
 

@@ -50,6 +50,7 @@ class Jpa {
         unit.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
         unit.setJpaPropertyMap(Map.of(
                 "hibernate.cache.use_second_level_cache", System.getenv("CACHE") != null,
+                "hibernate.connection.provider_disables_autocommit", System.getenv("NO_AUTO_COMMIT") != null,
                 "hibernate.cache.region_prefix", name));
         if (name.equals("stock")) {
             Tenants.configure(unit, pool);
