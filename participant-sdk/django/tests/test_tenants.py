@@ -196,8 +196,8 @@ def setting(alias):
     return sql(alias, "SELECT coalesce(current_setting('my.role', true), '')")[0][0]
 
 
-def as_admin(alias):
-    with transaction.atomic(alias):
+def as_admin(alias, savepoint=True):
+    with transaction.atomic(alias, savepoint):
         sql(alias, "SET LOCAL my.role = 'admin'")
         with transaction.atomic(alias):
             sql(alias, "SELECT set_config('my.role', 'owner', true)")
@@ -205,12 +205,22 @@ def as_admin(alias):
 
 
 @pytest.mark.parametrize("block", [nullcontext(), atomic("third"), atomic("third", timeout=30)])
-def test_the_local_settings_of_a_helper_end_with_it(block):
+@pytest.mark.parametrize("savepoint", [True, False])
+def test_the_local_settings_of_a_helper_end_with_it(block, savepoint):
     with block:
         for alias in BOTH:
-            as_admin(alias)
+            as_admin(alias, savepoint)
             assert setting(alias) == ""
     assert names("default") == names("stock") == {"owner"}
+
+
+def test_a_key_leaves_the_helpers_of_its_view_as_they_are():
+    @idempotent(tenant=clinic)
+    def view(_):
+        as_admin("default")
+        return HttpResponse(setting("default"))
+
+    assert post(view, str(uuid.uuid4()), "north").content == b""
 
 
 @pytest.mark.parametrize("block", [transaction.atomic("stock"), atomic(*BOTH)])

@@ -203,7 +203,8 @@ def test_a_service_waits_for_the_databases_of_a_caller_that_names_nothing(stalls
         return response.status_code
 
     monkeypatch.setattr("shop.urls.write", lambda name: write(name, "stock"))
-    with half_committed(stalls, "stock", "third"), ThreadPoolExecutor() as threads, request(), atomic(used, timeout=60):
+    caller = atomic(used, timeout=60, separate_branches=True)
+    with half_committed(stalls, "stock", "third"), ThreadPoolExecutor() as threads, request(), caller:
         names(used)
         assert threads.submit(serve, current().branches.context).result() == status
         transaction.set_rollback(True)

@@ -259,7 +259,7 @@ class PactumMixin(BaseDatabaseWrapper):
         if self.shared:
             self.shared.open(self)
             self.shared.branches.before_statement(self, sql)
-            self.shared.announce(self)
+            self.shared.announce(self, sql)
 
         if not self.autocommit and self.work != Work.MORE and not statements.is_savepoint_of_django(sql):
             self.work = Work.READS if statements.leaves_nothing(sql) else Work.MORE

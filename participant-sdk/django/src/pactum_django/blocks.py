@@ -59,13 +59,21 @@ def block(
     try:
         with transaction.atomic(first.alias, savepoint=savepoint or is_outermost):
             for level in shared.levels[depth:]:
-                level.databases = named or [each for each in shared.members if each.settings_dict["ATOMIC_REQUESTS"]]
+                level.databases = named or shared.atomic_for_requests()
             shared.branches.name(named)
             yield shared
     finally:
         # Only after an interrupt. Later blocks of this thread would be inside it, and never commit.
         if is_outermost and current() is shared:
             shared.end(commit=False)
+
+
+@contextmanager
+def around_view(alias: str) -> Iterator[None]:
+    """Like `atomic(alias)`, but as with the middleware, the view's own blocks stay helpers."""
+    with Atomic((alias,), savepoint=True, durable=False, timeout=None, retries=0)._block() as shared:
+        shared.levels[-1].databases = shared.atomic_for_requests()
+        yield
 
 
 @dataclass(frozen=True)

@@ -23,7 +23,7 @@ from django.dispatch import receiver
 from django.http import HttpResponseBase
 
 from . import tenants
-from .blocks import atomic
+from .blocks import around_view, atomic
 from .digests import bookmark, digests_of, hash_of
 from .errors import sqlstate
 from .responses import REUSED, head_of, is_of_another, record_of, record_of_data, refuse, replay, watch
@@ -185,7 +185,7 @@ def idempotent(
         while True:
             rewind()
             try:
-                with atomic(using):
+                with around_view(using):
                     if level:
                         run(f"SET TRANSACTION ISOLATION LEVEL {level}")
                     response, reason = attempt(request, keys, digests[0], watched if level is None else work)
@@ -224,7 +224,7 @@ def idempotent(
         is_safe = request.method in ("GET", "HEAD", "OPTIONS", "TRACE")
         has_no_keys = database.vendor == "sqlite" and IS_FOR_TESTS in database.settings_dict
         if header is None or is_safe or has_no_keys or "pactum.key" in request.META:
-            with atomic(using):
+            with around_view(using):
                 return work()
         # Quotes are no part of a key. For 0.2.0 they are, so a quoted key is claimed under both names.
         quoted = re.fullmatch('"(.+)"', header)

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from django.db import Error, connections
 from django.db.transaction import TransactionManagementError
 
-from . import foreign
+from . import foreign, statements
 from .backend import BEGINNING, PREFIX, Hook, PactumMixin, thread, tick_of
 from .branches import Branches
 from .config import independent
@@ -68,6 +68,8 @@ class SharedTransaction:
         self.unreported: Aborted | None = None
         self.has_waiting_rule = True
         self._names = (f"{PREFIX}{number}" for number in itertools.count())
+        #: For each database, its open block with savepoint=False that is a helper, and the helper's name.
+        self._bare: dict[PactumMixin, tuple[object, str]] = {}
         self._guards = ExitStack()
         for each in covered:
             if each not in self.members:
@@ -87,13 +89,24 @@ class SharedTransaction:
             for level in self.levels:
                 level.savepoints.setdefault(member, name)
 
-    def announce(self, member: PactumMixin) -> None:
+    def atomic_for_requests(self) -> list[PactumMixin]:
+        return [each for each in self.members if each.settings_dict["ATOMIC_REQUESTS"]]
+
+    def announce(self, member: PactumMixin, sql: str = "") -> None:
         """An inner block that is the first on its database is a *helper's transaction*, with its own local settings."""
         covering = (
             each for each in self.levels if member in ([each.owner] if each.databases is None else each.databases)
         )
-        level = next(covering, self.levels[0])
-        self.branches.announce(member, "" if level is self.levels[0] else level.sid)
+        level = next(covering, None)
+        # A block with savepoint=False has no level. The ORM uses many, so it gets a name only for a setting.
+        bare = next((each for each in member.atomic_blocks if not each.savepoint), None)
+        if self._bare.get(member, (None, ""))[0] is not bare:
+            self._bare.pop(member, None)
+        if bare and not level and member not in self._bare and statements.ENDS_WITH_TRANSACTION.search(sql):
+            self._bare[member] = bare, next(self._names)
+
+        name = level.sid if level and level is not self.levels[0] else ""
+        self.branches.announce(member, self._bare[member][1] if member in self._bare else name)
 
     def release_savepoints(self, member: PactumMixin) -> None:
         """For a database without work. `open` makes them again.
