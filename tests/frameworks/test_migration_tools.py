@@ -76,7 +76,7 @@ def run_alembic(site, **options):
 def test_alembic_is_stopped(site):
     with pytest.raises(sqlalchemy.exc.DBAPIError, match="do_not_drop"):
         run_alembic(site, include_schemas=True)
-    run_alembic(site, include_schemas=True, include_name=lambda name, *_: not str(name).startswith("pactum"))
+    run_alembic(site, include_schemas=True, include_name=lambda name, *_: name not in ("pactum", "pactum_participant"))
     site.assert_whole("lamps")
 
 

@@ -132,7 +132,7 @@ async fn refuse_a_dropped_log(connection: &mut PgConnection) -> Result<(), Decis
     if !sqlx::query_scalar(WAS_DROPPED).fetch_one(connection).await.map_err(SessionError::from)? {
         return Ok(());
     }
-    let problem = "its tables were dropped, perhaps by a migration tool. Restore the log from a backup. To begin a new one, \
+    let problem = "its tables were dropped, perhaps by a migration tool; restore the log from a backup. To begin a new one, \
                    first settle all prepared branches, and then run DROP SCHEMA pactum CASCADE";
     Err(DecisionLogError::SchemaNotReady { problem: problem.into() })
 }
