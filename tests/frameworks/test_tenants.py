@@ -196,6 +196,16 @@ def test_no_rollback_brings_the_tenant_of_a_connection_back(app, stage):
     expect(app, stage, [])
 
 
+@with_connections
+@pytest.mark.parametrize("key", ["7", "-7", "-7, -8"])
+def test_a_session_lock_guards_its_work_until_the_commit(app, stage, key):
+    lock, unlock = (sql(DB, f"SELECT pg_advisory_{verb}({key})") for verb in ("lock", "unlock"))
+    guarded = nested("connection", lock, insert(DB, "(SELECT count(*) + 1 FROM notes)"), unlock)
+    for request in guarded, once(guarded, guarded, sql("orders", "SELECT pg_sleep(0.05)")):
+        app.run(together(request, n=3))
+        expect(app, stage, list(range(1, 4 if request is guarded else 7)))
+
+
 @pytest.mark.packages
 @pytest.mark.parametrize("function", ["pg_advisory_lock", "hold"])
 def test_a_session_lock_does_not_stay_in_the_pool(app, stage, function):

@@ -110,7 +110,7 @@ export class BlockClient extends EventEmitter {
     this.#session = undefined;
     const { dirtyClients } = this.#owner.transaction;
     if (mustClose) dirtyClients.add(this);
-    else if (session) dirtyClients.delete(this);
+    else if (session && !this.source.hearsOfRelease?.()) dirtyClients.delete(this);
     if (session && !mustClose && session.block.helper === session.outer) session.block.helper = session.helper;
   };
 }

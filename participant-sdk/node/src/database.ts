@@ -31,6 +31,8 @@ export interface Database {
   isFull(): boolean;
   /** Makes a second pool with the same settings and hooks, but without a limit. */
   newSpare(): { acquire(): Promise<Lease>; close(): Promise<unknown> };
+  /** Whether the application cleans up when a connection returns, and may need to recognise its client for that. */
+  hearsOfRelease?(): boolean;
   /** How long the pool lets a caller wait for a connection. */
   limits(): { waitMs: number | undefined };
 }

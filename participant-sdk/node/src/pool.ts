@@ -29,6 +29,7 @@ export function wrapPool(pool: Pool): Pool {
   const database: Database = {
     limits: () => ({ waitMs: pool.options?.connectionTimeoutMillis }),
     acquire: () => lease(pool),
+    hearsOfRelease: () => pool.listenerCount("release") > 0,
     isFull: () => pool.waitingCount + pool.totalCount - pool.idleCount >= pool.options?.max,
     newSpare() {
       const spare = newSpare(pool);

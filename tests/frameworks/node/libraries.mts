@@ -272,7 +272,8 @@ for (const [name, open] of Object.entries(withHooks)) {
 
 test("a client that has not undone its settings does not return to the pool", async () => {
   const pool = wrapPool(newPool("orders", { max: 1 }));
-  for (const release of [(client: pg.PoolClient) => client.release(true), ignore]) {
+  const withListener = (client: pg.PoolClient) => pool.on("release", ignore) && client.release();
+  for (const release of [(client: pg.PoolClient) => client.release(true), ignore, withListener]) {
     await transaction(async () => {
       const client = await pool.connect();
       await client.query("SET shop.rest = 'behind'");

@@ -26,15 +26,23 @@ const CUSTOM_NAME: &str = r"[a-z_]\w{0,62}(?:\.[a-z_]\w{0,62}){1,5}";
 const CUSTOM_NAMES_MAX: usize = 100;
 
 const SESSION_LOCK: &str = r"pg_(?:try_)?advisory_lock";
+const UNLOCK: &str = "pg_advisory_unlock";
 
 /// How a text begins that names the helper of the following statements.
 const ANNOUNCEMENT: &[u8] = b"/*pactum_helper=";
 
 static PATTERNS: LazyLock<Patterns> = LazyLock::new(|| {
-    let [any, local, session_call, session_statement, session_lock, custom_name] =
-        ["set_config|advisory_lock", LOCAL, SESSION_CALL, SESSION_STATEMENT, SESSION_LOCK, CUSTOM_NAME]
-            .map(compile);
-    Patterns { any, local, session_call, session_statement, session_lock, custom_name }
+    let [any, local, session_call, session_statement, session_lock, unlock, custom_name] = [
+        "set_config|advisory_(?:un)?lock",
+        LOCAL,
+        SESSION_CALL,
+        SESSION_STATEMENT,
+        SESSION_LOCK,
+        UNLOCK,
+        CUSTOM_NAME,
+    ]
+    .map(compile);
+    Patterns { any, local, session_call, session_statement, session_lock, unlock, custom_name }
 });
 
 struct Patterns {
@@ -43,6 +51,7 @@ struct Patterns {
     session_call: Regex,
     session_statement: Regex,
     session_lock: Regex,
+    unlock: Regex,
     custom_name: Regex,
 }
 
@@ -64,6 +73,10 @@ pub(super) fn has_effects(text: &[u8]) -> bool {
 
 pub(super) fn takes_session_lock(text: &[u8]) -> bool {
     PATTERNS.session_lock.is_match(text)
+}
+
+pub(super) fn frees_session_lock(text: &[u8]) -> bool {
+    PATTERNS.unlock.is_match(text)
 }
 
 /// The names of some settings, in lower case.

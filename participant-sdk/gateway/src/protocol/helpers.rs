@@ -25,6 +25,8 @@ pub enum Chore {
     Read(Vec<String>),
     /// The same, after which the settings get the values in this list.
     Swap(Vec<String>, Vec<String>),
+    /// The transaction takes the advisory locks of its session too, so that they last until it commits.
+    KeepLocks,
 }
 
 /// The helpers of one local transaction. The name of a helper is a path, such as `2.7` for one inside the helper `2`.
@@ -40,6 +42,8 @@ pub(crate) struct Helpers {
     readers: Option<SettingNames>,
     /// Whether a chore has run, and so has taken the transaction's snapshot.
     pub(super) has_asked: bool,
+    /// Whether [`Chore::KeepLocks`] has run for the client's next statement.
+    pub(super) has_kept_locks: bool,
 }
 
 impl Helpers {
@@ -112,6 +116,11 @@ impl Helpers {
     pub(crate) fn learn(&mut self, chore: &Chore, names: SettingNames) {
         self.has_asked = true;
         *(if *chore == Chore::FindSetters { &mut self.setters } else { &mut self.readers }) = Some(names);
+    }
+
+    /// Follows [`Chore::KeepLocks`].
+    pub(crate) fn kept_locks(&mut self) {
+        (self.has_asked, self.has_kept_locks) = (true, true);
     }
 
     /// Takes the values that the session had before a chore. Returns false if they are incomplete or too many.

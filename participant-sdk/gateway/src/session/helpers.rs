@@ -1,4 +1,4 @@
-//! The statements with which the gateway saves and restores the settings of a helper's transaction. `protocol/helpers.rs` says when.
+//! The statements with which the gateway keeps the settings and locks of a helper's transaction. `protocol/helpers.rs` says when.
 
 use crate::link::Link;
 use crate::protocol::{Chore, LOCAL, Protocol as _, Proxy, Report, SESSION_CALL, SettingNames};
@@ -47,11 +47,19 @@ const SWAP: &str = answer!(
              convert_from(decode(substr(digits, 2), 'hex'), 'UTF8') AS new) AS swapped"
 );
 
+/// A shared lock guards no change, and Pactum marks its branches with those.
+const KEEP_LOCKS: &str = answer!(
+    "count(CASE objsubid WHEN 1 THEN pg_advisory_xact_lock(classid::int8 << 32 | objid::int8)::text \
+                         ELSE pg_advisory_xact_lock(classid::int4, objid::int4)::text END)::text",
+    "pg_catalog.pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid() AND mode = 'ExclusiveLock' AND granted"
+);
+
 /// After an error, the session must end: its next statement could run with the settings of another helper.
 pub(super) async fn run(link: &mut Link<Proxy>, chore: Chore) -> Result<(), Report> {
     let (query, values) = match &chore {
         Chore::FindSetters => (SETTERS, vec![Some(LOCAL.to_owned()), Some(SESSION_CALL.to_owned())]),
         Chore::FindReaders => (READERS, vec![Some(READER.to_owned())]),
+        Chore::KeepLocks => (KEEP_LOCKS, Vec::new()),
         Chore::Read(names) => (SWAP, vec![Some(names.join(",")), None]),
         Chore::Swap(names, values) => (SWAP, vec![Some(names.join(",")), Some(values.join(","))]),
     };
@@ -66,10 +74,13 @@ pub(super) async fn run(link: &mut Link<Proxy>, chore: Chore) -> Result<(), Repo
 
     link.proxy.took_snapshot(keeps_snapshot == "t");
     let helpers = &mut link.proxy.block().helpers;
-    if matches!(chore, Chore::FindSetters | Chore::FindReaders) {
-        helpers.learn(&chore, SettingNames::parse(list));
-        return Ok(());
+    match chore {
+        Chore::FindSetters | Chore::FindReaders => helpers.learn(&chore, SettingNames::parse(list)),
+        Chore::KeepLocks => helpers.kept_locks(),
+        Chore::Read(_) | Chore::Swap(..) => {
+            let values = list.split(',').map(str::to_owned).collect();
+            return helpers.save(chore, values).then_some(()).ok_or_else(refusals::too_many_settings);
+        }
     }
-    let values = list.split(',').map(str::to_owned).collect();
-    helpers.save(chore, values).then_some(()).ok_or_else(refusals::too_many_settings)
+    Ok(())
 }

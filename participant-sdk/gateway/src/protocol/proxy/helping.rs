@@ -2,21 +2,30 @@
 
 use super::statements::Taken;
 use super::{Event, Proxy};
-use crate::protocol::effects::{Effects, announced, takes_session_lock};
+use crate::protocol::effects::{Effects, announced, frees_session_lock, takes_session_lock};
 use crate::protocol::helpers::Chore;
-use crate::protocol::message::Status;
+use crate::protocol::message::{Frontend, Status};
 use crate::protocol::names::Meaning;
 use crate::protocol::wire::Reader;
 
 impl Proxy {
-    /// Gives the session the settings for a Query or a Bind. `values` is the part of a Bind after its two names. Returns `None` if
-    /// the message may be taken now.
+    /// Gives the session the settings for a Query or a Bind. `query` is the text of the one, and `rest` is what follows the first
+    /// name of the other. Returns `None` if the message may be taken now.
     pub(super) fn serve_helper(
         &mut self,
+        kind: Frontend,
         meaning: Option<&Meaning>,
-        text: &[u8],
-        values: Option<Reader<'_>>,
+        query: &[u8],
+        mut rest: Reader<'_>,
     ) -> Option<Taken> {
+        let (text, values) = match kind {
+            Frontend::Query => (query, None),
+            Frontend::Bind => {
+                let _statement = rest.text();
+                (meaning.and_then(Meaning::text).unwrap_or_default(), Some(rest))
+            }
+            _ => return None,
+        };
         if self.flow.is_deaf() {
             return None;
         }
@@ -26,12 +35,21 @@ impl Proxy {
         if let Some(helper) = announced(text) {
             self.block.helpers.announce(helper);
         }
-        if !self.block.helpers.is_in_use() || self.block.doom.is_some() {
+        if self.block.doom.is_some() {
             return None;
         }
-
+        // Without Pactum, the work under a session lock has committed before its unlock.
+        let unlocks = self.block.managed.is_some() && frees_session_lock(text);
+        let helpers = &mut self.block.helpers;
         let is_query = matches!(meaning, None | Some(Meaning::Executes(_) | Meaning::Notable(_)));
-        let chore = self.block.helpers.chore(&Effects::of(text, values, self.syntax), is_query)?;
+        let chore =
+            helpers.is_in_use().then(|| helpers.chore(&Effects::of(text, values, self.syntax), is_query));
+        let Some(chore) =
+            chore.flatten().or((unlocks && !helpers.has_kept_locks).then_some(Chore::KeepLocks))
+        else {
+            helpers.has_kept_locks = false;
+            return None;
+        };
         if !self.settle() {
             return Some(Taken::Waits);
         }

@@ -106,15 +106,7 @@ impl Proxy {
             kind,
             Frontend::Query | Frontend::Parse | Frontend::Bind | Frontend::Execute | Frontend::FunctionCall
         );
-        let for_helper = match kind {
-            Frontend::Query => self.serve_helper(meaning.as_ref(), text.unwrap_or(body), None),
-            Frontend::Bind => {
-                let (mut values, kept) = (reader, meaning.as_ref().and_then(Meaning::text));
-                let _statement = values.text();
-                self.serve_helper(meaning.as_ref(), kept.unwrap_or_default(), Some(values))
-            }
-            _ => None,
-        };
+        let for_helper = self.serve_helper(kind, meaning.as_ref(), text.unwrap_or(body), reader);
         let query = text.filter(|_| kind == Frontend::Query);
         if is_statement && let Some(taken) = for_helper.or_else(|| self.make_ready(meaning.as_ref(), query)) {
             self.long_query = None;
