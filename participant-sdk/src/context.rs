@@ -118,6 +118,7 @@ impl Drop for Closure {
 
 /// The branches that enlisted, and whether some may be missing.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 struct Enlisted {
     /// In the order of their begin.
     branches: Vec<Branch>,

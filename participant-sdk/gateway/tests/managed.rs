@@ -181,10 +181,12 @@ async fn a_second_branch_in_a_database_is_refused_at_any_gateway_until_the_first
 }
 
 #[tokio::test]
-async fn a_second_branch_of_another_client_is_refused_at_the_end() {
+async fn a_second_branch_that_only_reads_is_refused_at_the_end() {
     let stand = Stand::start().await;
     let (mut a, mut other) = (stand.client("a").await, stand.client("a").await);
-    let branch = other.join(&enter(&mut a, "", 1).await).await;
+    let context = enter(&mut a, "", 1).await;
+    other.run("BEGIN READ ONLY").await;
+    let branch = other.run(&format!("SELECT pactum.join('{context}')")).await;
     other.run("COMMIT").await;
     assert_eq!(a.ask(&format!("SELECT pactum.finish('{branch}')")).await, ["E 25002", "Z E"]);
     a.run("ROLLBACK").await;

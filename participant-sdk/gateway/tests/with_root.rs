@@ -30,7 +30,11 @@ async fn enter(client: &mut Client, options: &str, item: i32) -> String {
 
 /// Inserts the item in both databases. Returns the context.
 async fn open(root: &mut Client, joined: &mut Client, item: i32) -> String {
-    let context = enter(root, "", item).await;
+    open_with(root, joined, "", item).await
+}
+
+async fn open_with(root: &mut Client, joined: &mut Client, options: &str, item: i32) -> String {
+    let context = enter(root, options, item).await;
     assert_eq!(enter(joined, &format!("commit=with_root&context={context}"), item).await, "with_root");
     context
 }
@@ -112,8 +116,8 @@ async fn it_is_prepared_if_another_branch_commits_before_it() {
     let (mut joined, mut root) = stand.both().await;
     let mut inner = stand.client("b").await;
     for (item, is_named) in [(1, true), (2, false)] {
-        let context = open(&mut root, &mut joined, item).await;
-        // The stand has only two databases. A branch of `pactum.include` may share one with the root.
+        // The stand has only two databases, so the third branch shares one with the root.
+        let context = open_with(&mut root, &mut joined, "branches=separate", item).await;
         let inner_branch = inner.join(&context).await;
         inner.insert(-item).await;
         inner.run("COMMIT").await;

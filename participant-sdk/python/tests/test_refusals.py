@@ -61,9 +61,10 @@ def test_only_the_strict_mode_can_be_asked_for(coordinator: Coordinator) -> None
         pactum.connect(coordinator.url, strict=False)
 
 
-def test_a_second_call_to_a_gateway_is_only_warned_of(caplog: pytest.LogCaptureFixture) -> None:
-    context = pactum.Context.parse(f"{1:032x}-{1:032x}-1000")
-    for number, warnings in enumerate([0, 1, 1]):
+@pytest.mark.parametrize(("variant", "is_declared"), [("8", False), ("c", True)])
+def test_a_second_call_to_a_gateway_needs_a_declaration(variant: str, is_declared: bool) -> None:
+    context = pactum.Context.parse(f"{1:032x}-{1:016x}{variant}{1:015x}-1000")
+    for number in range(2):
         context.record([f"6a7e3a{number:010x}:django:{1:032x}:0"])
-        assert caplog.text.count("in one call") == warnings
-    assert "pactum-aborted" not in dict(context.response_headers())
+    reason = dict(context.response_headers()).get("pactum-aborted")
+    assert reason is None if is_declared else "separate_branches=True" in str(reason)

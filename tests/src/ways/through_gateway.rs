@@ -90,7 +90,9 @@ impl Service {
     ) -> anyhow::Result<(PgTransaction<'static>, Vec<PgTransaction<'static>>)> {
         let first = program.parts.first().map_or(0, |part| part.database);
         let mut root = self.pools[first].begin().await?;
-        let context = call(&mut root, BEGIN, &program.timeout.as_secs().to_string()).await?;
+        // A forgotten part has a branch of its own, which may be the second in its database.
+        let begin = if program.forgets() { "SELECT pactum.begin_separate($1::int)" } else { BEGIN };
+        let context = call(&mut root, begin, &program.timeout.as_secs().to_string()).await?;
         let (mut others, mut forgotten, mut enlisted) = (BTreeMap::new(), Vec::new(), Vec::new());
         for part in &program.parts {
             let is_forgotten = part.end == End::Forget;
