@@ -87,3 +87,19 @@ fn a_message_of_a_gigabyte_is_streamed_and_waits_for_a_slow_reader() {
         proxy.from_server.extend(head(b'D'));
     }
 }
+
+#[test]
+fn calls_wait_for_a_slow_reader() {
+    let mut proxy = Proxy::default();
+    let mut calls = 0;
+    while calls < BUFFER_MAX {
+        proxy.from_client.extend(query("SELECT pactum.catch_up('')"));
+        let Ok(Some(_)) = proxy.advance() else { break };
+        proxy.answer("ok");
+        calls += 1;
+    }
+    assert!(calls > 0 && proxy.to_client.len() < 2 * BUFFER_MAX, "{calls} calls");
+
+    proxy.to_client.clear();
+    assert!(matches!(proxy.advance(), Ok(Some(_))));
+}

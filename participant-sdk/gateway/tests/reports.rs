@@ -19,6 +19,9 @@ use crate::stand::{as_given, listen, start_server};
 /// shared connection, and seldom connect to an idle one, which makes a problem there harder to notice.
 const TENANTS: [&str; 5] = ["t0", "t1", "t2", "t3", "t4"];
 
+/// A customer's value, which no problem may show.
+const CARD: &str = "4111-1111";
+
 const FULL_DISK: &str = "CREATE TABLE items (id int); GRANT ALL ON items TO PUBLIC; \
     CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END'; \
     CREATE CONSTRAINT TRIGGER fail AFTER INSERT ON items INITIALLY DEFERRED FOR EACH ROW WHEN (new.id > 0) EXECUTE FUNCTION fail()";
@@ -36,6 +39,7 @@ async fn until_listed(admin: &str, expected: &[(&str, Concern, &str)], mut work:
         let mut client = ProblemsServiceClient::connect(admin.to_owned()).await.unwrap();
         let request = v1::GetOverviewRequest { look_anew: true, ..v1::GetOverviewRequest::default() };
         let all = client.get_overview(request).await.unwrap().into_inner().problems;
+        assert!(!format!("{all:?}").contains(CARD), "{all:?}");
 
         let is_listed = |(name, concern, words): &(&str, Concern, &str)| {
             all.iter().any(|it| it.part == *name && it.concern() == *concern && it.cause.contains(words))
@@ -54,7 +58,8 @@ async fn order(client: &mut Client, id: i32) -> Vec<String> {
 /// Begins a transaction, runs a statement that fails with this SQLSTATE, and rolls the transaction back.
 async fn fail(client: &mut Client, sqlstate: &str) {
     client.begin().await;
-    let answers = client.ask(&format!("DO $$BEGIN RAISE SQLSTATE '{sqlstate}'; END$$")).await;
+    let raise = format!("RAISE SQLSTATE '{sqlstate}' USING MESSAGE = '{CARD}', TABLE = 'cards'");
+    let answers = client.ask(&format!("DO $$BEGIN {raise}; END$$")).await;
     assert_eq!(answers[0], format!("E {sqlstate}"));
     client.ask("ROLLBACK").await;
 }
@@ -100,7 +105,7 @@ async fn an_unfit_tenant_failing_branches_and_a_missing_relay_are_reported_until
         }
         fail(&mut client, "53100").await;
     };
-    until_listed(&admin, &[("t0", Warning, "login app"), ("t2", Critical, "SQLSTATE 53100")], work).await;
+    until_listed(&admin, &[("t0", Warning, "login app"), ("t2", Critical, "table cards")], work).await;
     cure(&mut client).await;
 
     // Pactum's limit for lock waits pages, although pages that only read commit beside it.

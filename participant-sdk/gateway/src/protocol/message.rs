@@ -98,6 +98,7 @@ codes! {
         Message = b'M',
         Severity = b'V',
         Sqlstate = b'C',
+        Table = b't',
         TranslatedSeverity = b'S',
     }
 }

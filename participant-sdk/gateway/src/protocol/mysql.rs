@@ -224,7 +224,7 @@ impl Proxy {
                     self.down.rest.is_hidden = true;
                     packet::put_error(&mut self.to_client, head.sequence, doom);
                 } else if owner == Owner::Client && self.block.role.is_some() {
-                    self.server_failure.get_or_insert(error);
+                    self.server_failure.get_or_insert_with(|| error.without_values());
                 }
             }
             _ => {}

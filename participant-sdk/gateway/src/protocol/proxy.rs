@@ -241,7 +241,7 @@ impl Proxy {
 
     fn note_server_failure(&mut self, owner: &Owner, body: &[u8]) {
         if *owner == Owner::Client && self.block.role.is_some() {
-            self.server_failure.get_or_insert_with(|| Report::read(body));
+            self.server_failure.get_or_insert_with(|| Report::read(body).without_values());
         }
     }
 
@@ -362,6 +362,10 @@ impl Protocol for Proxy {
             if self.block.must_be_cleared && !self.flow.is_deaf() {
                 self.block.must_be_cleared = !self.settle();
                 return Ok((!self.block.must_be_cleared).then_some(Event::Clear));
+            }
+            // The gateway answers some messages itself, so it takes none while the client does not read.
+            if self.to_client.len() >= BUFFER_MAX {
+                break;
             }
             let Some((kind, length)) = wire::head(&self.from_client)? else { break };
             let Some(needed) = self.arrived(kind, length)? else { break };

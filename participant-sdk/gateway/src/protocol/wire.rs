@@ -105,6 +105,14 @@ impl Report {
         Self([&body[..end], &[0]].concat())
     }
 
+    /// What operators may learn of a statement's error. Its message may quote the application's values.
+    pub(super) fn without_values(&self) -> Self {
+        let names = [("table", Field::Table), ("constraint", Field::Constraint)]
+            .map(|(kind, field)| self.field(field).map_or_default(|name| format!(", {kind} {name}")));
+        let sqlstate = self.field(Field::Sqlstate).unwrap_or_default();
+        Self::of_server(&sqlstate, &format!("a statement has failed{}", names.concat()))
+    }
+
     /// The same with advice.
     #[must_use]
     pub(crate) fn hint(self, hint: &str) -> Self {
