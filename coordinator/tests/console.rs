@@ -56,8 +56,13 @@ const HTML: (&str, &str) = ("Accept", "text/html");
 
 /// Logs in. Returns the cookie.
 async fn log_in(address: SocketAddr, token: &str) -> String {
-    let form = get(address, "/login", &[HTML]).await;
-    let (cookie, seal) = (form.cookie("pactum-form"), form.seal().to_owned());
+    log_in_with(address, token, "other=1").await
+}
+
+/// The same in a browser that has a cookie already.
+async fn log_in_with(address: SocketAddr, token: &str, kept: &str) -> String {
+    let form = get(address, "/login", &[HTML, ("Cookie", kept)]).await;
+    let (cookie, seal) = (format!("{kept}; {}", form.cookie("pactum-form")), form.seal().to_owned());
     let answer =
         post(address, "/login", &[("Cookie", &cookie)], &format!("token={token}&seal={seal}&next=/")).await;
     assert_eq!(answer.status, 303, "{answer:?}");
@@ -211,6 +216,11 @@ async fn a_session_lasts_until_its_logout_or_until_its_token_is_revoked() {
     std::fs::write(&file, tokens_text(&[("alice", "operator", OPERATOR)])).unwrap();
     let is_revoked = async || get(address, "/", &[HTML, ("Cookie", &bob)]).await.status != 200;
     wait::within(std::time::Duration::from_mins(1), "the end of the revoked session", is_revoked).await;
+
+    for ended in [alice, bob] {
+        let again = log_in_with(address, OPERATOR, &ended).await;
+        assert_eq!(get(address, "/", &[HTML, ("Cookie", &again)]).await.status, 200);
+    }
     coordinator.stop().await.unwrap();
 }
 

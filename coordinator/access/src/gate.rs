@@ -186,7 +186,8 @@ impl Gate {
 
     /// Whether one of our pages sent this form from this browser.
     pub fn is_own_form(&self, headers: &HeaderMap, seal: &str) -> bool {
-        let held = self.held(headers, "session").or_else(|| self.held(headers, "form"));
+        // A browser keeps the cookie of a session that has ended.
+        let held = self.session(headers).map(|(secret, _)| secret).or_else(|| self.held(headers, "form"));
         held.is_some_and(|held| self.forms.is_sealed(&held, seal))
     }
 
