@@ -207,8 +207,8 @@ class RefusedDumps(Dumps):
         pactum(*self.restore(self.folder))
 
     def test_the_url_of_another_database(self) -> None:
-        def notes(folder: Path) -> str:
-            answer = attempt([PACTUM, *self.dump(folder)], env=ENVIRONMENT)
+        def notes(folder: Path, *options: str) -> str:
+            answer = attempt([PACTUM, *self.dump(folder), *options], env=ENVIRONMENT)
             self.assertEqual(answer.code, 0, answer.text)
             return answer.text
 
@@ -217,7 +217,8 @@ class RefusedDumps(Dumps):
         self.refused(try_pactum(*self.dump(self.folder)), "stock", "no table")
         self.is_no_backup(self.folder, "manifest.json")
         self.targets["stock"].sql("SET ROLE shop; CREATE TABLE other ()")
-        self.assertIn("stock ran on another server", notes(self.folder))
+        self.refused(try_pactum(*self.dump(self.folder)), "stock ran on another server", "--except stock")
+        self.assertIn("stock ran on another server", notes(self.folder, "--except", "stock"))
 
     def test_a_replacement_beside_its_original(self) -> None:
         pactum(*self.dump(self.folder))

@@ -73,7 +73,7 @@ fn a_visit_to_a_running_coordinator_shows_the_banks_steps_and_spoils_no_backup()
     assert_eq!(counts, [2, 2, 0], "{page}");
 
     let folder = tempfile::tempdir().unwrap();
-    let mut dump = pactum(&["backup", "dump", "--require-all", "--to=backup", "--log", &shop]);
+    let mut dump = pactum(&["backup", "dump", "--to=backup", "--log", &shop]);
     dump.arg(format!("--database=shop={shop}")).env("PATH", path_with(&[server.bin()])).current_dir(&folder);
     dump.run().exits(0).prints("is complete").omits("bank");
 }

@@ -249,8 +249,8 @@ fn a_dump_notices_a_wrong_database_and_a_missing_one() {
     );
     site.sql("shop", &commit);
     expect(&site, &format!("{DUMP} --database=stock=@fresh"), 6, "ran in the database other");
-    expect(&site, &format!("{DUMP} --require-all"), 6, "without stock");
-    expect(&site, &format!("{DUMP} --require-all --except=stock"), 0, "is partial");
+    expect(&site, DUMP, 6, "without stock");
+    expect(&site, &format!("{DUMP} --except=stock"), 0, "is partial");
     expect(&site, "backup verify --from=backup", 0, "is partial");
     let elsewhere = DUMP.replace("--to=backup", "--to=second");
     expect(&site, &format!("{elsewhere} --require-all --database=stock=@other"), 0, "is complete");

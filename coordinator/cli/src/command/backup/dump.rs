@@ -63,11 +63,11 @@ pub(crate) struct Dump {
     /// A new or empty folder for the backup
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
-    /// Fail if transactions of the log have changed a resource that no --database names
-    #[arg(long)]
-    require_all: bool,
-    /// A resource that --require-all does not require; can be repeated
-    #[arg(long, value_name = "NAME", requires = "require_all")]
+    /// All resources are always required
+    #[arg(long = "require-all", hide = true)]
+    _require_all: bool,
+    /// A resource that may be missing, or on another server than at its last transaction; can be repeated
+    #[arg(long, value_name = "NAME")]
     except: Vec<String>,
     /// Dump this table without its rows, so that it may be truncated meanwhile; can be repeated
     #[arg(long, value_name = "SCHEMA.TABLE")]
@@ -79,9 +79,18 @@ impl Dump {
         let mut system = self.places.connect().await?;
         let log = system.open_log(Access::Read, output).await?;
         let omitted = system.omitted().await?;
-        if let Some(name) = omitted.iter().find(|name| self.require_all && !self.except.contains(name)) {
+        if let Some(name) = omitted.iter().find(|name| !self.except.contains(name)) {
             return Err(Failure::new(Exit::Refused, format!("the backup would be partial, without {name}"))
                 .next(format!("add --database {name}=URL, or --except {name}")));
+        }
+        if let Some(name) = system.moved.iter().find(|name| !self.except.contains(name)) {
+            return Err(Failure::new(
+                Exit::Refused,
+                format!("the last transaction in {name} ran on another server"),
+            )
+            .next(format!(
+                "give the URL that the services use. If the database has just moved, add --except {name}"
+            )));
         }
         try_join_all(system.all().map(Database::revive)).await?;
         let mut exports = Exports::new(system, &self.without_rows, output).await?;

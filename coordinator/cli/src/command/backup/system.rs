@@ -54,6 +54,8 @@ pub(super) struct System {
     /// One for each server of the log.
     pub(super) logs: Vec<Database>,
     pub(super) databases: Vec<Database>,
+    /// The databases whose last transaction ran on another server, and not before a restore. `open_log` finds them.
+    pub(super) moved: Vec<String>,
 }
 
 impl Places {
@@ -95,7 +97,7 @@ impl Places {
                 ));
             }
         }
-        Ok(System { url, logs, databases })
+        Ok(System { url, logs, databases, moved: Vec::new() })
     }
 }
 
@@ -166,8 +168,10 @@ impl System {
             }
         }
         changed.retain(|resource, _| !resource.as_str().starts_with(DEMO_PREFIX));
-        for (resource, (system, _)) in &changed {
-            self.compare(resource, system.as_deref(), output).await?;
+        for (resource, (system, xids)) in &changed {
+            if self.compare(resource, system.as_deref(), output).await? && !xids.is_empty() {
+                self.moved.push(resource.to_string());
+            }
         }
         let mut doubtful = Vec::new();
         for database in &mut self.databases {
@@ -182,18 +186,19 @@ impl System {
         Ok(log)
     }
 
-    /// Checks the database of a resource that the log's transactions change, most recently on the server `system`.
+    /// Checks the database of a resource that the log's transactions change, most recently on the server `system`. Returns
+    /// whether it is on another one.
     async fn compare(
         &mut self,
         resource: &ResourceName,
         system: Option<&str>,
         output: &Output,
-    ) -> Result<(), Failure> {
+    ) -> Result<bool, Failure> {
         let Some(database) = self.databases.iter_mut().find(|it| it.name == *resource) else {
             output.note(format_args!(
                 "warning: transactions of this log also change {resource}, which no --database names"
             ));
-            return Ok(());
+            return Ok(false);
         };
         if database.text(A_TABLE).await?.is_none() {
             let problem =
@@ -201,12 +206,13 @@ impl System {
             return Err(Failure::new(Exit::Refused, problem).next("give the URL that the services use"));
         }
         // That is right just after a restore or an upgrade.
-        if system.is_some_and(|system| system != database.system()) {
+        let has_moved = system.is_some_and(|system| system != database.system());
+        if has_moved {
             output.note(format_args!(
                 "warning: the last transaction in {resource} ran on another server. Check its URL"
             ));
         }
-        Ok(())
+        Ok(has_moved)
     }
 
     pub(super) async fn prepared(&mut self) -> Result<Prepared, SnapshotError> {
