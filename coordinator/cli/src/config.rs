@@ -100,6 +100,12 @@ impl Sources {
         for given in given.extract_if(.., |given| given.key.starts_with(gateway::TABLE)) {
             of_gateway.set(&given.key, &given.value, &given.place, &given.origin)?;
         }
+        let place_of = |key: &str| given.iter().find(|given| given.key == key).map(|given| &given.place);
+        if let (Some(one), Some(other)) = (place_of("patience"), place_of("unknown_bound")) {
+            return Err(Failure::usage("patience and unknown_bound are one setting, and both are set")
+                .cause(format!("they are set by {one} and by {other}"))
+                .next("keep patience, and remove unknown_bound"));
+        }
         let mut settings = Map::new();
         let mut origins = BTreeMap::new();
         for Given { key, value, place, origin } in given {
@@ -216,11 +222,11 @@ mod tests {
     #[test]
     fn the_patience_has_two_names() {
         for (variable, key) in [("PACTUM_PATIENCE", "unknown_bound"), ("PACTUM_UNKNOWN_BOUND", "patience")] {
-            for (flags, seconds) in [(vec![], 5), (vec![(key.into(), "7s".into())], 7)] {
-                let sources =
-                    Sources { environment: environment(&[(variable, "5s")]), flags, ..Sources::default() };
-                assert_eq!(sources.read().unwrap().unknown_bound.as_secs(), seconds);
-            }
+            let read = |flags| {
+                Sources { environment: environment(&[(variable, "5s")]), flags, ..Sources::default() }.read()
+            };
+            assert_eq!(read(vec![]).unwrap().unknown_bound.as_secs(), 5);
+            assert!(read(vec![(key.into(), "7s".into())]).unwrap_err().line().contains("both are set"));
         }
     }
 

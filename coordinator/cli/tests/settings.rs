@@ -183,6 +183,39 @@ fn config_check_refuses_what_serve_refuses_and_both_name_the_key_the_line_and_th
     }
 }
 
+#[test]
+fn a_file_with_which_no_gateway_starts_fails_the_check() {
+    let directory = Folder::new();
+    let shop = "databases = [\"shop=postgres://h/db\"]";
+    for (top, table, said) in [
+        ("", format!("{shop}\nlisten_cert = \"no.pem\"\nlisten_key = \"no.pem\""), "certificate for clients"),
+        ("", format!("{shop}\nlisten_cert = \"no.pem\""), "needs both"),
+        ("", format!("{shop}\npeer_listen = \"0.0.0.0:0\""), "UNSAFE_ADDRESS"),
+        ("", format!("{shop}\ncoordinators = [\"http://h:1\"]"), "both a log and a coordinator"),
+        ("", "database_file = \"no.txt\"".into(), "no.txt"),
+        ("listen = \"0.0.0.0:0\"", shop.into(), "clients of the gateway have no TLS"),
+    ] {
+        let config =
+            directory.write("pactum.toml", format!("log = \"memory:\"\n{top}\n[gateway]\n{table}\n"));
+        let ends =
+            |command: &[&str]| run(&[command, &["--config", &config]].concat()).exits(2).says(said).stderr;
+        assert_eq!(ends(&["config", "check"]), ends(&["gateway"]));
+    }
+}
+
+#[test]
+fn only_its_owner_can_read_a_new_log() {
+    let directory = Folder::new();
+    let _running = Running::start(
+        pactum(&[&["serve", "--log", "sqlite:log.db", "-o", "json"][..], &FREE].concat())
+            .current_dir(directory.path()),
+    );
+    for name in ["log.db", "log.db-wal", "log.db.lock"] {
+        let permissions = std::fs::metadata(directory.path().join(name)).unwrap().permissions();
+        assert_eq!(std::os::unix::fs::PermissionsExt::mode(&permissions) & 0o777, 0o600, "{name}");
+    }
+}
+
 /// Starts a coordinator and returns its value of a setting.
 fn served_with(mut command: Command, key: &str) -> String {
     let shown = Running::start(command.args(["-o", "json"])).document(&["config", "show", "--running"]);

@@ -21,7 +21,7 @@ use crate::output::Output;
 pub(crate) enum ConfigCommand {
     /// Show all settings that `serve` would use here, or those of a running coordinator, and where they come from
     Show(show::Show),
-    /// Check whether `serve` could start with these settings
+    /// Check whether `serve` or `gateway` could start with these settings
     Check(check::Check),
 }
 

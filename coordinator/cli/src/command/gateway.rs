@@ -134,8 +134,7 @@ impl GatewayCommand {
         config.tracer = spans.tracer();
         let mut databases = Databases::read(&settings)?;
         let named = databases.named();
-        check_coordinator(&config, &settings)?;
-        let tls = client_tls(&config, &settings)?;
+        let tls = check(&config, &settings)?;
         let (mut addresses, listeners, monitor) = bind(&config, &settings).await?;
         let ports = Ports {
             address: addresses.clients.map_or(Ipv4Addr::LOCALHOST.into(), |it| it.ip()),
@@ -264,6 +263,46 @@ fn show_to_operators(config: &mut Config, settings: &Settings, named: &[Named], 
     }
 }
 
+/// The checks of a start that need no address and no server, for `config check`. The databases may come later, as options.
+pub(super) fn check_settings(config: &Config, settings: &Settings) -> Result<(), Failure> {
+    if !settings.databases.is_empty() || settings.database_file.is_some() {
+        Databases::read(settings)?;
+    }
+    check(config, settings).map(drop)
+}
+
+fn check(config: &Config, settings: &Settings) -> Result<Option<ClientTls>, Failure> {
+    check_coordinator(config, settings)?;
+    let tls = client_tls(config, settings)?;
+    let listen = address_for_clients(config);
+    if !listen.ip().to_canonical().is_loopback() && tls.is_none() && !config.unsafe_plaintext {
+        return Err(Failure::usage(format!("{listen} is not a loopback address, and clients of the gateway have no TLS"))
+            .code(ErrorCode::UnsafeAddress)
+            .next("give --listen-cert and --listen-key, or --unsafe-plaintext on a network that nobody else can read"));
+    }
+    settings.peer_listen.map(|listen| check_peers(config, listen)).transpose()?;
+    Ok(tls)
+}
+
+fn address_for_clients(config: &Config) -> SocketAddr {
+    if config.origins.contains_key("listen") { config.listen } else { (Ipv4Addr::LOCALHOST, PORT).into() }
+}
+
+fn check_peers(config: &Config, listen: SocketAddr) -> Result<(), Failure> {
+    if config.check_address(listen).is_err() {
+        return Err(Failure::usage(format!(
+            "--peer-listen {listen} is not a loopback address, and has no TLS"
+        ))
+        .code(ErrorCode::UnsafeAddress)
+        .next("set tls.certificate, tls.key and tls.client_ca, as docs/gateway/gateways.md shows"));
+    }
+    if listen.ip().is_unspecified() && config.advertise.is_none() {
+        return Err(Failure::usage("the other gateways could not find this one")
+            .next("give --set advertise=HOST:PORT"));
+    }
+    Ok(())
+}
+
 fn check_coordinator(config: &Config, settings: &Settings) -> Result<(), Failure> {
     let next = "give --log postgres://user@host/database for a coordinator inside, or --coordinator http://host:7600";
     match (&config.log, &settings.coordinators[..]) {
@@ -299,15 +338,8 @@ async fn bind(
     settings: &Settings,
 ) -> Result<(Addresses, Vec<Listener>, TcpListener), Failure> {
     let (mut addresses, mut listeners) = (Addresses::default(), Vec::new());
-    let is_given = config.origins.contains_key("listen");
-    let mut listen = if is_given { config.listen } else { (Ipv4Addr::LOCALHOST, PORT).into() };
-    if !listen.ip().to_canonical().is_loopback() && settings.listen_cert.is_none() && !config.unsafe_plaintext
-    {
-        return Err(Failure::usage(format!("{listen} is not a loopback address, and clients of the gateway have no TLS"))
-            .code(ErrorCode::UnsafeAddress)
-            .next("give --listen-cert and --listen-key, or --unsafe-plaintext on a network that nobody else can read"));
-    }
-    if is_given || settings.socket.is_none() {
+    let mut listen = address_for_clients(config);
+    if config.origins.contains_key("listen") || settings.socket.is_none() {
         let listener = bind_tcp("--listen", listen).await?;
         listen = listener.local_addr().context("the address for clients is not known")?;
         addresses.clients = Some(listen);
@@ -394,18 +426,6 @@ async fn embed(
 /// Starts a coordinator as `pactum serve` does, and returns its URL. The gateway uses that like the others, so it is not ready if
 /// their settings for TLS or identities would fail.
 async fn serve(config: Config, credentials: Option<Credentials>) -> Result<(Coordinator, String), Failure> {
-    if config.check_address(config.listen).is_err() {
-        return Err(Failure::usage(format!(
-            "--peer-listen {} is not a loopback address, and has no TLS",
-            config.listen
-        ))
-        .code(ErrorCode::UnsafeAddress)
-        .next("set tls.certificate, tls.key and tls.client_ca, as docs/gateway/gateways.md shows"));
-    }
-    if config.listen.ip().is_unspecified() && config.advertise.is_none() {
-        return Err(Failure::usage("the other gateways could not find this one")
-            .next("give --set advertise=HOST:PORT"));
-    }
     let scheme = if config.tls.is_some() { "https" } else { "http" };
     let advertised = config.advertise.as_ref().map(|address| format!("{scheme}://{address}"));
     let coordinator = Running::start_with(config, credentials).await?.into_coordinator();

@@ -139,7 +139,7 @@ fn of_text(kind: Kind, text: &str) -> Result<Option<Value>, Problem> {
         }
         Kind::Time if humantime::parse_duration(text).is_err() => None,
         Kind::Time => {
-            pactum_terminal::duration(text).map_err(|remedy| problem("too long", remedy))?;
+            pactum_terminal::duration(text).map_err(|remedy| problem("not a usable duration", remedy))?;
             Some(text.into())
         }
         Kind::Listen => Some(listen(text)?.to_string().into()),
@@ -235,6 +235,7 @@ mod tests {
             ("lease", Value::from(3), "3, which has no unit", "\"3s\""),
             ("lease", "3".into(), "no unit", "\"3s\""),
             ("lease", "soon".into(), "not a duration", "\"3s\""),
+            ("lease", "1M 30s".into(), "not a usable duration", "min or months"),
             ("lease", true.into(), "not a duration", "\"3s\""),
             ("lease", "".into(), "empty", "leave it out"),
             ("shards", "-1".into(), "not a whole number", "64"),

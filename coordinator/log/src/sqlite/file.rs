@@ -29,13 +29,21 @@ pub(super) async fn lock(path: &Path) -> Result<File, DecisionLogError> {
 
 fn lock_once(path: &Path) -> Result<File, DecisionLogError> {
     let lock_path = beside(path, ".lock");
-    let file = OpenOptions::new().create(true).truncate(false).write(true).open(&lock_path);
-    let file = file.map_err(|error| DecisionLogError::Database(Box::new(error)))?;
+    let file = open_private(&lock_path)?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(DecisionLogError::InUse { path: path.display().to_string() }),
         Err(TryLockError::Error(error)) => Err(DecisionLogError::Database(Box::new(error))),
     }
+}
+
+/// Creates the file if there is none. Only its owner can then read it.
+fn open_private(path: &Path) -> Result<File, DecisionLogError> {
+    let mut options = OpenOptions::new();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let file = options.create(true).truncate(false).write(true).open(path);
+    file.map_err(|error| DecisionLogError::Database(Box::new(error)))
 }
 
 /// Opens and checks a connection. The caller holds the lock file. If the file is in use anyway, an old connection is
@@ -62,9 +70,12 @@ where
 }
 
 async fn connect_once(path: &Path) -> Result<SqliteConnection, DecisionLogError> {
+    // SQLite gives its other files the same rights. To close an existing file here would drop this process's locks on it.
+    if !path.exists() {
+        open_private(path)?;
+    }
     let options = SqliteConnectOptions::new()
         .filename(path)
-        .create_if_missing(true)
         .locking_mode(SqliteLockingMode::Exclusive)
         .journal_mode(SqliteJournalMode::Wal)
         .synchronous(SqliteSynchronous::Full)

@@ -1,4 +1,4 @@
-//! `pactum config check`: makes the checks that `serve` makes before it opens its log and binds its addresses.
+//! `pactum config check`: makes the checks that `serve` and `gateway` make before they open a log or bind an address.
 
 use clap::Args;
 
@@ -18,6 +18,9 @@ pub(crate) struct Check {
 impl Check {
     pub(super) fn run(self, global: &Global, output: &Output) -> Result<Exit, Failure> {
         let (mut config, gateway) = self.from.sources(global)?.read_all()?;
+        if !gateway.shown.is_empty() {
+            crate::command::gateway::check_settings(&config, &gateway)?;
+        }
         // Then `listen` is the address for clients, which have TLS of their own.
         if gateway.listen_cert.is_some() {
             config.listen = gateway.peer_listen.unwrap_or(pactum_coordinator::Config::default().listen);
