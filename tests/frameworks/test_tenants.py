@@ -146,6 +146,12 @@ def test_the_locks_of_helpers_keep_them_apart(app, stage):
     assert_same(app, stage, [1, 2, 3], together(helper(DB, *work), n=3))
 
 
+@overlapping
+def test_the_words_of_a_value_are_no_lock(app, stage):
+    inner = nested("on_pool", helper(DB, insert(DB, "length('ready for update')")))
+    assert_same(app, stage, [1, 16], helper(DB, sql(DB, "SELECT FROM locks FOR UPDATE"), inner, insert(DB, 1)))
+
+
 @in_blocks
 def test_helpers_at_the_same_time_keep_a_tenant_of_the_session(app, stage):
     def for_tenant(n):

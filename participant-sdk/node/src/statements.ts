@@ -4,6 +4,7 @@ const SESSION_SETTING =
   /(^|;|\*\/)\s*(re)?set\s+(?!\s|local\b|transaction\b|constraints\b)|set_config[^;]{0,500}\bfalse\b/i;
 const LOCK = /\bfor\s+(update|share|no\s+key|key)\b|advisory_(xact_)?lock|(^|;|\*\/)\s*lock\s/i;
 const LOCAL_SETTING = /\bset\s+local\b|\bset_config\b/i;
+const STRING_OR_COMMENT = /'[^']*'|--.*?$|\/\*.*?\*\//gms;
 const QUOTED = /'[^']*'|(\$\w*\$).*?\1|--.*?$|\/\*.*?\*\//gms;
 
 /** Whether the text may change a setting for the whole session. */
@@ -11,8 +12,9 @@ export function setsForSession(text: string): boolean {
   return SESSION_SETTING.test(text);
 }
 
+/** Libraries such as Sequelize write values into the text, and the words of those must not count. */
 export function takesLock(text: string): boolean {
-  return LOCK.test(text);
+  return LOCK.test(text) && LOCK.test(text.replace(STRING_OR_COMMENT, " "));
 }
 
 /** Whether the text makes local settings and then uses them. Without Pactum, it is a transaction by itself. */
