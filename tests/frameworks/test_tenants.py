@@ -166,6 +166,12 @@ def test_a_text_with_several_statements_is_a_helper(app, stage):
     assert_same(app, stage, [11, 20], sql(DB, f"{become(1)['text']}; {observe(10)['text']}"), observe(20))
 
 
+@pytest.mark.only("go:pgx")
+def test_a_batch_on_the_pool_is_a_helper(app, stage):
+    batch = {"op": "batch", "db": DB, "text": f"{SETTERS['set_config'].format(1)}; {observe(10)['text']}"}
+    assert_same(app, stage, [11, 20], batch, observe(20))
+
+
 @pytest.mark.only("go", "node:drizzle")
 def test_a_helper_that_another_one_opens_on_the_pool_has_its_own_settings(app, stage):
     inner = nested("on_pool", observe(20), helper(DB, observe(30)))

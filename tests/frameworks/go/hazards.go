@@ -7,6 +7,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -70,6 +71,12 @@ func (p program) goStep(ctx context.Context, s step) (err error) {
 			must(0, objects.Unlink(ctx, must(objects.Create(ctx, 0))))
 			return p.run(ctx, s.Steps)
 		})
+	case "batch":
+		var batch pgx.Batch
+		for query := range strings.SplitSeq(s.Text, ";") {
+			batch.Queue(query)
+		}
+		return p.databases[s.DB].(withPgx).db.SendBatch(ctx, &batch).Close()
 	case "result_sets":
 		return p.resultSets(ctx, sqlOf(p.databases[s.DB]), s.Text)
 	case "array":
