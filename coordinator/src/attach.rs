@@ -78,7 +78,8 @@ impl SessionContext {
         // Dropped even if this task is cancelled or panics, so that the participant is not waited for for ever.
         let _detached = Detach { context: self.clone(), session: Arc::clone(&session) };
         let mut standing = self.lifecycle.subscribe();
-        session.send(wire::welcome_participant(&standing.borrow_and_update()));
+        let told = standing.borrow_and_update().clone();
+        session.send(wire::welcome_participant(&told));
         if let Err(error) = self.registry.attach(&session).await {
             if error == ServiceError::TooManyParticipants {
                 self.metrics.shed(Shed::Participants);
@@ -103,7 +104,7 @@ impl SessionContext {
             session.is_heard.store(true, Ordering::Relaxed);
         };
         let error = tokio::select! {
-            error = self.converse(&session, &mut inbound, rest, standing, hearing) => error,
+            error = self.converse(&session, &mut inbound, rest, standing, told, hearing) => error,
             error = caller::ended(session.caller.as_ref()) => Err(error),
         };
         match &error {
@@ -139,6 +140,7 @@ impl SessionContext {
         inbound: &mut Inbound<ParticipantMessage>,
         rest: Vec<wire::Read>,
         standing: watch::Receiver<Standing>,
+        mut told: Standing,
         hearing: impl Future<Output = ()>,
     ) -> Result<(), ServiceError> {
         let (mut hearing, mut ended) = (pin!(hearing), pin!(session.ended.cancelled()));
@@ -150,7 +152,10 @@ impl SessionContext {
                 () = &mut ended => return Ok(()),
                 () = &mut hearing, if !session.is_heard.load(Ordering::Relaxed) => {}
                 Some(standing) = changes.next() => {
-                    session.send(wire::welcome_participant(&standing));
+                    if standing.of_participants() != told.of_participants() {
+                        session.send(wire::welcome_participant(&standing));
+                    }
+                    told = standing;
                 }
                 batch = inbound.next() => match batch {
                     Some(Ok(batch)) => self.hand_on(session, wire::participant_messages(batch)?).await,

@@ -64,8 +64,8 @@ pub struct Config {
     pub advertise: Option<String>,
     /// Certificate and key. Default none: then only loopback addresses are allowed.
     pub tls: Option<Tls>,
-    /// Allow other than loopback addresses without TLS. Default false. Anyone who can reach the port could then decide
-    /// transactions and read payloads.
+    /// Allow other than loopback addresses without TLS, or without identities and client certificates. Default false. Anyone
+    /// who can reach the port could then decide transactions and read payloads.
     pub unsafe_plaintext: bool,
     /// A file that lists who may use the coordinator, on both addresses, and what each may do: see `docs/operations/security.md`.
     /// It is read again when it changes. Default none. Without it, everyone who can connect to `listen` may begin, vote
@@ -81,7 +81,7 @@ pub struct Config {
     /// `transactions_open_max`; fewer sheds its transactions sooner.
     pub identity_transactions_max: usize,
     /// A file with the tokens for the admin address: see `docs/operations/console.md`. It is read again when it changes. Default
-    /// none. Without it and without `identities`, no token is needed, and only a loopback address is allowed.
+    /// none. Without it and without `identities`, only a loopback address is allowed, and only the server's own user may act.
     pub admin_tokens: Option<PathBuf>,
     /// Refuse every change on the admin address, from everyone. Default false.
     pub admin_read_only: bool,
@@ -89,8 +89,8 @@ pub struct Config {
     /// address and the host of `advertise` are always accepted. Requests for any other name are refused, which prevents
     /// DNS rebinding.
     pub admin_hosts: Vec<String>,
-    /// Serve operators on other than loopback addresses without TLS, or without tokens. Default false. Anyone who can
-    /// reach the port could then end transactions.
+    /// Serve operators on other than loopback addresses without TLS, or without tokens. Default false. Without tokens,
+    /// anyone who can reach the port may then end transactions.
     pub unsafe_admin: bool,
 
     // Load and memory
@@ -352,15 +352,16 @@ impl Config {
     /// Limit of the wire protocol.
     const ADVERTISE_BYTES_MAX: usize = 255;
 
-    /// Refuses an address that other machines can reach, without TLS.
+    /// Refuses an address that other machines can reach, without TLS or without a proof of who calls.
     ///
     /// # Errors
-    /// [`ConfigError::Plaintext`].
+    /// [`ConfigError::Plaintext`] or [`ConfigError::Strangers`].
     pub fn check_address(&self, address: SocketAddr) -> Result<(), ConfigError> {
-        if address.ip().is_loopback() || self.tls.is_some() || self.unsafe_plaintext {
-            Ok(())
-        } else {
-            Err(ConfigError::Plaintext { address })
+        match &self.tls {
+            _ if address.ip().is_loopback() || self.unsafe_plaintext => Ok(()),
+            Some(tls) if tls.client_ca.is_some() || self.identities.is_some() => Ok(()),
+            Some(_) => Err(ConfigError::Strangers { address }),
+            None => Err(ConfigError::Plaintext { address }),
         }
     }
 

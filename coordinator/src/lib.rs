@@ -67,7 +67,7 @@ pub use connection::Listener;
 pub use open::{
     OpenLogError, open_log, open_log_for, open_log_with, open_log_with_credentials, read_log_with_credentials,
 };
-pub use pactum_access::{identities, operator};
+pub use pactum_access::{identities, operator, own_token};
 pub use pactum_log as decision_log;
 #[cfg(feature = "contract")]
 pub use pactum_log::decision_log_contract;

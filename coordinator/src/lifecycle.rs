@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
-use crate::decision_log::{LogView, Replication};
+use crate::decision_log::{LogView, Replication, heartbeats};
 use crate::error::ServiceError;
 use crate::log_clock::{LogClock, NewGids};
 use crate::metrics::Recovery;
@@ -33,6 +33,8 @@ pub(crate) struct Standing {
     pub(crate) log_floor: Gid,
     /// The log's clock.
     pub(crate) clock: LogClock,
+    /// The greatest time in a gid that names the last [heartbeat](crate::decision_log::heartbeats) of our incarnation.
+    pub(crate) ceiling: Option<u64>,
     /// All live coordinators on the log, by incarnation. We are not among them while we start no new transactions.
     pub(crate) coordinators: Vec<Member>,
 }
@@ -41,6 +43,11 @@ impl Standing {
     /// The floor for applications. If an application's clock is slow, this floor leads it to gids that are accepted.
     pub(crate) fn told_floor(&self) -> Gid {
         self.floor.max(self.clock.slow_floor())
+    }
+
+    /// What participants use of it. They make no gids, so they are not told of each heartbeat.
+    pub(crate) fn of_participants(&self) -> impl PartialEq + use<> {
+        (self.incarnation, self.own, self.told_floor(), self.coordinators.clone())
     }
 }
 
@@ -98,6 +105,8 @@ pub(crate) struct Lifecycle {
 struct Known {
     /// Our incarnation in the log, even while draining.
     own: Option<Incarnation>,
+    /// Its last durable heartbeat.
+    heartbeat: Option<u64>,
     members: Vec<Member>,
     /// The heartbeats of the others when we started, as long as they stand still. In a copy of the log they do so for
     /// ever, and the addresses lead to the coordinators of the original. So clients are not told of them.
@@ -117,6 +126,7 @@ impl Lifecycle {
             log_floor: Gid::NIL,
             // Until the log's clock has been read. Nothing is served before.
             clock: LogClock::shows(SystemTime::now()),
+            ceiling: None,
             coordinators: Vec::new(),
         };
         Self {
@@ -168,7 +178,7 @@ impl Lifecycle {
     /// Our incarnation has begun, and has read this view.
     pub(crate) fn begun(&self, incarnation: Incarnation, view: &LogView) {
         let mut known = self.known();
-        known.own = Some(incarnation);
+        (known.own, known.heartbeat) = (Some(incarnation), view.heartbeat);
         known.members = Member::all(view);
         if !self.has_begun.load(Ordering::Acquire) {
             let others = view.incarnations.iter().filter(|seen| seen.incarnation != incarnation);
@@ -191,6 +201,7 @@ impl Lifecycle {
     pub(crate) fn log_read(&self, members: Vec<Member>, view: &LogView) {
         let mut known = self.known();
         known.members = members;
+        known.heartbeat = known.heartbeat.max(view.heartbeat);
         known.facts = LogFacts { doubted: view.doubted, replication: view.replication.clone() };
         known.still.retain(|other, beats| {
             !view.incarnations.iter().any(|seen| seen.incarnation == *other && seen.beats > *beats)
@@ -201,6 +212,11 @@ impl Lifecycle {
     /// Our incarnation in the log, even while draining.
     pub(crate) fn own(&self) -> Option<Incarnation> {
         self.known().own
+    }
+
+    /// The last durable heartbeat of our incarnation.
+    pub(crate) fn heartbeat(&self) -> Option<u64> {
+        self.known().heartbeat
     }
 
     /// Returns when the shards know whether this owner of a transaction is alive.
@@ -228,11 +244,14 @@ impl Lifecycle {
         let told = |member: &&Member| incarnation.is_some() || Some(member.incarnation) != known.own;
         let beats = |member: &&Member| !known.still.contains_key(&member.incarnation);
         let coordinators: Vec<Member> = known.members.iter().filter(told).filter(beats).cloned().collect();
+        let ceiling = incarnation.and(known.heartbeat).map(heartbeats::ceiling_of);
         self.standing.send_if_modified(|standing| {
-            let changed = (standing.incarnation, standing.own) != (incarnation, known.own)
+            let changed = (standing.incarnation, standing.own, standing.ceiling)
+                != (incarnation, known.own, ceiling)
                 || standing.coordinators != coordinators;
             standing.incarnation = incarnation;
             standing.own = known.own;
+            standing.ceiling = ceiling;
             standing.coordinators = coordinators;
             changed
         });

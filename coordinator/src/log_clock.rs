@@ -88,10 +88,10 @@ impl NewGids {
     /// Checks the gid of a new transaction.
     ///
     /// # Errors
-    /// It is not a UUID of version 7, or its time is too far from the log's clock.
+    /// It is not a UUID of version 7 or 8, or its time is too far from the log's clock.
     pub(crate) fn check(&self, gid: Gid) -> Result<(), ServiceError> {
         let version = gid.as_uuid().get_version_num();
-        if version != 7 {
+        if version != 7 && !gid.names_heartbeat() {
             let problem =
                 format!("a new transaction needs a UUID of version 7, and {gid} has version {version}");
             return Err(ServiceError::malformed("id.gid", problem));

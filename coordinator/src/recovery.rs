@@ -185,10 +185,21 @@ impl Keeper {
     async fn beat(&self, own: Incarnation) -> Result<LogView, String> {
         self.lifecycle.outages.log_asked();
         match timeout(self.lease, self.journal.log.heartbeat(own)).await {
-            Ok(Ok(view)) => Ok(view),
+            Ok(Ok(view)) => self.check_history(own, &view).await.map(|()| view),
             Ok(Err(error)) => Err(chain(&error)),
             Err(_elapsed) => Err("it did not take our heartbeat in time".to_owned()),
         }
+    }
+
+    /// Puts the log in doubt if it had lost our last heartbeat. The new one would hide that loss from the gids that name it.
+    async fn check_history(&self, own: Incarnation, view: &LogView) -> Result<(), String> {
+        let stored = view.incarnations.iter().find(|seen| seen.incarnation == own);
+        if stored.is_none_or(|stored| Some(stored.beats) >= self.lifecycle.heartbeat()) {
+            return Ok(());
+        }
+        let why = "it lacks a heartbeat that it had acknowledged";
+        self.journal.log.doubt_all(why).await.map_err(|error| chain(&error))?;
+        Err(why.to_owned())
     }
 
     /// Publishes which coordinators are live.

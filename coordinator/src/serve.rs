@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pactum_access::identities::Identities;
+use pactum_access::own_token::{self, OwnToken};
 use pactum_timers::coordinator::LAST_ANSWERS;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout_at};
@@ -126,6 +127,7 @@ pub struct Coordinator {
     parts: Parts,
     operators: Admin,
     ports: Ports,
+    own_token: Option<Arc<OwnToken>>,
     config: Config,
 }
 
@@ -149,12 +151,6 @@ fn check_addresses(
 ) -> Result<(), ServeError> {
     if let Some(address) = public {
         config.check_address(address)?;
-        if !address.ip().is_loopback() && config.tls.is_some() && config.identities.is_none() {
-            tracing::warn!(
-                %address,
-                "everyone who can connect may begin, vote for and end transactions: set identities (docs/operations/security.md)"
-            );
-        }
     }
     Ok(admin.map_or(Ok(()), |address| config.check_admin_address(address))?)
 }
@@ -333,8 +329,9 @@ impl Coordinator {
             let (routes, http) = (parts.routes(&config), parts.http(&config, tls.as_ref()));
             addresses.serve_calls(&server, socket, routes, http)?;
         }
+        let own_token = admin.as_ref().and_then(|_| ports::own_token(&config, addresses.admin, &parts.tasks));
         if let Some(socket) = admin {
-            let gate = ports::gate(&config, addresses.admin, identities.clone());
+            let gate = ports::gate(&config, addresses.admin, identities.clone(), own_token.clone());
             let others = crate::metrics::scrape::routes(parts.monitoring(), operators.clone());
             let server = Server { tasks: &reporting, ..server };
             addresses.serve_operators(&server, socket, gate, operators.clone(), others)?;
@@ -347,7 +344,7 @@ impl Coordinator {
             log,
             "coordinator started"
         );
-        Ok(Self { parts, operators, ports: addresses, config })
+        Ok(Self { parts, operators, ports: addresses, own_token, config })
     }
 
     /// The address for applications and participants. `0.0.0.0:0` if there is [none](Self::embed).
@@ -368,6 +365,17 @@ impl Coordinator {
     /// [`admin_addr`](Self::admin_addr) as a URL.
     pub fn admin_url(&self) -> String {
         self.url(self.ports.admin)
+    }
+
+    /// The token with which a program acts on the admin address; `None` if there are identities, or anyone may act.
+    pub fn admin_token(&self) -> Option<&str> {
+        self.own_token.as_deref().map(OwnToken::reveal)
+    }
+
+    /// The console's URL. With an [`admin_token`](Self::admin_token) it logs in, so keep it out of log files.
+    pub fn console_link(&self) -> String {
+        self.admin_token()
+            .map_or_else(|| self.admin_url(), |token| own_token::login_link(&self.admin_url(), token))
     }
 
     fn url(&self, address: SocketAddr) -> String {

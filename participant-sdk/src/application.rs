@@ -510,6 +510,8 @@ impl Shared {
         let mark = usable.iter().find_map(|takes| takes.mark);
         let Some(gid) = self.gids.make(floor, log_clock, mark) else { return Ok(None) };
         let gid = earlier.map_or(gid, |earlier| gid::as_old_as(earlier, gid, floor));
+        // The gid chooses its owner, so it must be under the ceilings of all.
+        let gid = gid.under_ceiling(usable.iter().map(|takes| takes.ceiling).min().flatten(), floor);
         let gid = if has_separate_branches { gid.with_separate_branches() } else { gid };
         let owner = rendezvous::winner(gid, usable.iter().map(|takes| takes.incarnation));
         let owner = usable.into_iter().find(|takes| Some(takes.incarnation) == owner);

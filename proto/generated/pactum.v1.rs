@@ -596,7 +596,7 @@ pub mod pipeline_call {
 /// A batch of answers.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PipelineResponse {
-    /// Set on the first response, and again whenever the incarnation or the floor changes.
+    /// Set on the first response, and again whenever the incarnation, the floor or the ceiling changes.
     #[prost(message, optional, tag = "1")]
     pub welcome: ::core::option::Option<Welcome>,
     /// Answers, in any order.
@@ -630,6 +630,10 @@ pub struct Welcome {
     /// applications cannot use a transaction whose gid ends so: PERMISSION_DENIED.
     #[prost(bytes = "vec", tag = "7")]
     pub gid_mark: ::prost::alloc::vec::Vec<u8>,
+    /// The greatest time for new gids of this incarnation, in milliseconds since 1970. It rises with each heartbeat that is durable.
+    /// Give a gid version 8 if its time is at most this, and only then. A log that has lost that heartbeat is then noticed.
+    #[prost(uint64, optional, tag = "8")]
+    pub gid_ceiling: ::core::option::Option<u64>,
 }
 /// A living coordinator.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -2,8 +2,8 @@
 //! that it lets through. A call also gets its [`Admitted`], with which a stream must end.
 //!
 //! It checks in this order: the host name is ours (`hosts.rs`); no page of another site sent the request;
-//! who sent it (a token, a session opened with one, or a client certificate; without a file of identities, anyone who
-//! can reach a loopback address); whether the role allows the call ([`calls`]). Liveness probes need no
+//! who sent it (a token, a session opened with one, or a client certificate; without a file of identities, anyone may
+//! look, and the server's own user may act); whether the role allows the call ([`calls`]). Liveness probes need no
 //! identity. Proxy headers about the caller are ignored.
 
 use std::net::{IpAddr, SocketAddr};
@@ -18,17 +18,19 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, StatusCode};
 use pactum_proto::error::{self as public, ErrorCode};
+use sha2::{Digest as _, Sha256};
 use tonic::Status;
 use tonic::service::Routes;
 use tower::ServiceExt as _;
 
 use super::calls::{self, Needed};
 use super::hosts::{self, Hosts};
-use super::identities::{Admitted, Credential, Holder, Identities, Known};
+use super::identities::{Admitted, Credential, Holder, Identities, Known, TokenHash};
 use super::sessions::{Failures, Forms, SESSION_LASTS, Secret, Sessions};
 use crate::operator::{Operator, Role};
+use crate::own_token::OwnToken;
 
-/// Size limit of a form, with room to spare: a reason has up to 512 bytes, and a bulk act about a hundred gids.
+/// Size limit of a form, with room to spare: a reason has up to 512 characters, and a bulk act about a hundred gids.
 const FORM_BYTES_MAX: usize = 256 * 1024;
 
 /// Time limit for receiving a whole form.
@@ -37,8 +39,10 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Who may use an admin address, and under which names.
 #[derive(Clone, Debug)]
 pub struct Access {
-    /// Who is let in. Without them, anyone who can reach the address is an operator.
+    /// Who is let in. Without them, anyone who can reach the address is a viewer.
     pub identities: Option<Arc<Identities>>,
+    /// Makes its holder an operator if there are no identities. Without either, everyone is an operator.
+    pub own_token: Option<Arc<OwnToken>>,
     /// Refuse all acts.
     pub read_only: bool,
     /// Whether browsers use TLS.
@@ -60,6 +64,7 @@ pub struct Access {
 #[derive(Debug)]
 pub struct Gate {
     identities: Option<Arc<Identities>>,
+    own_token: Option<TokenHash>,
     read_only: bool,
     hosts: Hosts,
     tls: bool,
@@ -107,6 +112,7 @@ impl Gate {
     pub fn new(access: &Access) -> Self {
         Self {
             identities: access.identities.clone(),
+            own_token: access.own_token.as_ref().map(|token| hash(token.reveal())),
             read_only: access.read_only,
             hosts: Hosts::new(access),
             tls: access.tls,
@@ -150,9 +156,25 @@ impl Gate {
         self.read_only
     }
 
+    /// Why a viewer's action is refused.
+    pub fn why_only_viewer(&self) -> &'static str {
+        if self.read_only {
+            "the admin address is read-only"
+        } else if self.asks() {
+            "this identity is a viewer, who may not change anything"
+        } else {
+            "without identities, only the user who runs this server may change anything: run the command as that user, on its machine"
+        }
+    }
+
     /// Whether users must log in.
     pub fn asks(&self) -> bool {
         self.identities.is_some()
+    }
+
+    /// Whether a login gives a user more rights.
+    pub fn has_login(&self) -> bool {
+        self.asks() || self.own_token.is_some()
     }
 
     /// Opens a session for a token. Returns the cookie to set.
@@ -164,6 +186,9 @@ impl Gate {
         let peer = peer.unwrap_or(IpAddr::from([0, 0, 0, 0]));
         if !self.failures.may_try(peer, now) {
             return Err(LoginError::TooOften);
+        }
+        if let Some(own) = self.own_token.filter(|own| *own == hash(text.trim())) {
+            return Ok(self.cookie("session", self.sessions.open(own, now).as_str(), SESSION_LASTS));
         }
         let known = self.identities.as_ref().and_then(|identities| identities.by_token(text.trim()));
         let Some(Known { identity, by: Credential::Token(hash) }) =
@@ -230,12 +255,19 @@ impl Gate {
             .and_then(|(_, value)| Secret::from_text(value))
     }
 
-    fn session(&self, headers: &HeaderMap) -> Option<(Secret, Admitted)> {
+    /// The browser's session, with its identity. A session of the server's own user has none.
+    fn session(&self, headers: &HeaderMap) -> Option<(Secret, Option<Admitted>)> {
         let secret = self.held(headers, "session")?;
         let hash = self.sessions.token(&secret, Instant::now())?;
-        let identities = self.identities.as_ref()?;
+        let Some(identities) = &self.identities else { return Some((secret, None)) };
         let known = identities.by_hash(&hash)?;
-        known.identity.role.is_some().then(|| (secret, identities.admitted(known)))
+        known.identity.role.is_some().then(|| (secret, Some(identities.admitted(known))))
+    }
+
+    /// Whether a caller without an identity may act.
+    fn is_own_user(&self, headers: &HeaderMap) -> bool {
+        let has_token = |own| bearer(headers).map(hash) == Some(own) || self.session(headers).is_some();
+        !self.asks() && self.own_token.is_none_or(has_token)
     }
 
     /// Who sent a request, or why that is not known. `None` without identities.
@@ -257,13 +289,14 @@ impl Gate {
         if self.read_only { Role::Viewer } else { role }
     }
 
-    fn operator(&self, known: Option<&Known>, peer: Option<SocketAddr>, by: &str) -> Operator {
+    fn operator(&self, known: Option<&Known>, request: &Request, by: &str) -> Operator {
+        let peer = self.peer(request.extensions());
         Operator {
             name: known.map(|known| known.identity.name.clone()),
             role: match known {
                 Some(known) => self.role(known.identity.role.unwrap_or(Role::Viewer)),
-                None if self.asks() => Role::Viewer,
-                None => self.role(Role::Operator),
+                None if self.is_own_user(request.headers()) => self.role(Role::Operator),
+                None => Role::Viewer,
             },
             origin: peer.map_or_else(|| by.to_owned(), |peer| format!("{peer} {by}")),
         }
@@ -305,15 +338,9 @@ impl Gate {
         }
         let known = admitted.as_ref().map(Admitted::known);
         let has_role = known.is_none_or(|known| known.identity.role.is_some());
-        let operator = self.operator(known, peer, "grpc");
+        let operator = self.operator(known, request, "grpc");
         if !has_role || operator.role < needed {
-            let why = if !has_role {
-                NO_ROLE
-            } else if self.read_only {
-                "the admin address is read-only"
-            } else {
-                "this identity is a viewer, who may not change anything"
-            };
+            let why = if has_role { self.why_only_viewer() } else { NO_ROLE };
             tracing::warn!(
                 name = operator.name,
                 origin = operator.origin,
@@ -343,6 +370,11 @@ pub enum LoginError {
 const NO_ROLE: &str = "this identity has no role on the admin address";
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+
+/// Hashes are compared, so the time of a comparison tells nothing about the token.
+fn hash(token: &str) -> TokenHash {
+    Sha256::digest(token).into()
+}
 
 fn bearer(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
@@ -432,7 +464,7 @@ fn enter(
     let session = gate.session(request.headers());
     let is_session = session.is_some();
     let (held, admitted) = match (session, admitted) {
-        (Some((secret, admitted)), _) => (Some(secret), Some(admitted)),
+        (Some((secret, admitted)), _) => (Some(secret), admitted),
         (None, Err(why)) if !is_open(request.uri().path()) => return Err(Box::new(ask_in(request, &why))),
         (None, admitted) => (gate.held(request.headers(), "form"), admitted.ok().flatten()),
     };
@@ -443,8 +475,7 @@ fn enter(
         let cookie = gate.cookie("form", drawn.as_str(), SESSION_LASTS);
         (drawn, Some(cookie))
     };
-    let operator =
-        gate.operator(admitted.as_ref().map(Admitted::known), gate.peer(request.extensions()), "console");
+    let operator = gate.operator(admitted.as_ref().map(Admitted::known), request, "console");
     let seal = gate.forms.seal(&held);
     let visitor = Visitor { operator, seal, session: is_session, admitted };
     request.extensions_mut().insert(visitor);

@@ -68,6 +68,7 @@ mod tests {
     fn access() -> Access {
         Access {
             identities: None,
+            own_token: None,
             read_only: false,
             tls: false,
             bound: ([127, 0, 0, 1], 7601).into(),

@@ -133,6 +133,15 @@ impl Admin {
         Ok(Self { client, timeout: global.timeout, server, channel, token, heard, invalid })
     }
 
+    /// The console's URL. It logs in if the server runs as this user, and has no identities.
+    pub(crate) fn console_link(&self) -> String {
+        let token = self.server.parse().ok().and_then(|server| token::own(&server));
+        token.map_or_else(
+            || self.server.clone(),
+            |token| pactum_coordinator::own_token::login_link(&self.server, &token),
+        )
+    }
+
     /// Waits for the answer to a call, at most for `--timeout`.
     pub(crate) async fn call<T>(
         &self,

@@ -55,6 +55,8 @@ pub(crate) enum Command {
     Conformance(pactum_conformance::Conformance),
     /// Show the problems of the cluster, what else waits and why, the log, and the nodes
     Status(command::status::Status),
+    /// Print the link that opens the web console
+    Console(command::console::Console),
     /// Show the problems of the cluster, and act on all transactions of one at once
     #[command(subcommand)]
     Problem(command::problem::Problem),
@@ -182,6 +184,7 @@ impl Cli {
             Command::Doctor(doctor) => interruptible(output, doctor.run(global, output)).await,
             Command::Debug(debug) => interruptible(output, debug.run(global, output)).await,
             Command::Config(config) => interruptible(output, config.run(global, output)).await,
+            Command::Console(console) => console.run(global, output).await,
             Command::Explain(explain) => explain.run(output),
             Command::Completion(completion) => completion.run(&mut Self::command(), output),
             Command::PackageFiles(files) => files.run(Self::command()),

@@ -7,6 +7,7 @@ pub(crate) mod ca;
 pub(crate) mod check;
 pub(crate) mod completion;
 pub(crate) mod config;
+pub(crate) mod console;
 pub(crate) mod debug;
 #[cfg(feature = "demo")]
 pub(crate) mod demo;

@@ -9,7 +9,7 @@ use clap::{Command, CommandFactory as _};
 use crate::args::Cli;
 
 const GROUPS: [(&str, &[&str]); 5] = [
-    ("See what is going on", &["status", "problem", "tx", "check", "doctor", "explain"]),
+    ("See what is going on", &["status", "console", "problem", "tx", "check", "doctor", "explain"]),
     ("Run Pactum", &["dev", "serve", "gateway", "relay"]),
     ("Repair", &["participant", "quarantine", "heuristic", "branch", "outbox", "debug"]),
     ("Set up and maintain", &["config", "log", "backup", "token", "ca", "audit", "completion"]),

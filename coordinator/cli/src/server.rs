@@ -91,6 +91,11 @@ impl Running {
         self.coordinator.admin_url()
     }
 
+    /// The console's URL, with a token that logs in.
+    pub(crate) fn console_link(&self) -> String {
+        self.coordinator.console_link()
+    }
+
     /// The log's URL. It is displayed without its password.
     pub(crate) fn log(&self) -> &LogUrl {
         &self.log
@@ -160,6 +165,11 @@ fn not_servable(config: &Config, error: &ServeError) -> Failure {
             return failure.code(ErrorCode::UnsafeAddress).next(
                 "give --tls-cert and --tls-key, or --unsafe-plaintext on a network where everyone may commit and abort \
                  transactions",
+            );
+        }
+        ServeError::Config(ConfigError::Strangers { .. }) => {
+            return failure.code(ErrorCode::UnsafeAddress).next(
+                "give each service an identity (`pactum token create` makes one), or require client certificates with --tls-ca",
             );
         }
         ServeError::Config(ConfigError::AdminOpen { .. }) => {

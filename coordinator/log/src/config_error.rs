@@ -23,6 +23,14 @@ pub enum ConfigError {
         /// The address.
         address: SocketAddr,
     },
+    /// An address that other machines can reach, with TLS, but open to everyone.
+    #[error(
+        "{address} is not a loopback address, and anyone who can connect could commit and abort transactions: set identities or tls.client_ca"
+    )]
+    Strangers {
+        /// The address.
+        address: SocketAddr,
+    },
     /// An admin address that other machines can reach, without TLS or without tokens.
     #[error(
         "{address} is not a loopback address, and operators there need {missing}: set it, or listen on loopback, or set unsafe_admin = true"

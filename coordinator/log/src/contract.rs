@@ -434,13 +434,14 @@ pub async fn a_finish_mark_is_never_moved_back(log: Log) {
 pub async fn a_heartbeat_shows_who_is_live(log: Log) {
     let (own, _) = started(&log).await;
     let other = log.start_incarnation("127.0.0.1:7700").await.expect("an incarnation starts");
+    let mut before = 0;
     for _ in 0..3 {
         log.heartbeat(own).await.expect("a heartbeat answers");
+        let view = log.heartbeat(other).await.expect("a heartbeat answers");
+        let seen = view.incarnations.iter().find(|seen| seen.incarnation == own).expect("it is live");
+        assert!(view.live && seen.beats > before && seen.address == "127.0.0.1:7600", "{view:?}");
+        before = seen.beats;
     }
-    let view = log.heartbeat(other).await.expect("a heartbeat answers");
-    assert!(view.live);
-    let seen = |incarnation| view.incarnations.iter().find(|seen| seen.incarnation == incarnation);
-    assert_eq!(seen(own).map(|seen| (seen.beats, seen.address.as_str())), Some((3, "127.0.0.1:7600")));
     log.end_incarnation(other).await.expect("an incarnation ends");
     let view = log.heartbeat(other).await.expect("a heartbeat answers");
     assert!(!view.live);

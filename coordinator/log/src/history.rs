@@ -18,6 +18,8 @@ pub(crate) struct Stored {
     pub(crate) id: Incarnation,
     pub(crate) has_row: bool,
     pub(crate) is_doubted: bool,
+    /// Its last [heartbeat](crate::heartbeats), or 0.
+    pub(crate) heartbeat: u64,
     pub(crate) ended_at: Option<SystemTime>,
 }
 

@@ -27,6 +27,7 @@
 //! * A running coordinator lifts the doubt of its own incarnation if the log still has every write that was
 //!   acknowledged to it. Otherwise an operator must do it.
 //! * An incarnation without a row (its start was lost) is in doubt as well, once the log has gone back.
+//! * A copy of the log's disk looks like the original. It is noticed by the [`heartbeats`] that gids name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -87,7 +88,7 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
     /// After an error at most an unused row was written.
     async fn start_incarnation(&self, address: &str) -> Result<Incarnation, DecisionLogError>;
 
-    /// Counts a heartbeat of `incarnation` and reads the state of the log. It forces no write, with one exception: if
+    /// Stores a heartbeat of `incarnation` and reads the state of the log. It waits for no standby, with one exception: if
     /// `incarnation` is in doubt because the log went back in time, this looks for all writes that were acknowledged to
     /// this process. If none is missing, the doubt is lifted, durably on return. Otherwise it stays, and an ERROR names
     /// what is missing.
@@ -251,6 +252,29 @@ pub trait DecisionLog: Debug + Send + Sync + 'static {
     ) -> Result<Vec<TransactionId>, DecisionLogError> {
         let (_, _) = (told, by);
         Ok(Vec::new())
+    }
+
+    /// Those of these transactions whose gid names a [heartbeat](heartbeats) that the log lacks, unless that loss is recorded
+    /// already. The default is for a log that tells no [`LogView::heartbeat`].
+    ///
+    /// # Errors
+    /// The log could not be read.
+    async fn lost_heartbeats(
+        &self,
+        ids: &[TransactionId],
+    ) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+        let _ = ids;
+        Ok(BTreeSet::new())
+    }
+
+    /// Does the same as [`doubt_all`](Self::doubt_all), and also puts the owners of these
+    /// [lost heartbeats](Self::lost_heartbeats) in doubt. Repeatable. Durable on return.
+    ///
+    /// # Errors
+    /// After an error it may or may not have been done.
+    async fn doubt_lost_heartbeats(&self, ids: &[TransactionId]) -> Result<(), DecisionLogError> {
+        let _ = ids;
+        Ok(())
     }
 
     /// How far the floor may be raised for a retention of `age`: the greatest gid such that every record up to it was
@@ -546,6 +570,8 @@ pub struct LogView {
     pub replication: Option<Replication>,
     /// The time by the log's clock.
     pub clock: SystemTime,
+    /// The durable value of this [heartbeat](heartbeats): about that time, in milliseconds. `None` if the log stores none.
+    pub heartbeat: Option<u64>,
 }
 
 /// A live incarnation, as the log shows it.
@@ -553,7 +579,7 @@ pub struct LogView {
 pub struct IncarnationView {
     /// Its id.
     pub incarnation: Incarnation,
-    /// The number of its heartbeats. A coordinator that sees no new one for a lease, by its own clock, may end the
+    /// A number that each of its heartbeats raises. A coordinator that sees no new one for a lease, by its own clock, may end the
     /// incarnation.
     pub beats: u64,
     /// The address at which its coordinator serves.
@@ -652,6 +678,7 @@ mod config_error;
 pub mod contract;
 mod copy;
 pub mod finisher;
+pub mod heartbeats;
 mod heuristic;
 mod history;
 mod hold;

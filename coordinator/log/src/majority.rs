@@ -253,6 +253,22 @@ impl DecisionLog for MajorityLog {
         self.read(ids.iter().map(|id| (id.gid, Some(id.incarnation))).collect()).await
     }
 
+    async fn lost_heartbeats(
+        &self,
+        ids: &[TransactionId],
+    ) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+        surviving::lost_heartbeats(&self.servers, ids.to_vec()).await
+    }
+
+    async fn doubt_lost_heartbeats(&self, ids: &[TransactionId]) -> Result<(), DecisionLogError> {
+        let ids = ids.to_vec();
+        let doubt = move |log: Arc<PostgresLog>, _| {
+            let ids = ids.clone();
+            async move { log.doubt_lost_heartbeats(&ids).await }
+        };
+        self.servers.ask_patiently(doubt).await.map(drop)
+    }
+
     async fn histories(
         &self,
         incarnations: &[Incarnation],

@@ -216,6 +216,7 @@ impl DecisionLog for MemoryLog {
             doubted,
             replication: None,
             clock: SystemTime::now(),
+            heartbeat: None,
         })
     }
 

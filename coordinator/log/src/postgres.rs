@@ -449,6 +449,23 @@ impl DecisionLog for PostgresLog {
             .await
     }
 
+    async fn lost_heartbeats(
+        &self,
+        ids: &[TransactionId],
+    ) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+        let ids = ids.to_vec();
+        self.forced.run(move |session| Box::pin(async move { session.lost_heartbeats(&ids).await })).await
+    }
+
+    async fn doubt_lost_heartbeats(&self, ids: &[TransactionId]) -> Result<(), DecisionLogError> {
+        let (server, ids) = (Arc::clone(&self.server), ids.to_vec());
+        self.forced
+            .run(move |session| {
+                Box::pin(async move { session.doubt_lost_heartbeats(&server.ledger, &ids).await })
+            })
+            .await
+    }
+
     async fn histories(
         &self,
         incarnations: &[Incarnation],

@@ -38,7 +38,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-use pactum_core::id::{Cluster, Gid, Incarnation};
+use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
 use pactum_core::outcome::LookUpResult;
 use pactum_core::proof::History;
 use sqlx::Connection as _;
@@ -73,8 +73,6 @@ struct Inner {
     path: PathBuf,
     /// `None` after an error, until the next use reopens the file.
     connection: tokio::sync::Mutex<Option<SqliteConnection>>,
-    /// Heartbeats. They are not stored, since no other process can watch this log.
-    beats: Mutex<BTreeMap<Incarnation, u64>>,
     /// The incarnations that this process started.
     own: Mutex<BTreeSet<Incarnation>>,
     generation_advanced: Mutex<Instant>,
@@ -153,6 +151,7 @@ impl SqliteLog {
                 generation::advance(&mut connection, path).await?;
                 moving::arrive(&mut connection, path).await?;
                 notes::create(&mut connection).await?;
+                heartbeat::create(&mut connection).await?;
                 None
             };
             let cluster: String = sqlx::query_scalar("SELECT cluster FROM log_state")
@@ -164,7 +163,6 @@ impl SqliteLog {
             let inner = Inner {
                 path: path.to_owned(),
                 connection: tokio::sync::Mutex::new(Some(connection)),
-                beats: Mutex::default(),
                 own: Mutex::default(),
                 generation_advanced: Mutex::new(Instant::now()),
                 gate: tokio::sync::RwLock::default(),
@@ -277,7 +275,9 @@ impl DecisionLog for SqliteLog {
         let address = address.replace('\0', "");
         self.inner.own.lock().unwrap_or_else(PoisonError::into_inner).insert(incarnation);
         let start = sqlx::query(sql::START).bind(incarnation.to_string()).bind(address).bind(now());
-        self.inner.execute(vec![start]).await?;
+        self.inner
+            .execute(vec![start, sqlx::query(sql::BEAT).bind(incarnation.to_string()).bind(now())])
+            .await?;
         Ok(incarnation)
     }
 
@@ -459,8 +459,23 @@ impl DecisionLog for SqliteLog {
         if self.unrecorded.is_some() {
             return Ok(incarnations.iter().map(|id| (*id, History::Doubted)).collect());
         }
-        let asked = json(&incarnations.iter().map(Incarnation::to_string).collect::<Vec<_>>());
-        self.inner.run(move |connection| Box::pin(doubt::histories(connection, asked))).await
+        let asked = incarnations.iter().copied().collect();
+        let (stored, events) =
+            self.inner.run(move |connection| Box::pin(doubt::stored(connection, asked))).await?;
+        Ok(stored.into_iter().map(|stored| stored.history(&events)).collect())
+    }
+
+    async fn lost_heartbeats(
+        &self,
+        ids: &[TransactionId],
+    ) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+        let ids = ids.to_vec();
+        self.inner.run(move |connection| Box::pin(doubt::lost_heartbeats(connection, ids))).await
+    }
+
+    async fn doubt_lost_heartbeats(&self, ids: &[TransactionId]) -> Result<(), DecisionLogError> {
+        let ids = ids.to_vec();
+        self.inner.run(move |connection| Box::pin(doubt::doubt_lost_heartbeats(connection, ids))).await
     }
 
     async fn doubted_of(

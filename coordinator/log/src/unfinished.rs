@@ -8,7 +8,7 @@ use pactum_core::outcome::LookUpResult;
 use pactum_core::proof::{History, Proof};
 use uuid::Uuid;
 
-use crate::{DecisionLog, DecisionLogError, ListPage, LogEventKind};
+use crate::{DecisionLog, DecisionLogError, ListPage, LogEventKind, heartbeats};
 
 /// How many unfinished transactions are read at once.
 const PAGE: u32 = 1000;
@@ -36,8 +36,13 @@ pub async fn proofs_of(
     }
     let owners: BTreeSet<Incarnation> = ids.iter().map(|id| id.incarnation).collect();
     let histories = log.histories(&Vec::from_iter(owners)).await?;
+    let whole = ids.iter().filter(|id| histories.get(&id.incarnation) == Some(&History::Whole));
+    let lost = heartbeats::lacking(log, whole.copied().collect()).await?;
     let proof = |id: &TransactionId| Proof {
-        history: histories.get(&id.incarnation).copied().unwrap_or(History::Doubted),
+        history: histories
+            .get(&id.incarnation)
+            .filter(|_| !lost.contains(id))
+            .map_or(History::Doubted, |it| *it),
         is_finished: !listed.contains(&id.gid),
     };
     Ok(ids.iter().map(|id| (*id, proof(id))).collect())

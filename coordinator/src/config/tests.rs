@@ -10,6 +10,12 @@ fn an_address_that_strangers_reach_needs_tls_or_a_plain_word() {
     let open = SocketAddr::from(([0, 0, 0, 0], 7600));
     let mut config = Config { listen: open, ..Config::default() };
     assert_eq!(config.check(), Err(ConfigError::Plaintext { address: open }));
+    let with = |client_ca: Option<&str>, identities: Option<&str>| {
+        let tls = Tls { certificate: "c".into(), key: "k".into(), client_ca: client_ca.map(Into::into) };
+        Config { tls: Some(tls), identities: identities.map(Into::into), ..config.clone() }.check()
+    };
+    assert_eq!(with(None, None), Err(ConfigError::Strangers { address: open }));
+    assert_eq!((with(Some("ca"), None), with(None, Some("identities"))), (Ok(()), Ok(())));
     config.unsafe_plaintext = true;
     config.check().unwrap();
 }

@@ -76,6 +76,7 @@ mod tests {
             doubted: 0,
             replication: None,
             clock: std::time::SystemTime::now(),
+            heartbeat: None,
         }
     }
 

@@ -5,10 +5,12 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::middleware::from_fn_with_state;
 use pactum_access::gate::{Access, Gate};
 use pactum_access::identities::Identities;
+use pactum_access::own_token::{self, OwnToken};
 use pactum_proto::frames::participants_service_server::ParticipantsServiceServer;
 use pactum_proto::frames::transactions_service_server::TransactionsServiceServer;
 use pactum_proto::v1::admin_service_server::AdminServiceServer;
@@ -163,10 +165,39 @@ impl Ports {
     }
 }
 
+/// The token of the server's own user, if its admin port needs one. Keeps the token's file for as long as the tasks run.
+pub(super) fn own_token(config: &Config, bound: SocketAddr, tasks: &Tasks) -> Option<Arc<OwnToken>> {
+    if config.identities.is_some() || config.admin_tokens.is_some() || config.unsafe_admin {
+        own_token::remove(bound);
+        return None;
+    }
+    let token = Arc::new(OwnToken::draw(bound));
+    let store = |token: &OwnToken| {
+        if let Err(error) = token.store() {
+            tracing::warn!(%error, "nobody can act as an operator, because the token cannot be stored; give this process a writable /tmp, or set identities");
+        }
+    };
+    store(&token);
+    let kept = Arc::downgrade(&token);
+    tasks.spawn(async move {
+        loop {
+            tokio::time::sleep(Duration::from_hours(1)).await;
+            kept.upgrade().inspect(|token| store(token));
+        }
+    });
+    Some(token)
+}
+
 /// Access control for the admin port.
-pub(super) fn gate(config: &Config, bound: SocketAddr, identities: Option<Arc<Identities>>) -> Gate {
+pub(super) fn gate(
+    config: &Config,
+    bound: SocketAddr,
+    identities: Option<Arc<Identities>>,
+    own_token: Option<Arc<OwnToken>>,
+) -> Gate {
     let access = Access {
         identities,
+        own_token,
         read_only: config.admin_read_only,
         tls: config.tls.is_some(),
         bound,

@@ -95,7 +95,8 @@ impl Transactions {
     pub(crate) fn draw(&self, caller: Option<&Caller>) -> Result<TransactionId, ServiceError> {
         let incarnation = self.lifecycle.may_start()?;
         let standing = self.lifecycle.standing();
-        let gid = standing.clock.draw(standing.floor)?;
+        let ceiling = standing.ceiling.filter(|_| standing.incarnation == Some(incarnation));
+        let gid = standing.clock.draw(standing.floor)?.under_ceiling(ceiling, standing.floor);
         Ok(TransactionId { incarnation, gid: caller.map_or(gid, |caller| caller.marked(gid)) })
     }
 

@@ -141,12 +141,13 @@ pub(crate) fn welcome(standing: &Standing) -> v1::Welcome {
         features: features::known(),
         log_clock: Some(timestamp(standing.clock.now_millis())),
         gid_mark: Vec::new(),
+        gid_ceiling: standing.ceiling,
     }
 }
 
 /// A Welcome to a participant.
 pub(crate) fn welcome_participant(standing: &Standing) -> ToParticipant {
-    let standing = Standing { incarnation: standing.own, ..standing.clone() };
+    let standing = Standing { incarnation: standing.own, ceiling: None, ..standing.clone() };
     message(ToParticipantMessage::Welcome(welcome(&standing)))
 }
 

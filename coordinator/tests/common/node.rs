@@ -86,12 +86,15 @@ impl Node {
         clock::leave_out_stalls();
         let coordinator = serve(config, around).await;
         let speaker = Speaker::default();
-        let connect = async |url: String| {
+        let connect = async |url: String, speaker: Speaker| {
             let channel = Channel::from_shared(url).unwrap().connect().await.unwrap();
-            InterceptedService::new(channel, speaker.clone())
+            InterceptedService::new(channel, speaker)
         };
-        let channel = connect(coordinator.public_url()).await;
-        let admin = AdminServiceClient::new(connect(coordinator.admin_url()).await);
+        let channel = connect(coordinator.public_url(), speaker.clone()).await;
+        let own = coordinator.admin_token().map(|token| Speaker(Arc::new(Some(token.to_owned()).into())));
+        let admin = AdminServiceClient::new(
+            connect(coordinator.admin_url(), own.unwrap_or_else(|| speaker.clone())).await,
+        );
         Self { coordinator, log, channel, admin, speaker }
     }
 

@@ -76,6 +76,8 @@ pub(super) struct Welcome {
     pub(super) log_clock: Option<LogClock>,
     /// How the gids of this application end, if coordinators tell applications apart.
     pub(super) mark: Option<Mark>,
+    /// The greatest time in a gid that names a durable heartbeat.
+    ceiling: Option<u64>,
     /// The coordinators that it considers alive, itself included.
     pub(super) members: Vec<Member>,
 }
@@ -89,6 +91,7 @@ pub(super) struct TakesNew {
     pub(super) floor: Gid,
     pub(super) log_clock: Option<LogClock>,
     pub(super) mark: Option<Mark>,
+    pub(super) ceiling: Option<u64>,
     pub(super) hold: Hold,
 }
 
@@ -247,6 +250,7 @@ impl Pipeline {
                 floor: welcome.floor,
                 log_clock: welcome.log_clock,
                 mark: welcome.mark,
+                ceiling: welcome.ceiling,
                 hold: welcome.hold.clone()?,
             }),
             State::Down { .. } => None,
@@ -581,6 +585,7 @@ fn read_welcome(welcome: &v1::Welcome) -> Result<Welcome, String> {
                 Some(mark.try_into().map_err(|_length| "the Welcome is malformed: gid_mark has 3 bytes")?)
             }
         },
+        ceiling: welcome.gid_ceiling,
         members: members::read(welcome),
     })
 }

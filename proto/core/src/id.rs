@@ -102,7 +102,8 @@ macro_rules! uuid_name {
 }
 
 uuid_name!(
-    /// One global transaction: a `UUIDv7`, made when it begins.
+    /// One global transaction: a UUID in the layout of version 7, made when it begins. It has version 8 if it
+    /// [names a heartbeat](Gid::under_ceiling).
     ///
     /// Gids are sorted by the time inside them, and the floor rises in that order. The time is compared with the
     /// log's clock for two things only: to refuse a new gid that is far from it, and to keep the floor from passing
@@ -141,6 +142,25 @@ impl Gid {
     /// Whether it comes from [`Self::with_separate_branches`].
     pub const fn has_separate_branches(&self) -> bool {
         self.as_uuid().as_u128() >> 62 & 0b11 == 0b11
+    }
+
+    /// The same gid, with a time of at most `ceiling`. A coordinator tells a ceiling only when its heartbeat for it is durable.
+    /// So the gid then names that heartbeat, and a log that lacks it has gone back in time (B21).
+    ///
+    /// Without a ceiling, or if there is no room between `floor` and it, the gid keeps its time and names no heartbeat.
+    #[must_use]
+    pub fn under_ceiling(self, ceiling: Option<u64>, floor: Self) -> Self {
+        let (millis, version) = match ceiling.filter(|ceiling| *ceiling > floor.millis()) {
+            Some(ceiling) => (self.millis().min(ceiling), 8),
+            None => (self.millis(), 7),
+        };
+        let (high, low) = self.as_uuid().as_u64_pair();
+        Self::from_uuid(Uuid::from_u64_pair(millis << 16 | version << 12 | high & 0xfff, low))
+    }
+
+    /// Whether its time is [under a ceiling](Self::under_ceiling) of its owner.
+    pub const fn names_heartbeat(&self) -> bool {
+        self.as_uuid().get_version_num() == 8
     }
 
     /// The greatest value of that millisecond: used as a floor, never for a transaction.
@@ -505,6 +525,19 @@ mod tests {
             assert!(ResourceName::new(bad).is_err(), "{bad}");
         }
         assert!(ResourceName::new("bank-a.eu_1").is_ok());
+    }
+
+    #[test]
+    fn a_gid_names_a_heartbeat_only_between_floor_and_ceiling() {
+        let at =
+            |millis: u64| Gid::from_uuid(Uuid::from_u64_pair(millis << 16 | 0x7abc, 0x8000_0000_0000_0009));
+        let read =
+            |gid: Gid| (gid.millis(), gid.names_heartbeat(), gid.as_uuid().as_u128() & ((1 << 76) - 1));
+        let rest = read(at(0)).2;
+        assert_eq!(read(at(50).under_ceiling(Some(60), at(10))), (50, true, rest));
+        assert_eq!(read(at(70).under_ceiling(Some(60), at(10))), (60, true, rest));
+        assert_eq!(at(70).under_ceiling(Some(60), at(60)), at(70));
+        assert_eq!(at(50).under_ceiling(Some(60), at(10)).under_ceiling(None, at(10)), at(50));
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use std::fmt;
 
 use pactum_coordinator::config::read_text;
+use pactum_coordinator::own_token;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::transport::Uri;
@@ -27,9 +28,14 @@ impl fmt::Debug for Token {
 }
 
 impl Token {
-    /// Reads the token from the file that the global options name, if they name one.
+    /// Reads the token from the file that the global options name, or else the server's own token if this user may.
     pub(super) fn of(global: &Global, server: &Uri) -> Result<Self, Failure> {
-        let Some(path) = &global.token_file else { return Ok(Self(None)) };
+        let Some(path) = &global.token_file else {
+            let mut value: Option<MetadataValue<Ascii>> =
+                own(server).and_then(|token| format!("Bearer {token}").parse().ok());
+            value.iter_mut().for_each(|value| value.set_sensitive(true));
+            return Ok(Self(value));
+        };
         let shown = path.display();
         let text = read_text(&meant(path)).map_err(|error| {
             Failure::usage(format!("the token file {shown} cannot be read")).because(&error)
@@ -71,6 +77,11 @@ impl Interceptor for Token {
         }
         Ok(request)
     }
+}
+
+/// The token of a server on this machine that has no identities, if it runs as this user.
+pub(crate) fn own(server: &Uri) -> Option<String> {
+    own_token::find(server.host()?, server.port_u16()?)
 }
 
 fn is_loopback(server: &Uri) -> bool {

@@ -17,9 +17,7 @@ use crate::service::Signals;
 
 /// Arguments of `pactum dev`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "For development: loopback only, no authentication, one coordinator. For more, see `pactum serve`."
-)]
+#[command(after_help = "For development: loopback only, one coordinator. For more, see `pactum serve`.")]
 pub(crate) struct Dev {
     /// Directory of the log
     #[arg(
@@ -50,11 +48,13 @@ impl Dev {
         let log = if self.ephemeral {
             LogUrl::new("memory:")
         } else {
-            tokio::fs::create_dir_all(&self.data).await.map_err(|error| {
-                Failure::new(Exit::Failed, format!("cannot create the directory {}", self.data.display()))
-                    .because(&error)
-                    .next("choose another one with --data, or use --ephemeral")
-            })?;
+            tokio::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.data).await.map_err(
+                |error| {
+                    Failure::new(Exit::Failed, format!("cannot create the directory {}", self.data.display()))
+                        .because(&error)
+                        .next("choose another one with --data, or use --ephemeral")
+                },
+            )?;
             LogUrl::new(format!("sqlite:{}", self.data.join("log.db").display()))
         };
         let spans = self.otlp.start()?;
@@ -93,10 +93,11 @@ fn page(running: &Running, ephemeral: bool) -> String {
     };
     format!(
         "\
-Pactum {version}, for development: no authentication, loopback only
+Pactum {version}, for development: loopback only
 
   applications and participants  {public}
   operators                      {admin}
+  console                        {console}
   decision log                   {log}
 
 Next, in another terminal:{demo}
@@ -105,6 +106,7 @@ Next, in another terminal:{demo}
 ",
         version = env!("CARGO_PKG_VERSION"),
         public = running.public_url(),
+        console = running.console_link(),
         log = if ephemeral { "in memory, lost at the end".to_owned() } else { running.log().to_string() },
     )
 }

@@ -291,7 +291,7 @@ fn address_for_clients(config: &Config) -> SocketAddr {
 fn check_peers(config: &Config, listen: SocketAddr) -> Result<(), Failure> {
     if config.check_address(listen).is_err() {
         return Err(Failure::usage(format!(
-            "--peer-listen {listen} is not a loopback address, and has no TLS"
+            "--peer-listen {listen} is not a loopback address, and has no TLS with client certificates"
         ))
         .code(ErrorCode::UnsafeAddress)
         .next("set tls.certificate, tls.key and tls.client_ca, as docs/gateway/gateways.md shows"));

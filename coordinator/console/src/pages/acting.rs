@@ -143,11 +143,7 @@ async fn do_it(
 ) -> Result<v1::PerformActResponse, Status> {
     // The gate lets viewers make plans. So the permission to act is checked here, as the gate does it for gRPC.
     if !visitor.may_act() {
-        let why = if console.gate.is_read_only() {
-            "the admin address is read-only"
-        } else {
-            "a viewer may not change anything"
-        };
+        let why = console.gate.why_only_viewer();
         return Err(pactum_proto::error::status(ErrorCode::PermissionDenied, why, None));
     }
 

@@ -15,6 +15,7 @@ use crate::{assets, text};
 
 /// What all pages have around their content.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "templates read them one by one")]
 pub(super) struct Frame {
     pub(super) title: String,
     /// The page's section, as in the navigation.
@@ -25,6 +26,8 @@ pub(super) struct Frame {
     pub(super) read_only: bool,
     /// Whether the user can log out.
     pub(super) session: bool,
+    /// Whether a user who may only look could log in to act.
+    pub(super) may_log_in: bool,
     pub(super) seal: String,
     /// The URL of its event stream; empty if the page does not change.
     pub(super) live: String,
@@ -60,6 +63,7 @@ impl Frame {
             may_act: visitor.may_act(),
             read_only: console.gate.is_read_only(),
             session: visitor.session,
+            may_log_in: !(visitor.may_act() || console.gate.asks() || console.gate.is_read_only()),
             seal: visitor.seal.clone(),
             live: String::new(),
             now: text::time(Some(SystemTime::now().into())),

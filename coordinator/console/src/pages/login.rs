@@ -1,6 +1,6 @@
 //! Login and logout.
 
-use std::net::IpAddr;
+use std::net::SocketAddr;
 
 use askama::Template;
 use axum::extract::{Form, Query, Request, State};
@@ -18,6 +18,8 @@ use crate::console::Console;
 #[serde(default)]
 pub(super) struct LoginQuery {
     next: String,
+    /// Only the token of the server's own user comes in a link. It ends with the process, so a browser's history may keep it.
+    token: String,
 }
 
 #[derive(Template)]
@@ -26,6 +28,7 @@ struct Page {
     frame: Frame,
     next: String,
     problem: String,
+    has_identities: bool,
 }
 
 pub(super) async fn page(
@@ -34,8 +37,12 @@ pub(super) async fn page(
     Query(query): Query<LoginQuery>,
     request: Request,
 ) -> Response {
-    if !console.gate.asks() || visitor.session {
+    if !console.gate.has_login() || visitor.session {
         return Redirect::to(own_path(&query.next)).into_response();
+    }
+    if !console.gate.asks() && !query.token.is_empty() {
+        let peer = console.gate.peer(request.extensions());
+        return open_session(&console, &visitor, peer, &query.token, query.next);
     }
     let refused = console.gate.refused_certificate(request.extensions());
     let problem = refused.map_or_default(|why| format!("Your certificate was refused: {why}."));
@@ -44,7 +51,7 @@ pub(super) async fn page(
 
 fn show(console: &Console, visitor: &Visitor, next: String, problem: &str) -> Response {
     let frame = Frame::still(console, visitor, "", "Log in");
-    render(&Page { frame, next, problem: problem.to_owned() })
+    render(&Page { frame, next, problem: problem.to_owned(), has_identities: console.gate.asks() })
 }
 
 #[derive(Deserialize)]
@@ -69,19 +76,28 @@ pub(super) async fn log_in(
         let response = show(&console, &visitor, form.next, "This page has expired. Please try again.");
         return (StatusCode::FORBIDDEN, response).into_response();
     }
-    let peer: Option<IpAddr> = peer.map(|peer| peer.ip());
-    match console.gate.log_in(peer, &form.token) {
+    open_session(&console, &visitor, peer, &form.token, form.next)
+}
+
+fn open_session(
+    console: &Console,
+    visitor: &Visitor,
+    peer: Option<SocketAddr>,
+    token: &str,
+    next: String,
+) -> Response {
+    match console.gate.log_in(peer.map(|peer| peer.ip()), token) {
         Ok(cookie) => {
             let cookies = AppendHeaders([(header::SET_COOKIE, cookie)]);
-            (cookies, Redirect::to(own_path(&form.next))).into_response()
+            (cookies, Redirect::to(own_path(&next))).into_response()
         }
         Err(LoginError::Unknown) => {
-            let response = show(&console, &visitor, form.next, "This token is not known.");
+            let response = show(console, visitor, next, "This token is not known.");
             (StatusCode::UNAUTHORIZED, response).into_response()
         }
         Err(LoginError::TooOften) => {
             let problem = "Too many wrong tokens came from your address. Please wait a minute.";
-            (StatusCode::TOO_MANY_REQUESTS, show(&console, &visitor, form.next, problem)).into_response()
+            (StatusCode::TOO_MANY_REQUESTS, show(console, visitor, next, problem)).into_response()
         }
     }
 }

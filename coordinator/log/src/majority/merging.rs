@@ -65,6 +65,8 @@ pub(super) fn views(servers: usize, own: Incarnation, told: Vec<Told<LogView>>) 
     doubted.sort_unstable_by(|one, other| other.cmp(one));
     let mut clocks: Vec<_> = told.iter().map(|told| told.answer.clock).collect();
     clocks.sort_unstable();
+    let mut heartbeats: Vec<u64> = told.iter().filter_map(|told| told.answer.heartbeat).collect();
+    heartbeats.sort_unstable_by(|one, other| other.cmp(one));
     // A server may have raised its floor alone. What the others still have is not forgotten.
     let floor = told.iter().map(|told| told.answer.floor).min().unwrap_or(Gid::NIL);
     let mut incarnations: BTreeMap<Incarnation, IncarnationView> = BTreeMap::new();
@@ -82,6 +84,8 @@ pub(super) fn views(servers: usize, own: Incarnation, told: Vec<Told<LogView>>) 
         doubted: doubted.get(too_many(servers) - 1).copied().unwrap_or(0),
         replication: None,
         clock: clocks.get(clocks.len() / 2).copied().unwrap_or(SystemTime::UNIX_EPOCH),
+        // The latest that a majority has reached.
+        heartbeat: heartbeats.get(servers / 2).copied(),
     }
 }
 
@@ -176,6 +180,7 @@ mod tests {
             address: String::new(),
         };
         let answer = LogView {
+            heartbeat: None,
             live: own_lives,
             incarnations: beats.iter().map(seen).collect(),
             floor: Gid::from_uuid(Uuid::from_u128(floor)),

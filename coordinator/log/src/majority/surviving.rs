@@ -40,6 +40,21 @@ pub(super) async fn doubted_of(
     Ok(merging::by_too_many(servers.count(), doubted).into_iter().collect())
 }
 
+/// A heartbeat is on a majority. So it is lost if a majority answers, and none of these has it.
+pub(super) async fn lost_heartbeats(
+    servers: &Servers,
+    ids: Vec<TransactionId>,
+) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+    let all: BTreeSet<TransactionId> = ids.iter().copied().collect();
+    let ask = move |log: Arc<PostgresLog>, _| {
+        let ids = ids.clone();
+        async move { log.lost_heartbeats(&ids).await }
+    };
+    let is_found = |told: &[Told<BTreeSet<_>>]| told.iter().any(|told| told.answer.is_empty());
+    let told = servers.read(ask, || Some(all.clone()), is_found, NEEDED_ANSWER.get()).await?;
+    Ok(all.into_iter().filter(|id| told.iter().all(|told| told.answer.contains(id))).collect())
+}
+
 /// Every server notes a release, so one that still knows of it is enough.
 pub(super) async fn histories(
     servers: &Servers,

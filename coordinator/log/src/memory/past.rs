@@ -83,6 +83,7 @@ impl State {
             self.past.released.iter().map(|id| (LogEventKind::Released, Some(*id), SystemTime::UNIX_EPOCH));
         let events: Vec<_> = released.collect();
         let stored = |id| Stored {
+            heartbeat: 0,
             id,
             has_row: self.incarnations.contains_key(&id),
             is_doubted: self.is_doubted(id),

@@ -1,4 +1,4 @@
-//! One heartbeat: raises the coordinator's counter, and reads the state of the log and of the other coordinators.
+//! One heartbeat: stores the log's time for the coordinator, and reads the state of the log and of the other coordinators.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -57,6 +57,7 @@ pub(super) async fn beat(
         doubted: get::<i64>(first, "doubted")?.unsigned_abs(),
         replication: Some(replication),
         clock: UNIX_EPOCH + Duration::from_millis(get::<i64>(first, "clock_millis")?.unsigned_abs()),
+        heartbeat: get::<Option<i64>>(first, "heartbeat")?.map(i64::unsigned_abs),
     };
     for row in &found {
         let Some(id) = get::<Option<Uuid>>(row, "id")? else { continue };

@@ -9,8 +9,8 @@
 //!    That is the case after a failover to a synchronous standby.
 //! 4. The others stay doubted until an operator releases them. Their branches without a record wait in quarantine. The statement
 //!    that would write an abort checks for doubt itself, so no coordinator acts on an outdated view.
-//! 5. A copy of the files has the same identity. Only running coordinators and participants can notice what it lacks. So
-//!    `pactum log doubt` is part of every restore.
+//! 5. A copy of the files has the same identity. Running coordinators and participants notice what it lacks, and so does
+//!    every abort whose gid names a later [heartbeat](crate::heartbeats).
 //! 6. A copy beside the original is noticed by its address (`moving`). A move looks the same, and costs a release. The times in
 //!    gids would tell the two apart, but no outcome may depend on clocks (law 6).
 //!

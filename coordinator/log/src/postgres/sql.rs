@@ -3,10 +3,20 @@
 //! A commit is *unfinished* if it is listed as a straggler, or if its number is above its incarnation's finish mark and
 //! the incarnation is not marked as recovered.
 
+/// The log's clock, in milliseconds.
+macro_rules! millis {
+    () => {
+        "(extract(epoch FROM clock_timestamp()) * 1000)::int8"
+    };
+}
+
 /// `$1` incarnation, `$2` address. Creates the rows for the fence and the progress together.
-pub(super) const START: &str = "\
-WITH fence AS (INSERT INTO pactum.incarnations (id, address) VALUES ($1, $2) RETURNING id)
-INSERT INTO pactum.progress (incarnation) SELECT id FROM fence";
+pub(super) const START: &str = concat!(
+    "WITH fence AS (INSERT INTO pactum.incarnations (id, address) VALUES ($1, $2) RETURNING id)
+INSERT INTO pactum.progress (incarnation, beats) SELECT id, ",
+    millis!(),
+    " FROM fence"
+);
 
 /// Columns about replication. A role without the right to see standbys gets NULL for their state.
 macro_rules! replication_columns {
@@ -29,17 +39,16 @@ macro_rules! objects {
 
 /// `$1` incarnation, `$2` the session's mark. An incarnation without a row is in doubt if `absent_doubted` is set.
 macro_rules! view {
-    () => {
+    ($heartbeat:literal) => {
         concat!(
-            "SELECT coalesce(current_setting('pactum.session', true) = $2, false) AS own_session,
+            "SELECT ", $heartbeat, " AS heartbeat, coalesce(current_setting('pactum.session', true) = $2, false) AS own_session,
        s.floor, s.switches, s.objects = ",
             objects!(),
             " AS own_objects,
        i.id, i.address, coalesce(p.beats, 0) AS beats,
        (SELECT count(*) FROM pactum.incarnations d WHERE d.doubted) AS doubted,
        coalesce((SELECT o.doubted FROM pactum.incarnations o WHERE o.id = $1), s.absent_doubted) AS own_doubted,
-       (pg_current_wal_flush_lsn() - '0/0'::pg_lsn)::int8 AS position,
-       (extract(epoch FROM clock_timestamp()) * 1000)::int8 AS clock_millis,
+       (pg_current_wal_flush_lsn() - '0/0'::pg_lsn)::int8 AS position, ", millis!(), " AS clock_millis,
        ",
             pactum_guards::place!(),
             " AS place, ",
@@ -52,12 +61,18 @@ LEFT JOIN pactum.progress p ON p.incarnation = i.id"
     };
 }
 
-/// As [`VIEW`], and counts a heartbeat. The result still has the old count, which is harmless.
-pub(super) const HEARTBEAT: &str =
-    concat!("WITH beat AS (UPDATE pactum.progress SET beats = beats + 1 WHERE incarnation = $1)\n", view!());
+/// As [`VIEW`], and stores a [heartbeat](crate::heartbeats). The column `beats` still has the one before. It waits for the disk,
+/// but for no standby: a failover is noticed by its timeline, and a missing standby must not make coordinators look dead.
+pub(super) const HEARTBEAT: &str = concat!(
+    "WITH beat AS (UPDATE pactum.progress SET beats = greatest(beats + 1, ",
+    millis!(),
+    ") WHERE incarnation = $1
+              RETURNING beats, set_config('synchronous_commit', 'local', true))\n",
+    view!("(SELECT beats FROM beat)")
+);
 
 /// For a read-only session, in which the server refuses to count a heartbeat.
-pub(super) const VIEW: &str = view!();
+pub(super) const VIEW: &str = view!("NULL::int8");
 
 /// `$1` incarnation.
 pub(super) const END: &str =
@@ -308,8 +323,10 @@ WHERE coalesce(i.doubted, s.absent_doubted)";
 
 /// `$1` incarnations.
 pub(super) const STORED: &str = "\
-SELECT w.id, i.id IS NOT NULL, coalesce(i.doubted, s.absent_doubted), (extract(epoch FROM i.ended_at) * 1000000)::int8
-FROM pactum.log_state s CROSS JOIN unnest($1::uuid[]) AS w (id) LEFT JOIN pactum.incarnations i ON i.id = w.id";
+SELECT w.id, i.id IS NOT NULL, coalesce(i.doubted, s.absent_doubted), (extract(epoch FROM i.ended_at) * 1000000)::int8,
+       coalesce(p.beats, 0)
+FROM pactum.log_state s CROSS JOIN unnest($1::uuid[]) AS w (id)
+LEFT JOIN pactum.incarnations i ON i.id = w.id LEFT JOIN pactum.progress p ON p.incarnation = w.id";
 
 /// `$1` incarnations. Their events, and those of the whole log.
 pub(super) const EVENTS_OF: &str = "\

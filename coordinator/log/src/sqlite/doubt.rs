@@ -1,19 +1,18 @@
 //! Doubts about a log file that went back in time, and how they are lifted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use pactum_core::id::{Cluster, Incarnation};
-use pactum_core::proof::History;
+use pactum_core::id::{Cluster, Incarnation, TransactionId};
 use sqlx::sqlite::SqliteConnection;
 use sqlx::{Connection as _, Sqlite, Transaction};
 
 use super::rows::{self, at};
-use super::sql;
-use super::values::{database, now};
-use crate::history::Stored;
+use super::values::{database, json, now};
+use super::{heartbeat, sql};
+use crate::history::{Event, Stored};
 use crate::row::{self, Row};
 use crate::status::EVENTS_MAX;
-use crate::{DecisionLogError, LogEventKind, LogStatus, Release, codec};
+use crate::{DecisionLogError, LogEventKind, LogStatus, Release, codec, heartbeats};
 
 pub(super) async fn note(
     tx: &mut Transaction<'_, Sqlite>,
@@ -83,11 +82,13 @@ pub(super) async fn release(
     Ok(released)
 }
 
-pub(super) async fn histories(
+pub(super) async fn stored(
     connection: &mut SqliteConnection,
-    asked: String,
-) -> Result<BTreeMap<Incarnation, History>, DecisionLogError> {
+    asked: BTreeSet<Incarnation>,
+) -> Result<(Vec<Stored>, Vec<Event>), DecisionLogError> {
+    let asked = json(&asked.iter().map(Incarnation::to_string).collect::<Vec<_>>());
     let parse = |id: String| id.parse::<Incarnation>().map_err(rows::unreadable);
+    let beats = heartbeat::read(connection, &asked).await?;
     let statement = sqlx::query_as::<_, (String, bool, bool, Option<i64>)>(sql::STORED).bind(asked);
     let stored = statement.fetch_all(&mut *connection).await.map_err(database)?;
     let (statement, mut events) =
@@ -95,10 +96,43 @@ pub(super) async fn histories(
     for (kind, of, millis) in statement.fetch_all(connection).await.map_err(database)? {
         events.push((codec::read_event_kind(&kind)?, of.map(parse).transpose()?, at(millis)));
     }
-    let histories = stored.into_iter().map(|(id, has_row, is_doubted, ended)| {
-        Ok(Stored { id: parse(id)?, has_row, is_doubted, ended_at: ended.map(at) }.history(&events))
+    let stored = stored.into_iter().map(|(id, has_row, is_doubted, ended)| {
+        let id = parse(id)?;
+        let heartbeat = beats.get(&id).copied().unwrap_or(0);
+        Ok(Stored { id, has_row, is_doubted, heartbeat, ended_at: ended.map(at) })
     });
-    histories.collect()
+    Ok((stored.collect::<Result<_, DecisionLogError>>()?, events))
+}
+
+pub(super) async fn lost_heartbeats(
+    connection: &mut SqliteConnection,
+    ids: Vec<TransactionId>,
+) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+    let (stored, events) = stored(connection, ids.iter().map(|id| id.incarnation).collect()).await?;
+    Ok(heartbeats::lost(&ids, &stored, &events))
+}
+
+/// The only live incarnation is that of this process, which has lost nothing. So it goes on.
+pub(super) async fn doubt_lost_heartbeats(
+    connection: &mut SqliteConnection,
+    ids: Vec<TransactionId>,
+) -> Result<(), DecisionLogError> {
+    let lost = lost_heartbeats(connection, ids).await?;
+    let Some(why) = lost.first().copied().map(heartbeats::loss) else { return Ok(()) };
+    let mut tx = connection.begin_with("BEGIN IMMEDIATE").await.map_err(database)?;
+    note(&mut tx, LogEventKind::Doubted, None, &why).await?;
+    sqlx::query(sql::SWITCH).execute(&mut *tx).await.map_err(database)?;
+    for (owner, id) in lost.iter().map(|id| (id.incarnation, *id)).collect::<BTreeMap<_, _>>() {
+        let doubt = sqlx::query(sql::DOUBT_OWNER).bind(owner.to_string()).bind(now());
+        doubt.execute(&mut *tx).await.map_err(database)?;
+        note(&mut tx, LogEventKind::Lost, Some(owner), &heartbeats::loss(id)).await?;
+    }
+    tx.commit().await.map_err(database)?;
+    tracing::error!(
+        why,
+        "the log went back in time: transactions without a record are in doubt until an operator releases them"
+    );
+    Ok(())
 }
 
 pub(super) async fn status(

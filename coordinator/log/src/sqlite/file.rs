@@ -37,13 +37,17 @@ fn lock_once(path: &Path) -> Result<File, DecisionLogError> {
     }
 }
 
-/// Creates the file if there is none. Only its owner can then read it.
-fn open_private(path: &Path) -> Result<File, DecisionLogError> {
+/// Opens for writing, and creates the file if there is none. Only its owner can then read it.
+pub(super) fn private() -> OpenOptions {
     let mut options = OpenOptions::new();
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let file = options.create(true).truncate(false).write(true).open(path);
-    file.map_err(|error| DecisionLogError::Database(Box::new(error)))
+    options.create(true).truncate(false).write(true);
+    options
+}
+
+fn open_private(path: &Path) -> Result<File, DecisionLogError> {
+    private().open(path).map_err(|error| DecisionLogError::Database(Box::new(error)))
 }
 
 /// Opens and checks a connection. The caller holds the lock file. If the file is in use anyway, an old connection is

@@ -9,8 +9,8 @@
 //!  beside: "7"  ──1──▶ "7 8"  ──────────────3──▶ "8"
 //!  inside:  7                  ──2──▶ 8
 //! ```
-//! After a crash between these steps, the file beside still has the number that is inside. A copy of *both* files is
-//! not noticed, nor is a copy made after the last raise.
+//! After a crash between these steps, the file beside still has the number that is inside. A copy of *both* files, or
+//! one made after the last raise, is noticed only by its [heartbeats](crate::heartbeats).
 
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};
@@ -19,7 +19,7 @@ use std::path::Path;
 use sqlx::sqlite::SqliteConnection;
 
 use super::doubt;
-use super::file::beside;
+use super::file::{beside, private};
 use super::values::database;
 use crate::DecisionLogError;
 
@@ -98,7 +98,7 @@ async fn compare(
 async fn write(file: &Path, text: String) -> Result<(), DecisionLogError> {
     let (file, new) = (file.to_owned(), beside(file, ".new"));
     in_background(move || {
-        let mut content = File::create(&new)?;
+        let mut content = private().truncate(true).open(&new)?;
         content.write_all(text.as_bytes())?;
         content.sync_all()?;
         std::fs::rename(&new, &file)?;

@@ -42,8 +42,11 @@ COMMIT";
 /// `?1` incarnation, `?2` address, `?3` now.
 pub(super) const START: &str = "INSERT INTO incarnations (id, address, started_at) VALUES (?1, ?2, ?3)";
 
-/// Heartbeats are counted in memory.
-pub(super) const HEARTBEAT: &str = "\
+/// `?1` incarnation, `?2` now. Stores a [heartbeat](crate::heartbeats).
+pub(super) const BEAT: &str = "\
+INSERT INTO heartbeats SELECT id, ?2 FROM incarnations WHERE id = ?1 AND ended_at IS NULL
+ON CONFLICT (incarnation) DO UPDATE SET at = max(at + 1, ?2)";
+pub(super) const VIEW: &str = "\
 SELECT s.floor, i.id, i.address, (SELECT count(*) FROM incarnations WHERE doubted) AS doubted
 FROM log_state AS s LEFT JOIN incarnations AS i ON i.ended_at IS NULL";
 
@@ -166,6 +169,10 @@ UPDATE incarnations SET ended_at = (SELECT at FROM events ORDER BY id DESC LIMIT
 /// Used together with [`DOUBT`].
 pub(super) const SWITCH: &str = "UPDATE log_state SET switches = switches + 1, absent_doubted = 1";
 
+/// `?1` incarnation, `?2` now. Ends it and puts it in doubt, even if it has no row.
+pub(super) const DOUBT_OWNER: &str = "\
+INSERT INTO incarnations (id, address, started_at, ended_at, doubted) VALUES (?1, '', 0, ?2, 1)
+ON CONFLICT (id) DO UPDATE SET doubted = 1, ended_at = coalesce(ended_at, ?2)";
 /// `?1` incarnation. Lifts its doubt, even if it has no row.
 pub(super) const RELEASE_ONE: &str = "\
 INSERT INTO incarnations (id, address, started_at, ended_at)

@@ -110,6 +110,13 @@ async fn serve(shared: &Shared, mut writer: Box<dyn DecisionWriter>) -> Served {
                 }
             },
         };
+        if let Err(error) =
+            crate::heartbeats::check_aborts(&*shared.log, batch.incarnation, &batch.proposals).await
+        {
+            drop(batch);
+            shared.failed(chain(&error));
+            return Served::UntilSpent { of_use };
+        }
         shared.rows.fetch_add(batch.proposals.len() as u64, Ordering::Relaxed);
         let began = Instant::now();
         let results = writer.write(batch.incarnation, &batch.proposals).await;

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pactum::{Pactum, Transaction};
+use pactum_coordinator::own_token;
 use pactum_core::id::Gid;
 use pactum_process::{Port, free_address};
 use pactum_proto::v1;
@@ -350,9 +351,12 @@ fn tell(scene: &Scene, output: &Output) -> Result<(), Failure> {
     if !output.for_people() {
         return output.document(scene);
     }
+    let port = scene.server.rsplit(':').next().and_then(|port| port.parse().ok());
+    let token = port.and_then(|port| own_token::find("127.0.0.1", port));
+    let link =
+        token.map_or_else(|| scene.server.clone(), |token| own_token::login_link(&scene.server, &token));
     output.text(format_args!(
-        "The console is at {}. For the commands, paste this into another terminal:\n",
-        scene.server
+        "The console is at {link}\nFor the commands, paste this into another terminal:\n"
     ))?;
     if scene.server != format!("http://127.0.0.1:{}", USUAL.1) {
         output.text(format_args!("export PACTUM_SERVER={}", scene.server))?;

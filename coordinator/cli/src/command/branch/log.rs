@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_coordinator::config::LogUrl;
-use pactum_coordinator::decision_log::{Access, DecisionLog, DecisionLogError, Proposal};
+use pactum_coordinator::decision_log::{Access, DecisionLog, DecisionLogError, Proposal, heartbeats};
 use pactum_coordinator::{Config, OpenLogError, open_log_for};
 use pactum_core::commit_order::{CommitOrder, Nesting};
 use pactum_core::id::{Cluster, Gid, Incarnation, PreparedName, TransactionId};
@@ -216,6 +216,7 @@ impl Log {
         let ids: Vec<TransactionId> = names.iter().filter(undecided).map(|name| name.id).collect();
         read.surviving = log.surviving_commits(&ids).await?;
         read.doubted = log.doubted_of(&owners.iter().copied().collect::<Vec<_>>()).await?;
+        read.doubted.extend(heartbeats::lacking(&**log, ids).await?.iter().map(|id| id.incarnation));
         read.owners = living(log, &owners).await?;
         Ok(read)
     }
@@ -233,6 +234,12 @@ impl Log {
         let proposal = Proposal { record: DecisionRecord::abort(name.id, reason.clone()), number: 0 };
         let mut problem = "the log's answer was lost".to_owned();
         for _ in 0..PROPOSALS_MAX {
+            if let Err(error) =
+                heartbeats::check_aborts(&**log, Incarnation::NIL, std::slice::from_ref(&proposal)).await
+            {
+                problem = self::problem(url, &error);
+                continue;
+            }
             let mut writer = match log.open_writer().await {
                 Ok(writer) => writer,
                 Err(error) => {

@@ -9,7 +9,7 @@ use pactum_core::proof::History;
 use uuid::Uuid;
 
 use super::ledger::Ledger;
-use crate::history::Stored;
+use crate::history::{Event, Stored};
 use crate::postgres::connections::answer::{SessionError, watch};
 use crate::postgres::connections::locks::Exclusive;
 use crate::postgres::connections::session::Session;
@@ -18,7 +18,8 @@ use crate::postgres::{sql, uuids};
 use crate::row::{self, Row};
 use crate::status::EVENTS_MAX;
 use crate::{
-    DecisionLogError, LogEventKind, LogProbe, LogStatus, Release, Replication, codec, standbys_required,
+    DecisionLogError, LogEventKind, LogProbe, LogStatus, Release, Replication, codec, heartbeats,
+    standbys_required,
 };
 
 /// The most gids that one line of the program's log names.
@@ -105,24 +106,73 @@ impl Session {
     }
 
     /// The events are read last, so that a release in between is not missed.
-    pub(crate) async fn histories(
-        &mut self,
-        asked: Vec<Uuid>,
-    ) -> Result<BTreeMap<Incarnation, History>, DecisionLogError> {
-        let statement = sqlx::query_as::<_, (Uuid, bool, bool, Option<i64>)>(sql::STORED).bind(&asked);
+    async fn stored(&mut self, asked: Vec<Uuid>) -> Result<(Vec<Stored>, Vec<Event>), DecisionLogError> {
+        let statement = sqlx::query_as::<_, (Uuid, bool, bool, Option<i64>, i64)>(sql::STORED).bind(&asked);
         let stored = watch(self.limit, statement.fetch_all(&mut self.connection)).await?;
         let mut events = Vec::new();
-        if stored.iter().any(|(.., ended)| ended.is_some()) {
+        if stored.iter().any(|(_, has_row, _, ended, _)| !has_row || ended.is_some()) {
             let statement = sqlx::query_as::<_, (String, Option<Uuid>, i64)>(sql::EVENTS_OF).bind(&asked);
             for (kind, of, micros) in watch(self.limit, statement.fetch_all(&mut self.connection)).await? {
                 events.push((codec::read_event_kind(&kind)?, of.map(Incarnation::from_uuid), at(micros)));
             }
         }
-        let histories = stored.into_iter().map(|(id, has_row, is_doubted, ended)| {
-            Stored { id: Incarnation::from_uuid(id), has_row, is_doubted, ended_at: ended.map(at) }
-                .history(&events)
+        let stored = stored.into_iter().map(|(id, has_row, is_doubted, ended, heartbeat)| Stored {
+            id: Incarnation::from_uuid(id),
+            has_row,
+            is_doubted,
+            heartbeat: heartbeat.unsigned_abs(),
+            ended_at: ended.map(at),
         });
-        Ok(histories.collect())
+        Ok((stored.collect(), events))
+    }
+
+    pub(crate) async fn histories(
+        &mut self,
+        asked: Vec<Uuid>,
+    ) -> Result<BTreeMap<Incarnation, History>, DecisionLogError> {
+        let (stored, events) = self.stored(asked).await?;
+        Ok(stored.into_iter().map(|stored| stored.history(&events)).collect())
+    }
+
+    /// See [`DecisionLog::lost_heartbeats`](crate::DecisionLog::lost_heartbeats).
+    pub(crate) async fn lost_heartbeats(
+        &mut self,
+        ids: &[TransactionId],
+    ) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
+        let (stored, events) = self.stored(owners(ids)).await?;
+        Ok(heartbeats::lost(ids, &stored, &events))
+    }
+
+    /// See [`DecisionLog::doubt_lost_heartbeats`](crate::DecisionLog::doubt_lost_heartbeats).
+    pub(crate) async fn doubt_lost_heartbeats(
+        &mut self,
+        ledger: &Ledger,
+        ids: &[TransactionId],
+    ) -> Result<(), DecisionLogError> {
+        self.begin_doubting().await?;
+        // Again under the lock, since another coordinator may have been faster.
+        let lost = self.lost_heartbeats(ids).await?;
+        if let Some(first) = lost.first() {
+            let why = heartbeats::loss(*first);
+            self.doubt_unless_in_doubt(owners(&lost), &why).await?;
+            for (owner, id) in lost.iter().map(|id| (id.incarnation, *id)).collect::<BTreeMap<_, _>>() {
+                self.run(sqlx::query(sql::DOUBT_OWNER).bind(*owner.as_uuid())).await?;
+                self.note(LogEventKind::Lost, Some(owner), &heartbeats::loss(id)).await?;
+            }
+            tracing::error!(
+                why,
+                "the decision log went back in time: transactions without a record are in doubt"
+            );
+        }
+        self.execute("COMMIT").await?;
+        self.identify(ledger).await.map(drop)
+    }
+
+    async fn doubt_unless_in_doubt(&mut self, owners: Vec<Uuid>, why: &str) -> Result<(), DecisionLogError> {
+        if !self.value::<bool>(sqlx::query(sql::IS_IN_DOUBT).bind(owners)).await? {
+            self.doubt(None, 0, why).await?;
+        }
+        Ok(())
     }
 
     /// See [`DecisionLog::doubt_all`](crate::DecisionLog::doubt_all).
@@ -149,12 +199,9 @@ impl Session {
         self.begin_doubting().await?;
         let missed = self.missed(told).await?;
         if !missed.is_empty() {
-            let owners: BTreeSet<Uuid> = missed.iter().map(|(id, _)| *id.incarnation.as_uuid()).collect();
-            if !self.value::<bool>(sqlx::query(sql::IS_IN_DOUBT).bind(Vec::from_iter(owners))).await? {
-                let count = missed.len();
-                let why = format!("{by} knows of {count} committed transactions that are missing in the log");
-                self.doubt(None, 0, &why).await?;
-            }
+            let why =
+                format!("{by} knows of {} committed transactions that are missing in the log", missed.len());
+            self.doubt_unless_in_doubt(owners(missed.iter().map(|(id, _)| id)), &why).await?;
             for (id, is_aborted) in &missed {
                 self.run(sqlx::query(sql::DOUBT_OWNER).bind(*id.incarnation.as_uuid())).await?;
                 let gid = id.gid;
@@ -224,6 +271,11 @@ impl Session {
             ..row::status("postgres", cluster, first, &found)?
         })
     }
+}
+
+/// The owners of these transactions, without duplicates.
+fn owners<'a>(ids: impl IntoIterator<Item = &'a TransactionId>) -> Vec<Uuid> {
+    Vec::from_iter(ids.into_iter().map(|id| *id.incarnation.as_uuid()).collect::<BTreeSet<_>>())
 }
 
 /// Reads the columns of [`sql::replication_columns`].

@@ -142,7 +142,7 @@ class PipelineResponse(_message.Message):
     def __init__(self, welcome: _Optional[_Union[Welcome, _Mapping]] = ..., answers: _Optional[_Iterable[_Union[PipelineAnswer, _Mapping]]] = ...) -> None: ...
 
 class Welcome(_message.Message):
-    __slots__ = ("cluster", "incarnation", "floor", "coordinators", "features", "log_clock", "gid_mark")
+    __slots__ = ("cluster", "incarnation", "floor", "coordinators", "features", "log_clock", "gid_mark", "gid_ceiling")
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
     FLOOR_FIELD_NUMBER: _ClassVar[int]
@@ -150,6 +150,7 @@ class Welcome(_message.Message):
     FEATURES_FIELD_NUMBER: _ClassVar[int]
     LOG_CLOCK_FIELD_NUMBER: _ClassVar[int]
     GID_MARK_FIELD_NUMBER: _ClassVar[int]
+    GID_CEILING_FIELD_NUMBER: _ClassVar[int]
     cluster: str
     incarnation: bytes
     floor: bytes
@@ -157,7 +158,8 @@ class Welcome(_message.Message):
     features: _containers.RepeatedScalarFieldContainer[_types_pb2.Feature]
     log_clock: _timestamp_pb2.Timestamp
     gid_mark: bytes
-    def __init__(self, cluster: _Optional[str] = ..., incarnation: _Optional[bytes] = ..., floor: _Optional[bytes] = ..., coordinators: _Optional[_Iterable[_Union[Coordinator, _Mapping]]] = ..., features: _Optional[_Iterable[_Union[_types_pb2.Feature, str]]] = ..., log_clock: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., gid_mark: _Optional[bytes] = ...) -> None: ...
+    gid_ceiling: int
+    def __init__(self, cluster: _Optional[str] = ..., incarnation: _Optional[bytes] = ..., floor: _Optional[bytes] = ..., coordinators: _Optional[_Iterable[_Union[Coordinator, _Mapping]]] = ..., features: _Optional[_Iterable[_Union[_types_pb2.Feature, str]]] = ..., log_clock: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., gid_mark: _Optional[bytes] = ..., gid_ceiling: _Optional[int] = ...) -> None: ...
 
 class Coordinator(_message.Message):
     __slots__ = ("incarnation", "address")

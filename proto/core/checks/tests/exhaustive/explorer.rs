@@ -54,6 +54,8 @@ pub struct Trouble {
     pub floor_raises: u8,
     /// The log goes back in time.
     pub go_backs: u8,
+    /// The machine with the log and all coordinators returns from a copy of its disk.
+    pub returns: u8,
 }
 
 impl Trouble {
@@ -104,6 +106,7 @@ pub enum Action {
     Reappear(usize, BranchKey),
     RaiseFloor { transaction: usize, announced: bool },
     LogGoesBack,
+    MachineReturns,
     Vouch(usize),
     Release(Incarnation),
 }
@@ -126,7 +129,7 @@ impl Explorer {
                 coordinators,
                 participants,
                 transactions: transactions.iter().map(|places| places.to_vec()).collect(),
-                goes_back: trouble.go_backs > 0,
+                goes_back: trouble.go_backs + trouble.returns > 0,
                 coordinator: coordinator::Config { retry: zero, ..coordinator::Config::default() },
                 participant: participant::Config {
                     inquiry_interval: Duration::ZERO,
@@ -257,6 +260,9 @@ impl State {
         }
         if left.go_backs > 0 {
             actions.push(Action::LogGoesBack);
+        }
+        if left.returns > 0 {
+            actions.push(Action::MachineReturns);
         }
         for doubted in &log.doubted {
             // A live coordinator vouches for itself; an operator releases the others.
@@ -413,6 +419,10 @@ impl State {
                 left.go_backs -= 1;
                 world.log.go_back();
                 world.lose_last_branches();
+            }
+            Action::MachineReturns => {
+                left.returns -= 1;
+                world.return_from_copy();
             }
             Action::Vouch(place) => world.vouch(place, NOW),
             Action::Release(released) => world.release(released),

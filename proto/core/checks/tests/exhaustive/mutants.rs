@@ -88,6 +88,7 @@ fn faults_of_the_log_are_caught() {
         (LogMutant::CollectedBeforeFinished, Explorer::new(1, PAIR, forgotten)),
         (LogMutant::VouchesUnsettled, Explorer::new(2, PAIR, went_back)),
         (LogMutant::EndClearsDoubt, Explorer::new(2, PAIR, went_back)),
+        (LogMutant::HeartbeatNotCompared, Explorer::new(1, PAIR, Trouble { returns: 1, scans: 1, ..NONE })),
     ];
     for (fault, explorer) in cases {
         explorer.with(|scope| scope.log_mutant = Some(fault)).catches(&format!("{fault:?}"));

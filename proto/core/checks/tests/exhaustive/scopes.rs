@@ -32,6 +32,7 @@ pub const NONE: Trouble = Trouble {
     reappearances: 0,
     floor_raises: 0,
     go_backs: 0,
+    returns: 0,
 };
 
 fn sized(ordinary: Trouble, whole: Trouble) -> Trouble {
@@ -286,6 +287,15 @@ fn a_log_that_goes_back_in_time_and_a_dead_owner() {
     Explorer::new(1, PAIR, sized(trouble, whole))
         .sees(&[Sight::DoubtedCommitHeld, Sight::CommittedAfterVouching, Sight::AbortedAfterRelease])
         .explore("a log that goes back, a dead owner");
+}
+
+/// B21: the log returns from a copy of its disk, and every coordinator starts anew.
+#[test]
+fn a_log_that_goes_back_in_time_unnoticed() {
+    let trouble = Trouble { returns: 1, scans: 1, retries: 1, timeouts: 1, ..NONE };
+    Explorer::new(1, PAIR, sized(trouble, Trouble { lost_answers: 1, ..trouble }))
+        .sees(&[Sight::DoubtedCommitHeld, Sight::AbortedAfterRelease])
+        .explore("a log that returns from a copy of its disk");
 }
 
 /// The application asks again, at a successor of its coordinator.

@@ -32,6 +32,8 @@ pub enum LogMutant {
     VouchesUnsettled,
     /// Forgets doubt when the incarnation is ended (B5).
     EndClearsDoubt,
+    /// Writes an abort although it lacks the heartbeat that the gid names (B21).
+    HeartbeatNotCompared,
 }
 
 /// The log's durable state, and the writes that are under way.
@@ -45,6 +47,8 @@ pub struct Log {
     pub writes: Vec<Write>,
     /// Incarnations whose commits may have been lost when the log went back in time.
     pub doubted: BTreeSet<Incarnation>,
+    /// Incarnations of which the log has lost heartbeats, without knowing it yet. Their gids name these heartbeats.
+    pub behind: BTreeSet<Incarnation>,
     /// Those whose doubt an operator has lifted.
     pub released: BTreeSet<Incarnation>,
     /// Every commit that was ever written. Only the checker knows this.
@@ -69,6 +73,7 @@ impl Log {
             heuristics: BTreeMap::new(),
             writes: Vec::new(),
             doubted: BTreeSet::new(),
+            behind: BTreeSet::new(),
             released: BTreeSet::new(),
             committed: BTreeSet::new(),
             lost: BTreeSet::new(),
@@ -81,6 +86,10 @@ impl Log {
 
     fn forgotten(&self, gid: Gid) -> bool {
         gid <= self.floor && self.mutant != Some(LogMutant::FloorNotTested)
+    }
+
+    fn lacks_heartbeat(&self, id: TransactionId) -> bool {
+        self.behind.contains(&id.incarnation) && self.mutant != Some(LogMutant::HeartbeatNotCompared)
     }
 
     /// Writes the record if there is none and the gid is above the floor. A commit also needs a live
@@ -102,6 +111,12 @@ impl Log {
                 self.committed.insert(record.id);
             }
             Decision::Abort if self.doubted.contains(&record.id.incarnation) => {
+                return ProposalResult::Doubted;
+            }
+            Decision::Abort if self.lacks_heartbeat(record.id) => {
+                self.behind.remove(&record.id.incarnation);
+                self.live.remove(&record.id.incarnation);
+                self.doubted.insert(record.id.incarnation);
                 return ProposalResult::Doubted;
             }
             Decision::Abort => {}
@@ -159,7 +174,7 @@ impl Log {
 
     pub fn proof(&self, id: TransactionId) -> Proof {
         let history = match id.incarnation {
-            owner if self.doubted.contains(&owner) => History::Doubted,
+            owner if self.doubted.contains(&owner) || self.lacks_heartbeat(id) => History::Doubted,
             owner if self.released.contains(&owner) => History::Released,
             _ => History::Whole,
         };
@@ -220,6 +235,16 @@ impl Log {
     /// lose rows, and these are doubted from now on.
     pub fn go_back(&mut self) {
         self.go_back_keeping(|_| false);
+    }
+
+    /// As `go_back`, but from a copy of its disk, so that nothing shows it. The copy is older than the heartbeats that the gids
+    /// name. A later copy is the window that remains.
+    pub fn return_from_copy(&mut self) {
+        let doubted = self.doubted.clone();
+        self.go_back();
+        self.doubted = doubted;
+        self.behind.extend(&self.live);
+        self.writes.clear();
     }
 
     /// As `go_back`, but the rows for which `kept` is true are not lost.

@@ -84,6 +84,15 @@ impl World {
         }
     }
 
+    /// The machine with the log and all coordinators returns from a copy of its disk. No process remembers the log (B21).
+    pub fn return_from_copy(&mut self) {
+        for place in 0..self.coordinators.len() {
+            self.crash_coordinator(place);
+        }
+        self.log.return_from_copy();
+        self.lose_last_branches();
+    }
+
     /// An operator releases the incarnation.
     pub fn release(&mut self, released: Incarnation) {
         self.log.doubted.remove(&released);
