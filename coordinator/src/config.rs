@@ -25,10 +25,6 @@ pub use pactum_access::saved_text::{line_at, read_text, to_text};
 pub use pactum_log::ConfigError;
 pub use pactum_log::log_url::LogUrl;
 
-/// Begins a key that a running coordinator reports beside its settings, if a file has changed and cannot be used. The key
-/// ends with `identities` or `tls`, and its value is the cause.
-pub const RELOAD_FAILED: &str = "reload_failed.";
-
 /// Settings of one coordinator.
 ///
 /// Times never affect an outcome (law 6). A badly chosen one costs waiting time, not consistency.

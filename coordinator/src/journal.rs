@@ -184,7 +184,8 @@ impl ShardJournal {
 
     /// Queues a record to be written; [`hand_over`](Self::hand_over) passes it to the writer. Aborts are written under
     /// `own`, our current incarnation, for transactions of any owner.
-    pub(crate) fn propose(&mut self, record: DecisionRecord, own: Option<Incarnation>) {
+    pub(crate) fn propose(&mut self, mut record: DecisionRecord, own: Option<Incarnation>) {
+        record.reason = record.reason.map(|reason| reason.without_values());
         let (under, number) = match record.decision {
             Decision::Commit => (record.id.incarnation, self.journal.finisher.number_for(record.id)),
             Decision::Abort => (own.unwrap_or(record.id.incarnation), 0),

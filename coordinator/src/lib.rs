@@ -32,6 +32,7 @@ pub mod observe;
 pub mod trace;
 
 mod access;
+mod admin;
 mod attach;
 mod connection;
 mod error;
@@ -44,7 +45,6 @@ mod newcomers;
 mod open;
 mod outages;
 mod outbox;
-mod problems;
 mod recovery;
 mod registry;
 mod reply;
@@ -62,6 +62,7 @@ mod witness;
 #[doc(hidden)]
 pub use serve::bench;
 
+pub use admin::health::expectations::Expectations;
 pub use config::Config;
 pub use connection::Listener;
 pub use open::{

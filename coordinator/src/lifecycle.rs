@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use pactum_core::id::{Cluster, Gid, Incarnation};
 use tokio::sync::watch;
@@ -112,6 +112,8 @@ struct Known {
     /// ever, and the addresses lead to the coordinators of the original. So clients are not told of them.
     still: BTreeMap<Incarnation, u64>,
     facts: LogFacts,
+    /// When our incarnations were ended, as far as [`Lifecycle::endings_within`] still needs to know.
+    endings: Vec<Instant>,
     /// The error for which the log cannot be written.
     problem: Option<Arc<str>>,
 }
@@ -192,9 +194,17 @@ impl Lifecycle {
     pub(crate) fn ended(&self) {
         let mut known = self.known();
         if let Some(own) = known.own.take() {
+            known.endings.push(Instant::now());
             known.members.retain(|member| member.incarnation != own);
         }
         self.tell(&known);
+    }
+
+    /// How often our incarnation was ended lately. Earlier endings are forgotten.
+    pub(crate) fn endings_within(&self, time: Duration) -> usize {
+        let endings = &mut self.known().endings;
+        endings.retain(|at| at.elapsed() < time);
+        endings.len()
     }
 
     /// A heartbeat has read this view. `members` are those in it that were not ended since.

@@ -11,7 +11,7 @@
 //!   adds the blocks up.
 //! * Counters need no question to a shard. Each shard keeps its number of transactions in doubt, and the age of the
 //!   oldest, up to date (`shard/progress.rs`). What waits is looked up for a scrape, or taken from a recent look
-//!   (`service/admin/waiting.rs`).
+//!   (`admin/health/look.rs`).
 //! * Ids are never labels. Resource names are, up to [`RESOURCES_MAX`](resources::RESOURCES_MAX) of them.
 //!
 //! `docs/reference/metrics.md` lists all metrics; a test compares it with a scrape.
@@ -27,7 +27,6 @@ mod reloads;
 mod resources;
 pub(crate) mod scrape;
 mod shards;
-mod waiting;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -25,6 +25,7 @@ mod parts;
 mod ports;
 mod tls;
 
+use crate::admin::{Admin, Latest};
 use crate::config::{Config, ConfigError};
 use crate::connection::{Listener, Socket};
 use crate::decision_log::DecisionLog;
@@ -39,7 +40,6 @@ use crate::metrics::{History, Metrics, not_ready};
 use crate::outages::OutageDetector;
 use crate::recovery::{Keeper, Takeover, complete_for_ever, forget_for_ever};
 use crate::registry::Registry;
-use crate::service::admin::{Admin, Latest};
 use crate::service::snapshots::Readers;
 use crate::shard::{Inspect, Phases, Selection};
 use crate::tasks::Tasks;
@@ -388,8 +388,8 @@ impl Coordinator {
         self.parts.shards.open()
     }
 
-    /// The metrics in the Prometheus text format 0.0.4, for a process that serves its own. What waits (`pactum_waiting`
-    /// and `pactum_branches_prepared`) is as last looked up for `/metrics`, a command or the console.
+    /// The metrics in the Prometheus text format 0.0.4, for a process that serves its own. The problems
+    /// and `pactum_branches_prepared` are as last looked up for `/metrics`, a command or the console.
     pub fn metrics(&self) -> String {
         let monitoring = self.parts.monitoring();
         monitoring.text().unwrap_or_default()

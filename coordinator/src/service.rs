@@ -1,9 +1,9 @@
 //! The services: convert, call, convert. [`wire`](crate::wire) converts.
 
-pub(crate) mod admin;
 pub(crate) mod decisions;
 pub(crate) mod http;
 pub(crate) mod in_flight;
+pub(crate) mod latest_commits;
 mod outages;
 pub(crate) mod participants;
 pub(crate) mod pipeline;

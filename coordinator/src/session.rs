@@ -13,11 +13,11 @@ use pactum_timers::coordinator::FAILURES_SPAN;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::caller::Caller;
+use crate::admin::health::kind::{host_of, plain_name};
+use crate::admin::health::note::Attached;
 use crate::error::ServiceError;
 use crate::metrics::{Metrics, Reject};
 use crate::outbox::{BATCH_MESSAGES_MAX, NotTaken, Outbox};
-use crate::problems::kind::{host_of, plain_name};
-use crate::problems::note::Attached;
 use crate::wire::{self, Hello, Refused, Registration, ToParticipant};
 
 /// One attached participant.

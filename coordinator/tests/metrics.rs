@@ -357,7 +357,7 @@ async fn every_metric_that_is_written_about_exists_and_every_one_that_exists_is_
     node.act(drain, "to see it counted").await.unwrap_err();
     // A scrape asks what waits, but `metrics()` only shows the last answer.
     let c = Database::attach(&node, "bank-c").await;
-    node.admin.clone().get_waiting(v1::GetWaitingRequest::default()).await.unwrap();
+    node.overview(v1::GetOverviewRequest::default()).await;
     let text = node.coordinator.metrics();
     let known = described(&text);
     let exist: BTreeSet<String> = known.keys().cloned().collect();
@@ -381,7 +381,7 @@ async fn every_metric_that_is_written_about_exists_and_every_one_that_exists_is_
     asked.retain(|query| !query.contains("pactum_gateway_branches_total"));
     let of_alerts = asked.len();
     queries(&serde_json::from_str(&written("monitoring/dashboard.json")).unwrap(), &mut asked);
-    assert!(of_alerts >= 9 && asked.len() >= of_alerts + 20, "{} of {}", of_alerts, asked.len());
+    assert!(of_alerts >= 4 && asked.len() >= of_alerts + 20, "{} of {}", of_alerts, asked.len());
     for query in asked.iter().filter(|query| *query != "prometheus") {
         let names = named(query, &known);
         assert!(!names.is_empty() && names.is_subset(&exist), "{query}: {names:?}");

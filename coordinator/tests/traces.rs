@@ -95,7 +95,7 @@ async fn a_no_vote_is_an_error_of_its_branch_and_not_of_the_transaction() {
     let aborted = commit(&node, &id, &[&in_a], APPLICATION);
     a.answer_prepare(no("no money")).await;
     answer(aborted).await;
-    assert_eq!(kept.named("prepare", 1).await[0].error.as_deref(), Some("no money"));
+    assert_eq!(kept.named("prepare", 1).await[0].error.as_deref(), Some("it has voted no"));
     assert_eq!(kept.named("pactum transaction", 1).await[0].error, None);
     node.end().await;
 }

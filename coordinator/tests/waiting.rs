@@ -1,4 +1,4 @@
-//! What waits, as `pactum status` and `check` get it. Participants disconnect, and other coordinators share the log.
+//! The problems, as `pactum status` and `check` get it. Participants disconnect, and other coordinators share the log.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -16,7 +16,7 @@ use pactum_proto::v1;
 use pactum_timers::coordinator::{FINISHED_WITHIN, ORDINARY_DOUBT};
 use pactum_timers::log::{IDLE_CHECK, TRY_WRITE_PERIOD};
 use uuid::Uuid;
-use v1::{Concern, WaitingKind};
+use v1::Concern;
 
 /// Aborts wait only briefly for their branches, and questions for participants that do not answer them.
 fn impatient() -> Config {
@@ -24,18 +24,21 @@ fn impatient() -> Config {
     Config { finished_bound: short, participant_grace: short, examine_timeout: short, ..config() }
 }
 
-async fn ask(node: &Node, request: v1::GetWaitingRequest) -> v1::GetWaitingResponse {
-    node.admin.clone().get_waiting(request).await.unwrap().into_inner()
+async fn ask(node: &Node, request: v1::GetOverviewRequest) -> v1::GetOverviewResponse {
+    node.overview(request).await
 }
 
-async fn now(node: &Node) -> v1::GetWaitingResponse {
-    ask(node, v1::GetWaitingRequest { look_anew: true, ..Default::default() }).await
+async fn now(node: &Node) -> v1::GetOverviewResponse {
+    ask(node, v1::GetOverviewRequest { look_anew: true, ..Default::default() }).await
 }
 
 /// Resources without a participant that may hold branches.
-fn absent(told: &v1::GetWaitingResponse) -> Vec<&str> {
-    let of_kind = told.waiting.iter().filter(|one| one.kind() == WaitingKind::Resource);
-    of_kind.flat_map(|one| &one.resources).map(String::as_str).collect()
+fn absent(told: &v1::GetOverviewResponse) -> Vec<&str> {
+    told.problems.iter().filter(|one| one.kind == "participant_absent").map(|one| one.part.as_str()).collect()
+}
+
+fn of_kind<'a>(told: &'a v1::GetOverviewResponse, kind: &str) -> Option<&'a v1::Problem> {
+    told.problems.iter().find(|one| one.kind == kind)
 }
 
 /// The participant votes, its process dies, and the transaction aborts. Its database keeps the locks.
@@ -55,7 +58,6 @@ async fn a_branch_that_an_abort_left_prepared_is_told_until_its_participant_is_b
     drop(b);
     node.until_idle().await;
     until("what is left", async || absent(&now(&node).await) == ["bank-a"]).await;
-    assert!(now(&node).await.summary.contains("1 resource has no participant"));
 
     let back = Database::attach(&node, "bank-a").await;
     assert_eq!(absent(&now(&node).await), [""; 0]);
@@ -98,15 +100,16 @@ async fn every_coordinator_tells_of_a_commit_that_does_not_finish() {
     for node in [&owner, &other] {
         until("the news", async || {
             let told = now(node).await;
-            let waits =
-                |one: &v1::Waiting| one.kind() == WaitingKind::Transaction && one.id.as_ref() == Some(&id);
-            told.waiting.iter().any(waits) && absent(&told).contains(&"bank-b")
+            let problem = of_kind(&told, "participant_absent").filter(|one| one.part == "bank-b");
+            problem.is_some_and(|one| {
+                one.transactions.iter().any(|it| it.id.as_ref() == Some(&id)) && one.actions.is_empty()
+            })
         })
         .await;
     }
     let mut b = owner.reattach(Uuid::from_slice(&in_b.instance).unwrap(), "bank-b").await;
     b.ack_commit(&id, &in_b).await;
-    until("the end of it", async || now(&other).await.waiting.is_empty()).await;
+    until("the end of it", async || absent(&now(&other).await).is_empty()).await;
     drop((a, b));
     owner.end().await;
     other.end().await;
@@ -115,16 +118,14 @@ async fn every_coordinator_tells_of_a_commit_that_does_not_finish() {
 #[tokio::test]
 async fn a_coordinator_that_only_sheds_load_is_a_warning_and_not_out_of_service() {
     let node = Node::with_config(Config { transactions_open_max: 1, shards: 1, ..impatient() }).await;
-    let trial = v1::GetWaitingRequest { try_commit: true, ..Default::default() };
-    assert_eq!(ask(&node, trial).await.concern(), Concern::None);
+    let trial = v1::GetOverviewRequest { try_commit: true, ..Default::default() };
+    assert_eq!(ask(&node, trial).await.problems, []);
     let mut a = node.participant("bank-a").await;
     let (id, [in_a]) = node.begin([&mut a]).await;
     let told = ask(&node, trial).await;
     // Its participant does not answer questions, which is a warning of its own.
-    let load = told.waiting.iter().find(|one| one.kind() == WaitingKind::NotReady).unwrap();
-    assert_eq!((load.concern(), told.concern()), (Concern::Warning, Concern::Warning));
-    assert!(load.text.contains("was refused"), "{load:?}");
-    assert!(told.summary.starts_with("refuses some new transactions"), "{}", told.summary);
+    let load = of_kind(&told, "node_not_ready").unwrap();
+    assert!(load.concern() == Concern::Warning && load.cause.contains("was refused"), "{load:?}");
     node.aborts(&id, [(&mut a, &in_a)]).await;
     drop(a);
     node.end().await;
@@ -144,13 +145,13 @@ async fn each_database_of_a_name_is_looked_at_and_what_is_said_to_help_does() {
     first.put(&one, 1, v1::BranchPresence::Prepared);
     second.put(&two, 1, v1::BranchPresence::Prepared);
     let told = now(&node).await;
-    assert_eq!(told.prepared.len(), 1, "one series for the name");
-    assert_eq!((told.prepared[0].count, told.transactions_in_doubt), (2, 2));
+    let (totals, stuck) = (told.waiting.as_ref().unwrap(), of_kind(&told, "transactions_stuck").unwrap());
+    assert_eq!(totals.prepared.len(), 1, "one series for the name");
+    assert_eq!((totals.prepared[0].count, totals.transactions_in_doubt), (2, 2));
+    assert_eq!(stuck.next, format!("`pactum tx resolve {} --reason TEXT`", digits(&one.gid)));
     for id in [&one, &two] {
-        let waits = told.waiting.iter().find(|waits| waits.id.as_ref() == Some(id)).unwrap();
+        assert!(stuck.transactions.iter().any(|it| it.id.as_ref() == Some(id) && it.branches_only));
         let gid = digits(&id.gid);
-        assert_eq!(waits.next, format!("`pactum tx resolve {gid} --reason TEXT`"));
-        assert!(waits.branches_only);
         node.find(&gid).await.unwrap_err();
         node.act(resolve(&id.gid), "its coordinator has gone").await.unwrap();
     }
@@ -172,11 +173,11 @@ async fn an_undecided_transaction_without_a_coordinator_waits_only_if_a_database
     log.record_undecided(&[record], &[]).await.unwrap();
     log.end_incarnation(gone).await.unwrap();
     let node = Node::with(config(), log).await;
-    assert_eq!(now(&node).await.transactions_in_doubt, 1, "its database cannot be asked");
+    assert_eq!(now(&node).await.waiting.unwrap().transactions_in_doubt, 1, "its database cannot be asked");
     let a = Database::attach(&node, "bank-a").await;
-    assert_eq!(now(&node).await.transactions_in_doubt, 0);
+    assert_eq!(now(&node).await.waiting.unwrap().transactions_in_doubt, 0);
     a.put(&id.into(), 1, v1::BranchPresence::Prepared);
-    assert_eq!(now(&node).await.transactions_in_doubt, 1);
+    assert_eq!(now(&node).await.waiting.unwrap().transactions_in_doubt, 1);
     drop(a);
     node.end().await;
 }
@@ -194,7 +195,7 @@ async fn a_running_coordinator_whose_embedded_log_is_full_is_not_ready() {
     crate::decision_log_sqlite::change(&path, full).await;
     let log = Arc::new(SqliteLog::open(&path).await.unwrap());
     let node = Node::over(config(), log.clone(), MemoryLog::new()).await;
-    assert!(!now(&node).await.summary.contains("takes no new transactions"));
+    assert_eq!(now(&node).await.problems, []);
 
     let branch = stored_branch("bank-a");
     let id = TransactionId { incarnation: Incarnation::NIL, gid: Gid::from_uuid(Uuid::now_v7()) };
@@ -204,11 +205,8 @@ async fn a_running_coordinator_whose_embedded_log_is_full_is_not_ready() {
     // No commits run, so the coordinator must notice by itself.
     until("the news", async || {
         let told = now(&node).await;
-        told.waiting.iter().any(|one| {
-            one.kind() == WaitingKind::NotReady
-                && one.concern() == Concern::Critical
-                && one.text.contains("full")
-        })
+        of_kind(&told, "log_unavailable")
+            .is_some_and(|one| one.concern() == Concern::Critical && one.cause.contains("full"))
     })
     .await;
     node.coordinator.kill();

@@ -28,21 +28,6 @@ receivers:
 
 # While the alert for a cause fires, the alerts for its symptoms notify no one.
 inhibit_rules:
-  # The list of problems has the cause of each of these.
-  - source_matchers: [alertname = PactumProblem, severity = page, kind !~ "heuristic|rows_suspect|violation|messages_waiting"]
-    target_matchers:
-      - alertname =~ "Pactum(InDoubtTooLong|PreparedTooLong|PreparedUnknown|ParticipantAway|RecoveryStuck)"
-  - source_matchers: [alertname = PactumProblem, kind =~ "quarantined|other_cluster|log_history|log_server|reload_failed"]
-    target_matchers:
-      - alertname =~ "Pactum(BranchesLeftBehind|LogServerMissing|ReloadFailed)"
-
-  # The log fails, or a coordinator does.
-  - source_matchers: [kind =~ "log_unavailable|log_standby|node_not_ready", severity = page]
-    target_matchers:
-      - alertname =~ "Pactum(NotReady|Shedding|Log.*|IncarnationsEnding|RecoveryBehind|RecoveryFailing)"
-  - source_matchers: [kind = log_history]
-    target_matchers: [alertname = PactumIncarnationDoubted]
-
   # A process has ended.
   - source_matchers: [kind = process_vanished]
     target_matchers: [alertname = PactumProcessUnseen]

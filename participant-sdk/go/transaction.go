@@ -100,6 +100,9 @@ func (t *transaction) enterOptions() string {
 	if t.declinesWait {
 		options.Set("waiting_rule", "off")
 	}
+	if t.traceparent != "" {
+		options.Set("traceparent", t.traceparent)
+	}
 	// Beside a root of our own, the branch offers to commit together with it.
 	if t.id != "" && !t.hasCaller {
 		options.Set("commit", "with_root")
@@ -108,7 +111,6 @@ func (t *transaction) enterOptions() string {
 		options.Set("context", t.contextText())
 		return options.Encode()
 	}
-	options.Set("traceparent", t.traceparent)
 	if t.isSeparate {
 		options.Set("branches", "separate")
 	}

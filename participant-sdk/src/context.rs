@@ -169,11 +169,8 @@ impl Context {
         Self::with_traceparent(id, time_left, None)
     }
 
-    pub(crate) fn with_traceparent(
-        id: TransactionId,
-        time_left: Duration,
-        traceparent: Option<&str>,
-    ) -> Self {
+    /// Like [`Self::new`], as a part of the trace that the W3C `traceparent` names. An invalid one is ignored.
+    pub fn with_traceparent(id: TransactionId, time_left: Duration, traceparent: Option<&str>) -> Self {
         Self::make(id, time_left, traceparent, false)
     }
 

@@ -144,7 +144,7 @@ async fn a_closure_that_returns_an_error_aborts_and_the_error_comes_back() {
     assert_eq!(end.unwrap_err().to_string(), "out of stock");
     let calls = coordinator.calls();
     let [Call::Abort(abort)] = &calls[..] else { panic!("{calls:?}") };
-    assert_eq!(abort.message, "out of stock");
+    assert_eq!(abort.message, "its closure has returned an error", "its text may quote a row");
 }
 
 /// Web frameworks need futures that are `Send`.

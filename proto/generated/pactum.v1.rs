@@ -2424,34 +2424,9 @@ pub struct LogReplication {
     #[prost(bool, tag = "4")]
     pub visible: bool,
 }
-/// Asks what waits.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetWaitingRequest {
-    /// Also begin and commit a transaction without branches, as an application does, and write to the log. What fails
-    /// is listed. The transaction is counted like any other.
-    #[prost(bool, tag = "1")]
-    pub try_commit: bool,
-    /// Look now, as with `try_commit`. Without it the answer may come from a cache, because metrics and the console
-    /// ask often: it is up to a second old, or three times as old as it took to make.
-    #[prost(bool, tag = "2")]
-    pub look_anew: bool,
-}
-/// What waits.
+/// How much is in doubt.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct GetWaitingResponse {
-    /// One sentence for people.
-    #[prost(string, tag = "1")]
-    pub summary: ::prost::alloc::string::String,
-    /// The worst concern of all that is listed.
-    #[prost(enumeration = "Concern", tag = "2")]
-    pub concern: i32,
-    /// What waits, the worst first: what stops the coordinator, then heuristic outcomes and quarantined branches, then
-    /// the rest. Within these by concern, then the oldest. At most 100 of each kind.
-    #[prost(message, repeated, tag = "3")]
-    pub waiting: ::prost::alloc::vec::Vec<Waiting>,
-    /// One entry for each kind, even if nothing of it waits.
-    #[prost(message, repeated, tag = "4")]
-    pub totals: ::prost::alloc::vec::Vec<WaitingTotal>,
+pub struct InDoubt {
     /// Transactions with a branch that is or may be prepared, ordinary work of this coordinator included. If
     /// `at_least` is set, there may be more.
     #[prost(uint64, tag = "5")]
@@ -2538,22 +2513,6 @@ pub struct Waiting {
     /// record of it. So it cannot be inspected.
     #[prost(bool, tag = "10")]
     pub branches_only: bool,
-}
-/// Everything of one kind that waits.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct WaitingTotal {
-    /// The kind.
-    #[prost(enumeration = "WaitingKind", tag = "1")]
-    pub kind: i32,
-    /// How many.
-    #[prost(uint64, tag = "2")]
-    pub count: u64,
-    /// How long the oldest has waited; unset if there is none, or if that is not known.
-    #[prost(message, optional, tag = "3")]
-    pub oldest: ::core::option::Option<::prost_types::Duration>,
-    /// The worst concern among them.
-    #[prost(enumeration = "Concern", tag = "4")]
-    pub concern: i32,
 }
 /// How many branches are prepared at a resource.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3110,6 +3069,9 @@ pub struct Plan {
     /// What an operator must type to confirm: the last 6 digits of the gid, or a name.
     #[prost(string, tag = "11")]
     pub confirmation: ::prost::alloc::string::String,
+    /// The name under which the audit would show the act, such as `retry` or `unblock`. Empty for an act on a problem.
+    #[prost(string, tag = "12")]
+    pub name: ::prost::alloc::string::String,
 }
 /// Asks to perform an act.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3120,10 +3082,10 @@ pub struct PerformActRequest {
     /// The plan's hash. If the state has changed since, nothing is done.
     #[prost(string, tag = "2")]
     pub plan_hash: ::prost::alloc::string::String,
-    /// The operator's reason; 1 to 512 bytes. Kept in the audit.
+    /// The operator's reason; 1 to 512 characters. Kept in the audit.
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
-    /// Who acts, for people. Used if no token says so. At most 128 bytes.
+    /// Who acts, for people. Used if no token says so. At most 128 characters.
     #[prost(string, tag = "4")]
     pub who: ::prost::alloc::string::String,
 }
@@ -3302,26 +3264,12 @@ impl Concern {
 pub enum WaitingKind {
     /// Invalid.
     Unspecified = 0,
-    /// New transactions: this coordinator takes none, for the reasons that /health/ready gives, or a trial commit
-    /// failed. Only a warning if that was refused because of overload.
-    NotReady = 1,
-    /// Transactions of incarnations in doubt: the log may have lost commits of theirs.
-    LogHistory = 2,
     /// A transaction with a branch that is or may be prepared, whatever the transaction's state.
     Transaction = 3,
     /// A prepared branch that only an operator can end.
     Quarantined = 4,
-    /// A resource that has branches but no attached participant.
-    Resource = 5,
     /// A branch that ended without the decision.
     Heuristic = 6,
-    /// Prepared branches of another cluster in a participant's database.
-    OtherCluster = 7,
-    /// A participant that did not report what is prepared in its database.
-    Unanswered = 8,
-    /// A server of the log that does not answer, or that has had no vote on some transactions for a while. Critical if too
-    /// few others answer.
-    LogServer = 9,
 }
 impl WaitingKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -3331,30 +3279,18 @@ impl WaitingKind {
     pub fn as_str_name(&self) -> &'static str {
         match self {
             Self::Unspecified => "WAITING_KIND_UNSPECIFIED",
-            Self::NotReady => "WAITING_KIND_NOT_READY",
-            Self::LogHistory => "WAITING_KIND_LOG_HISTORY",
             Self::Transaction => "WAITING_KIND_TRANSACTION",
             Self::Quarantined => "WAITING_KIND_QUARANTINED",
-            Self::Resource => "WAITING_KIND_RESOURCE",
             Self::Heuristic => "WAITING_KIND_HEURISTIC",
-            Self::OtherCluster => "WAITING_KIND_OTHER_CLUSTER",
-            Self::Unanswered => "WAITING_KIND_UNANSWERED",
-            Self::LogServer => "WAITING_KIND_LOG_SERVER",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
     pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
         match value {
             "WAITING_KIND_UNSPECIFIED" => Some(Self::Unspecified),
-            "WAITING_KIND_NOT_READY" => Some(Self::NotReady),
-            "WAITING_KIND_LOG_HISTORY" => Some(Self::LogHistory),
             "WAITING_KIND_TRANSACTION" => Some(Self::Transaction),
             "WAITING_KIND_QUARANTINED" => Some(Self::Quarantined),
-            "WAITING_KIND_RESOURCE" => Some(Self::Resource),
             "WAITING_KIND_HEURISTIC" => Some(Self::Heuristic),
-            "WAITING_KIND_OTHER_CLUSTER" => Some(Self::OtherCluster),
-            "WAITING_KIND_UNANSWERED" => Some(Self::Unanswered),
-            "WAITING_KIND_LOG_SERVER" => Some(Self::LogServer),
             _ => None,
         }
     }
@@ -3611,33 +3547,6 @@ pub mod admin_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("pactum.v1.AdminService", "GetConfig"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns what waits, since when and for whom: what `pactum status`, `check`, `doctor`, the metrics and the
-        /// console's first page show. Asks the participants what is prepared, which takes up to 2 s if one does not
-        /// answer. May be repeated; changes nothing.
-        pub async fn get_waiting(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetWaitingRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetWaitingResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/pactum.v1.AdminService/GetWaiting",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("pactum.v1.AdminService", "GetWaiting"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns figures of this coordinator for the last hour. May be repeated; changes nothing.
@@ -3976,16 +3885,6 @@ pub mod admin_service_server {
             tonic::Response<super::GetConfigResponse>,
             tonic::Status,
         >;
-        /// Returns what waits, since when and for whom: what `pactum status`, `check`, `doctor`, the metrics and the
-        /// console's first page show. Asks the participants what is prepared, which takes up to 2 s if one does not
-        /// answer. May be repeated; changes nothing.
-        async fn get_waiting(
-            &self,
-            request: tonic::Request<super::GetWaitingRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetWaitingResponse>,
-            tonic::Status,
-        >;
         /// Returns figures of this coordinator for the last hour. May be repeated; changes nothing.
         async fn get_history(
             &self,
@@ -4258,51 +4157,6 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetConfigSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/pactum.v1.AdminService/GetWaiting" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetWaitingSvc<T: AdminService>(pub Arc<T>);
-                    impl<
-                        T: AdminService,
-                    > tonic::server::UnaryService<super::GetWaitingRequest>
-                    for GetWaitingSvc<T> {
-                        type Response = super::GetWaitingResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetWaitingRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as AdminService>::get_waiting(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetWaitingSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -5680,6 +5534,33 @@ pub struct GetNeededResponse {
     #[prost(message, repeated, tag = "1")]
     pub ids: ::prost::alloc::vec::Vec<TransactionId>,
 }
+/// Asks about one resource.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetLatestCommitsRequest {
+    /// The caller must be a participant for it.
+    #[prost(string, tag = "1")]
+    pub resource: ::prost::alloc::string::String,
+}
+/// The latest committed branches of a resource.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetLatestCommitsResponse {
+    /// At most 1024, the newest first. Those whose loss an operator has already seen are left out.
+    #[prost(message, repeated, tag = "1")]
+    pub branches: ::prost::alloc::vec::Vec<CommittedBranch>,
+}
+/// A branch of a committed transaction.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommittedBranch {
+    /// Its transaction.
+    #[prost(message, optional, tag = "1")]
+    pub id: ::core::option::Option<TransactionId>,
+    /// Its id.
+    #[prost(fixed64, tag = "2")]
+    pub branch: u64,
+    /// The evidence of its vote.
+    #[prost(message, optional, tag = "3")]
+    pub evidence: ::core::option::Option<Evidence>,
+}
 /// Generated client implementations.
 pub mod evidence_service_client {
     #![allow(
@@ -5801,6 +5682,34 @@ pub mod evidence_service_client {
                 .insert(GrpcMethod::new("pactum.v1.EvidenceService", "GetNeeded"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the resource's branches among the latest commits in the log. With their evidence, a participant that has just started
+        /// can tell whether its database has lost some. Changes nothing, and may be repeated. UNAVAILABLE: as above.
+        pub async fn get_latest_commits(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetLatestCommitsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetLatestCommitsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/pactum.v1.EvidenceService/GetLatestCommits",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("pactum.v1.EvidenceService", "GetLatestCommits"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -5826,6 +5735,15 @@ pub mod evidence_service_server {
             request: tonic::Request<super::GetNeededRequest>,
         ) -> std::result::Result<
             tonic::Response<super::GetNeededResponse>,
+            tonic::Status,
+        >;
+        /// Returns the resource's branches among the latest commits in the log. With their evidence, a participant that has just started
+        /// can tell whether its database has lost some. Changes nothing, and may be repeated. UNAVAILABLE: as above.
+        async fn get_latest_commits(
+            &self,
+            request: tonic::Request<super::GetLatestCommitsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetLatestCommitsResponse>,
             tonic::Status,
         >;
     }
@@ -5936,6 +5854,52 @@ pub mod evidence_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetNeededSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/pactum.v1.EvidenceService/GetLatestCommits" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetLatestCommitsSvc<T: EvidenceService>(pub Arc<T>);
+                    impl<
+                        T: EvidenceService,
+                    > tonic::server::UnaryService<super::GetLatestCommitsRequest>
+                    for GetLatestCommitsSvc<T> {
+                        type Response = super::GetLatestCommitsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetLatestCommitsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as EvidenceService>::get_latest_commits(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetLatestCommitsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -6428,10 +6392,12 @@ pub mod outages_service_server {
 /// Asks for the state of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetOverviewRequest {
-    /// As in GetWaitingRequest.
+    /// Also begin and commit a transaction without branches, as an application does, and write to the log. What fails
+    /// is listed. The transaction is counted like any other.
     #[prost(bool, tag = "1")]
     pub try_commit: bool,
-    /// As in GetWaitingRequest.
+    /// Look now, as with `try_commit`. Without it the answer may come from a cache, because metrics and the console
+    /// ask often: it is up to a second old, or three times as old as it took to make.
     #[prost(bool, tag = "2")]
     pub look_anew: bool,
 }
@@ -6453,9 +6419,9 @@ pub struct GetOverviewResponse {
     /// One entry for each destination of an outbox whose messages wait, even if that is no problem yet.
     #[prost(message, repeated, tag = "5")]
     pub outboxes: ::prost::alloc::vec::Vec<Waiting>,
-    /// What GetWaiting returns, from the same look.
+    /// How much is in doubt, even if that is no problem.
     #[prost(message, optional, tag = "6")]
-    pub waiting: ::core::option::Option<GetWaitingResponse>,
+    pub waiting: ::core::option::Option<InDoubt>,
 }
 /// One cause, with all that it affects.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -7423,7 +7389,7 @@ pub struct ReportRequest {
     #[prost(bytes = "vec", tag = "1")]
     pub instance: ::prost::alloc::vec::Vec<u8>,
     /// At most 64. Each has a ReportKind or FailureKind as its kind, one resource, and texts of at most 512 bytes. One with an id is about
-    /// something that this transaction has done. It is listed until its age reaches an hour, even if it is not reported again.
+    /// something that this transaction has done. It is listed until an operator dismisses it.
     #[prost(message, repeated, tag = "2")]
     pub problems: ::prost::alloc::vec::Vec<Waiting>,
 }
@@ -7595,7 +7561,7 @@ pub mod reports_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Reports problems, which GetWaiting then lists. An attached resource reports before it answers an Examine that names
+        /// Reports problems, which GetOverview then lists. An attached resource reports before it answers an Examine that names
         /// no branch. One that cannot attach reports at least every 15 s. May be repeated.
         /// INVALID_ARGUMENT: a limit is exceeded. UNIMPLEMENTED: the coordinator is older than this service.
         pub async fn report(
@@ -7635,7 +7601,7 @@ pub mod reports_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ReportsServiceServer.
     #[async_trait]
     pub trait ReportsService: std::marker::Send + std::marker::Sync + 'static {
-        /// Reports problems, which GetWaiting then lists. An attached resource reports before it answers an Examine that names
+        /// Reports problems, which GetOverview then lists. An attached resource reports before it answers an Examine that names
         /// no branch. One that cannot attach reports at least every 15 s. May be repeated.
         /// INVALID_ARGUMENT: a limit is exceeded. UNIMPLEMENTED: the coordinator is older than this service.
         async fn report(

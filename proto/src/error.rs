@@ -140,8 +140,8 @@ table! {
         "The decision is already the one that you asked for. Pactum is carrying it out, so there is nothing to overrule. Nothing happened.",
         "`pactum tx retry` tries again now.";
     BranchMayBePrepared = 27, "BRANCH_MAY_BE_PREPARED", FailedPrecondition,
-        "A branch of the transaction is prepared in its database, or may be. If its record were deleted now, the branch could stay prepared for ever. Nothing happened.",
-        "Wait until the branch has ended, or end it with `pactum tx overrule`. Then forget.";
+        "A branch of the transaction is prepared in its database, or may be. It must end first, or it could stay prepared for ever or end in the wrong way. Nothing happened.",
+        "Wait until the branch has ended, or end it with `pactum tx overrule`. Then try again.";
     ParticipantSilent = 28, "PARTICIPANT_SILENT", Unavailable,
         "No participant of the resource answered, so the state of its database is unknown. Nothing happened.",
         "Repeat the command when the participant is back: `pactum participant list`. If it stays away, `pactum branch list --database URL` reads the database directly.";

@@ -34,8 +34,8 @@ class Incident:
     named: tuple[str, ...] = ("part", "host")
 
 
-def problem(kind: str, part: str, alert: str = "PactumProblem", severity: str = "page") -> Labels:
-    return {"alertname": alert, "severity": severity, "kind": kind, "part": part}
+def problem(kind: str, part: str, severity: str = "page") -> Labels:
+    return {"alertname": "PactumProblem", "severity": severity, "kind": kind, "part": part}
 
 
 def server_fails(how: str, part: str) -> Callable[[Scene], Incident]:
@@ -110,7 +110,7 @@ def branch_is_rolled_back(scene: Scene) -> Incident:
         scene.stock.sql(f"INSERT INTO sales VALUES ({HELD})")
         runbook.run("pactum problem forget heuristic:PART --reason TEXT")
 
-    return Incident(problem("heuristic", "stock", "PactumHeuristicOutcome"), cure, restarts_nodes=True, transactions=1)
+    return Incident(problem("heuristic", "stock"), cure, restarts_nodes=True, transactions=1)
 
 
 def dismiss_suspect_rows(runbook: Runbook) -> None:
@@ -124,7 +124,7 @@ def commit_is_out_of_order(scene: Scene) -> Incident:
     until("orders has committed", lambda: scene.nodes[0].attempt(*unblock), lambda _: HELD in scene.orders.rows())
     scene.stock.start()
 
-    alert = problem("rows_suspect", "stock", "PactumCommitOutOfOrder")
+    alert = problem("rows_suspect", "stock")
     return Incident(alert, dismiss_suspect_rows, restarts_nodes=True, transactions=1)
 
 
@@ -134,7 +134,7 @@ def branch_escapes(scene: Scene) -> Incident:
             client.execute(statement)
         escape(client)
 
-    return Incident(problem("rows_suspect", "stock", "PactumBranchEscaped"), dismiss_suspect_rows, restarts_nodes=True)
+    return Incident(problem("rows_suspect", "stock"), dismiss_suspect_rows, restarts_nodes=True)
 
 
 def commit_hook_fails(scene: Scene) -> Incident:

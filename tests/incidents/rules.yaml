@@ -26,15 +26,11 @@ tests:
               description: The other branches of its transaction were rolled back. Databases may differ.
               runbook: docs/monitoring/runbooks.md#alert-pactum-branch-escaped
 
-  - name: with a list of problems, these alerts last until the problem is dismissed
+  - name: with a list of problems, each incident has one alert, which lasts until the problem is dismissed
     interval: 1m
     input_series:
       - { series: 'pactum_build_info{instance="a"}', values: 1x70 }
       - { series: 'pactum_log_available{instance="a"}', values: 1x70 }
-      # A restart has reset the counters.
-      - { series: 'pactum_heuristic_total{instance="a",kind="mixed"}', values: 0 0 1 0x67 }
-      - { series: 'pactum_commits_out_of_order_total{instance="a"}', values: 0 0 1 0x67 }
-      - { series: 'pactum_violations_total{instance="a"}', values: 0 0 1 0x67 }
       - { series: 'pactum_gateway_branches_total{instance="g",database="orders",result="escaped"}', values: 0x20 1 0x48 }
       - series: pactum_problem_age_seconds{instance="a",kind="heuristic",part="stock",severity="page"}
         values: _ _ 0+60x57 stale
@@ -45,13 +41,12 @@ tests:
       - series: pactum_problem_age_seconds{instance="a",kind="rows_suspect",part="orders",severity="page"}
         values: _x21 0+60x38 stale
     promql_expr_test:
-      - expr: count by (alertname, part) (ALERTS{alertname!="PactumProblem"})
+      - expr: count by (alertname) (count_over_time(ALERTS[59m]))
         eval_time: 59m
-        exp_samples:
-          - { labels: '{alertname="PactumHeuristicOutcome",part="stock"}', value: 1 }
-          - { labels: '{alertname="PactumViolation",part="a/1"}', value: 1 }
-          - { labels: '{alertname="PactumCommitOutOfOrder",part="stock"}', value: 1 }
-          - { labels: '{alertname="PactumBranchEscaped",part="orders"}', value: 1 }
+        exp_samples: [{ labels: '{alertname="PactumProblem"}', value: 4 }]
+      - expr: count(ALERTS)
+        eval_time: 59m
+        exp_samples: [{ labels: '{}', value: 4 }]
       - { expr: *firing, eval_time: 62m }
 
   - name: a kind of a later version raises one alert for two coordinators, and a short problem raises none
@@ -111,17 +106,6 @@ tests:
         exp_samples: [{ labels: '{kind="database_unfit"}', value: 1 }]
       - expr: ALERTS{alertname="PactumProblem"}
         eval_time: 12m
-
-  - name: a coordinator that restarts is not taken for dead
-    interval: 1m
-    input_series:
-      - { series: 'pactum_incarnations_started_total{instance="restarts"}', values: 1 0 1 0 1 0 1 0 1 0 1x20 }
-      - { series: 'pactum_incarnations_started_total{instance="stalls"}', values: 1 2 3 4x27 }
-    promql_expr_test:
-      - expr: count by (instance) (count_over_time(ALERTS{alertname="PactumIncarnationsEnding"}[30m]))
-        eval_time: 30m
-        exp_samples:
-          - { labels: '{instance="stalls"}', value: 1 }
 
   - name: a relay that restarts raises no alert, and one that stays down does
     interval: 1m

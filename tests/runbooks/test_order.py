@@ -20,9 +20,6 @@ class Order(Stage):
         self.assertIn("not visible in orders and stock", first.warnings[0])
 
         self.assertIn("lost update", self.one.wait_says("pactum problem unblock database_down:stock", "status"))
-        for sale in first, second:
-            waiting = self.one.wait_says(f"pactum tx unblock {sale.gid}", "--output=json", "status")
-            self.assertIn("lose an update", waiting)
         self.assertIn("lose an update", self.two.wait_says("tx unblock", "--output=json", "tx", "show", first.gid))
         for node in self.one, self.two:
             page = node.get(f"/transactions/{first.gid}", node.admin).text
@@ -44,7 +41,6 @@ class Order(Stage):
         self.one.wait_says("out of order", "check")
         self.one.wait_fails("check")
         self.assertEqual(self.one.metric("pactum_commits_out_of_order_total"), 2)
-        self.assertIn("increase(pactum_commits_out_of_order_total[", ALERTS)
 
     def test_an_escaped_branch_fails_the_check_at_each_attached_coordinator(self) -> None:
         self.start_gateways()

@@ -20,31 +20,37 @@ use tonic::transport::Channel;
 
 use crate::support::{Banks, Memory, until_heuristics};
 
-async fn admin(cluster: &Cluster) -> AdminServiceClient<Channel> {
-    AdminServiceClient::connect(cluster.coordinator.admin_url()).await.unwrap()
+/// A client with the coordinator's own token.
+#[derive(Clone)]
+struct Admin {
+    client: AdminServiceClient<Channel>,
+    token: String,
 }
 
-async fn inspect(admin: &AdminServiceClient<Channel>, gid: &str) -> v1::Transaction {
+async fn admin(cluster: &Cluster) -> Admin {
+    let client = AdminServiceClient::connect(cluster.coordinator.admin_url()).await.unwrap();
+    Admin { client, token: cluster.coordinator.admin_token().unwrap().to_owned() }
+}
+
+async fn inspect(admin: &Admin, gid: &str) -> v1::Transaction {
     let request = v1::InspectTransactionRequest { gid: gid.to_owned(), examine: false };
-    let shown = admin.clone().inspect_transaction(request).await.unwrap();
+    let shown = admin.client.clone().inspect_transaction(request).await.unwrap();
     shown.into_inner().transaction.unwrap()
 }
 
 /// Plans an act and performs it.
-async fn perform(
-    admin: &AdminServiceClient<Channel>,
-    act: Act,
-    reason: &str,
-) -> Result<v1::PerformActResponse, tonic::Status> {
+async fn perform(admin: &Admin, act: Act, reason: &str) -> Result<v1::PerformActResponse, tonic::Status> {
     let request = v1::PlanActRequest { act: Some(v1::Act { act: Some(act) }) };
-    let plan = admin.clone().plan_act(request).await?.into_inner().plan.unwrap();
+    let plan = admin.client.clone().plan_act(request).await?.into_inner().plan.unwrap();
     let request = v1::PerformActRequest {
         act: plan.act,
         plan_hash: plan.hash,
         reason: reason.to_owned(),
         who: "a test".to_owned(),
     };
-    admin.clone().perform_act(request).await.map(tonic::Response::into_inner)
+    let mut request = tonic::Request::new(request);
+    request.metadata_mut().insert("authorization", format!("Bearer {}", admin.token).parse().unwrap());
+    admin.client.clone().perform_act(request).await.map(tonic::Response::into_inner)
 }
 
 fn digits(id: pactum::TransactionId) -> String {
@@ -119,7 +125,7 @@ async fn a_branch_that_stays_prepared_is_shown_with_its_age_and_what_it_waits_fo
     let listed = async |older: Duration| {
         let older_than = Some(older.try_into().unwrap());
         let request = v1::ListTransactionsRequest { in_doubt: true, older_than, ..Default::default() };
-        admin.clone().list_transactions(request).await.unwrap().into_inner().transactions
+        admin.client.clone().list_transactions(request).await.unwrap().into_inner().transactions
     };
     let oldest = async || listed(Duration::from_secs(1)).await.into_iter().next();
     let shown = until("a listed branch that is a second old", oldest).await;
@@ -160,7 +166,7 @@ async fn a_commit_hook_that_fails_or_panics_is_repeated_and_never_becomes_an_abo
     let shown = until("four attempts to commit", async || {
         let request =
             v1::ListTransactionsRequest { in_doubt: true, ..v1::ListTransactionsRequest::default() };
-        let listed = admin.clone().list_transactions(request).await.ok()?.into_inner().transactions;
+        let listed = admin.client.clone().list_transactions(request).await.ok()?.into_inner().transactions;
         let gid = uuid::Uuid::from_slice(&listed.first()?.id.as_ref()?.gid).ok()?.simple().to_string();
         let shown = inspect(&admin, &gid).await;
         (stubborn.ends().len() >= 4).then_some(shown)

@@ -158,7 +158,9 @@ def test_the_python_sdk_records_commits_and_aborts(shop: Shop, receiver: Receive
         )
     ends = "test: pactum abort, aborted", "coordinator: pactum transaction, aborted"
     spans = receiver.expect(aborted, *(f"test: request > {end}" for end in ends))
-    assert {span.attributes["pactum.reason"] for span in spans if ": pactum " in span.name} == {"LookupError: sold out"}
+    # The text of the error stays in the application's own span.
+    reasons = {span.attributes["pactum.reason"] for span in spans if ": pactum " in span.name}
+    assert reasons == {"LookupError: sold out", "LookupError"}
     receiver.expect(refused, "test: request > test: pactum commit, aborted, error")
     assert str(untraced.id) not in {span.attributes.get("pactum.gid") for span in receiver.spans}
 

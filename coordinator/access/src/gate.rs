@@ -209,6 +209,11 @@ impl Gate {
         self.cookie("session", "", Duration::ZERO)
     }
 
+    /// Whether the browser still has the cookie of a session that has ended.
+    pub fn has_ended_session(&self, headers: &HeaderMap) -> bool {
+        self.held(headers, "session").is_some() && self.session(headers).is_none()
+    }
+
     /// Whether one of our pages sent this form from this browser.
     pub fn is_own_form(&self, headers: &HeaderMap, seal: &str) -> bool {
         // A browser keeps the cookie of a session that has ended.
@@ -487,8 +492,13 @@ fn enter(
 /// Sends browsers to the login page; tells programs what is missing.
 fn ask_in(request: &Request, why: &str) -> Response {
     let accept = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
-    if request.method() == Method::GET && accept.is_some_and(|accept| accept.contains("text/html")) {
-        let next = request.uri().path_and_query().map_or("/", |path| path.as_str());
+    if accept.is_some_and(|accept| accept.contains("text/html")) {
+        // A form cannot be sent again by a link.
+        let next = request
+            .uri()
+            .path_and_query()
+            .filter(|_| request.method() == Method::GET)
+            .map_or("/", |path| path.as_str());
         let next = super::link::encode(next);
         return Redirect::to(&format!("/login?next={next}")).into_response();
     }

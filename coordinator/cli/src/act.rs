@@ -46,7 +46,7 @@ pub(crate) async fn act(
 ) -> Result<(), Failure> {
     let subject = subject.into();
     let planned = subject.plan(admin).await?;
-    let name = subject.name();
+    let name = if planned.name == "unblock" { "unblock" } else { subject.name() };
     let view = PlanView::new(name, planned.clone());
     show_plan(output, terms, &view)?;
     if let Some(refusal) = &view.refusal {
@@ -68,6 +68,9 @@ pub(crate) async fn act(
         Ok(done) => show_done(output, &ActView::new(name, &view.hash, done)),
         Err(failure) if failure.is(ErrorCode::PlanChanged) => {
             Err(changed(admin, output, &subject, failure).await)
+        }
+        Err(failure) if failure.is(ErrorCode::Unauthenticated) || failure.is(ErrorCode::PermissionDenied) => {
+            Err(failure)
         }
         Err(failure) => {
             Err(failure.next("`pactum audit list` shows whether it was started, and how it ended"))

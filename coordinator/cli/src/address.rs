@@ -127,9 +127,9 @@ pub(crate) fn check(url: &LogUrl, place: &str) -> Result<(), Failure> {
         ConfigError::OutOfRange { found, remedy, .. } => {
             Failure::usage(format!("{place} is {found}")).next(remedy)
         }
-        error @ (ConfigError::Plaintext { .. } | ConfigError::AdminOpen { .. }) => {
-            Failure::usage(format!("{place} cannot be used")).because(&error)
-        }
+        error @ (ConfigError::Plaintext { .. }
+        | ConfigError::Strangers { .. }
+        | ConfigError::AdminOpen { .. }) => Failure::usage(format!("{place} cannot be used")).because(&error),
     })
 }
 

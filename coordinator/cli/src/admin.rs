@@ -2,7 +2,6 @@
 
 mod overview;
 mod page;
-mod reloads;
 mod tls;
 mod token;
 

@@ -53,7 +53,7 @@ pub(crate) enum Command {
     /// messages. It kills the program several times. Use a database for tests, because the work is really done there.
     #[cfg(feature = "conformance")]
     Conformance(pactum_conformance::Conformance),
-    /// Show the problems of the cluster, what else waits and why, the log, and the nodes
+    /// Show the problems of the cluster, what is in doubt, the log, and the nodes
     Status(command::status::Status),
     /// Print the link that opens the web console
     Console(command::console::Console),
@@ -96,7 +96,7 @@ pub(crate) enum Command {
     Outbox(command::outbox::OutboxCommand),
     /// Check a coordinator for monitoring: exits with 0 ok, 1 warning, 2 critical, 3 unknown
     Check(command::check::Check),
-    /// Find present and coming problems: coordinator, log, participants, certificates
+    /// Show the problems, and check the configuration of the coordinator, the log, participants and certificates
     Doctor(command::doctor::Doctor),
     /// Collect information for a support request
     #[command(subcommand)]

@@ -15,20 +15,6 @@ use crate::common::database::Database;
 use crate::common::{Node, config, until};
 use crate::support::{find, get, run};
 
-/// The names of one situation.
-struct Told {
-    /// The kind in `status` and the metrics.
-    kind: &'static str,
-    /// The id in the list of problems.
-    problem: &'static str,
-    /// The item in `check`.
-    check: &'static str,
-    /// The finding in `doctor`.
-    doctor: &'static str,
-    /// A part of the text of what waits.
-    words: &'static str,
-}
-
 /// Runs a command that may report a problem by its exit code. Returns that code and the JSON.
 fn json(node: &Node, command: &str) -> (i32, Value) {
     let output = run(&[command, "-o", "json", "--server", &node.coordinator.admin_url()]);
@@ -48,39 +34,40 @@ fn cause_of<'a>(report: &'a Value, problem: &str) -> &'a str {
     cause.split_inclusive("aborts by itself in ").next().unwrap()
 }
 
-/// Checks that all of them report that something of this kind has waited too long.
-async fn all_tell(node: &Node, told: Told) {
-    let Told { kind, problem, check, doctor, words } = told;
+/// Checks that all of them show this problem, with the same cause. Returns that cause.
+async fn all_tell(node: &Node, problem: &str) -> String {
     let admin = node.coordinator.admin_url();
     let mut status = Value::Null;
-    until(words, async || {
+    until(problem, async || {
         status = json(node, "status").1;
-        let waiting = status["waiting"]["waiting"].as_array().unwrap();
-        let is_listed = status["problems"].as_array().unwrap().iter().any(|one| one["id"] == problem);
-        is_listed && waiting.iter().any(|one| one["kind"] == kind && one["concern"] != "none")
+        status["problems"].as_array().unwrap().iter().any(|one| one["id"] == problem)
     })
     .await;
-    let one = find(&status["waiting"]["waiting"], "kind", kind);
-    assert!(one["text"].as_str().unwrap().contains(words), "{one}");
     let cause = cause_of(&status, problem);
     run(&["status", "--server", &admin]).prints(cause);
 
     let (code, checked) = json(node, "check");
-    let item = find(&checked["items"], "name", check);
-    assert!(code > 0 && item["level"] != "ok", "{kind}: {checked}");
-    assert!(item["text"].as_str().unwrap().contains(words) || kind == "heuristic", "{item}");
+    let is_page = |one: &Value| one["severity"] == "page";
+    assert_eq!(
+        code,
+        if checked["problems"].as_array().unwrap().iter().any(is_page) { 2 } else { 1 },
+        "{checked}"
+    );
     assert_eq!(cause_of(&checked, problem), cause);
     let (_, found) = json(node, "doctor");
     let listed = find(&found["findings"], "what", problem);
-    assert!(listed["found"].as_str().unwrap().starts_with(cause), "{found}");
-    let finding = find(&found["findings"], "what", doctor);
-    assert_ne!(finding["level"], "ok", "{kind}: {finding}");
-    assert!(finding["found"].as_str().unwrap().contains(words) && finding["next"].is_string(), "{finding}");
+    assert!(listed["found"].as_str().unwrap().starts_with(cause) && listed["level"] != "ok", "{found}");
 
-    assert!(metric(node, &format!("pactum_waiting{{kind=\"{kind}\"}}")) >= 1.0);
+    let (kind, part) = problem.split_once(':').unwrap();
+    let scrape = get(&admin, "/metrics").body;
+    assert!(
+        scrape.contains(&format!("pactum_problem_age_seconds{{kind=\"{kind}\",part=\"{part}\"")),
+        "{scrape}"
+    );
     let console = get(&admin, "/").body;
     assert!(console.contains(cause), "{console}");
-    assert_eq!(get(&admin, "/health/ready").status == 200, kind != "not_ready", "{kind}");
+    assert_eq!(get(&admin, "/health/ready").status == 200, kind != "log_unavailable", "{kind}");
+    cause.to_owned()
 }
 
 /// Two banks, and the id of a new transaction.
@@ -102,19 +89,15 @@ async fn where_nothing_waits_all_of_them_say_so() {
     // Another cluster, which is running, uses the same database.
     a.put_other_cluster("neighbour", 2);
     let (code, status) = json(&node, "status");
-    assert_eq!((code, &status["waiting"]["concern"]), (0, &Value::from("none")), "{status}");
-    assert_eq!(status["waiting"]["summary"], "log history complete; nothing waits");
-    assert_eq!(status["waiting"]["waiting"], serde_json::json!([]));
+    assert_eq!(code, 0, "{status}");
     assert_eq!(status["problems"], serde_json::json!([]));
     let (code, checked) = json(&node, "check");
     assert_eq!((code, &checked["status"]), (0, &Value::from("ok")), "{checked}");
     let (_, found) = json(&node, "doctor");
     assert_eq!(found["bad"], 0, "{found}");
-    for kind in ["transaction", "heuristic", "other_cluster", "unanswered", "resource", "not_ready"] {
-        assert!(metric(&node, &format!("pactum_waiting{{kind=\"{kind}\"}}")) < 0.5, "{kind}");
-    }
+    assert!(metric(&node, "pactum_problems ") < 0.5);
     let admin = node.coordinator.admin_url();
-    assert!(get(&admin, "/").body.contains("log history complete; nothing waits"));
+    assert!(get(&admin, "/").body.contains("no problem"));
     assert_eq!(get(&admin, "/health/ready").status, 200);
     node.end().await;
 }
@@ -126,10 +109,8 @@ async fn a_prepared_branch_of_an_undecided_transaction_is_told_by_all() {
     let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
     let _commit = node.commit(&id, &[&in_a, &in_b], v1::Wait::Decision);
     a.stands(&id, 1, v1::BranchPresence::Prepared).await;
-    let words = "prepared at bank-a; waits for votes of bank-b";
-    let problem = "transactions_stuck:bank-a";
-    all_tell(&node, Told { kind: "transaction", problem, check: "in-doubt", doctor: "in doubt", words })
-        .await;
+    let cause = all_tell(&node, "transactions_stuck:bank-a").await;
+    assert!(cause.contains("prepared at bank-a; waits for votes of bank-b"), "{cause}");
     assert!(metric(&node, "pactum_branches_prepared{resource=\"bank-a\"}") >= 1.0);
     assert!(metric(&node, "pactum_branches_prepared_oldest_age_seconds{resource=\"bank-a\"}") >= 420.0);
     assert!(metric(&node, "pactum_transactions_in_doubt ") >= 1.0);
@@ -141,10 +122,8 @@ async fn a_committed_transaction_with_an_unfinished_branch_is_told_by_all() {
     b.habits(|habits| habits.finishes = false);
     let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
     node.commit(&id, &[&in_a, &in_b], v1::Wait::Decision).await.unwrap().unwrap();
-    let words = "prepared at bank-b; waits for bank-b";
-    let problem = "branches_failing:bank-b";
-    all_tell(&node, Told { kind: "transaction", problem, check: "in-doubt", doctor: "in doubt", words })
-        .await;
+    let cause = all_tell(&node, "branches_failing:bank-b").await;
+    assert!(cause.contains("branches at bank-b cannot be finished"), "{cause}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -156,9 +135,8 @@ async fn a_resource_with_branches_and_no_participant_is_told_by_all() {
     let (in_a, in_b) = (a.enlist(&id, 1).await, b.enlist(&id, 2).await);
     node.commit(&id, &[&in_a, &in_b], v1::Wait::Decision).await.unwrap().unwrap();
     drop(b);
-    let words = "bank-b has 1 unfinished branch and no participant here";
-    let problem = "participant_absent:bank-b";
-    all_tell(&node, Told { kind: "resource", problem, check: "absent", doctor: "absent", words }).await;
+    let cause = all_tell(&node, "participant_absent:bank-b").await;
+    assert!(cause.contains("no participant is attached"), "{cause}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -168,31 +146,29 @@ async fn a_heuristic_outcome_is_told_by_all() {
     let branch = a.branch(7).try_into().unwrap();
     let record = HeuristicRecord { id, branch, outcome: HeuristicOutcome::Aborted };
     node.log.record_heuristics(&[record]).await.unwrap();
-    let words = "at bank-a was rolled back, and nothing is decided";
-    let problem = "heuristic:bank-a";
-    let told = Told { kind: "heuristic", problem, check: "heuristics", doctor: "heuristic outcomes", words };
-    all_tell(&node, told).await;
+    let cause = all_tell(&node, "heuristic:bank-a").await;
+    assert!(cause.contains("at bank-a was rolled back, and nothing is decided"), "{cause}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_branches_of_another_cluster_are_told_by_all() {
     let (node, a, _b, _) = scene().await;
     a.put_other_cluster("former", 7200);
-    let words = "holds 1 prepared branch of cluster former";
-    let problem = "other_cluster:bank-a";
-    let told =
-        Told { kind: "other_cluster", problem, check: "other-clusters", doctor: "other clusters", words };
-    all_tell(&node, told).await;
+    let cause = all_tell(&node, "other_cluster:bank-a").await;
+    assert!(cause.contains("holds 1 prepared branch of cluster former"), "{cause}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_participant_that_does_not_say_what_it_holds_is_told_by_all() {
     let (node, a, _b, _) = scene().await;
     a.habits(|habits| habits.answers = false);
-    let words = "the prepared branches of bank-a are not known: the participant did not answer in time";
-    let problem = "unanswered:bank-a";
-    let told = Told { kind: "unanswered", problem, check: "answers", doctor: "prepared branches", words };
-    all_tell(&node, told).await;
+    let cause = all_tell(&node, "unanswered:bank-a").await;
+    assert!(
+        cause.contains(
+            "the prepared branches of bank-a are not known: the participant did not answer in time"
+        ),
+        "{cause}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -200,10 +176,6 @@ async fn a_log_that_cannot_be_written_is_told_by_all() {
     let (node, _a, _b, _) = scene().await;
     node.log.faults().refuse_connections(true);
     node.log.faults().fail_next_writes(1000, false);
-    let words = "the log cannot be written";
-    let problem = "log_unavailable:log";
-    all_tell(&node, Told { kind: "not_ready", problem, check: "ready", doctor: "takes transactions", words })
-        .await;
-    let (_, checked) = json(&node, "check");
-    assert_eq!(find(&checked["items"], "name", "log")["level"], "critical");
+    let cause = all_tell(&node, "log_unavailable:log").await;
+    assert!(cause.contains("the log cannot be written"), "{cause}");
 }

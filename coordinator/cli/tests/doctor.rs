@@ -18,14 +18,14 @@ fn slow_writes(findings: &[Value]) -> i32 {
 fn a_check_answers_with_the_numbers_that_monitors_know() {
     let directory = tempfile::tempdir().unwrap();
     let coordinator = Running::dev(directory.path());
-    coordinator.ask(&["check"]).exits(0).prints("OK  log             can be written");
+    coordinator.ask(&["check"]).exits(0).prints("OK  no problems");
     let nagios = coordinator.ask(&["check", "--format", "nagios"]).exits(0);
-    let line = "PACTUM OK - no problems | coordinators=1 log_writable=1";
+    let line = "PACTUM OK - no problems | problems=0";
     assert!(nagios.stdout.starts_with(line), "{nagios:?}");
-    coordinator.ask(&["check", "--format", "prometheus"]).prints("\npactum_check_status{item=\"log\"} 0\n");
+    coordinator.ask(&["check", "--format", "prometheus"]).prints("\npactum_check_status 0\n");
     let document = coordinator.ask(&["check", "-o", "json"]).json();
     assert_eq!(document["status"], "ok");
-    assert!(document["items"].as_array().unwrap().len() >= 6);
+    assert_eq!(document["problems"], serde_json::json!([]));
 
     let missing = coordinator.ask(&["check", "--expect", "bank-a", "--format", "json"]).exits(2);
     assert_eq!(missing.json()["status"], "critical");
@@ -38,7 +38,7 @@ fn a_check_answers_with_the_numbers_that_monitors_know() {
     let admin = coordinator.admin().to_owned();
     drop(coordinator);
     let gone = run(&["check", "--server", &admin, "--format", "nagios"]).exits(2);
-    assert!(gone.stdout.starts_with("PACTUM CRITICAL - coordinator: no connection"), "{gone:?}");
+    assert!(gone.stdout.starts_with("PACTUM CRITICAL - no connection"), "{gone:?}");
 }
 
 #[test]
@@ -117,11 +117,10 @@ fn the_doctor_asks_a_coordinator_and_one_that_is_gone_is_a_finding() {
         line.unwrap_or_else(|| panic!("no {about} {what}: {lines:?}"))["level"].as_str().unwrap().to_owned()
     };
     assert_eq!(found("coordinator", "version"), "ok");
-    assert_eq!(found("log", "can be written"), "ok");
+    assert_eq!(found("cluster", "problems"), "ok");
     assert_eq!(found("log", "kind"), "warn");
     assert!(["ok", "warn", "bad"].contains(&found("log", "write latency, from the coordinator").as_str()));
     assert_eq!(found("participants", "attached"), "warn");
-    assert_eq!(found("participants", "prepared branches"), "ok");
     let admin = coordinator.admin().to_owned();
     drop(coordinator);
     let gone = run(&["doctor", "--server", &admin]);

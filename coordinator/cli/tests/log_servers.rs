@@ -63,8 +63,7 @@ fn problems(doctor: &Ran) -> Vec<(String, String)> {
 #[test]
 fn operators_see_which_server_of_the_log_is_gone() {
     let scene = Scene::start();
-    let well = scene.checked(0);
-    assert!(well.contains("all 3 answer"), "{well}");
+    scene.checked(0);
     let doctor = ["doctor", "--no-coordinator", "-o", "json"];
     assert_eq!(problems(&scene.with_log(&doctor)), []);
     let status = scene.coordinator.ask(&["status", "-o", "json"]).json();
@@ -78,17 +77,19 @@ fn operators_see_which_server_of_the_log_is_gone() {
     scene.servers[1].stop().unwrap();
     let gone = scene.address(1);
     let check = scene.checked(1);
-    let line = check.lines().find(|line| line.contains("log-servers")).unwrap();
-    for part in ["WARNING", &gone, "is down (2 of 3 answer)", "; for ", "Next: start it"] {
-        assert!(line.contains(part), "{part}: {line}");
+    for part in ["WARNING", &gone, "is down (2 of 3 answer)", "since", "start it"] {
+        assert!(check.contains(part), "{part}: {check}");
     }
     let status = scene.coordinator.ask(&["status"]);
     let page = status.stdout;
     assert!(page.contains("postgres, can be written, 2 of 3 servers answer"), "{page}");
     assert!(page.lines().any(|line| line.starts_with(&gone) && line.contains("down for ")), "{page}");
     let seen = scene.coordinator.ask(&["doctor", "-o", "json"]);
-    assert!(problems(&seen).contains(&("log".to_owned(), "warn".to_owned())), "{seen:?}");
-    seen.prints(&gone);
+    let found = seen.json();
+    assert_eq!(
+        crate::support::find(&found["findings"], "what", &format!("log_server:{gone}"))["level"],
+        "warn"
+    );
     assert_eq!(problems(&scene.with_log(&doctor)), [(format!("log {gone}"), "warn".to_owned())]);
     let status = scene.with_log(&["log", "status"]).exits(0);
     let page = status.says(&format!("start {gone}")).stdout;
@@ -105,7 +106,7 @@ fn operators_see_which_server_of_the_log_is_gone() {
         let sample = format!("pactum_log_server_up{{server=\"{}\"}} {up}", scene.address(place));
         assert!(metrics.contains(&sample), "{sample}: {metrics}");
     }
-    assert!(metrics.contains("pactum_waiting{kind=\"log_server\"} 1"), "{metrics}");
+    assert!(metrics.contains("pactum_problem_age_seconds{kind=\"log_server\""), "{metrics}");
     let overview = get(scene.coordinator.admin(), "/").body;
     for part in [&*format!("server {gone} of the log is down"), "start it;"] {
         assert!(overview.contains(part), "{part}: {overview}");
@@ -119,9 +120,8 @@ fn operators_see_which_server_of_the_log_is_gone() {
     scene.servers[2].stop().unwrap();
     let counted = || Some(scene.checked(2)).filter(|check| check.contains("1 of 3 answers"));
     let check = until("the check counts the servers", counted);
-    let line = check.lines().find(|line| line.contains("log-servers")).unwrap();
     for part in ["CRITICAL", &gone, &scene.address(2), "1 of 3 answers"] {
-        assert!(line.contains(part), "{part}: {line}");
+        assert!(check.contains(part), "{part}: {check}");
     }
     assert!(problems(&scene.with_log(&doctor)).contains(&("log".to_owned(), "bad".to_owned())));
 
@@ -177,7 +177,7 @@ fn operators_see_a_server_that_is_refused() {
     let refused = format!("server {} of the log is refused (2 of 3 answer)", scene.address(1));
     let check =
         until("the check names it", || Some(scene.checked(1)).filter(|check| check.contains(&refused)));
-    assert!(check.contains(&scene.address(0)) && check.contains("Next: correct its address"), "{check}");
+    assert!(check.contains(&scene.address(0)) && check.contains("correct its address"), "{check}");
     for command in ["status", "doctor"] {
         let page = scene.coordinator.ask(&[command]).stdout;
         assert!(page.contains("given twice"), "{page}");

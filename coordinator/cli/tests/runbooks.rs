@@ -23,6 +23,8 @@ macro_rules! runbooks {
 
 runbooks!(
     backup,
+    defaults,
+    earlier_copy,
     failover,
     full_disk,
     sinks,

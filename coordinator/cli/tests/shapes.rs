@@ -240,23 +240,9 @@ fn a_status_says_what_waits_in_these_fields() {
     });
     assert_eq!(status["log"]["servers"], json!([log_server]));
     let wanted = json!({
-        "summary": "log history complete; 1 transaction waits, oldest 9 min",
-        "concern": "critical",
         "transactions_in_doubt": 1,
         "at_least": false,
         "in_doubt_oldest_ms": 540_000,
-        "waiting": [{
-            "kind": "transaction",
-            "concern": "critical",
-            "age_ms": 540_000,
-            "gid": GID,
-            "resources": ["bank-a"],
-            "cluster": "former",
-            "count": 2,
-            "text": "prepared at bank-a; waits for votes of bank-c",
-            "next": "pactum tx show 4a7f2a",
-        }],
-        "totals": [{ "kind": "transaction", "count": 1, "oldest_ms": 540_000, "concern": "critical" }],
         "prepared": [{ "resource": "bank-a", "count": 1, "at_least": false, "oldest_ms": 540_000 }],
     });
     assert_eq!(status["waiting"], wanted);

@@ -68,6 +68,10 @@ impl Incident {
             label: act::button_for_all(action).to_owned(),
             href: format!("/act{}", link::query([("do", action.as_str()), ("problem", &problem.id)])),
         };
+        let resume = (problem.kind == "drained").then(|| Action {
+            label: "Resume".to_owned(),
+            href: format!("/act{}", link::query([("do", "resume"), ("resource", &problem.part)])),
+        });
 
         Self {
             badge: Badge::new(problem),
@@ -79,7 +83,7 @@ impl Incident {
             next: show::commands(&problem.next),
             affected: problem.transactions_affected,
             transactions: problem.transactions.iter().map(Affected::new).collect(),
-            actions: problem.actions.iter().map(action).collect(),
+            actions: problem.actions.iter().map(action).chain(resume).collect(),
             branches: match problem.kind.as_str() {
                 "heuristic" => Some(("/heuristics", "Heuristic outcomes")),
                 "quarantined" | "log_history" => Some(("/branches?orphans=1", "Quarantined branches")),

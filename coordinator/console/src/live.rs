@@ -32,8 +32,8 @@ const LOOK: Duration = Duration::from_millis(500);
 /// Pause after a look, as a multiple of its duration. So looking takes at most a tenth of the time.
 const REST: u32 = 9;
 
-/// Keeps proxies from closing a quiet stream.
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// A quiet stream sends `alive` this often. A page that misses three of them says that its coordinator is silent.
+const KEEP_ALIVE: Duration = Duration::from_secs(2);
 
 /// The part of a page that changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -140,9 +140,6 @@ async fn overview(console: &Console, visitor: &Visitor, digest: &mut Digest) -> 
     digest.part(&overview.nodes.iter().filter(|node| !node.vanished).count().to_be_bytes());
     digest.part(&overview.resources.len().to_be_bytes());
 
-    if overview.problems.is_empty() {
-        digest.part(without_numbers(&overview.waiting.unwrap_or_default().summary).as_bytes());
-    }
     for problem in overview.problems {
         let (cause, next) = (without_numbers(&problem.cause), without_numbers(&problem.next));
         digest.part(&v1::Problem { since: None, cause, next, ..problem }.encode_to_vec());
@@ -295,5 +292,11 @@ pub(super) async fn events(
     });
     // Without this header, nginx buffers the stream.
     let unbuffered = [("x-accel-buffering", "no")];
-    (unbuffered, Sse::new(look).keep_alive(KeepAlive::new().interval(KEEP_ALIVE))).into_response()
+    (
+        unbuffered,
+        Sse::new(look).keep_alive(
+            KeepAlive::new().interval(KEEP_ALIVE).event(Event::default().event("alive").data("alive")),
+        ),
+    )
+        .into_response()
 }

@@ -307,12 +307,23 @@ pub(super) struct Prepared {
     pub(super) resource: String,
     pub(super) verdict: Word,
     pub(super) explanation: String,
-    pub(super) quarantined: bool,
+    pub(super) known: BranchVerdict,
     /// An undecided branch cannot be committed, and a decided one is ended by hand only against its decision.
     pub(super) may_commit: bool,
     pub(super) may_roll_back: bool,
     pub(super) finding: Finding,
     pub(super) act_query: String,
+}
+
+impl Prepared {
+    /// A transaction has no page if neither the log nor a coordinator knows it.
+    pub(super) fn has_page(&self) -> bool {
+        !matches!(self.known, BranchVerdict::Orphan | BranchVerdict::Quarantined)
+    }
+
+    pub(super) fn is_quarantined(&self) -> bool {
+        self.known == BranchVerdict::Quarantined
+    }
 }
 
 pub(super) fn prepared(prepared: &v1::PreparedBranch) -> Prepared {
@@ -327,7 +338,7 @@ pub(super) fn prepared(prepared: &v1::PreparedBranch) -> Prepared {
         resource: prepared.resource.clone(),
         verdict: verdict(prepared.verdict()),
         explanation: prepared.explanation.clone(),
-        quarantined: prepared.verdict() == BranchVerdict::Quarantined,
+        known: prepared.verdict(),
         may_commit: matches!(prepared.verdict(), BranchVerdict::Abort | BranchVerdict::Quarantined),
         may_roll_back: matches!(
             prepared.verdict(),

@@ -81,6 +81,17 @@ impl History {
         }
     }
 
+    /// Whether one in a hundred writes took longer than `limit`, in each period of that time.
+    pub(crate) fn is_log_slower_than(&self, limit: Duration, time: Duration) -> bool {
+        let periods =
+            usize::try_from(time.as_millis() / SAMPLE_PERIOD.get().as_millis().max(1)).unwrap_or(usize::MAX);
+        let is_slow = |sample: &&v1::HistorySample| {
+            sample.log_p99.and_then(|p99| Duration::try_from(p99).ok()) > Some(limit)
+        };
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().rev().take_while(is_slow).count()
+            >= periods
+    }
+
     /// For the admin service.
     pub(crate) fn response(&self) -> v1::GetHistoryResponse {
         v1::GetHistoryResponse {

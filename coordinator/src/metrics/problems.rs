@@ -1,12 +1,14 @@
 //! The gauges that describe the cluster's problems. The alerting rules are based on these gauges.
 
 use std::fmt;
+use std::time::Duration;
 
 use pactum_proto::v1;
 
 use super::exposition::{Label, Page};
 use super::histogram::to_float;
-use crate::problems::list::age;
+use super::resources::RESOURCES_MAX;
+use crate::admin::health::list::age;
 
 /// How many problems get their own time series. Critical problems come first in the list, so they are the last to be
 /// left out.
@@ -34,5 +36,22 @@ pub(super) fn write(problems: &[v1::Problem], page: &mut Page<'_>) -> fmt::Resul
         "pactum_problem_transactions",
         "How many transactions each problem affects.",
         listed().map(|problem| (labels(problem), to_float(problem.transactions_affected))),
+    )
+}
+
+pub(super) fn write_prepared(totals: &[v1::PreparedTotal], page: &mut Page<'_>) -> fmt::Result {
+    let prepared = || totals.iter().take(RESOURCES_MAX);
+    let oldest = |total: &v1::PreparedTotal| {
+        total.oldest.and_then(|age| Duration::try_from(age).ok()).unwrap_or_default()
+    };
+    page.gauges(
+        "pactum_branches_prepared",
+        "Branches that the resource's database holds prepared, whatever the state of their transactions; at most 256.",
+        prepared().map(|total| ([("resource", total.resource.as_str())], to_float(total.count))),
+    )?;
+    page.gauges(
+        "pactum_branches_prepared_oldest_age_seconds",
+        "For how long the oldest of these has been prepared; 0 if there is none.",
+        prepared().map(|total| ([("resource", total.resource.as_str())], oldest(total).as_secs_f64())),
     )
 }

@@ -17,11 +17,11 @@ use super::exposition::{self, Page};
 use super::health::{self, Report};
 use super::histogram::{Histogram, to_float};
 use super::shards::{ABORTS, Ended, Phase};
-use super::{Metrics, OF_GATEWAY, Shed, problems, waiting};
+use super::{Metrics, OF_GATEWAY, Shed, problems};
+use crate::admin::{Admin, Latest};
 use crate::journal::Journal;
 use crate::lifecycle::Lifecycle;
 use crate::registry::Registry;
-use crate::service::admin::{Admin, Latest};
 use crate::shard::Shards;
 
 /// What monitoring reads.
@@ -109,7 +109,10 @@ impl Collector for Monitoring {
         self.transactions(&mut page)?;
         if let Some(latest) = self.latest.last() {
             problems::write(&latest.problems, &mut page)?;
-            latest.waiting.iter().try_for_each(|waiting| waiting::write(waiting, &mut page))?;
+            latest
+                .waiting
+                .iter()
+                .try_for_each(|waiting| problems::write_prepared(&waiting.prepared, &mut page))?;
         }
         self.resources(&mut page)?;
         self.log(&mut page)?;

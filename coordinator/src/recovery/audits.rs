@@ -14,8 +14,8 @@ use tokio::time::{MissedTickBehavior, interval};
 use uuid::Uuid;
 
 use super::Membership;
+use crate::admin::Admin;
 use crate::decision_log::causes::chain;
-use crate::service::admin::Admin;
 
 /// Does this while we have an incarnation.
 pub(crate) async fn complete_for_ever(

@@ -9,7 +9,7 @@ use pactum_core::id::{InstanceId, ResourceName};
 use pactum_guards::restore::DEMO_PREFIX;
 use pactum_proto::settings::{GATEWAY, PROCESS};
 
-use crate::problems::note::Vanished;
+use crate::admin::health::note::Vanished;
 use crate::session::Session;
 
 const DEPARTURES_MAX: usize = 4096;

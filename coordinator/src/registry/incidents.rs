@@ -1,79 +1,40 @@
 //! Past events that may have left wrong rows in a database. Each becomes a mark in the log, and so a problem until an operator
-//! dismisses it. Among the things that wait, it is listed for an hour at most.
+//! dismisses it.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use pactum_core::id::{Gid, ResourceName, TransactionId};
 use pactum_proto::v1;
-use tokio::time::Instant;
+use tokio::sync::Notify;
 
-use crate::problems::kind::ROWS_SUSPECT;
-use crate::problems::list::causes::began;
-use crate::problems::note::MARK;
+use crate::admin::health::kind::ROWS_SUSPECT;
+use crate::admin::health::list::causes::began;
+use crate::admin::health::note::MARK;
 
-/// Long enough for a monitor that runs `pactum check` seldom, and for the person whom it calls.
-const LISTED_FOR: Duration = Duration::from_hours(1);
+/// So many fit into one entry of the audit.
+const INCIDENTS_MAX: usize = 256;
 
-const INCIDENTS_MAX: usize = 1024;
-
-/// The newest incident of each resource and source, with the time until which it is listed. Logs and metrics have the others.
+/// The marks that are not in the log yet, by the name of their note.
 #[derive(Debug, Default)]
 pub(crate) struct Incidents {
-    listed: Mutex<Listed>,
-    /// The marks that are not in the log yet, by the name of their note.
     unmarked: Mutex<BTreeMap<String, v1::Problem>>,
-}
-
-type Listed = BTreeMap<(ResourceName, Source), (Instant, v1::Waiting)>;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Source {
-    Coordinator,
-    Participant,
+    /// Signals a new one. A crash would lose it, so it is written at once.
+    pub(crate) happened: Notify,
 }
 
 impl Incidents {
     /// A transaction has stopped waiting for its branch at this resource.
     pub(crate) fn out_of_order(&self, id: TransactionId, resource: &ResourceName) {
-        let incident = v1::Waiting {
-            kind: v1::ReportKind::Database.into(),
-            concern: v1::Concern::Warning.into(),
-            id: Some(id.into()),
-            resources: vec![resource.to_string()],
-            count: 1,
-            text: format!(
-                "transaction {} has committed out of order, without waiting for {resource}: an update there may be lost",
-                id.gid
-            ),
-            next: format!(
-                "check the rows in {resource} that a lock in another database guards: docs/guides/order.md"
-            ),
-            ..v1::Waiting::default()
-        };
-        self.keep((resource.clone(), Source::Coordinator), incident);
+        let text = format!(
+            "transaction {} has committed out of order, without waiting for {resource}: an update there may be lost",
+            id.gid
+        );
+        self.reported(resource, &v1::Waiting { id: Some(id.into()), text, ..v1::Waiting::default() });
     }
 
     /// A participant reports one, perhaps not for the first time.
-    pub(crate) fn reported(&self, resource: &ResourceName, incident: v1::Waiting) {
-        self.keep((resource.clone(), Source::Participant), incident);
-    }
-
-    fn keep(&self, key: (ResourceName, Source), incident: v1::Waiting) {
-        self.mark(&key.0, &incident);
-
-        let age = incident.age.and_then(|age| age.try_into().ok()).unwrap_or_default();
-        let until = Instant::now() + LISTED_FOR.saturating_sub(age);
-        let mut all = self.listed();
-        if all.get(&key).map_or(all.len() < INCIDENTS_MAX, |(other, _)| *other <= until) {
-            // With an age or an id, it would be shown as a transaction that waits.
-            let text = format!("within the last hour, {}", incident.text);
-            all.insert(key, (until, v1::Waiting { age: None, id: None, text, ..incident }));
-        }
-    }
-
-    fn mark(&self, resource: &ResourceName, incident: &v1::Waiting) {
+    pub(crate) fn reported(&self, resource: &ResourceName, incident: &v1::Waiting) {
         let Some(gid) = incident.id.as_ref().and_then(|id| Gid::from_slice(&id.gid).ok()) else { return };
         let mark = v1::Problem {
             since: Some(began(incident).into()),
@@ -81,52 +42,23 @@ impl Incidents {
             transactions: vec![v1::AffectedTransaction { id: incident.id.clone(), ..Default::default() }],
             ..ROWS_SUSPECT.at(resource.as_str(), &incident.text)
         };
-        let mut unmarked = self.unmarked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unmarked = self.lock();
         if unmarked.len() < INCIDENTS_MAX {
             unmarked.insert(format!("{MARK}{}/{gid}", mark.id), mark);
         }
+        self.happened.notify_one();
     }
 
     pub(crate) fn unmarked(&self) -> BTreeMap<String, v1::Problem> {
-        self.unmarked.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.lock().clone()
     }
 
     /// These are in the log now.
     pub(crate) fn marked(&self, marked: &BTreeMap<String, v1::Problem>) {
-        self.unmarked
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|name, _| !marked.contains_key(name));
+        self.lock().retain(|name, _| !marked.contains_key(name));
     }
 
-    pub(crate) fn current(&self) -> Vec<v1::Waiting> {
-        self.listed().values().map(|(_, incident)| incident.clone()).collect()
-    }
-
-    fn listed(&self) -> MutexGuard<'_, Listed> {
-        let mut all = self.listed.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = Instant::now();
-        all.retain(|_, (until, _)| now < *until);
-        all
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_newest_incident_is_listed_until_it_is_an_hour_old() {
-        let incidents = Incidents::default();
-        let report = |text: &str, minutes| {
-            let age = Duration::from_mins(minutes).try_into().ok();
-            let incident = v1::Waiting { text: text.to_owned(), age, ..v1::Waiting::default() };
-            incidents.reported(&ResourceName::new("stock").unwrap(), incident);
-            incidents.current().into_iter().map(|one| one.text).collect::<Vec<_>>()
-        };
-        assert_eq!(report("a", 60), [""; 0]);
-        assert_eq!(report("b", 20), ["within the last hour, b"]);
-        assert_eq!(report("c", 40), ["within the last hour, b"]);
-        assert_eq!(report("d", 0), ["within the last hour, d"]);
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, v1::Problem>> {
+        self.unmarked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

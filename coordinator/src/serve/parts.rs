@@ -22,6 +22,7 @@ use tonic::service::Routes;
 
 use super::ports::{self, Calls};
 use super::tls;
+use crate::admin::{Admin, Latest, NoteKeeper, Trail};
 use crate::attach::SessionContext;
 use crate::config::Config;
 use crate::examine::Examiner;
@@ -32,8 +33,8 @@ use crate::metrics::{History, Metrics, not_ready};
 use crate::outbox::{BATCH_MESSAGES_MAX, OutboxLimits};
 use crate::registry::Registry;
 use crate::service::UNARY_BYTES_MAX;
-use crate::service::admin::{Admin, Latest, NoteKeeper, Trail};
 use crate::service::decisions::Decisions;
+use crate::service::latest_commits::LatestCommits;
 use crate::service::participants::Participants;
 use crate::service::pipeline::PipelineContext;
 use crate::service::relays::Relays;
@@ -248,6 +249,7 @@ impl Parts {
         };
         let decisions = DecisionsServiceServer::new(decisions).max_decoding_message_size(UNARY_BYTES_MAX);
         let relays = Relays {
+            latest: LatestCommits::default(),
             shards: Arc::clone(&self.shards),
             lifecycle: Arc::clone(&self.lifecycle),
             log: Arc::clone(&self.journal.log),

@@ -25,10 +25,10 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 
 use super::{ServeError, tls};
 use crate::access;
+use crate::admin::Admin;
 use crate::config::Config;
 use crate::connection::{Connections, Limits, Socket, holder_in, peer_in};
 use crate::service::UNARY_BYTES_MAX;
-use crate::service::admin::Admin;
 use crate::service::participants::Participants;
 use crate::service::transactions::Transactions;
 use crate::tasks::Tasks;

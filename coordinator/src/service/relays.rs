@@ -5,13 +5,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use pactum_core::id::TransactionId;
+use pactum_core::id::{ResourceName, TransactionId};
 use pactum_proto::limits::BATCH_MESSAGES_MAX;
 use pactum_proto::v1;
 use pactum_proto::v1::evidence_service_server::EvidenceService;
 use pactum_proto::v1::relays_service_server::RelaysService;
 use tonic::{Request, Response, Status};
 
+use super::latest_commits::LatestCommits;
+use crate::access::caller::Caller;
 use crate::decision_log::causes::chain;
 use crate::decision_log::{DecisionLog, unfinished_of};
 use crate::error::ServiceError;
@@ -23,6 +25,7 @@ pub(crate) struct Relays {
     pub(crate) shards: Arc<Shards>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) log: Arc<dyn DecisionLog>,
+    pub(crate) latest: LatestCommits,
 }
 
 #[tonic::async_trait]
@@ -44,6 +47,21 @@ impl EvidenceService for Relays {
     ) -> Result<Response<v1::GetNeededResponse>, Status> {
         let needed = self.unfinished(request.into_inner().ids, Proof::Log).await?;
         Ok(Response::new(v1::GetNeededResponse { ids: needed.into_iter().map(Into::into).collect() }))
+    }
+
+    async fn get_latest_commits(
+        &self,
+        request: Request<v1::GetLatestCommitsRequest>,
+    ) -> Result<Response<v1::GetLatestCommitsResponse>, Status> {
+        let resource = ResourceName::new(&request.get_ref().resource)
+            .map_err(|error| ServiceError::malformed("resource", error.to_string()))?;
+        request.extensions().get::<Caller>().map_or(Ok(()), |caller| caller.speaks_for([&resource]))?;
+        let branches = self
+            .latest
+            .of(&*self.log, &resource)
+            .await
+            .map_err(|error| ServiceError::LogFailed { why: chain(&error) })?;
+        Ok(Response::new(v1::GetLatestCommitsResponse { branches }))
     }
 }
 

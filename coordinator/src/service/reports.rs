@@ -43,7 +43,7 @@ impl ReportsService for Reports {
             let mut present = Vec::new();
             for one in problems {
                 if one.id.is_some() {
-                    self.registry.incidents.reported(&resource, one);
+                    self.registry.incidents.reported(&resource, &one);
                 } else if let Some(kind) = failure_kind(&one) {
                     let reason = read_reason(AbortKind::LocalFailure, &one.text);
                     self.metrics.failures().reported(

@@ -148,6 +148,11 @@ impl Shards {
         Self { inputs, calls, answers, gauges, requests: AtomicU64::new(1), origin }
     }
 
+    /// Whether a shard refuses new transactions because of overload.
+    pub(crate) fn is_shedding(&self) -> bool {
+        self.gauges.iter().any(|gauge| *gauge.overload.borrow())
+    }
+
     /// A request id that is unique within this process.
     pub(crate) fn draw_request(&self) -> RequestId {
         RequestId(self.requests.fetch_add(1, Ordering::Relaxed))

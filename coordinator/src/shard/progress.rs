@@ -248,12 +248,13 @@ impl TransactionProgress {
     pub(super) fn on_event(&mut self, event: &Event, now: Timestamp) {
         match event {
             Event::VoteReceived { id, branch, vote } => {
+                let refusal;
                 let (call, detail, how, error) = match vote {
                     Vote::Commit(_) => (Call::PrepareCommit, Detail::Plain("commit"), "commit", None),
                     Vote::ReadOnly => (Call::PrepareReadOnly, Detail::Plain("read-only"), "read-only", None),
                     Vote::Abort(reason) => {
-                        let detail = Detail::Text(Arc::clone(&reason.message));
-                        (Call::PrepareAbort, detail, "abort", Some(&*reason.message))
+                        refusal = reason.without_values().message;
+                        (Call::PrepareAbort, Detail::Text(Arc::clone(&refusal)), "abort", Some(&*refusal))
                     }
                 };
                 self.count(&branch.resource, call);

@@ -31,9 +31,8 @@ async fn offered(node: &Node, id: &v1::TransactionId) -> Option<u64> {
     shown.steps.iter().find(|step| step.step == "blocked").map(|step| step.branch)
 }
 
-async fn waiting(node: &Node) -> Vec<v1::Waiting> {
-    let request = v1::GetWaitingRequest { look_anew: true, ..v1::GetWaitingRequest::default() };
-    node.admin.clone().get_waiting(request).await.unwrap().into_inner().waiting
+async fn problems(node: &Node) -> Vec<v1::Problem> {
+    node.overview(v1::GetOverviewRequest { look_anew: true, try_commit: false }).await.problems
 }
 
 #[tokio::test]
@@ -58,14 +57,15 @@ async fn any_coordinator_unblocks_an_outer_branch_and_reports_it_d20() {
         assert_eq!(scene.b.presence(&id, 2), Some(Presence::Prepared));
         assert_eq!(scene.a.overruled(), 0, "not every participant has that hook");
         assert!(node.audit().await[0].plan.contains(&plan.risk));
+        assert_eq!((&*plan.name, &*node.audit().await[0].act), ("unblock", "unblock"));
+        assert!(plan.command.starts_with("pactum tx unblock "), "{}", plan.command);
         assert_eq!(offered(&scene.node, &id).await, None);
 
         scene.b.habits(|habits| habits.finishes = true);
         node.until_idle().await;
         assert!(node.coordinator.metrics().contains("pactum_commits_out_of_order_total 1\n"));
-        let warns =
-            |one: &v1::Waiting| one.concern() == v1::Concern::Warning && one.text.contains("out of order");
-        assert!(waiting(node).await.iter().any(warns));
+        let pages = |one: &v1::Problem| one.kind == "rows_suspect" && one.cause.contains("out of order");
+        assert!(problems(node).await.iter().any(pages));
         other.end().await;
         scene.end().await;
     }

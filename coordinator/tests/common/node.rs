@@ -98,6 +98,12 @@ impl Node {
         Self { coordinator, log, channel, admin, speaker }
     }
 
+    pub async fn overview(&self, request: v1::GetOverviewRequest) -> v1::GetOverviewResponse {
+        let client =
+            v1::problems_service_client::ProblemsServiceClient::connect(self.coordinator.admin_url());
+        client.await.unwrap().get_overview(request).await.unwrap().into_inner()
+    }
+
     /// From now on, calls and new streams have this token.
     pub fn speak_as(&self, token: Option<&str>) {
         *self.speaker.0.lock().unwrap() = token.map(str::to_owned);

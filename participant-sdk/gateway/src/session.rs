@@ -45,6 +45,9 @@ pub(crate) trait Dialect: Sized + Send + Sync {
     type Proxy: Protocol;
     type Branch: AsRef<Enlistment> + Send + Sync;
 
+    /// Whether the refusal of a call passes through the server, so that an open transaction fails there too.
+    const REFUSES_THROUGH_SERVER: bool = false;
+
     /// Whether this event asks to commit the session's branch.
     fn is_commit(event: &Event<Self>) -> bool;
 
@@ -262,7 +265,7 @@ impl<D: Dialect> Session<D> {
             return why_aborted(&self.shared, context).await;
         }
         if let Some(root) = root {
-            tokio::spawn(root.abort().message(&reason.message).into_future());
+            tokio::spawn(root.abort().message(&reason.without_values().message).into_future());
         }
         refusals::not_prepared(reason, self.link.error.take())
     }

@@ -11,7 +11,7 @@ use pactum_test_kit::{Psql as _, Shop};
 use crate::client::{Client, query};
 use crate::stand::{listen, server};
 
-/// A gateway that reaches its one database through a proxy, and has had a branch.
+/// A gateway that reaches its one database through a proxy.
 struct Site {
     proxy: Proxy,
     port: u16,
@@ -21,18 +21,21 @@ struct Site {
 
 impl Site {
     async fn start(parameters: &str) -> Self {
+        let site = Self::without_branch(parameters).await;
+        let mut client = site.client().await;
+        client.begin().await;
+        client.run("ROLLBACK").await;
+        site
+    }
+
+    async fn without_branch(parameters: &str) -> Self {
         let (shop, proxy) = (Shop::open_on(server()).await, Proxy::start(server().port()).await);
         let config = pactum::embedded::Config { unknown_bound: Duration::from_secs(4), ..Default::default() };
         let pactum = Pactum::embedded_strict_with(&shop.orders.url).config(config).start().await.unwrap();
         let url = format!("postgres://app:secret@{}/{}?{parameters}", proxy.address(), shop.stock.name);
         let databases = vec![Database::new("b", &url).unwrap()];
         let gateway = Gateway::start(pactum, databases, Options::default()).await.unwrap();
-        let site = Self { proxy, port: listen(&gateway).await, shop, _gateway: gateway };
-
-        let mut client = site.client().await;
-        client.begin().await;
-        client.run("ROLLBACK").await;
-        site
+        Self { proxy, port: listen(&gateway).await, shop, _gateway: gateway }
     }
 
     async fn client(&self) -> Client {
@@ -67,6 +70,46 @@ async fn begin_is_no_work_that_has_begun() {
         assert!(client.next().await.unwrap().starts_with('F'));
         assert!(client.report.contains("b is down"), "{}", client.report);
     }
+}
+
+#[tokio::test]
+async fn a_branch_is_refused_without_the_server_that_is_listed_as_down() {
+    let site = Site::start("").await;
+    let mut clients = Vec::new();
+    for has_had_branch in [false, true] {
+        for call in ["BEGIN; SELECT pactum.enter()", "SELECT pactum.enter()", "SELECT pactum.begin()"] {
+            let mut client = site.client().await;
+            if has_had_branch {
+                client.begin().await;
+                client.run("ROLLBACK").await;
+            }
+            if !call.starts_with("BEGIN") {
+                client.run("BEGIN").await;
+            }
+            clients.push((client, call));
+        }
+    }
+    site.outage_during(&mut site.client().await, "SELECT 2").await;
+
+    // The server stays silent, so an answer proves that nothing has waited for it.
+    for (mut client, call) in clients {
+        client.send(&query(call)).await;
+        assert_eq!(client.next().await.unwrap(), "F 08006", "{call}");
+    }
+}
+
+#[tokio::test]
+async fn a_session_at_a_replaced_machine_is_closed_in_a_database_that_has_had_no_branch() {
+    let site = Site::without_branch("").await;
+    let mut dead = site.client().await;
+    let process = dead.run("SELECT pg_backend_pid()").await;
+    // By then the gateway has seen that logins name their real processes.
+    tokio::time::sleep(2 * pactum_timers::gateway::VANISHED_EVERY.get()).await;
+    site.outage_during(&mut dead, "SELECT 2").await;
+    site.proxy.fall_silent();
+    server().sql(&site.shop.stock.name, &format!("SELECT pg_terminate_backend({process})"));
+    site.proxy.heal(false);
+    assert_eq!(dead.next().await, None);
 }
 
 #[tokio::test]

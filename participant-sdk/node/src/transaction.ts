@@ -204,7 +204,9 @@ export class Transaction {
   #enterOptions(): string {
     const { timeoutMs, name, traceparent } = this.options;
     const branches = this.options.separateBranches ? "separate" : undefined;
-    const options = this.context ? { context: this.context } : { timeout_ms: timeoutMs, name, traceparent, branches };
+    const options = this.context
+      ? { context: this.context, traceparent }
+      : { timeout_ms: timeoutMs, name, traceparent, branches };
 
     const query = new URLSearchParams(this.options.waitingRule === false ? "waiting_rule=off" : "");
     for (const [key, value] of Object.entries(options)) {

@@ -308,7 +308,12 @@ async fn abort(transaction: Transaction, failure: &Failure) -> Ended {
     }
 
     // If this does not reach the coordinator, the transaction aborts at its deadline.
-    match transaction.abort().message(&failure.message).await {
+    // The error's own words may quote the application's values.
+    let message = failure
+        .of_database
+        .as_ref()
+        .map_or("its closure has returned an error", |blame| &blame.reason.message);
+    match transaction.abort().message(message).await {
         // Its statements were cancelled because of a deadlock, and the closure's error is only a result of that.
         Ok(Outcome::Aborted { reason, heuristic: None, .. }) if reason.is_deadlock() => {
             (Some(TransactionError::Aborted { id, reason }), Some(Duration::ZERO))

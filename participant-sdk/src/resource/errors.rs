@@ -121,7 +121,8 @@ pub(crate) fn blame(error: &(dyn Error + 'static)) -> Option<Blame> {
     let of_mysql = None;
 
     let code = of_mysql.or(refusal.sqlstate())?;
-    let reason = AbortReason::of_statement(AbortKind::LocalFailure, code, None, &refusal.to_string());
+    let reason =
+        AbortReason::of_statement(AbortKind::LocalFailure, code, refusal.constraint(), "").without_values();
     Some(Blame { reason, is_of_mysql: of_mysql.is_some() })
 }
 

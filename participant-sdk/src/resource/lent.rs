@@ -201,7 +201,7 @@ impl Enlistment {
 
     /// The program aborts after an error, so no coordinator would count this failure as a vote.
     pub(super) fn note_failure(&self, reason: &AbortReason) {
-        self.database.note_failure(pactum_proto::failure::kind(reason), reason);
+        self.database.note_failure(pactum_proto::failure::kind(reason), &reason.without_values());
     }
 }
 

@@ -51,6 +51,7 @@ mod sql;
 mod state;
 mod view;
 mod waits;
+mod write_counts;
 
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -122,6 +123,7 @@ impl MysqlResource {
                 detached: sessions::Detached::default(),
                 identified: probes::Identified::default(),
                 siblings: LookUps::default(),
+                write_counts: Arc::default(),
                 ages,
                 cancelling: Arc::default(),
                 telling: Telling::default(),

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use pactum_core::id::{Branch, BranchId, Cluster, InstanceId, PreparedName, ResourceName, TransactionId};
 use pactum_core::outcome::HeuristicOutcome;
-use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_core::vote::{AbortKind, AbortReason, Evidence};
 use pactum_guards::last_branch::LastBranches;
 use pactum_proto::failure::is_urgent;
-use pactum_proto::v1::FailureKind;
-use pactum_timers::sdk::PING_USUAL;
+use pactum_proto::v1::evidence_service_client::EvidenceServiceClient;
+use pactum_proto::v1::{self, FailureKind};
+use pactum_timers::sdk::{PING_USUAL, REPORT_ANSWER};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -204,6 +205,36 @@ impl Enlister {
         let branch =
             Branch { id: name.branch, resource: resource.clone(), instance: InstanceId::NIL, marker: false };
         self.shared.inputs.send(Input::Lost { id: name.id, branch, outcome }).await.ok();
+    }
+
+    /// The resource's latest commits in the log. `None` if no coordinator has answered. One of version 0.6 knows none.
+    pub(crate) async fn latest_commits(
+        &self,
+        resource: &ResourceName,
+    ) -> Option<Vec<(PreparedName, Evidence)>> {
+        let cluster = self.shared.cluster()?;
+        for connection in self.shared.connections.all() {
+            let (mut client, request) = (
+                EvidenceServiceClient::new(connection),
+                v1::GetLatestCommitsRequest { resource: resource.to_string() },
+            );
+            let branches =
+                match timeout(REPORT_ANSWER.get(), Box::pin(client.get_latest_commits(request))).await {
+                    Ok(Ok(answer)) => answer.into_inner().branches,
+                    Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => Vec::new(),
+                    _ => continue,
+                };
+            let read = |one: v1::CommittedBranch| {
+                let name = PreparedName {
+                    cluster: cluster.clone(),
+                    id: one.id?.try_into().ok()?,
+                    branch: BranchId::new(one.branch),
+                };
+                Some((name, one.evidence?.try_into().ok()?))
+            };
+            return Some(branches.into_iter().filter_map(read).collect());
+        }
+        None
     }
 
     pub(crate) fn availability(&self, resource: &ResourceName) -> Arc<super::availability::Availability> {

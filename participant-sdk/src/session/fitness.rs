@@ -1,18 +1,20 @@
 //! Decides whether an attached resource is still *fit*, that is, able to take part in transactions.
 //!
 //! A resource is fit only with a fresh *proof*: a *probe* (the hook `why_unfit`) must have passed lately. Probes run on a
-//! timer once somebody has asked, so a process that nobody monitors has none, and no answer waits for one.
+//! timer once somebody has asked, so a process that nobody monitors has none. Only the first question waits for one.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pactum_timers::sdk::{CHECK_TIMEOUT, FITNESS_TRUSTED, RECHECK_INTERVAL};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 /// What the probes of one resource have found.
 #[derive(Debug, Default)]
 pub(crate) struct Fitness {
     asked: Notify,
+    /// Whether a probe has ended.
+    has_probed: watch::Sender<bool>,
     found: Mutex<Found>,
 }
 
@@ -30,6 +32,12 @@ impl Fitness {
     /// Starts the probes, unless they run already.
     pub(crate) fn start(&self) {
         self.asked.notify_one();
+    }
+
+    /// Starts the probes, and waits until the first has ended.
+    pub(crate) async fn probed(&self) {
+        self.start();
+        drop(self.has_probed.subscribe().wait_for(|has_probed| *has_probed).await);
     }
 
     /// Why the resource cannot take part in transactions.
@@ -54,14 +62,16 @@ impl Fitness {
         loop {
             let no_answer = |_elapsed| Err(String::from("a trial commit on a new connection gets no answer"));
             let result = timeout(CHECK_TIMEOUT.get(), probe()).await.unwrap_or_else(no_answer);
-            if result == Ok(None) {
+            let pause = if result == Ok(None) {
                 self.trust();
-                sleep(FITNESS_TRUSTED.get().max(RECHECK_INTERVAL.get())).await;
+                FITNESS_TRUSTED.get().max(RECHECK_INTERVAL.get())
             } else {
                 let passed = self.found().passed;
                 *self.found() = Found { refusal: result.clone().ok().flatten(), error: result.err(), passed };
-                sleep(RECHECK_INTERVAL.get()).await;
-            }
+                RECHECK_INTERVAL.get()
+            };
+            self.has_probed.send_replace(true);
+            sleep(pause).await;
         }
     }
 

@@ -11,10 +11,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures::future::OptionFuture;
 use pactum_core::id::{Cluster, PreparedName, ResourceName};
 use pactum_core::participant::{BranchKey, SessionId};
 use pactum_proto::v1;
-use pactum_timers::sdk::{EXAMINE_TIME_MAX, OVERRULE_TIME_MAX};
+use pactum_timers::sdk::{EXAMINE_TIME_MAX, FIRST_PROBE_WAIT, OVERRULE_TIME_MAX};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::{debug, warn};
@@ -112,9 +113,6 @@ impl Operators {
             self.shared.connections.lock().get(&to).filter(|_| matches!(asked, Asked::Prepared(..))).cloned();
         let wants_problems = matches!(asked, Asked::Prepared(_, 1..));
         let availability = self.shared.availabilities.of(turns.resource.name());
-        if wants_problems {
-            availability.fitness.start();
-        }
         self.tasks.spawn(async move {
             let work = async {
                 // The semaphore is never closed.
@@ -124,7 +122,9 @@ impl Operators {
                 drop(turn);
                 found
             };
-            let found = timeout(EXAMINE_TIME_MAX.get(), work).await;
+            let probed =
+                wants_problems.then(|| timeout(FIRST_PROBE_WAIT.get(), availability.fitness.probed()));
+            let (found, _) = tokio::join!(timeout(EXAMINE_TIME_MAX.get(), work), OptionFuture::from(probed));
             let unfit = availability.fitness.problem().filter(|_| wants_problems);
 
             let (unfit, others) = match &found {

@@ -86,6 +86,20 @@ impl fmt::Debug for Evidence {
     }
 }
 
+/// What a statement with this SQLSTATE has met, if operators can cure it.
+fn failure_of(sqlstate: &str) -> &'static str {
+    match sqlstate {
+        "25006" => "the database is read-only",
+        "42501" => "a permission was denied",
+        "42P01" | "42S02" => "a table does not exist",
+        "53100" => "the disk is full",
+        "53200" => "the database is out of memory, or of room for prepared transactions",
+        "53300" => "the database has no free connection",
+        "55P03" => "a statement has waited too long for a lock",
+        _ => "a statement has failed",
+    }
+}
+
 /// Why a transaction or a branch aborted: a kind and a [cause](Self::cause) for programs, and a text for people.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct AbortReason {
@@ -128,6 +142,24 @@ impl AbortReason {
     /// What has happened, if that is known more closely than the kind says.
     pub fn cause(&self) -> Option<AbortCause<'_>> {
         spelling::split_reason(self.kind, &self.message).0
+    }
+
+    /// The same for operators and for the log. A database's error and a resource's no vote may quote the application's values, so
+    /// only the resource, the SQLSTATE and the constraint stay of them. Pactum's own words stay whole.
+    #[must_use]
+    pub fn without_values(&self) -> Self {
+        let (cause, text) = spelling::split_reason(self.kind, &self.message);
+        let what = match cause {
+            Some(AbortCause::Statement { sqlstate, .. }) => failure_of(sqlstate),
+            None if self.kind == AbortKind::VotedNo => "it has voted no",
+            _ => return self.clone(),
+        };
+        let place =
+            text.split_once(": ").map(|(place, _)| place).filter(|place| ResourceName::new(place).is_ok());
+        let text = place
+            .filter(|place| place.contains(char::is_alphabetic))
+            .map_or_else(|| what.to_owned(), |place| format!("{place}: {what}"));
+        spelling::write_reason(self.kind, cause, &text, Self::MESSAGE_BYTES_MAX)
     }
 
     /// The same kind and cause, with `place` and a colon before the text.

@@ -30,7 +30,7 @@ pub(super) async fn the_console_shows_why_a_branch_waits_and_refuses_to_abort_a_
 ) {
     let scene = Scene::start().await;
     let gid = scene.in_doubt().await;
-    browser.visit(scene.url(), Kind::DESK).await;
+    browser.enter(scene.url(), Kind::DESK).await;
 
     browser.page_says("/transactions?show=in-doubt", "bank-b").await;
     browser.screenshot("in-doubt").await;
@@ -67,7 +67,7 @@ pub(super) async fn an_undecided_transaction_is_resolved_and_the_audit_shows_the
     let scene = Scene::start().await;
     let pactum = scene.cluster.application().await;
     let (tx, gid) = scene.undecided(&pactum).await;
-    browser.visit(scene.url(), Kind::DESK).await;
+    browser.enter(scene.url(), Kind::DESK).await;
     browser.page_says(&format!("/act?do=resolve&gid={gid}"), "What would be done").await;
     assert!(browser.text().await.contains("pactum tx resolve"));
     browser.screenshot("plan").await;
@@ -106,7 +106,7 @@ pub(super) async fn an_outdated_plan_is_refused_with_what_changed(browser: &mut 
     let scene = Scene::start().await;
     let pactum = scene.cluster.application().await;
     let (tx, gid) = scene.undecided(&pactum).await;
-    browser.visit(scene.url(), Kind::DESK).await;
+    browser.enter(scene.url(), Kind::DESK).await;
     browser.page_says(&format!("/act?do=resolve&gid={gid}"), "What would be done").await;
     // Meanwhile the application commits. One branch cannot end yet, because bank-b has lost its database.
     scene.database.arm(Cut::Outage, "COMMIT PREPARED");
@@ -127,7 +127,7 @@ pub(super) async fn the_console_works_without_javascript(browser: &mut Browser) 
     let scene = Scene::start().await;
     let pactum = scene.cluster.application().await;
     let (tx, gid) = scene.undecided(&pactum).await;
-    browser.visit(scene.url(), Kind { javascript: false, ..Kind::DESK }).await;
+    browser.enter(scene.url(), Kind { javascript: false, ..Kind::DESK }).await;
     browser.page_says("/transactions", tail(&gid)).await;
     // No script runs: a button that needs one stays hidden.
     assert!(!browser.find("#pause").await.is_displayed().await.unwrap());
@@ -151,7 +151,7 @@ pub(super) async fn the_console_works_without_javascript(browser: &mut Browser) 
 pub(super) async fn an_open_page_updates_itself_and_can_be_paused(browser: &mut Browser) {
     let scene = Scene::start().await;
     let pactum = scene.cluster.application().await;
-    browser.visit(scene.url(), Kind::DESK).await;
+    browser.enter(scene.url(), Kind::DESK).await;
     browser.page_says("/transactions", "No transaction matches").await;
     browser.run("window.untouched = true").await;
     let (first, gid) = scene.undecided(&pactum).await;

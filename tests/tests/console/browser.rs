@@ -9,6 +9,7 @@ use fantoccini::elements::Element;
 use fantoccini::wd::WebDriverCompatibleCommand;
 use fantoccini::{Client, ClientBuilder, Locator};
 use hyper_util::client::legacy::connect::HttpConnector;
+use pactum_coordinator::own_token;
 use pactum_test_kit::wait::until;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -82,6 +83,7 @@ async fn start_driver(directory: &Path) -> (Child, u16) {
         .stderr(Stdio::null())
         // It makes the profile there. With one that is named, the browser would first load its costly start page.
         .env("TMPDIR", directory)
+        .env("HOME", directory)
         .kill_on_drop(true)
         .spawn()
         .expect("chromedriver is installed (Debian: chromium-driver); tests/install does that");
@@ -97,7 +99,11 @@ async fn start_driver(directory: &Path) -> (Child, u16) {
 
 impl Browser {
     pub(crate) async fn open() -> Self {
-        let profile = tempfile::tempdir().unwrap();
+        Self::open_in(tempfile::tempdir().unwrap()).await
+    }
+
+    /// Opens a browser whose user has this home directory. It presents the client certificate that it finds there.
+    pub(crate) async fn open_in(profile: tempfile::TempDir) -> Self {
         let (driver, port) = start_driver(profile.path()).await;
 
         let mut arguments = vec![
@@ -117,7 +123,10 @@ impl Browser {
             // Chromium refuses to run its sandbox as root.
             arguments.push("--no-sandbox".to_owned());
         }
-        let options = json!({ "args": arguments });
+        let options = json!({
+            "args": arguments,
+            "prefs": {"profile.content_settings.exceptions.auto_select_certificate": {"https://127.0.0.1:*,*": {"setting": {"filters": [{}]}}}},
+        });
         let capabilities = json!({
             "browserName": "chrome",
             "goog:chromeOptions": options,
@@ -141,6 +150,13 @@ impl Browser {
         self.tools("Emulation.setDeviceMetricsOverride", size).await;
         self.dark(kind.dark).await;
         self.tools("Emulation.setScriptExecutionDisabled", json!({"value": !kind.javascript})).await;
+    }
+
+    /// Like [`visit`](Self::visit), and logs in with the link that a coordinator without identities has for its own user.
+    pub(crate) async fn enter(&mut self, base: impl Into<String>, kind: Kind) {
+        self.visit(base, kind).await;
+        let token = own_token::find("127.0.0.1", Url::parse(&self.base).unwrap().port().unwrap()).unwrap();
+        self.client.goto(&own_token::login_link(&self.base, &token)).await.unwrap();
     }
 
     /// Closes the page, and forgets the cookies and problems of this visit.

@@ -42,7 +42,7 @@ async fn look_at(browser: &mut Browser, base: &str, name: &str) {
 
 pub(super) async fn a_dead_database_is_an_incident_with_its_host_until_it_is_back(browser: &mut Browser) {
     let scene = Scene::start().await;
-    browser.visit(scene.url(), Kind::DESK).await;
+    browser.enter(scene.url(), Kind::DESK).await;
     browser.page_says("/", "There is no problem").await;
 
     // The page must show the new incident without being reloaded.
@@ -79,7 +79,7 @@ pub(super) async fn eight_transactions_are_one_incident_with_one_audited_action(
     let cluster = Cluster::start().await;
     let url = cluster.coordinator.admin_url();
     let jam = Jam::start(&cluster, 8).await;
-    browser.visit(&url, Kind::DESK).await;
+    browser.enter(&url, Kind::DESK).await;
     browser.go("/").await;
     let text = only_incident(browser, "Its 8 transactions").await;
     assert_eq!(text.matches(jam::ERROR).count(), 1, "the cause is told once, and as text: {text}");
@@ -122,7 +122,7 @@ pub(super) async fn many_transactions_are_folded_and_can_be_searched(browser: &m
     let sales = scale(60, 500);
     let jam = Jam::start(&cluster, sales).await;
     let oldest = &jam.gids[0];
-    browser.visit(&url, Kind::DESK).await;
+    browser.enter(&url, Kind::DESK).await;
     browser.go("/").await;
     only_incident(browser, &format!("Its {sales} transactions")).await;
     assert_eq!(browser.count(".incident details[open]").await, 0, "they are folded");
@@ -180,7 +180,7 @@ pub(super) async fn the_first_page_shows_aborts_the_outbox_and_a_time_axis(brows
                        VALUES ('mail', gen_random_uuid(), 'sold', '', now() - interval '10 s')";
     sqlx::query(old_message).execute(pool).await.unwrap();
 
-    browser.visit(scene.url(), Kind::DESK).await;
+    browser.enter(scene.url(), Kind::DESK).await;
     browser.page_says("/", "destination mail").await;
     assert_eq!(browser.text_of("[aria-label=Outbox] [data-label=Messages]").await, "1");
     assert_eq!(browser.text_of("[aria-label=Aborts] [data-label=Reason]").await, "requested");

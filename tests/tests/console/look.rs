@@ -101,7 +101,7 @@ pub(super) async fn assert_fits(browser: &Browser, name: &str, kind: Kind) {
 pub(super) async fn every_page_has_enough_contrast_and_names_its_controls(browser: &mut Browser) {
     let scene = Scene::start().await;
     let gid = scene.in_doubt().await;
-    browser.visit(scene.url(), Kind::DESK).await;
+    browser.enter(scene.url(), Kind::DESK).await;
     browser.go("/").await;
     browser.find(".incident").await;
     for (name, path) in pages(&gid) {
@@ -130,7 +130,7 @@ pub(super) async fn every_page_has_enough_contrast_and_names_its_controls(browse
 pub(super) async fn no_page_is_wider_than_a_phone(browser: &mut Browser) {
     let scene = Scene::start().await;
     let gid = scene.in_doubt().await;
-    browser.visit(scene.url(), Kind::PHONE).await;
+    browser.enter(scene.url(), Kind::PHONE).await;
     for (name, path) in pages(&gid) {
         browser.go(&path).await;
         assert_fits(browser, name, Kind::PHONE).await;
@@ -141,7 +141,7 @@ pub(super) async fn no_page_is_wider_than_a_phone(browser: &mut Browser) {
 
 pub(super) async fn keyboard_focus_is_always_visible(browser: &mut Browser) {
     let scene = Scene::start().await;
-    browser.visit(scene.url(), Kind::DESK).await;
+    browser.enter(scene.url(), Kind::DESK).await;
     browser.go("/transactions").await;
     for step in 0..16 {
         browser.press("\u{E004}").await;

@@ -11,7 +11,7 @@ use crate::console::acts::confirm;
 use crate::console::browser::{Browser, Kind};
 
 /// The path of the command `pactum`, beside the test programs.
-fn pactum() -> PathBuf {
+pub(super) fn pactum() -> PathBuf {
     let beside = PathBuf::from(env!("CARGO_BIN_EXE_pactum-tests-role"));
     let pactum = beside.with_file_name("pactum");
     assert!(pactum.exists(), "{} is missing: cargo build -p pactum-cli", pactum.display());
@@ -75,7 +75,7 @@ impl Drop for Outage {
 pub(super) async fn the_demo_outage_can_be_resolved_with_the_console_alone(browser: &mut Browser) {
     let outage = tokio::task::spawn_blocking(Outage::start).await.unwrap();
     let [invoice, payroll, refund] = ["invoice", "payroll", "refund"].map(|name| outage.gid(name));
-    browser.visit(outage.server(), Kind::DESK).await;
+    browser.enter(outage.server(), Kind::DESK).await;
 
     // The first page has each trouble as an incident, with its transaction.
     browser.go("/").await;
@@ -89,6 +89,7 @@ pub(super) async fn the_demo_outage_can_be_resolved_with_the_console_alone(brows
     }
     browser.says("3 problems").await;
     browser.screenshot("demo").await;
+    super::offers::assert_all_links_work(browser).await;
 
     // Committed, but its participant is gone. It cannot be aborted any more.
     browser.page_says("/transactions?show=in-doubt", "invoice").await;

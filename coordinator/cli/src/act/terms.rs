@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 
 /// The protocol's limit.
-pub(crate) const REASON_BYTES_MAX: usize = 512;
+pub(crate) const REASON_CHARS_MAX: usize = 512;
 
 /// The checked options of an act.
 #[derive(Debug)]
@@ -100,8 +100,8 @@ impl Terms {
 
     fn checked(self) -> Result<Self, Failure> {
         let is_empty = self.reason.trim().is_empty();
-        if (is_empty && !self.dry_run) || self.reason.len() > REASON_BYTES_MAX {
-            return Err(Failure::usage(format!("--reason must be 1 to {REASON_BYTES_MAX} bytes"))
+        if (is_empty && !self.dry_run) || self.reason.chars().count() > REASON_CHARS_MAX {
+            return Err(Failure::usage(format!("--reason must be 1 to {REASON_CHARS_MAX} characters"))
                 .next("give a short reason; it is kept in the audit"));
         }
         Ok(self)

@@ -33,7 +33,9 @@ impl Token {
         let Some(path) = &global.token_file else {
             let mut value: Option<MetadataValue<Ascii>> =
                 own(server).and_then(|token| format!("Bearer {token}").parse().ok());
-            value.iter_mut().for_each(|value| value.set_sensitive(true));
+            if let Some(value) = &mut value {
+                value.set_sensitive(true);
+            }
             return Ok(Self(value));
         };
         let shown = path.display();

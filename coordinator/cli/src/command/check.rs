@@ -1,25 +1,23 @@
-//! `pactum check`: checks one coordinator and lists the problems of its cluster, for monitoring and health probes.
+//! `pactum check`: shows the problems of a cluster for monitoring, and exits with the severity of the worst.
 //!
 //! Unlike other commands, it always exits with 0 ok, 1 warning, 2 critical or 3 unknown. Only problems of the command
 //! itself go to stderr.
 
-mod facts;
 mod form;
-mod items;
-mod problems;
 
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use pactum_coordinator::Expectations;
+use pactum_proto::v1;
 
-use self::facts::Facts;
-use self::items::{Item, Level, judge};
-use self::problems::Judged;
-use crate::admin::Admin;
+use self::form::{Level, Report};
+use crate::admin::{Admin, Effect, Look};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::global::{Format, Global, duration};
 use crate::output::Output;
+use crate::output::view::ProblemView;
 
 /// Arguments of `pactum check`.
 #[derive(Debug, Args)]
@@ -38,43 +36,48 @@ pub(crate) struct Check {
     thresholds: Thresholds,
 }
 
-/// Limits for warnings and critical results.
+/// What the operator expects of the cluster.
 #[derive(Clone, Debug, Args)]
-pub(super) struct Thresholds {
-    /// Warning: a transaction in doubt for this long. With this or --max-age, what waits is rated by its age, and not by
-    /// the severity of its problem [default: 1m]
+struct Thresholds {
+    /// Warning: a transaction in doubt for this long
     #[arg(long, value_name = "TIME", value_parser = duration)]
-    pub(super) warn_age: Option<Duration>,
-    /// Critical: a transaction in doubt for this long [default: 5m]
+    warn_age: Option<Duration>,
+    /// Critical: a transaction in doubt for this long. After a minute, it is critical in any case
     #[arg(long, value_name = "TIME", value_parser = duration)]
-    pub(super) max_age: Option<Duration>,
+    max_age: Option<Duration>,
     /// Warning: more transactions in doubt than this; 0: any number [default: any number]
     #[arg(long, value_name = "COUNT", default_value_t = 0, hide_default_value = true)]
-    pub(super) warn_in_doubt: u64,
+    warn_in_doubt: u64,
     /// Critical: more transactions in doubt than this; 0: any number [default: any number]
     #[arg(long, value_name = "COUNT", default_value_t = 0, hide_default_value = true)]
-    pub(super) max_in_doubt: u64,
+    max_in_doubt: u64,
     /// Critical: this resource has no attached participant; may be repeated
     #[arg(long, value_name = "RESOURCE")]
-    pub(super) expect: Vec<String>,
+    expect: Vec<String>,
     /// Critical: fewer running coordinators on the log than this
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
-    pub(super) min_coordinators: usize,
+    min_coordinators: usize,
     /// Warning: commits in a PostgreSQL log wait for fewer synchronous standbys than this
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
-    pub(super) min_standbys: u32,
+    min_standbys: u32,
 }
 
-impl Thresholds {
-    fn has_ages(&self) -> bool {
-        self.warn_age.is_some() || self.max_age.is_some()
+impl From<Thresholds> for Expectations {
+    fn from(given: Thresholds) -> Self {
+        Self {
+            resources: given.expect,
+            coordinators_min: given.min_coordinators,
+            standbys_min: given.min_standbys,
+            age_max: [given.warn_age, given.max_age],
+            in_doubt_max: [given.warn_in_doubt, given.max_in_doubt].map(|max| (max > 0).then_some(max)),
+        }
     }
 }
 
 /// The format of the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Form {
-    /// A paragraph for each problem, and a line for each item.
+    /// A paragraph for each problem, and a line with the result.
     Text,
     /// One document.
     Json,
@@ -82,27 +85,6 @@ pub(super) enum Form {
     Prometheus,
     /// One line with performance data, for Nagios and compatible monitors.
     Nagios,
-}
-
-/// What a check has found.
-#[derive(Debug)]
-struct Report {
-    items: Vec<Item>,
-    /// `None` if the coordinator has not listed them.
-    problems: Option<Vec<Judged>>,
-}
-
-impl Report {
-    fn new(facts: Facts, limits: &Thresholds) -> Self {
-        let mut items = judge(&facts, limits);
-        let problems = facts.problems.map(|listed| problems::judge(listed, facts.has_vanished, limits));
-        items.extend(problems.as_deref().map(problems::summary));
-        Self { items, problems }
-    }
-
-    fn only(item: Item) -> Self {
-        Self { items: vec![item], problems: None }
-    }
 }
 
 /// The exit code for wrong usage of `check`: unknown.
@@ -114,41 +96,32 @@ impl Check {
             Format::Table => Form::Text,
             Format::Json | Format::Jsonl => Form::Json,
         });
-        let asked = async {
-            let admin = Admin::connect(global).await?;
-            if self.ready {
-                return Ok(Report::only(items::ready(&admin.health().await?)));
-            }
-            Ok(Report::new(Facts::ask(&admin).await?, &self.thresholds))
-        };
-        let report = asked.await.unwrap_or_else(|failure| Report::only(items::unanswered(&failure)));
-        let mut level = Level::worst(&report.items);
+        let report = self.ask(global).await.unwrap_or_else(|failure| {
+            let is_silent = matches!(failure.exit(), Exit::CannotConnect | Exit::Deadline);
+            Report::only(if is_silent { Level::Critical } else { Level::Unknown }, failure.sentence())
+        });
+        let mut level = report.status;
         // The usual code of a failure would turn a critical result into a warning.
         if let Err(failure) = form::print(form, &report, output) {
             output.failure(&failure);
             level = level.max(Level::Unknown);
         }
-        Ok(exit(level))
+        Ok(level.exit())
     }
-}
 
-/// The exit code. Monitoring systems expect these numbers, which differ from those of our other commands.
-fn exit(level: Level) -> Exit {
-    match level {
-        Level::Ok => Exit::Ok,
-        Level::Warning => Exit::Failed,
-        Level::Critical => Exit::Usage,
-        Level::Unknown => Exit::NotFound,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_numbers_are_those_that_monitors_know() {
-        let levels = [Level::Ok, Level::Warning, Level::Critical, Level::Unknown];
-        assert_eq!(levels.map(|level| exit(level) as u8), [0, 1, 2, 3]);
+    async fn ask(self, global: &Global) -> Result<Report, Failure> {
+        let admin = Admin::connect(global).await?;
+        if self.ready {
+            let health = admin.health().await?;
+            return Ok(match health.status.as_str() {
+                "ready" => Report::only(Level::Ok, "new transactions are accepted"),
+                _ => Report::only(Level::Critical, &health.reasons.join("; ")),
+            });
+        }
+        let info = admin
+            .call(Effect::None, admin.client.clone().get_server_info(v1::GetServerInfoRequest {}))
+            .await?;
+        let overview = admin.overview(Look::WithTrialCommit).await?;
+        Ok(Report::of(ProblemView::all(Expectations::from(self.thresholds).problems(&info, &overview))))
     }
 }

@@ -11,7 +11,7 @@ use crate::output::Output;
 /// Arguments of `pactum console`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "If the server runs as your user and has no identities, the link logs you in until the server stops."
+    after_help = "If the server runs as your user and has no identities, the link logs you in. It works until the server stops."
 )]
 pub(crate) struct Console {}
 
@@ -19,7 +19,10 @@ impl Console {
     pub(crate) async fn run(self, global: &Global, output: &Output) -> Result<Exit, Failure> {
         let link = Admin::connect(global).await?.console_link();
         if output.for_people() {
-            output.text(link)?;
+            output.text(&link)?;
+            if !link.contains("token=") {
+                output.note("This link does not log in. To act, run this command as the server's user, or log in with a token.");
+            }
         } else {
             output.document(&serde_json::json!({ "link": link }))?;
         }

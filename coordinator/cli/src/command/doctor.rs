@@ -1,5 +1,5 @@
-//! `pactum doctor`: looks for present and coming problems of the coordinator, the participants' databases (as
-//! reported by the participants), certificates, and the log itself if its URL is given. It changes nothing.
+//! `pactum doctor`: shows the problems of the cluster, and checks the configuration of the coordinator, the participants'
+//! databases, certificates, and the log itself if its URL is given. It changes nothing.
 //!
 //! Each finding says what was found, what to do, and where to read more. The exit code is 1 if something is bad, or
 //! with `--strict` also if there is a warning. Otherwise it is 0.
@@ -11,7 +11,6 @@ mod log;
 mod participants;
 mod problems;
 mod storage;
-mod waiting;
 
 use std::path::PathBuf;
 
@@ -115,16 +114,12 @@ async fn asked(global: &Global) -> Vec<Finding> {
     }
 }
 
-/// The problems of the cluster, and what waits.
+/// The problems of the cluster.
 async fn of_cluster(admin: &Admin) -> Vec<Finding> {
     match admin.overview(Look::WithTrialCommit).await {
-        Ok(overview) => {
-            let mut findings = problems::findings(&ProblemView::all(overview.problems));
-            findings.extend(waiting::findings(&overview.waiting.unwrap_or_default()));
-            findings
-        }
+        Ok(overview) => problems::findings(&ProblemView::all(overview.problems)),
         Err(failure) => vec![
-            Finding::warn("coordinator", "in doubt", format!("not known: {}", failure.sentence()))
+            Finding::warn("cluster", "problems", format!("not known: {}", failure.sentence()))
                 .next(failure.remedy().unwrap_or("use the command of the coordinator's version")),
         ],
     }

@@ -146,12 +146,12 @@ impl Log {
     }
 }
 
-/// The maximum length of a reason, in bytes.
-const REASON_BYTES_MAX: usize = 1024;
+/// The maximum length of a reason, in characters.
+const REASON_CHARS_MAX: usize = 1024;
 
 pub(super) fn check_reason(reason: &str) -> Result<(), Failure> {
-    if reason.trim().is_empty() || reason.len() > REASON_BYTES_MAX {
-        return Err(Failure::usage(format!("--reason must be 1 to {REASON_BYTES_MAX} bytes")));
+    if reason.trim().is_empty() || reason.chars().count() > REASON_CHARS_MAX {
+        return Err(Failure::usage(format!("--reason must be 1 to {REASON_CHARS_MAX} characters")));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `pactum status`: the problems of a cluster, the coordinator that answers, what waits there, the log, and the nodes.
+//! `pactum status`: the problems of a cluster, the coordinator that answers, the log, and the nodes.
 
 use clap::Args;
 use pactum_proto::v1;
@@ -27,7 +27,7 @@ impl Status {
                 view.problems = Some(ProblemView::all(overview.problems));
                 view.nodes = Some(overview.nodes.into_iter().map(NodeView::from).collect());
             }
-            Err(failure) => output.note(format_args!("cannot find out what waits: {}", failure.sentence())),
+            Err(failure) => output.note(format_args!("cannot find out the problems: {}", failure.sentence())),
         }
 
         match output.format {
@@ -43,18 +43,9 @@ impl Status {
 
 /// Suggests what to do next.
 fn hint(view: &StatusView) -> String {
-    if view.log.doubted > 0 {
-        "the log went back in time, and prepared branches wait for an operator. Next: pactum log status --log URL"
-            .to_owned()
-    } else if !view.log.available {
-        "new commits are refused until the log can be written. Next: check the log's database".to_owned()
-    } else if view.incarnation.is_none() {
-        "this coordinator takes no new transactions now. Next: use another one (--server)".to_owned()
-    } else if let Some(worst) = view.problems.iter().flatten().next() {
-        format!("Next: pactum problem show {}", worst.id)
-    } else if view.waiting.as_ref().is_some_and(|waiting| waiting.concern != "none") {
-        "Next: pactum doctor shows what to do about each problem".to_owned()
-    } else {
-        "ready for transactions. Next: pactum tx list, pactum participant list".to_owned()
+    match view.problems.as_deref() {
+        Some([worst, ..]) => format!("Next: pactum problem show {}", worst.id),
+        Some([]) => "ready for transactions. Next: pactum tx list, pactum participant list".to_owned(),
+        None => "Next: pactum doctor".to_owned(),
     }
 }

@@ -35,9 +35,9 @@ const OTHER_LIMITS: &[(&str, &str, &str)] = &[
         "NEW_WITHIN",
         "How far the time in the id of a new transaction may differ from the log's clock",
     ),
-    ("coordinator/src/service/admin/act.rs", "REASON_BYTES_MAX", "Longest reason of an operator's change"),
-    ("coordinator/src/service/admin/act.rs", "WHO_BYTES_MAX", "Longest name of an operator"),
-    ("coordinator/src/service/admin/filter.rs", "BYTES_MAX", "Longest `--filter` of `pactum tx list`"),
+    ("coordinator/src/admin/act.rs", "REASON_CHARS_MAX", "Longest reason of an operator's change"),
+    ("coordinator/src/admin/act.rs", "WHO_CHARS_MAX", "Longest name of an operator"),
+    ("coordinator/src/admin/filter.rs", "BYTES_MAX", "Longest `--filter` of `pactum tx list`"),
     ("coordinator/shared/guards/src/address.rs", "HOSTS_MAX", "Most hosts in a database's URL"),
     ("coordinator/src/metrics/resources.rs", "RESOURCES_MAX", "Most resources with metrics of their own"),
 ];

@@ -11,12 +11,12 @@ const NAMED_MAX: usize = 3;
 
 /// The problems as `pactum status` and `pactum problem list` print them: one paragraph for each.
 pub(crate) fn list(problems: &[ProblemView], times: Times) -> String {
-    let paragraphs = problems.iter().map(|problem| paragraph(level(problem), problem, times));
+    let paragraphs = problems.iter().map(|problem| paragraph(problem, times));
     paragraphs.collect::<Vec<_>>().join("\n\n")
 }
 
-/// Describes one problem in a few lines, under a heading with `level` and the problem's id.
-pub(crate) fn paragraph(level: &str, problem: &ProblemView, times: Times) -> String {
+/// Describes one problem in a few lines, under a heading with its severity and its id.
+fn paragraph(problem: &ProblemView, times: Times) -> String {
     let since = |since| format!("{} ({} ago)", times.moment(since), age(problem.age()));
     let facts = [
         ("cause", Some(problem.cause.clone())),
@@ -27,18 +27,13 @@ pub(crate) fn paragraph(level: &str, problem: &ProblemView, times: Times) -> Str
     ];
 
     let row = |(name, value): (&str, Option<String>)| Some(vec![format!("  {name}"), value?]);
-    format!(
-        "{}  {}\n{}",
-        level.to_uppercase(),
-        one_line(&problem.id),
-        aligned(facts.into_iter().filter_map(row))
-    )
+    format!("{}  {}\n{}", level(problem), one_line(&problem.id), aligned(facts.into_iter().filter_map(row)))
 }
 
 /// The output of `pactum problem show`: the problem's description, and a table of the affected transactions that the
 /// coordinator has listed.
 pub(crate) fn page(problem: &ProblemView, times: Times) -> String {
-    let paragraph = paragraph(level(problem), problem, times);
+    let paragraph = paragraph(problem, times);
     if problem.transactions.is_empty() {
         return paragraph;
     }
@@ -66,8 +61,8 @@ pub(crate) fn sentence(problem: &ProblemView) -> String {
 
 fn level(problem: &ProblemView) -> &'static str {
     match problem.severity {
-        Severity::Ticket => "warning",
-        Severity::Page => "critical",
+        Severity::Ticket => "WARNING",
+        Severity::Page => "CRITICAL",
     }
 }
 

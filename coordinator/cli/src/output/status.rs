@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::table::{age, aligned, end_of, render, table};
+use super::table::{age, aligned, render, table};
 use super::times::Times;
-use super::view::{LogServerView, LogStatusView, ProblemView, StatusView, WaitingView, WaitsView};
+use super::view::{LogServerView, LogStatusView, StatusView, WaitingView};
 use super::{nodes, problem};
 
-/// The page of `status`: the problems, facts about the coordinator, what else waits, and the nodes.
+/// The page of `status`: the problems, facts about the coordinator, and the nodes.
 pub(crate) fn page(view: &StatusView, times: Times) -> String {
     let facts = [
         (
@@ -20,8 +20,8 @@ pub(crate) fn page(view: &StatusView, times: Times) -> String {
         ("up for", age(Duration::from_millis(view.uptime_ms))),
         ("cluster", view.cluster.clone()),
         ("log", log(&view.log)),
-        ("waiting", waiting(view)),
         ("transactions", format!("{} open", view.transactions_open)),
+        ("in doubt", view.waiting.as_ref().map_or_else(|| "unknown".to_owned(), in_doubt)),
         ("participants", format!("{} attached", view.participants_attached)),
     ];
     let facts = aligned(facts.map(|(name, value)| vec![name.to_owned(), value]));
@@ -39,7 +39,6 @@ pub(crate) fn page(view: &StatusView, times: Times) -> String {
     let sections = [
         problems.map(|all| if all.is_empty() { "no problems".to_owned() } else { problem::list(all, times) }),
         Some(facts),
-        view.waiting.as_ref().and_then(|waiting| list(waiting, problems.unwrap_or_default())),
         servers(&view.log.servers),
         view.nodes.as_deref().map(nodes::by_host),
         Some(render(&living)),
@@ -59,62 +58,12 @@ pub(crate) fn servers(servers: &[LogServerView]) -> Option<String> {
     Some(render(&list))
 }
 
-/// What waits, in one sentence.
-fn waiting(view: &StatusView) -> String {
-    match &view.waiting {
-        Some(waiting) => waiting.summary.clone(),
-        None if view.log.doubted > 0 => {
-            format!(
-                "log history incomplete for {} coordinators; what else waits is unknown",
-                view.log.doubted
-            )
-        }
-        None => "unknown".to_owned(),
-    }
-}
-
-/// The most rows of the table of what waits. The others are only counted.
-const SHOWN: usize = 10;
-
-/// Whether the list of problems already tells about one of `all` that wait.
-fn is_explained(one: &WaitsView, all: &[WaitsView], problems: &[ProblemView]) -> bool {
-    // A problem has the words of one entry only, even if its resource has several, such as two destinations of an outbox.
-    let is_alike = |other: &&WaitsView| other.kind == one.kind && other.resources == one.resources;
-    let is_alone = one.resources.is_empty() || all.iter().filter(is_alike).count() == 1;
-
-    problems.iter().any(|problem| match &one.gid {
-        Some(gid) => problem.transactions.iter().any(|affected| affected.gid == *gid),
-        None => is_alone && (one.concern != "none" || one.resources.contains(&problem.part)),
-    })
-}
-
-/// The table of what waits beside the problems, since when and why. `None` if nothing else waits.
-fn list(view: &WaitingView, problems: &[ProblemView]) -> Option<String> {
-    let waiting: Vec<&WaitsView> =
-        view.waiting.iter().filter(|one| !is_explained(one, &view.waiting, problems)).collect();
-    if waiting.is_empty() {
-        return None;
-    }
-    let mut list = table(["WAITS SINCE", "WHAT", "AT", "WHY"]);
-    for one in waiting.iter().take(SHOWN) {
-        let what = one.gid.as_ref().map_or_else(
-            || one.kind.replace('_', " "),
-            |gid| format!("{} {}", one.kind.replace('_', " "), end_of(gid)),
-        );
-        list.add_row([
-            one.age_ms.map_or_default(|age_ms| age(Duration::from_millis(age_ms))),
-            what,
-            one.resources.join(", "),
-            one.text.clone(),
-        ]);
-        if let Some(next) = &one.next {
-            list.add_row([String::new(), String::new(), String::new(), format!("-> {next}")]);
-        }
-    }
-    let more = waiting.len().saturating_sub(SHOWN);
-    let more =
-        if more == 0 { String::new() } else { format!("\nand {more} more: pactum tx list --in-doubt") };
-    Some(format!("{}{more}", render(&list)))
+fn in_doubt(view: &WaitingView) -> String {
+    let more = if view.at_least { " or more" } else { "" };
+    let oldest = view.in_doubt_oldest_ms.map(Duration::from_millis);
+    let oldest = oldest
+        .map_or_default(|oldest| format!(", the oldest for {}: pactum tx list --in-doubt", age(oldest)));
+    format!("{}{more}{oldest}", view.transactions_in_doubt)
 }
 
 fn log(log: &LogStatusView) -> String {
@@ -191,41 +140,8 @@ mod tests {
     }
 
     #[test]
-    fn a_page_says_what_waits_since_when_and_what_to_do() {
-        let mut view = view();
-        let id = v1::TransactionId { incarnation: vec![1; 16], gid: vec![0xab; 16] };
-        let one = v1::Waiting {
-            kind: v1::WaitingKind::Transaction.into(),
-            concern: v1::Concern::Critical.into(),
-            age: Some(prost_types::Duration { seconds: 540, nanos: 0 }),
-            id: Some(id),
-            resources: vec!["bank-a".into()],
-            text: "waits for votes of bank-c".into(),
-            next: "pactum tx show abab".into(),
-            ..v1::Waiting::default()
-        };
-        let summary = "log history complete; 1 transaction waits, oldest 9 min".to_owned();
-        view.waiting =
-            Some(v1::GetWaitingResponse { summary, waiting: vec![one], ..Default::default() }.into());
-        let page = page(&view);
-        assert!(
-            page.contains("waiting       log history complete; 1 transaction waits, oldest 9 min"),
-            "{page}"
-        );
-        assert!(
-            page.contains("9m00s        transaction abababababab  bank-a  waits for votes of bank-c"),
-            "{page}"
-        );
-        assert!(page.contains("-> pactum tx show abab"), "{page}");
-    }
-
-    #[test]
-    fn a_page_begins_with_the_problems_and_lists_only_the_other_transactions() {
+    fn a_page_begins_with_the_problems() {
         let id = |byte| Some(v1::TransactionId { incarnation: vec![1; 16], gid: vec![byte; 16] });
-        let waits =
-            |byte, text: &str| v1::Waiting { id: id(byte), text: text.into(), ..v1::Waiting::default() };
-        let mut waiting: Vec<_> = (1..=8).map(|byte| waits(byte, "waits for stock")).collect();
-        waiting.push(waits(9, "waits for its application"));
         let affected =
             |byte| v1::AffectedTransaction { id: id(byte), name: "sale".into(), branches_only: false };
         let problem = v1::Problem {
@@ -237,7 +153,7 @@ mod tests {
         };
 
         let page = page(&StatusView {
-            waiting: Some(v1::GetWaitingResponse { waiting, ..Default::default() }.into()),
+            waiting: Some(v1::InDoubt { transactions_in_doubt: 9, ..Default::default() }.into()),
             problems: Some(vec![problem.into()]),
             ..view()
         });
@@ -246,7 +162,7 @@ mod tests {
             page.contains("8: 010101010101 (sale), 020202020202 (sale), 030303030303 (sale), and 5 more"),
             "{page}"
         );
-        assert!(!page.contains("waits for stock") && page.contains("waits for its application"), "{page}");
+        assert!(page.contains("in doubt      9\n"), "{page}");
     }
 
     #[test]
@@ -271,12 +187,10 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_cannot_be_written_says_why_and_doubt_is_plain() {
+    fn a_log_that_cannot_be_written_says_why() {
         let mut view = view();
         view.log.problem = Some("could not extend file: No space left on device".into());
-        view.log.doubted = 2;
         let page = page(&view);
         assert!(page.contains("cannot be written: could not extend file"), "{page}");
-        assert!(page.contains("log history incomplete for 2 coordinators"), "{page}");
     }
 }

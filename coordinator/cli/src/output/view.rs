@@ -25,4 +25,4 @@ pub(crate) use prepared::{PreparedBranchView, PreparedView};
 #[cfg(test)]
 pub(crate) use status::{CoordinatorView, ReplicationView};
 pub(crate) use status::{LogStatusView, StatusView};
-pub(crate) use waiting::{WaitingView, WaitsView};
+pub(crate) use waiting::WaitingView;

@@ -74,7 +74,12 @@ async fn a_heuristic_outcome_outlasts_its_coordinator_and_stays_until_it_is_forg
 
     first.end().await;
     let second = node(&log).await;
-    assert_eq!(listed(&second), before);
+    let after = listed(&second);
+    assert!(
+        ["cause", "since", "severity", "transactions_affected"].iter().all(|it| after[it] == before[it]),
+        "{after}"
+    );
+    assert_eq!(after["actions"], serde_json::json!([]), "`forget` would be refused here");
 
     // Connect the database to the second coordinator. Before `problem forget` deletes a heuristic outcome, the
     // coordinator asks the database whether the branch has ended.

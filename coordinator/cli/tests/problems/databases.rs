@@ -10,7 +10,7 @@ use sqlx::PgConnection;
 use tokio::runtime::Runtime;
 
 use super::{gateway, only_problem, problems_when, until_no_problem};
-use crate::support::{Running, ask_at, column, document_at, find, server_with, until};
+use crate::support::{Running, ask_at, document_at, find, server_with, until};
 
 /// Two gateways in front of the databases `orders` and `stock`. Each database has a server of its own, and `orders`
 /// also holds the decision log.
@@ -101,7 +101,8 @@ fn a_database_that_is_down_is_one_problem_at_both_gateways_and_one_action_frees_
     document_at(one, &["problem", "unblock", "stock", "--reason", "stock is down until noon", "--yes"]);
     assert_eq!(shop.orders.count("orders", "sales"), 8);
     let audit = document_at(two, &["audit", "list"]);
-    assert_eq!(column(&audit["entries"], "kind"), ["done", "begun"]);
+    let of_operators = audit["entries"].as_array().unwrap().iter().filter(|entry| entry["act"] != "notice");
+    assert_eq!(Vec::from_iter(of_operators.map(|entry| &entry["kind"])), ["done", "begun"]);
 
     // `unblock` has committed `orders` before `stock`, against the commit order, which may have lost updates. The
     // problem `rows_suspect` warns of that, and stays listed after `stock` is back.
@@ -134,13 +135,6 @@ fn check_and_status_name_a_database_that_cannot_prepare_until_it_can_again() {
         problem["part"] == "stock" && problem["cause"].as_str().unwrap().contains("max_prepared_transactions")
     };
     for admin in shop.admins() {
-        // A gateway may hear of the other's probe for a moment before its own is due. `doctor` shows its own.
-        until("the gateway's own probe", || {
-            let findings = ask_at(admin, &["doctor", "-o", "json"]).json();
-            find(&findings["findings"], "what", "databases")["found"]
-                .to_string()
-                .contains("max_prepared_transactions")
-        });
         problems_when(admin, |problems| {
             shop.sell(0).unwrap_err();
             matches!(problems, [only] if names_it(only))

@@ -63,7 +63,7 @@ fn jobs_that_keep_failing_in_postgres_warn_and_page_if_the_server_is_full() {
         };
         Box::pin(pactum.atomic_once(work)).await.is_ok()
     };
-    for case in [(MISSPELT, 1, "misspelt"), ("DO 'BEGIN RAISE disk_full; END'", 2, "53100")] {
+    for case in [(MISSPELT, 1, "42P01"), ("DO 'BEGIN RAISE disk_full; END'", 2, "53100")] {
         listed_until_cured(&coordinator(), case, &job);
     }
 }

@@ -7,10 +7,6 @@ use crate::support::samples::GID;
 use crate::support::scripted::Server;
 use crate::support::{Run as _, column, document_at, pactum};
 
-/// Options that raise the age limits of `pactum check`. The mock's problems date from January 2026, and with these
-/// options they never count as too old.
-const PATIENT: [&str; 4] = ["--warn-age", "9000years", "--max-age", "9000years"];
-
 fn database_down() -> Value {
     json!({
         "id": "database_down:bank-a",
@@ -55,18 +51,19 @@ fn problems_and_nodes_have_these_fields() {
 }
 
 #[test]
-fn check_has_every_problem_in_each_format_even_one_below_its_limits() {
+fn check_has_every_problem_in_each_format_and_no_option_hides_one() {
     let server = Server::with_problems();
-    let check = |format: &str| server.ask(&[&["check", "--format", format], &PATIENT[..]].concat());
+    let check = |format: &str| {
+        server.ask(&[&["check", "--format", format], &["--max-age", "9000years"][..]].concat())
+    };
 
     let checked = check("json").json();
-    assert_eq!(column(&checked["problems"], "level"), ["critical", "critical", "ok"]);
-    let mut first = database_down();
-    first["level"] = "critical".into();
-    assert_eq!(checked["problems"][0], first);
+    assert_eq!(column(&checked["problems"], "severity"), ["page"; 3]);
+    assert_eq!(checked["problems"][0], database_down());
 
-    let text =
-        check("text").prints("CRITICAL  database_down:bank-a\n").prints("OK  participant_absent:bank-c\n");
+    let text = check("text")
+        .prints("CRITICAL  database_down:bank-a\n")
+        .prints("CRITICAL  participant_absent:bank-c\n");
     text.prints("db-\"a\":5432").prints("repair it");
 
     check("nagios")
@@ -76,9 +73,9 @@ fn check_has_every_problem_in_each_format_even_one_below_its_limits() {
         .prints(" problems=3\n");
 
     check("prometheus")
-        .prints("\npactum_check_status{item=\"problems\"} 2\n")
+        .prints("\npactum_check_status 2\n")
         .prints("\npactum_check_problems 3\n")
-        .prints(r#"pactum_check_problem_status{kind="participant_absent",part="bank-c",host="db-\"a\":5432",severity="page"} 0"#)
+        .prints(r#"pactum_check_problem_status{kind="participant_absent",part="bank-c",host="db-\"a\":5432",severity="page"} 2"#)
         .prints(r#"pactum_check_problem_transactions{kind="heuristic",part="bank-a",host="db-\"a\":5432",severity="page"} 8"#);
 }
 

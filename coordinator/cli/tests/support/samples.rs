@@ -128,6 +128,7 @@ pub(crate) fn plan() -> v1::Plan {
         command: "pactum quarantine release --all --reason TEXT".into(),
         transaction: None,
         confirmation: String::new(),
+        name: "release".into(),
     }
 }
 
@@ -157,25 +158,8 @@ pub(crate) fn log_server() -> v1::LogServer {
     }
 }
 
-pub(crate) fn waiting() -> v1::GetWaitingResponse {
-    let (kind, concern) = (v1::WaitingKind::Transaction.into(), v1::Concern::Critical.into());
-    let one = v1::Waiting {
-        kind,
-        concern,
-        age: long(540_000),
-        id: Some(id()),
-        resources: vec!["bank-a".into()],
-        cluster: "former".into(),
-        count: 2,
-        text: "prepared at bank-a; waits for votes of bank-c".into(),
-        next: "pactum tx show 4a7f2a".into(),
-        branches_only: false,
-    };
-    v1::GetWaitingResponse {
-        summary: "log history complete; 1 transaction waits, oldest 9 min".into(),
-        concern,
-        waiting: vec![one],
-        totals: vec![v1::WaitingTotal { kind, count: 1, oldest: long(540_000), concern }],
+pub(crate) fn waiting() -> v1::InDoubt {
+    v1::InDoubt {
         transactions_in_doubt: 1,
         at_least: false,
         in_doubt_oldest: long(540_000),

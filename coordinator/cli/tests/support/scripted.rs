@@ -218,11 +218,6 @@ impl AdminService for Scripted {
         Ok(Response::new(v1::GetConfigResponse { settings: Vec::new() }))
     }
 
-    async fn get_waiting(&self, request: Request<v1::GetWaitingRequest>) -> Answer<v1::GetWaitingResponse> {
-        self.see(request, |_, _| {});
-        Ok(Response::new(samples::waiting()))
-    }
-
     async fn get_history(&self, _: Request<v1::GetHistoryRequest>) -> Answer<v1::GetHistoryResponse> {
         Ok(Response::new(v1::GetHistoryResponse::default()))
     }

@@ -5,10 +5,17 @@
   const main = () => document.getElementById("main");
   const status = document.getElementById("live");
   const pauseButton = document.getElementById("pause");
+  const stale = document.getElementById("stale");
   const SCROLLING = ".scroll, .affected";
+  const FOCUSABLE = "a[href], button, summary, [tabindex]";
+  // A coordinator sends an event at least every two seconds.
+  const SILENT_AFTER = 7000;
+  const hasSession = (page) => page.querySelector('form[action="/logout"]') !== null;
   let source = null;
   let paused = false;
   let postponed = null;
+  let watchdog = null;
+  let lastHeard = since();
 
   // --- Following what changes -----------------------------------------------------------------
 
@@ -21,6 +28,40 @@
 
   function since() {
     return "as of " + new Date().toISOString().slice(11, 19) + " UTC";
+  }
+
+  function warn(text, mayLogIn) {
+    stale.querySelector("strong").textContent = text;
+    const link = stale.querySelector("a");
+    link.hidden = !mayLogIn;
+    link.search = new URLSearchParams({ next: location.pathname + location.search });
+    stale.hidden = false;
+  }
+
+  function silent() {
+    warn("The coordinator does not answer. This page shows the state " + lastHeard + ".", false);
+    tell("No connection; trying again", false);
+    // A proxy's error, or a connection that hangs, is not tried again by the browser.
+    unfollow();
+    watchdog = setTimeout(follow, 1000);
+  }
+
+  function sessionEnded() {
+    unfollow();
+    paused = true;
+    pauseButton.hidden = true;
+    warn("Your session has ended. This page shows the state " + lastHeard + ".", true);
+    tell("No live updates", false);
+  }
+
+  function expectEvent() {
+    clearTimeout(watchdog);
+    watchdog = setTimeout(silent, SILENT_AFTER);
+  }
+
+  function heard() {
+    lastHeard = since();
+    expectEvent();
   }
 
   // An update must not drop what the user is typing, or has selected to copy.
@@ -44,26 +85,36 @@
     return [...root.querySelectorAll(selector)].map((one, at) => [one.id || one.ariaLabel || at, one]);
   }
 
-  async function renew() {
-    if (heldBack()) return;
-    let response;
+  // Returns the page as it is now, or nothing after saying why there is none.
+  async function fetchPage() {
     try {
-      response = await fetch(location.href, { headers: { accept: "text/html" }, redirect: "manual" });
+      const options = { headers: { accept: "text/html" }, redirect: "manual", signal: AbortSignal.timeout(30000) };
+      const response = await fetch(location.href, options);
+      if (response.type === "opaqueredirect") return sessionEnded();
+      const page = new DOMParser().parseFromString(await response.text(), "text/html");
+      if (!page.getElementById("main")) return silent();
+      return hasSession(document) && !hasSession(page) ? sessionEnded() : page;
     } catch {
-      tell("No connection; trying again", false);
-      return;
+      return silent();
     }
-    if (response.type === "opaqueredirect") {
-      location.reload();
-      return;
-    }
-    const page = new DOMParser().parseFromString(await response.text(), "text/html");
+  }
+
+  // The controls that look like this one. The texts of regions change, so these are known by their labels.
+  function alike(root, control) {
+    const name = (one) => one.tagName + (one.getAttribute("href") ?? one.ariaLabel ?? "");
+    return [...root.querySelectorAll(FOCUSABLE)].filter((one) => name(one) === name(control));
+  }
+
+  async function renew() {
+    const page = await fetchPage();
+    if (!page || paused) return;
+    stale.hidden = true;
+    if (heldBack()) return;
     const next = page.getElementById("main");
-    // Something may have been typed while the page was fetched.
-    if (!next || heldBack()) return;
     const old = main();
     // Focus, opened details and the place on the page stay where they were.
-    const focused = old.contains(document.activeElement) && document.activeElement.getAttribute("href");
+    const focused = document.activeElement;
+    const place = alike(old, focused).indexOf(focused);
     const folds = new Map(keyed(old, "details"));
     const scrolled = new Map(keyed(old, SCROLLING).map(([key, one]) => [key, [one.scrollLeft, one.scrollTop]]));
     const top = scrollY;
@@ -76,12 +127,9 @@
       one.toggleAttribute("data-chosen", true);
     }
     for (const [key, one] of keyed(next, SCROLLING)) one.scrollTo(...(scrolled.get(key) ?? [0, 0]));
-    if (focused) {
-      const again = [...next.querySelectorAll("a[href]")].find((link) => link.getAttribute("href") === focused);
-      if (again) again.focus({ preventScroll: true });
-    }
-    scrollTo(scrollX, top);
     prepare(next);
+    (focused === old ? next : alike(next, focused)[place])?.focus({ preventScroll: true });
+    scrollTo(scrollX, top);
     tell("Live, " + since(), true);
   }
 
@@ -93,16 +141,27 @@
     const address = main().dataset.live;
     if (!address || paused || source || !window.EventSource || document.hidden) return;
     source = new EventSource(address);
-    source.onopen = () => tell("Live, " + since(), true);
-    source.addEventListener("changed", renew);
-    source.onerror = () => {
-      const ended = source && source.readyState === EventSource.CLOSED;
-      tell(ended ? "No live updates; use the link" : "No connection; trying again", false);
-      if (ended) source = null;
+    expectEvent();
+    // The coordinator may have been replaced while it was silent.
+    source.onopen = () => (stale.hidden ? tell("Live, " + since(), true) : renew());
+    source.addEventListener("alive", heard);
+    source.addEventListener("changed", () => {
+      heard();
+      renew();
+    });
+    // The stream does not tell why it has ended, but the page does.
+    source.onerror = async () => {
+      unfollow();
+      expectEvent();
+      if (!(await fetchPage())) return;
+      unfollow();
+      tell("No live updates; trying again", false);
+      watchdog = setTimeout(follow, 1000);
     };
   }
 
   function unfollow() {
+    clearTimeout(watchdog);
     if (source) source.close();
     source = null;
   }

@@ -19,10 +19,10 @@ use crate::console::Console;
 use crate::show::{self, Word};
 
 /// Limit of a reason, as in the service.
-const REASON_BYTES_MAX: usize = 512;
+const REASON_CHARS_MAX: usize = 512;
 
 /// Limit of the name that users without a token enter.
-const WHO_BYTES_MAX: usize = 128;
+const WHO_CHARS_MAX: usize = 128;
 
 /// Limit of the plan's facts that the form carries. They only serve to show what has changed.
 const SEEN_BYTES_MAX: usize = 32 * 1024;
@@ -184,7 +184,7 @@ fn show_plan(
         asks_who: visitor.operator.name.is_none(),
         problem: filled.problem,
         changed: filled.changed,
-        button: change.button().to_owned(),
+        button: if plan.name == "unblock" { "Unblock" } else { change.button() }.to_owned(),
         grave: change.is_grave(),
         back: change.back(),
     })
@@ -265,11 +265,11 @@ pub(super) async fn perform(
         let changed = Changed::between(value(&form, "seen"), &now);
         return again(StatusCode::CONFLICT, None, Some(changed), &now);
     }
-    if reason.is_empty() || reason.len() > REASON_BYTES_MAX {
-        return wrong("A reason is needed: 1 to 512 bytes. Nothing was done.");
+    if reason.is_empty() || reason.chars().count() > REASON_CHARS_MAX {
+        return wrong("The reason must have 1 to 512 characters. Nothing was done.");
     }
-    if who.len() > WHO_BYTES_MAX {
-        return wrong("The name is too long: at most 128 bytes are allowed. Nothing was done.");
+    if who.chars().count() > WHO_CHARS_MAX {
+        return wrong("The name is too long: at most 128 characters are allowed. Nothing was done.");
     }
     if value(&form, "confirmation").trim() != now.confirmation {
         return wrong("The confirmation does not match. Nothing was done.");

@@ -85,8 +85,9 @@ impl Entry {
     fn new(from: v1::AuditEntry) -> Self {
         // The first word of a target is the gid, if the target is a transaction.
         let gid = from.target.split([' ', '/']).find_map(|word| word.parse::<uuid::Uuid>().ok());
-        let on_transaction = ["retry", "resolve", "overrule-commit", "overrule-rollback", "forget"]
-            .contains(&from.act.as_str());
+        let on_transaction =
+            ["retry", "resolve", "overrule-commit", "overrule-rollback", "unblock", "forget"]
+                .contains(&from.act.as_str());
         let target_link = match gid {
             Some(gid) if on_transaction => format!("/transactions/{}", link::encode(&gid.to_string())),
             _ => String::new(),

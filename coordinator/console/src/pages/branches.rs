@@ -47,7 +47,7 @@ pub(super) async fn page(
     let branches: Vec<Prepared> = listed.branches.iter().map(show::prepared).collect();
     let mut doubted: Vec<String> = branches
         .iter()
-        .filter(|branch| branch.quarantined)
+        .filter(|branch| branch.is_quarantined())
         .map(|branch| branch.incarnation.clone())
         .collect();
     doubted.sort();

@@ -45,7 +45,11 @@ pub(super) async fn page(
         return open_session(&console, &visitor, peer, &query.token, query.next);
     }
     let refused = console.gate.refused_certificate(request.extensions());
-    let problem = refused.map_or_default(|why| format!("Your certificate was refused: {why}."));
+    let problem = match refused {
+        _ if console.gate.has_ended_session(request.headers()) => "Your session has ended.".to_owned(),
+        Some(why) => format!("Your certificate was refused: {why}."),
+        None => String::new(),
+    };
     show(&console, &visitor, query.next, &problem)
 }
 

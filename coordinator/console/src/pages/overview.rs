@@ -23,8 +23,6 @@ use crate::{charts, text};
 struct Page {
     frame: Frame,
     overview: Result<Overview, Problem>,
-    /// One sentence about the transactions that are waiting. The page shows it only if there is no incident.
-    summary: String,
     charts: Vec<Chart>,
     ticks: Vec<charts::Tick>,
 }
@@ -73,19 +71,12 @@ pub(super) async fn page(State(console): State<Console>, Extension(visitor): Ext
         frame.title = text::count(count, "problem", "problems");
     }
 
-    // The page is useful without the summary and the charts, so their errors are not shown.
-    let waiting = if let Ok(overview) = &overview {
-        overview.waiting.clone()
-    } else {
-        let request = visitor.ask(v1::GetWaitingRequest::default());
-        console.service.get_waiting(request).await.ok().map(tonic::Response::into_inner)
-    };
+    // The page is useful without the charts, so their errors are not shown.
     let history = console.service.get_history(visitor.ask(v1::GetHistoryRequest {})).await;
 
     render(&Page {
         frame,
         overview: overview.as_ref().map(Overview::new).map_err(Problem::new),
-        summary: waiting.unwrap_or_default().summary,
         charts: history.map_or_default(|history| charts::draw(&history.into_inner())),
         ticks: charts::ticks(SystemTime::now()),
     })
@@ -96,7 +87,7 @@ impl Overview {
         Self {
             incidents: from.problems.iter().map(Incident::new).collect(),
             cards: [
-                Card::in_doubt(from.waiting.as_ref().unwrap_or(&v1::GetWaitingResponse::default())),
+                Card::in_doubt(from.waiting.as_ref().unwrap_or(&v1::InDoubt::default())),
                 Card::databases(&from.resources),
                 Card::nodes(&from.nodes),
             ],
@@ -107,7 +98,7 @@ impl Overview {
 }
 
 impl Card {
-    fn in_doubt(waiting: &v1::GetWaitingResponse) -> Self {
+    fn in_doubt(waiting: &v1::InDoubt) -> Self {
         let oldest = text::age(waiting.in_doubt_oldest);
         Self {
             title: "In doubt",
@@ -171,10 +162,7 @@ mod tests {
     use super::*;
 
     fn html(overview: Result<Overview, Problem>) -> String {
-        let summary = "2 transactions wait".to_owned();
-        Page { frame: Frame::default(), overview, summary, charts: Vec::new(), ticks: Vec::new() }
-            .render()
-            .unwrap()
+        Page { frame: Frame::default(), overview, charts: Vec::new(), ticks: Vec::new() }.render().unwrap()
     }
 
     #[test]
@@ -207,9 +195,9 @@ mod tests {
     }
 
     #[test]
-    fn without_the_list_the_page_tells_what_waits_and_does_not_claim_health() {
+    fn without_the_list_the_page_does_not_claim_health() {
         let html = html(Err(Problem::plain("no list")));
-        assert!(html.contains("no list") && html.contains("2 transactions wait"), "{html}");
+        assert!(html.contains("no list") && html.contains("The problems are not known"), "{html}");
         assert!(!html.contains("no problem") && !html.contains("good"), "{html}");
     }
 }

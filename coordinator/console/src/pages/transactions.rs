@@ -7,6 +7,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use pactum_access::gate::Visitor;
 use pactum_access::link;
 use pactum_documents::STUCK_AFTER;
+use pactum_proto::error::{ErrorCode, ErrorFacts};
 use pactum_proto::v1;
 use pactum_proto::v1::TransactionState;
 use serde::Deserialize;
@@ -135,7 +136,7 @@ pub(super) async fn page(
     let not_found = match search.id.trim() {
         "" => None,
         id => match find(&console, &visitor, id).await {
-            Ok(gid) => return Redirect::to(&format!("/transactions/{gid}")).into_response(),
+            Ok(address) => return Redirect::to(&address).into_response(),
             Err(problem) => Some((id.to_owned(), problem)),
         },
     };
@@ -173,11 +174,25 @@ pub(super) async fn page(
     })
 }
 
-/// The gid of the only transaction that fits an id or a part of one.
+/// The page of the only transaction that fits an id or a part of one. Any other text is a name, and leads to a list.
 async fn find(console: &Console, visitor: &Visitor, id: &str) -> Result<String, Problem> {
     let request = visitor.ask(v1::InspectTransactionRequest { gid: id.to_owned(), examine: false });
-    let found = console.service.inspect_transaction(request).await.map_err(|status| Problem::new(&status))?;
-    Ok(show::gid(found.into_inner().transaction.unwrap_or_default().id.as_ref()))
+    match console.service.inspect_transaction(request).await {
+        Ok(found) => Ok(format!(
+            "/transactions/{}",
+            show::gid(found.into_inner().transaction.unwrap_or_default().id.as_ref())
+        )),
+        Err(status) if ErrorFacts::from_status(&status).known() != Some(ErrorCode::InvalidArgument) => {
+            Err(Problem::new(&status))
+        }
+        Err(_no_id) if id.contains('"') => {
+            Err(Problem::plain("This is no id, and a name with a quotation mark cannot be searched for."))
+        }
+        Err(_no_id) => Ok(format!(
+            "/transactions{}",
+            link::query([("show", "all"), ("filter", &format!("name=\"{id}\""))])
+        )),
+    }
 }
 
 #[cfg(test)]

@@ -177,7 +177,14 @@ mod tests {
         let left: Vec<String> = left.map(|(table, column)| format!("{table}.{column}")).collect();
         assert_eq!(
             left,
-            ["addresses.address", "log_state.barriers", "log_state.generation", "log_state.only_row"]
+            [
+                "addresses.address",
+                "heartbeats.at",
+                "heartbeats.incarnation",
+                "log_state.barriers",
+                "log_state.generation",
+                "log_state.only_row"
+            ]
         );
     }
 }

@@ -95,6 +95,9 @@ timers! {
     /// Every transaction is in doubt for a moment. Those younger than this are counted, but not listed.
     ORDINARY_DOUBT = Duration::from_secs(1);
 
+    /// In a healthy system, no branch stays prepared for this long. One that does is critical, because others wait for its locks.
+    STUCK_AFTER = Duration::from_mins(1);
+
     /// The least time for which a list of what waits is used again.
     WAITING_VALID = Duration::from_secs(1);
 

@@ -145,6 +145,9 @@ timers! {
     /// How long an operator's question may take, including its wait. A person is waiting for the answer.
     EXAMINE_TIME_MAX = Duration::from_secs(5);
 
+    /// How long the first question of an operator waits for the first probe. Coordinators wait two seconds for the answer.
+    FIRST_PROBE_WAIT = Duration::from_millis(1500);
+
     /// How long ending a branch for an operator may take. A resource may need this long to find out how the branch ended.
     /// After that the answer is *unknown*.
     OVERRULE_TIME_MAX = Duration::from_mins(2);

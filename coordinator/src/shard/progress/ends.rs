@@ -62,6 +62,7 @@ impl TransactionProgress {
                 (Some(Ended::Committed), Detail::Plain("committed"))
             }
             Some(TransactionOutcome::Aborted { reason, .. }) => {
+                let reason = &reason.without_values();
                 if progress.own {
                     self.aborted(reason, &progress);
                 }

@@ -218,7 +218,9 @@ impl Traced {
         let (how, reason, error) = match outcome {
             TransactionOutcome::Committed { read_only: true, .. } => ("committed, read-only", None, None),
             TransactionOutcome::Committed { .. } => ("committed", None, None),
-            TransactionOutcome::Aborted { reason, .. } => ("aborted", Some(&reason.message), None),
+            TransactionOutcome::Aborted { reason, .. } => {
+                ("aborted", Some(reason.without_values().message), None)
+            }
             TransactionOutcome::Forgotten => ("forgotten", None, Some("forgotten")),
             TransactionOutcome::Pending | TransactionOutcome::Unknown | TransactionOutcome::NoRecord => {
                 return;

@@ -77,7 +77,9 @@ def check_is_postgres(database: BaseDatabaseWrapper) -> None:
 
 def call(database: BaseDatabaseWrapper, function: str, argument: object = None) -> str:
     check_is_postgres(database)
-    comment = origin.comment() + traces.comment() if function.startswith("begin") else ""
+    comment = origin.comment() if function.startswith("begin") else ""
+    if function.startswith(("begin", "join")):
+        comment += traces.comment()
     try:
         return run(database, f"SELECT pactum.{function}(%s){comment}", argument)
     except ProgrammingError as error:

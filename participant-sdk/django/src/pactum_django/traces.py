@@ -18,7 +18,7 @@ def _api_if_sampled() -> Any:
 
 
 def comment() -> str:
-    """Returns an SQL comment that passes the current span to the gateway in the statement `pactum.begin`."""
+    """Returns an SQL comment that passes the current span to the gateway when a branch is opened."""
     if not (api := _api_if_sampled()):
         return ""
     span = api.get_current_span().get_span_context()

@@ -18,7 +18,7 @@ impl ClientSession for Link<Proxy> {
             self.is_lost = false;
             match reply.error {
                 Some(error) => Err(ServerError { number: error.number, message: error.message }.into()),
-                None => Ok(Answer { row: reply.row, is_read_only: self.proxy.is_read_only() }),
+                None => Ok(Answer { rows: reply.rows, is_read_only: self.proxy.is_read_only() }),
             }
         })
     }

@@ -55,7 +55,7 @@ pub enum Event {
 /// The answer to the gateway's own statements.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Reply {
-    pub(crate) row: Vec<String>,
+    pub(crate) rows: Vec<Vec<String>>,
     pub(crate) error: Option<ServerError>,
 }
 
@@ -202,7 +202,7 @@ impl Proxy {
         self.down.rest.is_hidden = !owner.is_client();
         if let Some(reply) = self.reply.as_mut().filter(|_| *owner == Owner::Gateway) {
             match part {
-                Part::Row => reply.row = packet::row(start),
+                Part::Row => reply.rows.push(packet::row(start)),
                 Part::Error => reply.error = Some(ServerError::read(start)),
                 Part::Other => {}
             }

@@ -37,7 +37,7 @@ pub(super) enum Meaning {
     Quiet(Quiet),
     /// A query whose text [has effects](super::effects::has_effects) on the session.
     Notable(Arc<[u8]>),
-    /// With the `traceparent` from the comment of a `pactum.begin`.
+    /// With the `traceparent` from the comment of a call that opens a branch.
     Call(Function, Value, Option<Arc<str>>),
 }
 
@@ -91,7 +91,7 @@ impl Meaning {
             Argument::Parameter => Value::Parameter,
             Argument::TooLong => Value::TooLong,
         };
-        let traceparent = text.filter(|_| call.function.is_begin()).and_then(traceparent);
+        let traceparent = text.filter(|_| call.function.opens_branch()).and_then(traceparent);
         Self::Call(call.function, value, traceparent.map(Arc::from))
     }
 

@@ -447,6 +447,8 @@ impl Protocol for Proxy {
     /// An open transaction fails too.
     fn refuse(&mut self, error: Report) {
         let owner = Owner::Refused(Box::new(error));
+        // An outage may cut the wait for it.
+        self.is_no_work |= self.flow.only_begins();
         match self.held.take() {
             Some(Held::Query(_)) => {
                 self.send(

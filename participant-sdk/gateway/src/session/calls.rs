@@ -82,10 +82,18 @@ impl<D: Dialect> Session<D> {
         }
         match result {
             Ok(value) => self.link.proxy.answer(&value),
+            Err(Failed::Refused(_)) if let Some(error) = self.instead_of_refusal() => return Break(error),
             Err(Failed::Refused(error)) if !self.link.is_lost() => self.link.proxy.refuse(error),
             Err(Failed::Refused(error) | Failed::Fatal(error)) => return Break(error),
         }
         Continue(())
+    }
+
+    /// The error that ends the session, if a refusal would have to go through a server that is listed as down.
+    fn instead_of_refusal(&self) -> Option<Report> {
+        let outage =
+            self.served.database.resource().outage().now_or_never().filter(|_| D::REFUSES_THROUGH_SERVER)?;
+        Some(refusals::down(&outage.to_string()))
     }
 
     pub(super) async fn open_root(&mut self, options: Root) -> Result<(), Failed> {
@@ -114,7 +122,15 @@ impl<D: Dialect> Session<D> {
         Ok(())
     }
 
-    pub(super) async fn open_joined(&mut self, context: Context) -> Result<(), Failed> {
+    pub(super) async fn open_joined(
+        &mut self,
+        context: Context,
+        traceparent: Option<&str>,
+    ) -> Result<(), Failed> {
+        let context = match traceparent {
+            Some(_) => Context::with_traceparent(context.id(), context.time_left(), traceparent),
+            None => context,
+        };
         self.admit().await?;
         let neighbour = self.shared.neighbour(context.id()).await;
         if neighbour.is_some_and(|neighbour| neighbour.is_gone()) {

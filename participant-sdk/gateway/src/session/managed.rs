@@ -60,7 +60,7 @@ impl<D: Dialect> Session<D> {
             // The wait has its own connection, so it runs while the branch is opened.
             tokio::select! {
                 biased;
-                opened = self.open_joined(context) => opened?,
+                opened = self.open_joined(context, root.traceparent.as_deref()) => opened?,
                 () = or_never(wait.clone().map(|wait| wait.then(|_| pending()))) => {}
             }
         } else {

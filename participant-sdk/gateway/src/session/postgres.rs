@@ -46,6 +46,8 @@ impl Dialect for AtPostgres {
     type Proxy = Proxy;
     type Branch = LentBranch;
 
+    const REFUSES_THROUGH_SERVER: bool = true;
+
     fn is_commit(event: &Event) -> bool {
         matches!(event, Event::Commit(_))
     }
@@ -346,7 +348,8 @@ impl Session<AtPostgres> {
             let hint = "Pass the result of pactum.begin, or the header pactum-context of the request.";
             refusals::invalid(&format!("pactum.join needs a context: {}", error.rule), hint)
         })?;
-        self.open_joined(context).await?;
+        let traceparent = self.link.proxy.traceparent.take();
+        self.open_joined(context, traceparent.as_deref()).await?;
         Ok(list(vec![self.open_branch()?.branch.enlisted().clone()]))
     }
 

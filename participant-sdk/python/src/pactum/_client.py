@@ -428,7 +428,9 @@ class Transaction:
     def _abort(self, context: Context, error: BaseException) -> None:
         """Tells the owner. If that fails, the transaction aborts at its deadline."""
         branches = context._branch_set()[0]
-        message = short(f"{type(error).__name__}: {error}")
+        # The error's own words may quote the application's values.
+        sqlstate = getattr(error, "sqlstate", None)
+        message = short(type(error).__name__ + (f" (SQLSTATE {sqlstate})" if sqlstate else ""))
         request = t.AbortRequest(id=context._id, branches=branches[:BRANCHES_MAX], message=message)
         outcome = types.Outcome()
         try:

@@ -18,7 +18,8 @@ class Failures:
         """
         if isinstance(error, psycopg.Error):
             code = error.sqlstate or ""
-            text = f"{short(error.diag.message_primary, 400)} (SQLSTATE {code})" if code else short(error)
+            # The server's message may quote the application's values.
+            text = f"a statement has failed with {type(error).__name__} (SQLSTATE {code})" if code else short(error)
             kind = FAILURE_KIND_PACTUM if is_late else FAILURE_KIND_APPLICATION
             self._kept.setdefault(is_late or code.startswith("53"), (kind, text))
 

@@ -23,6 +23,7 @@ from ._limit import alarms
 from ._log import log
 from ._session import Found, Session, milliseconds
 from ._threads import Threads, result_of
+from ._traces import Trace
 from ._turn import Turn
 from ._uses import Uses
 from ._work import Work
@@ -47,6 +48,8 @@ class LocalWork(Work[Session]):
     def __init__(self, database: Postgres, context: Context, threads: Threads) -> None:
         super().__init__(database, context)
         self._threads = threads
+        #: Messages that the work writes to the outbox carry this trace.
+        self._trace = Trace.current()
         #: The uses of the latest block's context. They count if the service keeps the connection after that block.
         self._latest_uses = context._uses
         #: Taken while failed work is rolled back.
@@ -157,6 +160,8 @@ class LocalWork(Work[Session]):
                 self.database.own.note_host(session.connection)
             idle = self.time_left + _GRACE
             settings: dict[str, object] = {"pactum.branch": self.name, _IDLE_LIMIT: milliseconds(idle)}
+            if self._trace is not None:
+                settings["pactum.traceparent"] = self._trace.traceparent
             # In a transaction that the pool has begun, the look at the session takes the snapshot.
             has_snapshot = session.connection.pgconn.transaction_status != TransactionStatus.IDLE
             found = await self._begin_with(session, settings, has_snapshot, patience or self.answer_wait)

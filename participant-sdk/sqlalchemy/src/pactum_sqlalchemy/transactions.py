@@ -134,7 +134,7 @@ class Transaction:
             self.is_global = True
 
     def _enter(self, branch: Branch) -> None:
-        options: dict[str, object] = {"context": self.context}
+        options: dict[str, object] = {"context": self.context, "traceparent": self.traceparent}
         if self.context is None:
             timeout_ms = None if self.options.timeout is None else round(self.options.timeout * 1000)
             options = {"timeout_ms": timeout_ms, "name": self.options.name, "traceparent": self.traceparent}

@@ -25,6 +25,7 @@ use super::names::{Xid, take_name};
 use super::server::{Kind, Server};
 use super::sql::{NO_SUCH_XID, Sql, abort_reason, column, count, is_lost, is_on, number, send};
 use super::state::Inner;
+use super::write_counts::{WRITES, WriteCounts};
 use crate::context::Context;
 use crate::resource::ages::Age;
 use crate::resource::database::Local;
@@ -33,10 +34,6 @@ use crate::resource::limits::{bounded, limited};
 use crate::resource::options::BeginOptions;
 use crate::resource::pool::{self, Doubtful, InTransaction, RollBack, Source as _};
 use crate::resource::waits::Cancelling;
-
-/// How many statements that change rows the session has run, also in routines and without effect.
-const WRITES: &str = "SHOW SESSION STATUS WHERE Variable_name IN ('Com_insert', 'Com_insert_select', 'Com_replace', \
-     'Com_replace_select', 'Com_update', 'Com_update_multi', 'Com_delete', 'Com_delete_multi', 'Com_load')";
 
 /// The settings that a branch may change for good, in one text. See [`LocalTransaction::reusable`].
 fn settings(sql: Sql, kind: Kind) -> Sql {
@@ -154,6 +151,8 @@ pub(super) struct LocalTransaction {
     age: Age,
     /// The sum of [`WRITES`] before the present part, if that is read-only.
     writes_before: Option<u64>,
+    /// That sum at the begin, if [`WriteCounts`] were wanted then.
+    writes_at_begin: Option<u64>,
     /// Whether a part has had a lock timeout in its options. Each later part must then set its own.
     has_lock_timeout: bool,
 }
@@ -178,6 +177,11 @@ impl LocalTransaction {
         let rows = bounded(send(self.connection(), Sql::default().text(WRITES))).await;
         let sum = rows.and_then(|rows| rows.iter().map(|row| count(row, 1)).sum());
         sum.map_err(|error| abort_reason("the read-only branch cannot be checked", &error))
+    }
+
+    /// The sums of [`WRITES`] at the begin and now, if they are counted.
+    pub(super) async fn write_counts(&mut self) -> Option<(u64, u64)> {
+        Some((self.writes_at_begin?, self.writes().await.ok()?))
     }
 
     /// Takes the connection, whose branch has been committed, or prepared at MySQL.
@@ -313,6 +317,7 @@ async fn begin_on(
         xid: options.may_write().then(|| xid.clone()),
         kind: server.kind,
         cancelling: Arc::clone(&inner.cancelling),
+        write_counts: Arc::clone(&inner.write_counts),
     };
     let mut local = LocalTransaction {
         session: InTransaction::new(beginning, how),
@@ -322,11 +327,15 @@ async fn begin_on(
         options,
         age: inner.ages.begin(name),
         writes_before: None,
+        writes_at_begin: None,
         has_lock_timeout: options.has_lock_timeout(),
         user: None,
     };
     if options.read_only && options.may_write_later {
         local.writes_before = Some(local.writes().await.map_err(BranchError::Ended)?);
+    }
+    if options.may_write() && inner.write_counts.are_wanted() {
+        local.writes_at_begin = Some(local.writes().await.map_err(BranchError::Ended)?);
     }
     Ok(local)
 }
@@ -349,6 +358,7 @@ struct XaRollback {
     xid: Option<Xid>,
     kind: Kind,
     cancelling: Arc<Cancelling>,
+    write_counts: Arc<WriteCounts>,
 }
 
 impl RollBack for XaRollback {
@@ -363,6 +373,7 @@ impl RollBack for XaRollback {
             let sql = match &self.xid {
                 None => Sql::default().text("ROLLBACK; "),
                 Some(xid) => {
+                    self.write_counts.rolled_back();
                     let end = send(session, Sql::default().text("XA END ").splice(xid)).await;
                     // It fails after a deadlock or a PREPARE, which is no obstacle.
                     end.map(drop).or_else(|error| if is_lost(&error) { Err(error) } else { Ok(()) })?;

@@ -29,6 +29,7 @@ use super::names::{Xid, session_of, take_name};
 use super::server::Server;
 use super::sql::{IN_TRANSACTION, Sql, TABLE_DENIED, abort_reason, is_lost, number, prepare_and_detach};
 use super::state::Inner;
+use super::write_counts::WRITES;
 use super::{MysqlResource, prepare, waits};
 use crate::context::Context;
 use crate::resource::backlog::Listing as _;
@@ -59,8 +60,8 @@ pub trait ClientSession: Send {
 /// What the server has answered to one message.
 #[derive(Debug, Default)]
 pub struct Answer {
-    /// The last row. NULL is an empty text.
-    pub row: Vec<String>,
+    /// The rows of all results. NULL is an empty text.
+    pub rows: Vec<Vec<String>>,
     /// Whether the session's transaction is READ ONLY.
     pub is_read_only: bool,
 }
@@ -109,7 +110,15 @@ async fn join(
     let enlistment = named.enlist(AnyLent(Arc::<Inner>::clone(inner)), age, context).await?;
 
     let xid = Xid::new(&name, &server);
-    let mut xa = XaSession { inner: Arc::clone(inner), server, name, xid, id: 0, is_read_only: false };
+    let mut xa = XaSession {
+        inner: Arc::clone(inner),
+        server,
+        name,
+        xid,
+        id: 0,
+        is_read_only: false,
+        writes_at_begin: None,
+    };
     let Err(error) = xa.begin(session, context).await else { return Ok((enlistment, xa)) };
     if !matches!(error, JoinError::HasBegun) {
         xa.roll_back(session).await;
@@ -131,6 +140,13 @@ pub struct XaSession {
     /// The server's number of the session. Some versions of MariaDB say 0 for `CONNECTION_ID()` after its first branch.
     id: u64,
     is_read_only: bool,
+    /// The sum of [`WRITES`] at the begin, if it was wanted then.
+    writes_at_begin: Option<u64>,
+}
+
+async fn writes(session: &mut dyn ClientSession) -> Option<u64> {
+    let answer = bounded(session.send(WRITES)).await.ok()?;
+    answer.rows.iter().map(|row| row.get(1)?.parse::<u64>().ok()).sum()
 }
 
 impl XaSession {
@@ -148,11 +164,18 @@ impl XaSession {
             Some(IN_TRANSACTION) => JoinError::HasBegun,
             _ => not_begun(describe(&error)),
         })?;
-        let Some((Ok(id), is_sole)) = answer.row.split_first().map(|(id, rest)| (id.parse(), rest == ["1"]))
+        let Some((Ok(id), is_sole)) = answer
+            .rows
+            .last()
+            .and_then(|row| row.split_first())
+            .map(|(id, rest)| (id.parse(), rest == ["1"]))
         else {
             return Err(not_begun(String::from("its answer cannot be read")));
         };
         (self.id, self.is_read_only) = (id, answer.is_read_only);
+        if !self.is_read_only && self.inner.write_counts.are_wanted() {
+            self.writes_at_begin = writes(session).await;
+        }
 
         let may_be_several = self.name.id.gid.has_separate_branches();
         if may_be_several || is_sole && (context.is_own() || !self.has_prepared_sibling().await?) {
@@ -238,20 +261,25 @@ impl XaSession {
             return session.send(self.restore(sql).as_str()).await.map(|_| Prepared::ReadOnly);
         }
 
+        let counts = match self.writes_at_begin {
+            Some(before) => Some(before).zip(writes(session).await),
+            None => None,
+        };
         let execution = prepare::new_execution();
         let sql = marker::anchor(sql.text("SELECT CAST("), server).text(" AS BINARY) LIMIT 1; ");
         let sql = marker::insert_for(sql, server, &self.name, execution, &self.id);
         let sql = prepare_and_detach(sql.text("; XA END ").splice(xid).text("; "), server.kind).splice(xid);
         let answer = session.send(self.restore(sql.text("; ")).as_str()).await?;
-        let anchor = Anchor::required(answer.row.first().map(String::as_str))?;
+        let anchor = Anchor::required(answer.rows.last().and_then(|row| row.first()).map(String::as_str))?;
         self.inner.detached.add(&self.name, server.kind);
-        Ok(Prepared::Yes(evidence(execution, &anchor)))
+        Ok(Prepared::Yes(self.inner.write_counts.mark(evidence(execution, &anchor), counts)))
     }
 
     /// Rolls the branch back, also after its PREPARE. Returns whether the server has said so. If the session may still have the
     /// branch, it is abandoned.
     pub fn roll_back<'a>(&'a self, session: &'a mut dyn ClientSession) -> BoxFuture<'a, bool> {
         Box::pin(async move {
+            self.inner.write_counts.rolled_back();
             let rolling_back = async {
                 // XA END fails after a deadlock or a PREPARE, and XA ROLLBACK if the server has forgotten the branch.
                 let mut is_rolled_back = false;

@@ -382,6 +382,8 @@ impl Anchor {
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (identity, server) = text.split_once('/')?;
+        // See `Evidence::without_writes`.
+        let server = server.strip_prefix('+').unwrap_or(server);
         let is_plain = |text: &str| {
             !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
         };

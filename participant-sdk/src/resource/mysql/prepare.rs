@@ -154,7 +154,7 @@ pub(super) async fn prepare(
         return Ok(Prepared::ReadOnly);
     }
     let (name, server) = (&branch.name, Arc::clone(&local.server));
-    let execution = new_execution();
+    let (execution, counts) = (new_execution(), local.write_counts().await);
     let sql = settings_kept(Sql::default().text("SELECT "), server.kind).text(", @pactum_database; ");
     let sql = marker::insert(sql, &server, name, execution).text("; XA END ").splice(&local.xid);
     let sql = sql.text("; XA PREPARE ").splice(&local.xid);
@@ -168,7 +168,8 @@ pub(super) async fn prepare(
     });
     match answer {
         Ok((reusable, anchor)) => {
-            let (evidence, xid) = (evidence(execution, &anchor), local.xid.clone());
+            let (evidence, xid) =
+                (inner.write_counts.mark(evidence(execution, &anchor), counts), local.xid.clone());
             if server.kind == Kind::MariaDb {
                 let (connection, age) = local.into_held();
                 let held = Held {

@@ -62,6 +62,7 @@ pub(super) struct Inner {
     /// The branches that have a session, or wait for one.
     pub(super) ages: Arc<Ages>,
     pub(super) cancelling: Arc<Cancelling>,
+    pub(super) write_counts: Arc<super::write_counts::WriteCounts>,
     pub(super) telling: Telling,
     /// Set by the first check that found no fault.
     pub(super) passed: OnceLock<()>,

@@ -84,7 +84,7 @@ enum How {
 }
 
 /// The same limit as in the coordinators' protocol.
-const REASON_BYTES_MAX: usize = 512;
+const REASON_CHARS_MAX: usize = 512;
 
 /// A branch, what is known about it, and what will be done.
 pub(super) type Planned = (Prepared, Known, Plan);
@@ -92,8 +92,8 @@ pub(super) type Planned = (Prepared, Known, Plan);
 impl Finish {
     /// Runs the command.
     pub(super) async fn run(self, global: &Global, output: &Output) -> Result<Exit, Failure> {
-        if self.reason.trim().is_empty() || self.reason.len() > REASON_BYTES_MAX {
-            return Err(Failure::usage(format!("--reason must be 1 to {REASON_BYTES_MAX} bytes")));
+        if self.reason.trim().is_empty() || self.reason.chars().count() > REASON_CHARS_MAX {
+            return Err(Failure::usage(format!("--reason must be 1 to {REASON_CHARS_MAX} characters")));
         }
         // clap cannot check this: it ignores `requires` if the required option conflicts with a given one.
         if (self.log_unreachable || self.log_lost) && self.overrule.is_none() {

@@ -215,7 +215,7 @@ fn about(name: &str) -> &'static str {
         "versions.json" => "versions of this command and its machine",
         "doctor.json" => "findings of pactum doctor",
         "coordinator.json" => "state of the coordinator",
-        "overview.json" => "problems and nodes of the cluster, recent aborts, and what waits",
+        "overview.json" => "problems and nodes of the cluster, recent aborts, and how much is in doubt",
         "log.json" => "state of the decision log",
         "configuration.json" => "all settings, and where they come from",
         "in-doubt.json" => "transactions with branches that may be in doubt, newest first",

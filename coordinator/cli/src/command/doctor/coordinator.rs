@@ -38,16 +38,6 @@ pub(super) async fn look(admin: &Admin) -> Vec<Finding> {
             ));
         }
     }
-    match admin.failed_reloads().await {
-        Ok(failed) => findings.extend(failed.into_iter().map(|found| {
-            Finding::warn(ABOUT, "files", found).next(
-                "correct the file: the coordinator reads it again by itself, and would not start with it",
-            )
-        })),
-        Err(failure) => {
-            findings.push(Finding::warn(ABOUT, "files", format!("not known: {}", failure.sentence())));
-        }
-    }
     match admin.call(Effect::None, client.get_log_status(v1::GetLogStatusRequest {})).await {
         Ok(status) => findings.extend(of_log(&status)),
         Err(failure) => findings.push(
@@ -65,28 +55,6 @@ fn of_info(info: &v1::GetServerInfoResponse) -> Vec<Finding> {
         Finding::warn(ABOUT, "version", format!("{}, this command is {own}", info.version))
             .next("use the command of the coordinator's version")
             .unless(info.version == own),
-        Finding::bad(
-            ABOUT,
-            "incarnation",
-            if info.incarnation.is_empty() { "none: it takes no transactions" } else { "live" },
-        )
-        .next("read the coordinator's log output: it cannot reach the decision log")
-        .more("pactum explain STARTING")
-        .unless(!info.incarnation.is_empty()),
-        Finding::bad(
-            "log",
-            "can be written",
-            if info.log_available { "yes".to_owned() } else { info.log_problem.clone() },
-        )
-        .next("check the log's server: disk, connections, read-only mode, standbys")
-        .more("pactum explain LOG_UNAVAILABLE")
-        .unless(info.log_available),
-        Finding::bad("log", "doubt", format!("{} incarnations in doubt", info.log_doubted))
-            .next(
-                "the log went back in time: compare what the participants committed, then use pactum log \
-                release. See: pactum log status --log URL",
-            )
-            .unless(info.log_doubted == 0),
     ];
     let living = info.coordinators.len();
     if info.log == "postgres" {
@@ -138,25 +106,6 @@ fn of_log(status: &v1::GetLogStatusResponse) -> Vec<Finding> {
     if let Some(difference) = status.clock_difference {
         findings.push(clock("clock, against the coordinator's", seconds(difference)));
     }
-    // `waiting.rs` reports those with a problem.
-    let well = status.servers.iter().filter(|server| server.down_for.is_none() && server.without_vote == 0);
-    findings.extend(
-        well.map(|server| Finding::ok(&format!("log {}", server.address), "answers", "yes, and votes")),
-    );
-    let left = status
-        .incarnations
-        .iter()
-        .filter(|one| one.ended_at.is_some() && !one.recovered && !one.doubted)
-        .count();
-    findings.push(
-        Finding::warn(
-            "log",
-            "takeover",
-            format!("{left} ended coordinators whose transactions have not been taken over yet"),
-        )
-        .next("run this again in a moment; if the problem stays, read the log output of the running coordinators")
-        .unless(left == 0),
-    );
     findings
 }
 
@@ -195,9 +144,6 @@ mod tests {
         assert_eq!(problems(of_info(&well())), []);
         let cases = [
             (v1::GetServerInfoResponse { version: "9".into(), ..well() }, Level::Warn, "version"),
-            (v1::GetServerInfoResponse { incarnation: vec![], ..well() }, Level::Bad, "incarnation"),
-            (v1::GetServerInfoResponse { log_available: false, ..well() }, Level::Bad, "can be written"),
-            (v1::GetServerInfoResponse { log_doubted: 1, ..well() }, Level::Bad, "doubt"),
             (v1::GetServerInfoResponse { log: "sqlite".into(), ..well() }, Level::Warn, "kind"),
         ];
         for (info, level, what) in cases {
@@ -219,10 +165,7 @@ mod tests {
             ],
             write_latency: Some(prost_types::Duration { seconds: 1, nanos: 0 }),
             clock_difference: Some(prost_types::Duration { seconds: -7, nanos: 0 }),
-            incarnations: vec![v1::IncarnationStatus {
-                ended_at: Some(prost_types::Timestamp::default()),
-                ..v1::IncarnationStatus::default()
-            }],
+            incarnations: Vec::new(),
             servers: Vec::new(),
         };
         let found: Vec<String> = problems(of_log(&status)).into_iter().map(|(_, what)| what).collect();
@@ -230,7 +173,6 @@ mod tests {
             "synchronous standbys",
             "write latency, from the coordinator",
             "clock, against the coordinator's",
-            "takeover",
         ];
         assert_eq!(found, expected);
         assert_eq!(problems(of_log(&v1::GetLogStatusResponse::default())), []);

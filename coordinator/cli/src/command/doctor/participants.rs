@@ -54,13 +54,6 @@ fn of_participants(participants: &[ParticipantView]) -> Vec<Finding> {
             .unless(identities.len() <= 1),
         );
     }
-    for participant in participants.iter().filter(|one| one.draining) {
-        let about = format!("participant {}", participant.resource);
-        findings.push(
-            Finding::warn(&about, "draining", format!("{} takes no new branches", participant.instance))
-                .next("pactum participant resume, when it may take new branches again"),
-        );
-    }
     findings
 }
 

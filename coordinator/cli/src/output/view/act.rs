@@ -8,7 +8,7 @@ use serde::Serialize;
 /// What an act would do now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct PlanView {
-    /// `retry`, `resolve`, `overrule`, `forget`, `release`, `drain` or `resume`. For a problem, one of its actions.
+    /// `retry`, `resolve`, `overrule`, `unblock`, `forget`, `release`, `drain` or `resume`. For a problem, one of its actions.
     pub(crate) act: String,
     pub(crate) title: String,
     pub(crate) facts: Vec<String>,

@@ -24,15 +24,9 @@ class Concern(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
 class WaitingKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     WAITING_KIND_UNSPECIFIED: _ClassVar[WaitingKind]
-    WAITING_KIND_NOT_READY: _ClassVar[WaitingKind]
-    WAITING_KIND_LOG_HISTORY: _ClassVar[WaitingKind]
     WAITING_KIND_TRANSACTION: _ClassVar[WaitingKind]
     WAITING_KIND_QUARANTINED: _ClassVar[WaitingKind]
-    WAITING_KIND_RESOURCE: _ClassVar[WaitingKind]
     WAITING_KIND_HEURISTIC: _ClassVar[WaitingKind]
-    WAITING_KIND_OTHER_CLUSTER: _ClassVar[WaitingKind]
-    WAITING_KIND_UNANSWERED: _ClassVar[WaitingKind]
-    WAITING_KIND_LOG_SERVER: _ClassVar[WaitingKind]
 
 class TransactionState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -60,15 +54,9 @@ CONCERN_NONE: Concern
 CONCERN_WARNING: Concern
 CONCERN_CRITICAL: Concern
 WAITING_KIND_UNSPECIFIED: WaitingKind
-WAITING_KIND_NOT_READY: WaitingKind
-WAITING_KIND_LOG_HISTORY: WaitingKind
 WAITING_KIND_TRANSACTION: WaitingKind
 WAITING_KIND_QUARANTINED: WaitingKind
-WAITING_KIND_RESOURCE: WaitingKind
 WAITING_KIND_HEURISTIC: WaitingKind
-WAITING_KIND_OTHER_CLUSTER: WaitingKind
-WAITING_KIND_UNANSWERED: WaitingKind
-WAITING_KIND_LOG_SERVER: WaitingKind
 TRANSACTION_STATE_UNSPECIFIED: TransactionState
 TRANSACTION_STATE_ACTIVE: TransactionState
 TRANSACTION_STATE_PREPARING: TransactionState
@@ -146,33 +134,17 @@ class LogReplication(_message.Message):
     visible: bool
     def __init__(self, configured: _Optional[str] = ..., required: _Optional[int] = ..., confirmed: _Optional[int] = ..., visible: _Optional[bool] = ...) -> None: ...
 
-class GetWaitingRequest(_message.Message):
-    __slots__ = ("try_commit", "look_anew")
-    TRY_COMMIT_FIELD_NUMBER: _ClassVar[int]
-    LOOK_ANEW_FIELD_NUMBER: _ClassVar[int]
-    try_commit: bool
-    look_anew: bool
-    def __init__(self, try_commit: _Optional[bool] = ..., look_anew: _Optional[bool] = ...) -> None: ...
-
-class GetWaitingResponse(_message.Message):
-    __slots__ = ("summary", "concern", "waiting", "totals", "transactions_in_doubt", "at_least", "in_doubt_oldest", "prepared")
-    SUMMARY_FIELD_NUMBER: _ClassVar[int]
-    CONCERN_FIELD_NUMBER: _ClassVar[int]
-    WAITING_FIELD_NUMBER: _ClassVar[int]
-    TOTALS_FIELD_NUMBER: _ClassVar[int]
+class InDoubt(_message.Message):
+    __slots__ = ("transactions_in_doubt", "at_least", "in_doubt_oldest", "prepared")
     TRANSACTIONS_IN_DOUBT_FIELD_NUMBER: _ClassVar[int]
     AT_LEAST_FIELD_NUMBER: _ClassVar[int]
     IN_DOUBT_OLDEST_FIELD_NUMBER: _ClassVar[int]
     PREPARED_FIELD_NUMBER: _ClassVar[int]
-    summary: str
-    concern: Concern
-    waiting: _containers.RepeatedCompositeFieldContainer[Waiting]
-    totals: _containers.RepeatedCompositeFieldContainer[WaitingTotal]
     transactions_in_doubt: int
     at_least: bool
     in_doubt_oldest: _duration_pb2.Duration
     prepared: _containers.RepeatedCompositeFieldContainer[PreparedTotal]
-    def __init__(self, summary: _Optional[str] = ..., concern: _Optional[_Union[Concern, str]] = ..., waiting: _Optional[_Iterable[_Union[Waiting, _Mapping]]] = ..., totals: _Optional[_Iterable[_Union[WaitingTotal, _Mapping]]] = ..., transactions_in_doubt: _Optional[int] = ..., at_least: _Optional[bool] = ..., in_doubt_oldest: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., prepared: _Optional[_Iterable[_Union[PreparedTotal, _Mapping]]] = ...) -> None: ...
+    def __init__(self, transactions_in_doubt: _Optional[int] = ..., at_least: _Optional[bool] = ..., in_doubt_oldest: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., prepared: _Optional[_Iterable[_Union[PreparedTotal, _Mapping]]] = ...) -> None: ...
 
 class GetHistoryRequest(_message.Message):
     __slots__ = ()
@@ -227,18 +199,6 @@ class Waiting(_message.Message):
     next: str
     branches_only: bool
     def __init__(self, kind: _Optional[_Union[WaitingKind, str]] = ..., concern: _Optional[_Union[Concern, str]] = ..., age: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., id: _Optional[_Union[_types_pb2.TransactionId, _Mapping]] = ..., resources: _Optional[_Iterable[str]] = ..., cluster: _Optional[str] = ..., count: _Optional[int] = ..., text: _Optional[str] = ..., next: _Optional[str] = ..., branches_only: _Optional[bool] = ...) -> None: ...
-
-class WaitingTotal(_message.Message):
-    __slots__ = ("kind", "count", "oldest", "concern")
-    KIND_FIELD_NUMBER: _ClassVar[int]
-    COUNT_FIELD_NUMBER: _ClassVar[int]
-    OLDEST_FIELD_NUMBER: _ClassVar[int]
-    CONCERN_FIELD_NUMBER: _ClassVar[int]
-    kind: WaitingKind
-    count: int
-    oldest: _duration_pb2.Duration
-    concern: Concern
-    def __init__(self, kind: _Optional[_Union[WaitingKind, str]] = ..., count: _Optional[int] = ..., oldest: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., concern: _Optional[_Union[Concern, str]] = ...) -> None: ...
 
 class PreparedTotal(_message.Message):
     __slots__ = ("resource", "count", "at_least", "oldest")
@@ -621,7 +581,7 @@ class PlanActResponse(_message.Message):
     def __init__(self, plan: _Optional[_Union[Plan, _Mapping]] = ...) -> None: ...
 
 class Plan(_message.Message):
-    __slots__ = ("act", "title", "facts", "steps", "risk", "heuristic", "refusal", "hash", "command", "transaction", "confirmation")
+    __slots__ = ("act", "title", "facts", "steps", "risk", "heuristic", "refusal", "hash", "command", "transaction", "confirmation", "name")
     ACT_FIELD_NUMBER: _ClassVar[int]
     TITLE_FIELD_NUMBER: _ClassVar[int]
     FACTS_FIELD_NUMBER: _ClassVar[int]
@@ -633,6 +593,7 @@ class Plan(_message.Message):
     COMMAND_FIELD_NUMBER: _ClassVar[int]
     TRANSACTION_FIELD_NUMBER: _ClassVar[int]
     CONFIRMATION_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
     act: Act
     title: str
     facts: _containers.RepeatedScalarFieldContainer[str]
@@ -644,7 +605,8 @@ class Plan(_message.Message):
     command: str
     transaction: Transaction
     confirmation: str
-    def __init__(self, act: _Optional[_Union[Act, _Mapping]] = ..., title: _Optional[str] = ..., facts: _Optional[_Iterable[str]] = ..., steps: _Optional[_Iterable[str]] = ..., risk: _Optional[str] = ..., heuristic: _Optional[_Union[_types_pb2.BranchOutcome, str]] = ..., refusal: _Optional[_Union[_types_pb2.CallError, _Mapping]] = ..., hash: _Optional[str] = ..., command: _Optional[str] = ..., transaction: _Optional[_Union[Transaction, _Mapping]] = ..., confirmation: _Optional[str] = ...) -> None: ...
+    name: str
+    def __init__(self, act: _Optional[_Union[Act, _Mapping]] = ..., title: _Optional[str] = ..., facts: _Optional[_Iterable[str]] = ..., steps: _Optional[_Iterable[str]] = ..., risk: _Optional[str] = ..., heuristic: _Optional[_Union[_types_pb2.BranchOutcome, str]] = ..., refusal: _Optional[_Union[_types_pb2.CallError, _Mapping]] = ..., hash: _Optional[str] = ..., command: _Optional[str] = ..., transaction: _Optional[_Union[Transaction, _Mapping]] = ..., confirmation: _Optional[str] = ..., name: _Optional[str] = ...) -> None: ...
 
 class PerformActRequest(_message.Message):
     __slots__ = ("act", "plan_hash", "reason", "who")

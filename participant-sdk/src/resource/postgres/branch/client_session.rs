@@ -129,7 +129,7 @@ async fn join(
     session: &mut dyn Session,
 ) -> Result<LentBranch, JoinError> {
     let named = Named::new(&**inner, context).await?;
-    let admitted = admit(inner, session, &named.branch).await?;
+    let admitted = admit(inner, session, &named.branch, context.traceparent()).await?;
     let age = inner.ages.begin(&named.branch.name);
     let place = named.enlist(AnyLent(Arc::<Inner>::clone(inner)), age, context).await?;
     Ok(LentBranch { inner: Arc::clone(inner), place, admitted })

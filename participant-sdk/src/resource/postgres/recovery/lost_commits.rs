@@ -1,7 +1,8 @@
 //! Notices that the database has lost branches whose commits were acknowledged (D19).
 //!
 //! That happens in a failover to an asynchronous standby. The transactions have ended, so no coordinator asks about them
-//! again. The resource therefore remembers its last commits, and compares them with each server that it finds later.
+//! again. The resource therefore remembers its last commits, and compares them with each server that it finds later. A
+//! restart loses that memory, so it also asks the log for the latest commits, once for each server.
 //!
 //! A commit comes after the position in its anchor. So it is lost if the new server's history leaves the former one's
 //! before that position. With synchronous replication this cannot be.
@@ -42,6 +43,9 @@ struct State {
     /// By the [place](pactum_guards::place) of the session that committed them, so that the commits at a new primary do not
     /// push out those that it lacks. The oldest come first.
     servers: VecDeque<(Arc<str>, VecDeque<Commit>)>,
+    /// The place for which the log was last asked, and the commits from there that are not compared yet.
+    asked_at: Option<Arc<str>>,
+    from_log: Vec<Commit>,
     /// With the number of reports that are still to be sent.
     lost: Vec<(PreparedName, HeuristicOutcome, u8)>,
 }
@@ -81,9 +85,15 @@ impl Commits {
         !self.lock().servers.is_empty()
     }
 
+    /// Whether commits from the log wait for a comparison.
+    pub(crate) fn has_news(&self) -> bool {
+        !self.lock().from_log.is_empty()
+    }
+
     /// Forgets commits whose fate is known.
     fn settle(&self, known: &BTreeSet<PreparedName>, lost: Vec<(PreparedName, HeuristicOutcome)>) {
         let mut state = self.lock();
+        state.from_log.clear();
         state.servers.retain_mut(|(_, commits)| {
             commits.retain(|(name, _)| !known.contains(name));
             !commits.is_empty()
@@ -109,6 +119,19 @@ fn push<T>(queue: &mut VecDeque<T>, item: T, max: usize) {
     queue.push_back(item);
 }
 
+/// Fetches the latest commits from the log, unless that was done for this server.
+pub(crate) async fn ask_log(inner: &Inner) {
+    let place = Arc::clone(&inner.phase_two().connections.purpose().place());
+    let enlister = inner.settings().enlister.clone();
+    if inner.commits.lock().asked_at.as_ref() != Some(&place)
+        && let Some(enlister) = enlister
+        && let Some(commits) = enlister.latest_commits(&inner.name).await
+    {
+        let mut state = inner.commits.lock();
+        (state.asked_at, state.from_log) = (Some(place), commits);
+    }
+}
+
 /// Looks for lost commits, and returns whether that has worked. This sends no statement while the server stays the same.
 pub(crate) async fn look(inner: &Inner) -> bool {
     let found = find(inner).await;
@@ -132,7 +155,7 @@ async fn find(inner: &Inner) -> Result<(), HookError> {
         let place = Arc::clone(&inner.phase_two().connections.purpose().place());
         inner.commits.not_at(&place)
     };
-    if commits.is_empty() {
+    if commits.is_empty() && !inner.commits.has_news() {
         return Ok(());
     }
     let mut control = inner.control().await?;
@@ -140,7 +163,14 @@ async fn find(inner: &Inner) -> Result<(), HookError> {
     control.conclude(compared, "looking for lost commits").map_err(HookError::from)
 }
 
-async fn compare(inner: &Inner, session: &mut PgConnection, commits: Vec<Commit>) -> Result<(), sqlx::Error> {
+async fn compare(
+    inner: &Inner,
+    session: &mut PgConnection,
+    mut commits: Vec<Commit>,
+) -> Result<(), sqlx::Error> {
+    commits.extend(inner.commits.lock().from_log.iter().cloned());
+    commits.sort();
+    commits.dedup();
     let Some(now) = evidence::anchor_now(session).await? else { return Ok(()) };
     let read = |(name, evidence): Commit| Some((name, evidence::read(&evidence)?));
     // A former primary knows nothing about the commits of its successor.
@@ -169,7 +199,7 @@ async fn compare(inner: &Inner, session: &mut PgConnection, commits: Vec<Commit>
         tracing::error!(
             resource = %inner.name, count = lost.len(), %oldest,
             "the database has lost committed branches, in a failover or restore: `pactum heuristic list` shows them. \
-             Only the last {COMMITS_MAX} commits of this process were checked"
+             Only the latest commits were checked"
         );
     }
     inner.commits.settle(&known, lost);

@@ -24,14 +24,14 @@ SELECT CASE count(*) WHEN 2 THEN bool_and(has_schema_privilege(session_user, n.o
 /// how long messages that were not rejected have waited without a relay, and is negative while a relay has the lease.
 const WAITING: &str = "\
 SELECT destination, count(*), count(*) FILTER (WHERE retry_at = 'infinity'), date_part('epoch', now() - min(created_at)),
-       coalesce(min(error) FILTER (WHERE retry_at = 'infinity'), min(error)),
+       count(error) > 0,
        date_part('epoch', now() - greatest(coalesce(min(created_at) FILTER (WHERE retry_at IS DISTINCT FROM 'infinity'), now()),
            (SELECT until FROM pactum_participant.lease WHERE name = 'pactum-relay:' || destination AND isfinite(until))))
   FROM (SELECT destination, retry_at, created_at, error FROM pactum_participant.outbox LIMIT 50000) messages
  GROUP BY destination HAVING min(created_at) < now() - interval '2 s' OR max(retry_at) = 'infinity'
  ORDER BY 3 DESC, 4 DESC LIMIT 32";
 
-type Row = (String, i64, i64, f64, Option<String>, f64);
+type Row = (String, i64, i64, f64, bool, f64);
 
 /// `None` if the database has no outbox.
 pub(crate) async fn may_read_outbox(session: &mut PgConnection) -> sqlx::Result<Option<bool>> {
@@ -65,22 +65,24 @@ pub(crate) async fn find(
 
 fn messages(
     name: &ResourceName,
-    (destination, count, rejected, seconds, error, without_relay): Row,
+    (destination, count, rejected, seconds, has_failed, without_relay): Row,
 ) -> v1::Waiting {
     let list = "`pactum outbox list --database URL`";
     let no_relay = |concern| {
         (concern, "no relay runs".into(), format!("start `pactum relay` with `--destination {destination}`"))
     };
 
-    let (concern, why, next) = match error {
-        _ if without_relay > RELAY_ABSENT_MAX.get().as_secs_f64() => no_relay(v1::Concern::Critical),
-        Some(error) if rejected > 0 => (
+    let (concern, why, next) = match () {
+        () if without_relay > RELAY_ABSENT_MAX.get().as_secs_f64() => no_relay(v1::Concern::Critical),
+        // A receiver's answer may quote the message, so it stays in the outbox.
+        () if rejected > 0 => (
             v1::Concern::Warning,
-            format!("{rejected} rejected: {error}"),
+            format!("{rejected} rejected"),
             format!("{list}; then `pactum outbox retry` or `pactum outbox drop`"),
         ),
-        _ if without_relay > 0.0 => no_relay(v1::Concern::None),
-        error => (v1::Concern::None, error.unwrap_or_else(|| "its relay is behind".into()), list.into()),
+        () if without_relay > 0.0 => no_relay(v1::Concern::None),
+        () if has_failed => (v1::Concern::None, "their delivery fails".into(), list.into()),
+        () => (v1::Concern::None, "its relay is behind".into(), list.into()),
     };
     v1::Waiting {
         kind: v1::ReportKind::Messages.into(),

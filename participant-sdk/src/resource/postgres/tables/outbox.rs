@@ -29,6 +29,7 @@ use sqlx::PgPool;
 
 use super::install::Tables;
 use super::lease;
+use crate::context::Context;
 use crate::resource::errors::BranchError;
 use crate::resource::handle::PostgresHandle;
 use crate::resource::postgres::branch::borrowed::PostgresBranch;
@@ -37,6 +38,8 @@ use crate::resource::postgres::declared::statement::Statement;
 use crate::resource::postgres::driver::Driver;
 use crate::resource::postgres::state::Inner;
 use crate::session::resource::HookError;
+
+const TRACEPARENT: &str = "traceparent";
 
 static TABLES: Tables = Tables::new(&[lease::INSTALL, INSTALL]);
 
@@ -169,7 +172,12 @@ impl Statement {
     /// Publishes a message like [`PostgresBranch::publish`], at the commit. One that is over a limit aborts the
     /// transaction then.
     pub fn publish(message: Message) -> Self {
-        let Message { destination, topic, key, headers, mut body } = message;
+        let Message { destination, topic, key, mut headers, mut body } = message;
+        if let Some(traceparent) = Context::current().as_ref().and_then(Context::traceparent)
+            && !headers.keys().any(|name| name.eq_ignore_ascii_case(TRACEPARENT))
+        {
+            headers.insert(TRACEPARENT.to_owned(), traceparent.to_owned());
+        }
         body.truncate(SENT_BYTES_MAX);
         let headers = (!headers.is_empty()).then(|| serde_json::json!(headers).to_string());
         Self::new(PUBLISH)

@@ -44,7 +44,22 @@ CREATE TABLE pactum_participant.inbox (
     PRIMARY KEY (consumer, id)
 );
 
-CREATE FUNCTION pactum_participant.publish(
+-- Waits if another transaction is handling the same message.
+CREATE FUNCTION pactum_participant.first_time(consumer text, id text) RETURNS boolean LANGUAGE plpgsql AS $first$
+BEGIN
+    IF (octet_length(consumer) BETWEEN 1 AND 256 AND octet_length(id) BETWEEN 1 AND 256) IS NOT TRUE THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'a consumer and a message id must have 1 to 256 bytes each';
+    END IF;
+    INSERT INTO pactum_participant.inbox VALUES (consumer, id) ON CONFLICT DO NOTHING;
+    RETURN FOUND;
+END $first$;
+
+END $install$;
+DO $functions$ BEGIN
+-- The functions of earlier versions lack the trace, and are replaced.
+IF EXISTS (SELECT FROM pg_catalog.pg_proc WHERE pronamespace = 'pactum_participant'::regnamespace
+           AND proname = 'publish' AND strpos(prosrc, 'pactum.traceparent') > 0) THEN RETURN; END IF;
+CREATE OR REPLACE FUNCTION pactum_participant.publish(
     destination text, topic text, body bytea, key text DEFAULT NULL, headers jsonb DEFAULT NULL
 ) RETURNS uuid LANGUAGE plpgsql AS $publish$
 DECLARE
@@ -76,6 +91,11 @@ BEGIN
     IF problem IS NOT NULL THEN
         RAISE invalid_parameter_value USING MESSAGE = 'the message is refused: ' || problem;
     END IF;
+    -- The receiver continues the trace of the transaction, unless the program has set another.
+    IF current_setting('pactum.traceparent', true) ~ '^[0-9a-f-]{55}$'
+       AND NOT EXISTS (SELECT FROM jsonb_object_keys(headers) AS name WHERE lower(name) = 'traceparent') THEN
+        headers := jsonb_build_object('traceparent', current_setting('pactum.traceparent')) || coalesce(headers, '{}');
+    END IF;
     -- The lock lasts until the commit, also through PREPARE TRANSACTION. It uses the server's shared memory.
     IF key IS NOT NULL AND lock <> ALL (locks) THEN
         PERFORM pg_catalog.pg_advisory_xact_lock(lock), set_config('pactum.outbox_locks', (locks || lock)::text, true);
@@ -86,22 +106,14 @@ BEGIN
 END $publish$;
 
 -- Without this one, a client's string would be read as bytea, where a backslash has a meaning.
-CREATE FUNCTION pactum_participant.publish(
+CREATE OR REPLACE FUNCTION pactum_participant.publish(
     destination text, topic text, body text, key text DEFAULT NULL, headers jsonb DEFAULT NULL
 ) RETURNS uuid LANGUAGE sql
 RETURN pactum_participant.publish(destination, topic, pg_catalog.convert_to(body, 'UTF8'), key, headers);
 
--- Waits if another transaction is handling the same message.
-CREATE FUNCTION pactum_participant.first_time(consumer text, id text) RETURNS boolean LANGUAGE plpgsql AS $first$
-BEGIN
-    IF (octet_length(consumer) BETWEEN 1 AND 256 AND octet_length(id) BETWEEN 1 AND 256) IS NOT TRUE THEN
-        RAISE invalid_parameter_value USING MESSAGE = 'a consumer and a message id must have 1 to 256 bytes each';
-    END IF;
-    INSERT INTO pactum_participant.inbox VALUES (consumer, id) ON CONFLICT DO NOTHING;
-    RETURN FOUND;
-END $first$;
-
-END $install$;
+-- A service that installs at each start may have another role than the functions' owner.
+EXCEPTION WHEN insufficient_privilege THEN NULL;
+END $functions$;
 
 -- A published table without a key refuses updates and deletes, unless the whole row identifies it. Unlike a key, this needs
 -- no change at subscribers. It stands apart, so that it also mends a table that version 0.2.0 has created.

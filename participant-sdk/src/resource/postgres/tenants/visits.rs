@@ -77,12 +77,15 @@ pub(crate) async fn recover(inner: &Inner, prefix: &str) -> Result<Vec<PreparedB
 }
 
 async fn scan_if_needed(inner: &Inner, prefix: &str) -> Result<Vec<PreparedBranch>, HookError> {
+    Box::pin(lost_commits::ask_log(inner)).await;
     let Some(tenant) = inner.tenant.get() else { return Box::pin(scan(inner, prefix)).await };
     let overview = tenant.overview().await;
     let has_branches = overview.map(|(home, overview)| overview.prepared.contains(&home.database));
     let place = tenant.place();
     let has_commits = inner.commits.has_any();
-    if has_branches == Some(false) && (!has_commits || tenant.state().compared.as_ref() == Some(&place)) {
+    let is_compared =
+        !inner.commits.has_news() && (!has_commits || tenant.state().compared.as_ref() == Some(&place));
+    if has_branches == Some(false) && is_compared {
         tenant.state().compared = Some(place);
         return Ok(Vec::new());
     }

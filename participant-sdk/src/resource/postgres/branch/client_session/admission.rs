@@ -24,7 +24,7 @@ use crate::session::resource::{BranchContext, HookError};
 ///
 /// If `$8` is not NULL, the branch takes the advisory lock of that name. The lock survives a PREPARE and ends with a rollback, so
 /// every gateway sees whether a transaction has work here. A READ ONLY branch takes no lock, because a branch with a lock must be
-/// prepared.
+/// prepared. `$9` is the `traceparent` that messages of the outbox carry.
 macro_rules! mark {
     ($has_triggers:expr) => {
         concat!(
@@ -46,6 +46,7 @@ macro_rules! mark {
                ELSE pg_try_advisory_xact_lock(hashtextextended($8, 0))::text END, ",
             $has_triggers,
             "::text, concat(set_config('pactum.branch', $2, true), \
+             CASE WHEN $9::text IS NOT NULL THEN set_config('pactum.traceparent', $9, true) END, \
              pg_advisory_xact_lock_shared($4::text::int8), pg_advisory_xact_lock_shared($5::text::int8), \
              pg_advisory_xact_lock_shared($6::text::int8), pg_advisory_xact_lock_shared($7::text::int8))"
         )
@@ -64,10 +65,10 @@ macro_rules! may_claim {
 
 const MARK: &str = mark!("false");
 
-/// The same for a branch that has lost its marks. If its `application_name` is still the stand-in `$9`, it gets `$10` back.
+/// The same for a branch that has lost its marks. If its `application_name` is still the stand-in `$10`, it gets `$11` back.
 const MARK_AGAIN: &str = concat!(
     mark!("false"),
-    ", CASE current_setting('application_name') WHEN $9 THEN set_config('application_name', $10, true) END"
+    ", CASE current_setting('application_name') WHEN $10 THEN set_config('application_name', $11, true) END"
 );
 
 /// The same in the log's database.
@@ -97,6 +98,7 @@ pub(super) struct Admitted {
     pub(super) name: String,
     /// The name of the lock that keeps a second branch of the transaction out of this database.
     pub(super) sole_lock: Option<String>,
+    traceparent: Option<String>,
 }
 
 /// Marks a branch whose local transaction has lost its marks in a rollback.
@@ -106,7 +108,8 @@ pub(super) async fn restore_marks(
     admitted: &Admitted,
 ) -> Result<(), sqlx::Error> {
     let names = [SessionName::new(&branch.name).to_string(), admitted.application.clone()];
-    let marked = mark(session, MARK_AGAIN, branch, None, admitted.sole_lock.as_deref(), &names).await?;
+    let optional = [admitted.sole_lock.as_deref(), admitted.traceparent.as_deref()];
+    let marked = mark(session, MARK_AGAIN, branch, None, optional, &names).await?;
     marked.map(drop).ok_or_else(|| sqlx::Error::InvalidArgument(SECOND_BRANCH.into()))
 }
 
@@ -116,7 +119,7 @@ async fn mark(
     query: &str,
     branch: &BranchContext,
     owner: Option<&str>,
-    sole_lock: Option<&str>,
+    [sole_lock, traceparent]: [Option<&str>; 2],
     more: &[String],
 ) -> Result<Option<Row>, sqlx::Error> {
     let left = branch.deadline.saturating_duration_since(Instant::now());
@@ -124,7 +127,7 @@ async fn mark(
     let (owner, keys) =
         (owner.map(|name| Hex(name.to_owned()).to_string()), keys(&branch.name).map(|key| key.to_string()));
     let [a, b, c, d] = keys.each_ref().map(|key| Some(key.as_str()));
-    let mut values = vec![owner.as_deref(), Some(&name), Some(&idle), a, b, c, d, sole_lock];
+    let mut values = vec![owner.as_deref(), Some(&name), Some(&idle), a, b, c, d, sole_lock, traceparent];
     values.extend(more.iter().map(|value| Some(value.as_str())));
     let row = one_row(session, query, &values).await?;
     Ok(row.is(11, "true").then_some(row))
@@ -134,6 +137,7 @@ pub(super) async fn admit(
     inner: &Inner,
     session: &mut dyn Session,
     branch: &BranchContext,
+    traceparent: Option<&str>,
 ) -> Result<Admitted, JoinError> {
     let phase_two = &inner.phase_two().connections;
     let no_connection = |error: HookError| BranchError::NoConnection { message: error.to_string().into() };
@@ -143,7 +147,7 @@ pub(super) async fn admit(
     let is_beside_log =
         inner.last_branches().is_some_and(|last| last.fits(branch.name.id, &phase_two.purpose().place()));
     let query = if is_beside_log { MARK_BESIDE_LOG } else { MARK };
-    let marking = mark(session, query, branch, Some(owner.name()), sole_lock.as_deref(), &[]);
+    let marking = mark(session, query, branch, Some(owner.name()), [sole_lock.as_deref(), traceparent], &[]);
     let row = in_time(branch, marking).await?.ok_or(JoinError::SecondBranch)?;
     let asked = async {
         let level: String = row.get(4)?;
@@ -161,6 +165,7 @@ pub(super) async fn admit(
             application: row.get(7)?,
             name: row.get::<Hex>(8)?.0,
             sole_lock,
+            traceparent: traceparent.map(str::to_owned),
             backend: Backend::of(session, row.optional(6)?).await?,
         };
         Ok((admitted, row.get::<Hex>(0)?.0, row.is(1, "true"), row.optional::<String>(3)?))

@@ -241,12 +241,13 @@ final class Transaction {
 
     private String options() {
         var options = option("waiting_rule", declinesWait ? "off" : null);
+        options += option("traceparent", Traces.orCurrent(traceparent));
         if (context != null) {
             return options + option("context", context);
         }
 
         options += option("branches", hasSeparateBranches ? "separate" : null);
-        options += option("name", definition.getName()) + option("traceparent", Traces.orCurrent(traceparent));
+        options += option("name", definition.getName());
         if (definition.getTimeout() == TransactionDefinition.TIMEOUT_DEFAULT) {
             return options;
         }
