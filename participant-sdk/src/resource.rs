@@ -34,6 +34,7 @@ mod kept_rows;
 pub mod lent;
 mod limits;
 mod lookup;
+mod losses;
 #[cfg(feature = "mysql")]
 pub mod mysql;
 mod operation;

@@ -87,15 +87,9 @@ impl Database {
 
     /// Why no client could connect at a listener with this TLS. One of MySQL has TLS on both sides of the gateway, or on neither.
     pub fn tls_conflict(&self, tls: Option<&crate::ClientTls>) -> Option<&'static str> {
-        match (self.mysql()?.needs_tls(), tls) {
-            (true, None) => {
-                Some("its URL asks for TLS, so its clients need it too: give --listen-cert and --listen-key")
-            }
-            (false, Some(tls)) if tls.is_required => Some(
-                "its clients must use TLS, so its server must too: add ssl-mode=required, or a stricter mode, to its URL",
-            ),
-            _ => None,
-        }
+        (!self.mysql()?.needs_tls() && tls?.is_required).then_some(
+            "its clients must use TLS, so its server must too: add ssl-mode=required, or a stricter mode, to its URL",
+        )
     }
 
     /// At PostgreSQL, prepares all branches as this role, which must be granted to the gateway's login and to those of its clients.

@@ -172,12 +172,13 @@ impl Gateway {
     }
 
     /// Serves the clients of one MySQL or MariaDB database at this listener, for as long as the gateway has that database.
-    /// With `tls`, its server needs TLS too. Returns `false` if the gateway has no such database.
+    /// Without `tls`, it offers a certificate of its own. Its server needs TLS too. Returns `false` if the gateway has no such database.
     pub fn listen_for(&self, name: &str, listener: Listener, tls: Option<ClientTls>) -> bool {
         let Some(served) = self.shared.members().get(name).map(|it| Arc::clone(&it.served)) else {
             return false;
         };
         let Some(mysql) = served.database.mysql().cloned() else { return false };
+        let tls = tls.or_else(ClientTls::self_signed);
         self.accept(listener, served.database.retired(), move |shared, client, permit| {
             login::mysql::serve(shared, (Arc::clone(&served), mysql.clone()), client, tls.clone(), permit)
         });

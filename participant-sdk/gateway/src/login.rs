@@ -1,6 +1,7 @@
 //! The start of a connection: the client logs in at the database itself, through the gateway. This file has what
 //! `postgres` and `mysql` share.
 
+pub(crate) mod accounts;
 mod greeting;
 pub(crate) mod mysql;
 mod password;
@@ -38,6 +39,20 @@ impl ClientTls {
     /// `config` is called for each connection, so the certificate can change. Clients without TLS are refused.
     pub fn new(config: impl Fn() -> ServerConfig + Send + Sync + 'static) -> Self {
         Self { config: Arc::new(config), is_required: true }
+    }
+
+    /// With a certificate that nobody has signed, like the one that MySQL makes for itself. A client may do without TLS.
+    pub(crate) fn self_signed() -> Option<Self> {
+        let made = rcgen::generate_simple_self_signed([String::from("pactum-gateway")]).ok()?;
+        #[expect(deprecated, reason = "the other provider of rustls needs more build tools than ring")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder =
+            ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().ok()?;
+        let config = builder
+            .with_no_client_auth()
+            .with_single_cert(vec![made.cert.into()], made.signing_key.into())
+            .ok()?;
+        Some(Self::new(move || config.clone()).optional())
     }
 
     /// Also lets clients in that do not ask for TLS.

@@ -4,6 +4,7 @@ mod aborts;
 mod branches;
 mod logins;
 mod packets;
+mod replicas;
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

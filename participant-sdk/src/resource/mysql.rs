@@ -37,9 +37,11 @@ mod branch;
 mod checks;
 mod examine;
 mod finish;
+mod guards;
 mod holders;
 mod hooks;
 mod lent;
+mod lost_commits;
 mod marker;
 mod names;
 mod pooler;
@@ -75,6 +77,7 @@ pub use self::view::MysqlView;
 use super::connections::connections_for;
 use super::lent::early_votes::Early;
 use super::lookup::LookUps;
+use super::losses::Losses;
 use super::operation::OperationFuture;
 use super::register;
 use crate::participant::throwaway::Throwaway;
@@ -123,6 +126,8 @@ impl MysqlResource {
                 detached: sessions::Detached::default(),
                 identified: probes::Identified::default(),
                 siblings: LookUps::default(),
+                losses: Losses::default(),
+                compared_at: Mutex::default(),
                 write_counts: Arc::default(),
                 ages,
                 cancelling: Arc::default(),

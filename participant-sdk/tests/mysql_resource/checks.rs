@@ -14,7 +14,8 @@ use crate::mysql_resource::bank::{Bank, pool, resource, server};
 #[tokio::test]
 async fn a_setting_under_which_a_promise_could_be_lost_is_refused_with_its_cure() {
     for kind in MysqlKind::under_test() {
-        let (server, bank) = Bank::on_own_server(kind, &[("log_bin", "binlog")]).await;
+        let (server, bank) =
+            Bank::on_own_server(kind, &[("log_bin", "binlog"), ("binlog_format", "ROW")]).await;
         // After a crash, MariaDB could show a commit in one phase as prepared again.
         let registration = bank.resource.check().await.unwrap();
         assert_eq!(registration.marker, kind == MysqlKind::MySql, "{kind}");
@@ -29,6 +30,7 @@ async fn a_setting_under_which_a_promise_could_be_lost_is_refused_with_its_cure(
             ("completion_type", "1", "0"),
             (read_only, "1", "0"),
             ("read_only", "1", "0"),
+            ("binlog_format", "MIXED", "ROW"),
         ];
         if kind == MysqlKind::MySql {
             settings.push(("xa_detach_on_prepare", "0", "1"));
@@ -71,8 +73,11 @@ async fn only_an_error_of_the_servers_state_gives_a_vote_an_sqlstate() {
 #[tokio::test]
 async fn a_filter_of_the_binary_log_is_refused() {
     for kind in MysqlKind::under_test() {
-        let (_server, bank) =
-            Bank::on_own_server(kind, &[("log_bin", "binlog"), ("binlog_do_db", "shop")]).await;
+        let (_server, bank) = Bank::on_own_server(
+            kind,
+            &[("log_bin", "binlog"), ("binlog_format", "ROW"), ("binlog_do_db", "shop")],
+        )
+        .await;
         let refused = bank.resource.check().await.unwrap_err().to_string();
         assert!(refused.contains("binlog-do-db"), "{kind}: {refused}");
 

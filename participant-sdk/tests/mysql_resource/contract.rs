@@ -63,7 +63,7 @@ async fn the_contract_holds() {
 async fn the_contract_holds_for_a_providers_user_on_storage_that_replaces_the_double_write() {
     for kind in MysqlKind::under_test() {
         let (_server, mut bank) = Bank::on_own_server(kind, &[("innodb_doublewrite", "OFF")]).await;
-        bank.url = bank.user("SELECT, INSERT, UPDATE, DELETE").await.1;
+        bank.url = bank.user("SELECT, INSERT, UPDATE, DELETE, LOCK TABLES").await.1;
 
         let refused = bank.restarted().check().await.unwrap_err().to_string();
         assert!(refused.contains("MysqlResource::durable_storage"), "{kind}: {refused}");

@@ -11,7 +11,7 @@ fn wrong_settings_are_refused_with_the_cure_and_without_the_password() {
     let (url, log) =
         ("postgres://me:hunter2@127.0.0.1:1/shop?sslmode=disable", "--coordinator=http://127.0.0.1:1");
     let database = format!("--database=shop={url}");
-    let cases: [(&[&str], i32, &str); 17] = [
+    let cases: [(&[&str], i32, &str); 16] = [
         (&[log, &database, "--listen-cert=a.pem"], 2, "--listen-key"),
         (&[log, &database, "--listen-cert=/no/a.pem", "--listen-key=b.pem"], 2, "/no/a.pem"),
         (&[log, &database, "--peer-listen=127.0.0.1:0"], 2, "needs --log"),
@@ -24,11 +24,6 @@ fn wrong_settings_are_refused_with_the_cure_and_without_the_password() {
             &[log, "--database", "shop=mysql://me:hunter2@127.0.0.1:1/a?listen=0&sslmode=require"],
             2,
             "verify_identity",
-        ),
-        (
-            &[log, "--database", "shop=mysql://me:hunter2@127.0.0.1:1/a?listen=0&ssl-mode=required"],
-            2,
-            "--listen-cert",
         ),
         (&[log, "--database", "shop=oracle://me:hunter2@127.0.0.1:1/shop"], 2, "no URL of PostgreSQL"),
         (&[log, "--database", &format!("Shop!={url}")], 2, "name of a database is invalid"),

@@ -30,7 +30,7 @@ timers! {
     /// How long a client may take to send its first message, or to read a refusal.
     START_WITHIN = Duration::from_secs(10);
 
-    /// How long a client of MySQL may take to respond to the greeting. By default the server waits for 10 s.
+    /// How long a client of MySQL may take to respond to the greeting, and then for the rest of its login. By default the server waits for 10 s.
     RESPONSE_WITHIN = Duration::from_secs(9);
     /// How long a login may take after its first message. This is the server's default.
     LOGIN_WITHIN = Duration::from_mins(1);

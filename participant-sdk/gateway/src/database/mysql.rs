@@ -16,6 +16,7 @@ use sqlx::mysql::{MySqlConnectOptions, MySqlPoolOptions, MySqlSslMode};
 use sqlx::postgres::PgSslMode;
 use sqlx::{ConnectOptions as _, Connection as _};
 use tokio::net::TcpStream;
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 use url::Url;
 
@@ -40,6 +41,8 @@ pub(crate) struct Mysql {
     pub(crate) user_timeout: UserTimeout,
     /// All of its URL but the login.
     place: Arc<str>,
+    /// Held while an unfinished login is [closed](Self::close_unfinished).
+    closing: Arc<Mutex<()>>,
 }
 
 /// What a URL says.
@@ -139,7 +142,7 @@ impl Mysql {
         let resource = MysqlResource::new(name, pool).map_err(StartError::from)?;
         let resource = replaced.iter().fold(resource, |resource, replaced| resource.replaces(replaced));
         let resource = if is_durable { resource.durable_storage() } else { resource };
-        Ok(Self { resource, client_port, tls, user_timeout, place })
+        Ok(Self { resource, client_port, tls, user_timeout, place, closing: Arc::default() })
     }
 
     pub(super) fn set_login(&self, url: &str) -> Result<(), DatabaseError> {
@@ -170,6 +173,16 @@ impl Mysql {
     pub(super) async fn why_down(&self) -> Option<String> {
         let tried = async { self.options().connect().await?.close().await };
         tried.await.err().filter(is_down).map(|error| error.to_string())
+    }
+
+    /// Closes a connection whose login has had no verdict.
+    ///
+    /// The server blocks a host after a hundred of these in a row, and all clients have the gateway's host. So they are closed one at a
+    /// time, and each is followed by a login of the gateway, which resets that count.
+    pub(crate) async fn close_unfinished(self, close: impl Future<Output = ()>) {
+        let _turn = self.closing.lock().await;
+        close.await;
+        let _over = timeout(CONNECT_WITHIN.get(), self.why_down()).await;
     }
 
     /// Opens a connection whose greeting is not read yet.

@@ -2,30 +2,27 @@
 //!
 //! The server speaks first, so the listener says which database a client means. TLS is on both sides or on neither: a client
 //! sends its password in another form without TLS, and the server would expect the form for TLS.
-//!
-//! The server blocks a host that leaves a hundred logins in a row unfinished, and all clients have the gateway's host. So the
-//! gateway finishes the login of a client that leaves after the greeting, such as a check of the port.
 
 use std::future::pending;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use futures::FutureExt as _;
-use pactum_timers::gateway::{LOGIN_WITHIN, RESPONSE_WITHIN, START_WITHIN};
+use pactum_timers::gateway::RESPONSE_WITHIN;
 use tokio::io::AsyncReadExt as _;
-use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use super::greeting::{unreachable, with_patience};
 use super::password::send;
-use super::{Client, ClientTls, Failed, peer_of, place, refuse, too_late, unless_down};
+use super::{Client, ClientTls, Failed, accounts, peer_of, place, refuse, too_late, unless_down};
 use crate::cancellable::Signals;
 use crate::database::mysql::Mysql;
 use crate::link::{Closed, Link};
 use crate::protocol::mysql::handshake::{Response, narrow_greeting};
-use crate::protocol::mysql::packet::{self, ERROR, HEAD, Head, OK, ServerError};
+use crate::protocol::mysql::packet::{self, ERROR, HEAD, Head, ServerError};
 use crate::protocol::mysql::{Event, Proxy};
 use crate::protocol::{Fault, Protocol as _, Report};
 use crate::refusals;
@@ -70,17 +67,23 @@ pub(crate) async fn serve(
     peer.login = response.user.as_str().into();
     let proxy = Proxy::new(&response, shared.options.unsafe_trust);
     let mut link = Link::new(proxy, [login.client.socket, upstream], &served.database, pending().boxed());
-    if let Err(failed) = timeout(LOGIN_WITHIN.get(), verdict(&mut link)).await.map_err(too_late).flatten() {
+    let remote = accounts::remote(peer.address).filter(|_| !shared.options.unsafe_trust);
+    if let Err(failed) =
+        timeout(RESPONSE_WITHIN.get(), verdict(&mut link, remote)).await.map_err(too_late).flatten()
+    {
         super::note_failure(&shared, Some(&served), &peer, &failed);
-        if let Failed::Refused(error) = failed {
-            link.proxy.end_with(&error);
+        if let Failed::Refused(error) = &failed {
+            link.proxy.end_with(error);
         }
-        return link.close().await;
+        return match failed {
+            Failed::Told(_) => link.close().await,
+            Failed::Refused(_) | Failed::Over => database.close_unfinished(link.close()).await,
+        };
     }
 
     let (_counted, retired) = (served.metrics.connected(), served.database.retired());
     let session = Session::new(
-        (link, AtMysql::new(database.resource)),
+        (link, AtMysql::new(database.resource, remote)),
         Arc::clone(&shared),
         served,
         peer,
@@ -94,8 +97,11 @@ pub(crate) async fn serve(
 }
 
 /// Passes the questions about the password on, up to the server's verdict.
-async fn verdict(link: &mut Link<Proxy>) -> Result<(), Failed> {
+async fn verdict(link: &mut Link<Proxy>, remote: Option<IpAddr>) -> Result<(), Failed> {
     match link.next(false).await {
+        Ok(Some(Event::LoggedIn(Ok(())))) if let Some(client) = remote => {
+            accounts::check(link, client).await.map_err(Failed::Told)
+        }
         Ok(Some(Event::LoggedIn(verdict))) => verdict.map_err(Failed::Told),
         Ok(_) => Err(refusals::no_password().into()),
         Err(Closed::Fault(fault)) => Err(fault.into()),
@@ -136,7 +142,7 @@ impl Login<'_> {
         let response = match responding.await.map_err(too_late).flatten() {
             Ok(response) => response,
             Err(failed) => {
-                tokio::spawn(timeout(START_WITHIN.get(), finish_alone(server)));
+                tokio::spawn(database.clone().close_unfinished(async { drop(server) }));
                 return Err(failed);
             }
         };
@@ -160,14 +166,9 @@ impl Login<'_> {
         let has_tls = narrow_greeting(greeting, tls.is_some() && self.database.tls.is_some())?;
         let needs_tls = tls.is_some_and(|tls| tls.is_required) || self.database.needs_tls();
         if needs_tls && !has_tls {
-            let cure = if tls.is_none() {
-                "Start the gateway with --listen-cert."
-            } else {
-                "Turn TLS on at that server."
-            };
             let problem =
                 format!("TLS is required, so both the gateway's address and the server of {name} need it");
-            return Err(Report::error("08004", &problem).hint(cure).into());
+            return Err(Report::error("08004", &problem).hint("Turn TLS on at that server.").into());
         }
         put(&mut self.client.socket, 0, greeting).await?;
 
@@ -182,6 +183,11 @@ impl Login<'_> {
                 .hint("Turn it on in your driver.")
                 .into());
         }
+        if response.asks_for_compression {
+            return Err(Report::error("08004", "the gateway offers no compression")
+                .hint("Turn it off in your driver.")
+                .into());
+        }
         response.keep_offered(greeting);
         Ok(response)
     }
@@ -192,17 +198,6 @@ impl Login<'_> {
         let body = if found == sequence { body } else { Vec::new() };
         Ok(Response::read(body, sequence)?)
     }
-}
-
-/// Lets a login fail at its password, which the server does not count against the host.
-async fn finish_alone(mut server: TcpStream) -> io::Result<()> {
-    put(&mut server, 1, &Response::of_nobody()).await?;
-    while let Ok((sequence, question)) = receive(&mut server).await?
-        && !matches!(question.first(), Some(&OK | &ERROR))
-    {
-        put(&mut server, sequence.wrapping_add(1), &[]).await?;
-    }
-    Ok(())
 }
 
 async fn put(to: &mut dyn Socket, sequence: u8, body: &[u8]) -> io::Result<()> {

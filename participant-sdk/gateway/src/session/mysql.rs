@@ -3,6 +3,7 @@
 //! The end is a call, `pactum.commit()` or `pactum.roll_back()`. A driver may skip a COMMIT if the server says that no
 //! transaction is open, as it does after a deadlock, and its program would then report a success.
 
+use std::net::IpAddr;
 use std::ops::ControlFlow::{Break, Continue};
 
 use futures::future::OptionFuture;
@@ -15,6 +16,7 @@ use tokio::time::timeout;
 
 use super::calls::Failed;
 use super::{Dialect, Open, Session, Step, decide};
+use crate::login::accounts;
 use crate::metrics::Ending;
 use crate::protocol::mysql::{Event, Proxy};
 use crate::protocol::scan::Function;
@@ -26,11 +28,13 @@ pub(crate) struct AtMysql {
     resource: MysqlResource,
     /// Set while the server has the session's branch.
     xa: Option<XaSession>,
+    /// The address with which the account of each login is compared.
+    remote: Option<IpAddr>,
 }
 
 impl AtMysql {
-    pub(crate) fn new(resource: MysqlResource) -> Self {
-        Self { resource, xa: None }
+    pub(crate) fn new(resource: MysqlResource, remote: Option<IpAddr>) -> Self {
+        Self { resource, xa: None, remote }
     }
 }
 
@@ -55,6 +59,9 @@ impl Dialect for AtMysql {
                 let error = refusals::by_hand("a reset of its connection");
                 session.note_refusal(&error);
                 Break(error)
+            }
+            Event::LoggedIn(Ok(())) if let Some(client) = session.dialect.remote => {
+                accounts::check(&mut session.link, client).await.map_or_else(Break, Continue)
             }
             Event::LoggedIn(_) | Event::Replied(_) => Continue(()),
         }

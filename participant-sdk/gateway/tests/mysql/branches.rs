@@ -276,7 +276,7 @@ async fn a_prepare_or_a_commit_whose_answer_is_lost_leaves_no_half() {
         for cut in [Cut::Before, Cut::During, Cut::Answer] {
             let (mut orders, mut stock) = stand.open(1).await;
             let branch = stock.call("finish('')").await;
-            proxy.arm(cut, "pactum_guard; SELECT");
+            proxy.arm(cut, "RELEASE SAVEPOINT pactum_guard");
             stock.fails("SELECT pactum.commit()", &["1402"]).await;
             assert_ne!(commit(&mut orders, &branch).await, COMMITTED);
             assert_eq!(stand.items().await, NONE);

@@ -1,17 +1,17 @@
 //! The start of the gateway, and of a client's connection.
 
 use std::os::unix::fs::PermissionsExt as _;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use pactum::Pactum;
 use pactum_gateway::{ClientTls, Database, Gateway, Options};
 use pactum_test_kit::mysql::{self, MysqlKind};
-use pactum_test_kit::proxy::{Direction, contains};
-use pactum_test_kit::wait::until;
-use pactum_test_kit::{Proxy, Sql as _, assert_fails};
+use pactum_test_kit::proxy::contains;
+use pactum_test_kit::{Sql as _, assert_fails};
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use sqlx::{Connection as _, MySqlConnection};
+use tokio::net::{TcpListener, TcpSocket};
 
 use super::packets::Raw;
 use super::{Session, Stand, listen_for_stock, on_each, start};
@@ -77,13 +77,15 @@ async fn tls_is_on_both_sides_or_on_neither_and_works_with_an_empty_password_cac
         assert!(connect(required, "verify_identity").await.unwrap());
         assert!(connect(optional, "preferred").await.unwrap());
         assert!(!connect(optional, "disabled").await.unwrap());
-        assert!(!connect(stand.port, "preferred").await.unwrap());
+        assert!(connect(stand.port, "preferred").await.unwrap(), "with the gateway's own certificate");
+        assert!(!connect(stand.port, "disabled").await.unwrap());
         assert_fails(connect(required, "disabled").await, "the gateway needs TLS");
 
         let verified =
             |authority| format!("{}?ssl-ca={authority}", stand.url.replace("127.0.0.1", "localhost"));
         let (gateway, _, plain) = start(&stand.shop, &verified(&cert), Options::default()).await;
-        assert_fails(connect(plain, "preferred").await, "--listen-cert");
+        assert!(connect(plain, "preferred").await.unwrap());
+        assert_fails(connect(plain, "disabled").await, "the gateway needs TLS");
         assert!(connect(listen_for_stock(&gateway, Some(tls.clone())).await, "required").await.unwrap());
         assert_fails(start_alone(&verified(&other)).await, "certificate");
 
@@ -96,7 +98,7 @@ async fn tls_is_on_both_sides_or_on_neither_and_works_with_an_empty_password_cac
     }
 }
 
-async fn start_alone(url: &str) -> Result<(), String> {
+pub(super) async fn start_alone(url: &str) -> Result<(), String> {
     let database = Database::new("stock", url).map_err(|error| error.to_string())?;
     let pactum = Pactum::embedded_strict("memory:").await.unwrap();
     Gateway::start(pactum, vec![database], Options::default())
@@ -129,28 +131,82 @@ async fn the_start_names_the_cure_for_a_wrong_url_and_for_a_missing_right() {
     }
 }
 
-/// The server counts a login against its host only if it ends before its verdict.
-#[tokio::test]
-async fn a_client_that_leaves_or_sends_nonsense_after_the_greeting_does_not_count_against_the_gateways_host()
-{
-    for kind in MysqlKind::under_test() {
-        let (server, verdicts) = (mysql::shared(kind), Arc::new(Mutex::new(0)));
-        let counted = Arc::clone(&verdicts);
-        let proxy = Proxy::inspecting(server.port(), move || {
-            let counted = Arc::clone(&counted);
-            move |_: Direction, chunk: &mut Vec<u8>| {
-                *counted.lock().unwrap() += usize::from(contains(chunk, "Access denied for"));
-            }
-        });
-        let proxy = proxy.await;
-        let stand = Stand::through(server, Options::default(), |url| proxy.url(url)).await;
-
-        drop(Raw::open(stand.port).await);
-        for nonsense in [&b"GET / HTTP/1.1\r\n\r\n"[..], &crate::client::SSL_REQUEST] {
-            let mut raw = Raw::open(stand.port).await;
-            raw.write(nonsense).await;
-            assert!(raw.next().await.is_none_or(|error| contains(&error, "not the protocol of MySQL")));
+/// Forwards a new port to `port`. The connections come from 127.0.0.2, which servers and the gateway take for another machine.
+async fn from_elsewhere(port: u16) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let own = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                let socket = TcpSocket::new_v4()?;
+                socket.bind(([127, 0, 0, 2], 0).into())?;
+                let mut server = socket.connect(([127, 0, 0, 1], port).into()).await?;
+                tokio::io::copy_bidirectional(&mut client, &mut server).await
+            });
         }
-        until("three verdicts", async || *verdicts.lock().unwrap() == 3).await;
+    });
+    own
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn logins_that_break_off_do_not_get_the_gateways_host_blocked() {
+    for kind in MysqlKind::under_test() {
+        // The server counts only with names of hosts.
+        let server = mysql::own(kind, &[("skip_name_resolve", "OFF"), ("max_connect_errors", "5")]);
+        let (direct, elsewhere) =
+            (server.port().to_string(), from_elsewhere(server.port()).await.to_string());
+        let change = |url: &str| url.replace(&format!(":{direct}/"), &format!(":{elsewhere}/"));
+        let stand = Stand::through(&server, Options::default(), change).await;
+
+        let break_off = async |step: usize| {
+            let mut raw = Raw::open(stand.port).await;
+            match step % 3 {
+                0 => {}
+                1 => raw.write(b"GET / HTTP/1.1\r\n\r\n").await,
+                // The server asks for another kind of proof.
+                _ => raw.respond(&stand.name, b"no proof", "mysql_clear_password").await,
+            }
+            if step % 3 != 0 {
+                raw.next().await;
+            }
+        };
+        for steps in [[0; 20], [1; 20], [2; 20]] {
+            futures::future::join_all(steps.map(&break_off)).await;
+        }
+        let left = "SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'unauthenticated user'";
+        pactum_test_kit::wait::until("their end", async || stand.direct.value::<i64>(left).await == 0).await;
+        stand.stock().await.commit_item(1).await;
     }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_client_from_elsewhere_gets_no_account_of_the_gateways_host() {
+    on_each(async |stand| {
+        let name = &stand.name;
+        let url = stand.url_at(from_elsewhere(stand.port).await).replace("localhost", "127.0.0.1");
+        Session(MySqlConnection::connect(&url).await.unwrap()).commit_item(1).await;
+
+        let local = format!("{name}@'127.0.0.1'");
+        stand
+            .direct
+            .run(&format!("CREATE USER {local} IDENTIFIED BY 'secret'; GRANT ALL ON {name}.* TO {local}"))
+            .await;
+        assert_fails(MySqlConnection::connect(&url).await, "not one for your address 127.0.0.2");
+        stand.stock().await.commit_item(2).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_client_that_would_compress_is_refused() {
+    on_each(async |stand| {
+        let mut response = super::packets::response(&stand.name, b"proof", "mysql_native_password");
+        response[0] |= 0x20;
+        let mut raw = Raw::open(stand.port).await;
+        raw.send(&[(1, &response)]).await;
+        assert!(contains(&raw.next().await.unwrap(), "no compression"));
+    })
+    .await;
 }

@@ -23,7 +23,7 @@ fn packet(sequence: u8, body: &[u8]) -> Vec<u8> {
 }
 
 /// A response with a database, and without the right to send several statements at once.
-fn response(name: &str, proof: &[u8], plugin: &str) -> Vec<u8> {
+pub(super) fn response(name: &str, proof: &[u8], plugin: &str) -> Vec<u8> {
     let capabilities: u32 = 0x1 | 0x8 | 0x80 | 0x200 | 0x2000 | 0x8000 | 0x2_0000 | 0x4_0000 | 0x8_0000;
     let length = u8::try_from(proof.len()).unwrap();
     let fixed = [&capabilities.to_le_bytes()[..], &[0, 0, 0, 64, 45], &[0; 23]].concat();

@@ -6,9 +6,10 @@ use pactum_guards::durability::{self, MYSQL_CURE, Protection};
 use sqlx::MySqlConnection;
 use uuid::Uuid;
 
+use super::guards::NOT_ROW;
 use super::marker;
 use super::server::{Kind, Server};
-use super::sessions::{anchor, is_denied};
+use super::sessions::{anchor, is_denied, prepared};
 use super::sql::{NO_SUCH_TABLE, ROLLED_BACK, SYNTAX, Sql, column, number, prepare_and_detach, send};
 use super::state::Inner;
 use crate::resource::ending::Failed;
@@ -67,8 +68,10 @@ async fn probe(
     session: &mut MySqlConnection,
     server: &Server,
 ) -> Result<Result<Option<String>, HookError>, sqlx::Error> {
-    if let Err(refusal) = apply_rules(inner, session, server.kind).await? {
-        return Ok(Ok(Some(refusal)));
+    match apply_rules(inner, session, server.kind).await? {
+        Err(refusal) => return Ok(Ok(Some(refusal))),
+        Ok((variables, _)) if logs_statements(&variables) => return Ok(Ok(Some(String::from(NOT_ROW)))),
+        Ok(_) => {}
     }
     if is_new(session).await? {
         return Ok(Ok(Some(String::from(marker::MISSING))));
@@ -147,6 +150,10 @@ async fn ask(
         Ok(found) => found,
         Err(why) => return refuse(why),
     };
+    // What is prepared already must be finished. No new branch can be prepared meanwhile.
+    if logs_statements(&variables) && prepared(session, server).await?.is_empty() {
+        return refuse(String::from(NOT_ROW));
+    }
     if is_new(session).await?
         && let Err(error) = send(session, Sql::default().text(marker::INSTALL)).await
     {
@@ -154,6 +161,12 @@ async fn ask(
             "its marker tables are missing and could not be created: {}. Run the statements of \
              MysqlResource::install_sql as a user who may create tables, or grant CREATE on the database for one start",
             describe(&error)
+        ));
+    }
+    if server.kind == Kind::MariaDb && !may_lock_markers(session).await? {
+        return refuse(format!(
+            "its user may not lock pactum_marker, which keeps half of a branch out of dumps: run {}",
+            grant(session, "LOCK TABLES").await?.replace("*.*", &format!("{}.*", server.database))
         ));
     }
     let anchor = anchor(session, server).await?;
@@ -244,6 +257,24 @@ async fn detaches(session: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
 /// though it was acknowledged (12 of 1275 were, with `sync_binlog = 1`). Commits in two phases are not concerned.
 fn one_phase(kind: Kind, variables: &Variables) -> bool {
     kind == Kind::Mysql || variables.get("log_bin").is_none_or(|log_bin| log_bin != "ON")
+}
+
+fn logs_statements(variables: &Variables) -> bool {
+    let is = |name: &str, value: &str| variables.get(name).is_some_and(|found| found == value);
+    is("log_bin", "ON") && (is("binlog_format", "MIXED") || is("binlog_format", "STATEMENT"))
+}
+
+async fn may_lock_markers(session: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
+    match send(
+        session,
+        Sql::default().text("LOCK TABLES pactum_marker WRITE CONCURRENT NOWAIT; UNLOCK TABLES"),
+    )
+    .await
+    {
+        Err(error) if is_denied(&error) => Ok(false),
+        Err(error) if !marker::is_locked(&error) => Err(error),
+        _ => Ok(true),
+    }
 }
 
 /// Whether the marker tables are missing, or were made from a dump without data.
@@ -346,7 +377,9 @@ async fn replication(
         Kind::MariaDb => ("SLAVE MONITOR", "BINLOG MONITOR"),
         Kind::Mysql => ("REPLICATION CLIENT", "REPLICATION CLIENT"),
     };
-    let replica = match send(session, Sql::default().text("SHOW REPLICA STATUS")).await {
+    // Without ALL, MariaDB leaves out connections that have a name.
+    let status = if kind == Kind::MariaDb { "SHOW ALL REPLICAS STATUS" } else { "SHOW REPLICA STATUS" };
+    let replica = match send(session, Sql::default().text(status)).await {
         Ok(rows) => !rows.is_empty(),
         Err(error) if is_denied(&error) => {
             denied.push(("whether this server is a replica", for_replica));

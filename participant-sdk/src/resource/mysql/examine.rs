@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pactum_core::id::{Cluster, PreparedName};
+use pactum_proto::v1;
 use sqlx::MySqlConnection;
 
 use super::finish::see_fate;
@@ -25,6 +26,7 @@ use crate::session::examine::{
     BLOCKED_SESSIONS_MAX, BlockedSession, BranchFinding, BranchPresence, BranchQuestion, OTHER_CLUSTERS_MAX,
     OtherCluster, PreparedFindings,
 };
+use crate::session::reports::of_database;
 use crate::session::resource::HookError;
 
 /// Who waits for whom: the connection that holds the lock, the one that waits, its user, for how many seconds.
@@ -109,7 +111,38 @@ pub(super) async fn all(
         every(inner).await?.into_iter().partition(|finding| finding.name.cluster == *cluster);
     let mut found = PreparedFindings::first(limit, ours);
     found.others = counted(others);
+    if limit > 0 {
+        found.problems.extend(tables_without_keys(inner).await?);
+    }
     Ok(found)
+}
+
+/// A replica scans such a table for each changed row, and then waits for ever for the rows of a prepared branch. It is only a warning,
+/// because tools such as Liquibase have such a table, which no branch changes.
+async fn tables_without_keys(inner: &Inner) -> Result<Option<v1::Waiting>, HookError> {
+    const REPLICAS: &str =
+        "SELECT 1 FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%' LIMIT 1";
+    const TABLES: &str = "SELECT table_name FROM information_schema.tables WHERE table_schema = DATABASE() \
+         AND table_type = 'BASE TABLE' AND BINARY table_name NOT IN (SELECT BINARY table_name FROM information_schema.columns \
+         WHERE table_schema = DATABASE() AND column_key = 'PRI') ORDER BY table_name LIMIT 10";
+
+    let mut control = inner.monitoring().acquire_unless_down().await?;
+    let look = async {
+        if send(control.session(), Sql::default().text(REPLICAS)).await?.is_empty() {
+            return Ok(Vec::new());
+        }
+        let rows = send(control.session(), Sql::default().text(TABLES)).await?;
+        rows.iter().filter_map(|row| column(row, 0).transpose()).collect::<Result<Vec<_>, _>>()
+    };
+    let tables = bounded(look).await;
+    let tables = control.conclude(tables, "looking for tables without a key")?;
+    let text = format!(
+        "{} has replicas, which stop for good if branches update or delete rows of a table without a key: {}",
+        inner.name,
+        tables.join(", ")
+    );
+    let problem = of_database(&inner.name, text, "give each of these tables a primary key");
+    Ok((!tables.is_empty()).then(|| v1::Waiting { concern: v1::Concern::Warning.into(), ..problem }))
 }
 
 /// The prepared branches of all clusters, oldest first.

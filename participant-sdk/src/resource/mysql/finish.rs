@@ -13,6 +13,9 @@
 //! The first two are not needed for a lent session of this process, which has let go of its branch (`lent.rs`). The last two are
 //! one message.
 //!
+//! A branch without a session has no locks on its tables at MariaDB, so it could commit in the middle of a dump that has locked
+//! them all. Step 3 therefore takes the lock of a writer on the marker table, which is in each such dump.
+//!
 //! At MySQL any session may end any branch at once, and only step 3 is needed. A second order would wait for the first, which
 //! may wait for a replica, and hold one more session each time. So the order takes a lock of the branch's name first.
 
@@ -20,6 +23,7 @@ use pactum_core::id::PreparedName;
 use pactum_core::vote::Evidence;
 use sqlx::MySqlConnection;
 
+use super::guards;
 use super::marker::{self, Anchor, Marker, is_locked};
 use super::names::Xid;
 use super::prepare::{HELD_TIME_MAX, verb_text};
@@ -31,6 +35,9 @@ use crate::resource::ending::{Ended, Failed, Fate, Phase2, Verb};
 use crate::resource::errors::describe;
 use crate::resource::limits::bounded;
 use crate::session::resource::HookError;
+
+/// How many statements come before the order at MariaDB.
+const UP_TO_LOCK: usize = 2;
 
 impl Phase2 for Inner {
     type Anchor = Anchor;
@@ -147,10 +154,11 @@ async fn end_at_mysql(
     let _turn = inner.turns.acquire().await;
     let mut control = inner.control().await.map_err(Failed::Refused)?;
     let (gid, branch) = (name.id.gid.as_uuid().simple(), name.branch);
-    let sql = Sql::default().text("SELECT 18446744073709551615 + (COALESCE(GET_LOCK('pactum:");
+    let sql =
+        guards::on_primary(Sql::default()).text("SELECT 18446744073709551615 + (COALESCE(GET_LOCK('pactum:");
     let sql = sql.splice(&gid).text(":").splice(&branch).text("', 0), 0) = 0); ");
     let sql = verb_text(sql, verb, &Xid::new(name, server)).text("; DO RELEASE_ALL_LOCKS()");
-    let Err(error) = bounded(send(control.session(), sql)).await else {
+    let Err(error) = bounded(send(control.session(), sql)).await.map_err(guards::explain) else {
         control.answered();
         return Ok(Ended::Done);
     };
@@ -188,10 +196,16 @@ async fn end_at_mariadb(
     }
     let _turn = inner.turns.acquire().await;
     let mut control = inner.control().await.map_err(Failed::Refused)?;
-    let sql = verb_text(Sql::default(), verb, &Xid::new(name, server));
-    let (sql, mut answers) = (Marker::select(sql.text("; "), server, name), Answers::default());
-    let sent = bounded(answers.gather(control.session(), sql)).await;
-    let is_accepted = answers.statements > 0;
+    let sql = marker::table(guards::on_primary(Sql::default()).text("LOCK TABLES "), server)
+        .text(" WRITE CONCURRENT; ");
+    let sql = verb_text(sql, verb, &Xid::new(name, server)).text("; UNLOCK TABLES; ");
+    let (sql, mut answers) = (Marker::select(sql, server, name), Answers::default());
+    let sent = bounded(answers.gather(control.session(), sql)).await.map_err(guards::explain);
+    let is_accepted = answers.statements > UP_TO_LOCK;
+    if answers.statements == UP_TO_LOCK && sent.as_ref().is_err_and(|error| !is_lost(error)) {
+        let unlocked = bounded(send(control.session(), Sql::default().text("UNLOCK TABLES"))).await;
+        control.conclude(unlocked, "unlocking the marker table")?;
+    }
     let stands = match sent {
         Err(error) if matches!(number(&error), Some(NO_SUCH_XID | ROLLED_BACK)) => {
             control.answered();

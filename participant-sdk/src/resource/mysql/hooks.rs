@@ -14,7 +14,7 @@ use super::begin::LocalTransaction;
 use super::sql::LOCKED;
 use super::sql::abort_reason;
 use super::state::{Finished, Inner};
-use super::{checks, examine, marker, prepare, waits};
+use super::{checks, examine, lost_commits, marker, prepare, waits};
 use crate::access::registry::Registry;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
@@ -178,7 +178,9 @@ impl Resource for Inner {
     }
 
     async fn recover(&self, cluster: &Cluster) -> Result<Vec<PreparedBranch>, HookError> {
-        self.recover(cluster).await
+        let found = self.recover(cluster).await?;
+        Box::pin(lost_commits::look(self)).await;
+        Ok(found)
     }
 
     async fn examine(&self, questions: &[BranchQuestion]) -> Result<Vec<BranchFinding>, HookError> {

@@ -30,7 +30,7 @@ use super::server::Server;
 use super::sql::{IN_TRANSACTION, Sql, TABLE_DENIED, abort_reason, is_lost, number, prepare_and_detach};
 use super::state::Inner;
 use super::write_counts::WRITES;
-use super::{MysqlResource, prepare, waits};
+use super::{MysqlResource, guards, prepare, waits};
 use crate::context::Context;
 use crate::resource::backlog::Listing as _;
 use crate::resource::ending;
@@ -266,10 +266,12 @@ impl XaSession {
             None => None,
         };
         let execution = prepare::new_execution();
-        let sql = marker::anchor(sql.text("SELECT CAST("), server).text(" AS BINARY) LIMIT 1; ");
+        let sql = marker::anchor(guards::before_prepare(sql).text("SELECT CAST("), server)
+            .text(" AS BINARY) LIMIT 1; ");
         let sql = marker::insert_for(sql, server, &self.name, execution, &self.id);
         let sql = prepare_and_detach(sql.text("; XA END ").splice(xid).text("; "), server.kind).splice(xid);
-        let answer = session.send(self.restore(sql.text("; ")).as_str()).await?;
+        let answer =
+            session.send(self.restore(sql.text("; ")).as_str()).await.map_err(guards::explain_prepare)?;
         let anchor = Anchor::required(answer.rows.last().and_then(|row| row.first()).map(String::as_str))?;
         self.inner.detached.add(&self.name, server.kind);
         Ok(Prepared::Yes(self.inner.write_counts.mark(evidence(execution, &anchor), counts)))

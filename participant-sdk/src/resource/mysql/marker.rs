@@ -30,6 +30,7 @@ use uuid::Uuid;
 
 use super::begin::let_go;
 use super::begin::{restore, settings_kept};
+use super::guards;
 use super::server::{Kind, Server};
 use super::sql::{
     self, DEADLOCK, EXISTS, LOCKED, OUT_OF_RANGE, Splice, Sql, abort_reason, column, count, is_lost, is_on,
@@ -149,6 +150,17 @@ impl Key {
     }
 }
 
+/// Selects the markers with these keys, also of branches that are still prepared. A row has [`Key::COLUMNS`], the execution, the owner,
+/// and the age in seconds.
+pub(super) fn select_uncommitted(server: &Server, keys: &[Key]) -> Sql {
+    // Only this isolation level shows the rows of prepared branches without waiting.
+    let sql =
+        Sql::default().text("SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED; SELECT ").text(Key::COLUMNS);
+    let sql = sql.text(", execution, owner, TIMESTAMPDIFF(SECOND, written, UTC_TIMESTAMP()) FROM ");
+    let sql = table(sql, server).text(" WHERE committed AND (false");
+    keys.iter().fold(sql, |sql, key| key.condition(sql.text(" OR "))).text(")")
+}
+
 /// Inserts the marker of a branch that is about to be prepared or committed. Fails if there is one.
 pub(super) fn insert(sql: Sql, server: &Server, name: &PreparedName, execution: u64) -> Sql {
     insert_for(sql, server, name, execution, &"CONNECTION_ID()")
@@ -232,7 +244,7 @@ impl Register for Inner {
     async fn commit_open(&self, name: &PreparedName, open: Open) -> Result<(), AbortReason> {
         let mut local = open.local;
         let server = Arc::clone(&local.server);
-        let sql = settings_kept(Sql::default().text("SELECT "), server.kind).text("; ");
+        let sql = settings_kept(guards::on_primary(Sql::default()).text("SELECT "), server.kind).text("; ");
         // See `checks.rs`: with its binary log, MariaDB can forget such a commit.
         let sql = match server.kind {
             Kind::MariaDb => sql.text("SELECT 18446744073709551615 + @@log_bin; "),
@@ -241,7 +253,8 @@ impl Register for Inner {
         let sql = above_floor(sql, &server, name.id.gid).text("; ");
         let sql = insert(sql, &server, name, 0).text("; XA END ").splice(&local.xid);
         let sql = sql.text("; XA COMMIT ").splice(&local.xid).text(" ONE PHASE; ");
-        let committed = bounded(send(local.connection(), restore(sql, server.kind))).await;
+        let committed =
+            bounded(send(local.connection(), restore(sql, server.kind))).await.map_err(guards::explain);
         let kept = committed.and_then(|rows| is_on(rows.first().ok_or(sqlx::Error::RowNotFound)?, 0));
         match kept {
             Ok(true) => {

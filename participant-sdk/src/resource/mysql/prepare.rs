@@ -20,6 +20,7 @@ use sqlx::MySql;
 
 use super::begin::let_go;
 use super::begin::{restore, settings_kept};
+use super::guards;
 use super::marker::{self, Anchor, evidence};
 use super::names::Xid;
 use super::server::Kind;
@@ -111,8 +112,10 @@ impl Held {
     pub(super) async fn end(mut self, verb: Verb, cancelling: &Cancelling) -> Result<(), sqlx::Error> {
         // It fails if a pooler has reset the session. MariaDB would then answer OK and commit nothing.
         let sql = Sql::default().text("SELECT 18446744073709551615 + (@pactum_settings IS NULL); ");
-        let sql = verb_text(sql, verb, &self.xid).text("; ");
-        bounded(send(self.connection.session(), restore(sql, Kind::MariaDb))).await?;
+        let sql = verb_text(guards::on_primary(sql), verb, &self.xid).text("; ");
+        bounded(send(self.connection.session(), restore(sql, Kind::MariaDb)))
+            .await
+            .map_err(guards::explain)?;
         cancelling.over().await;
         if self.reusable
             && let Some(connection) = self.connection.answered()
@@ -155,17 +158,19 @@ pub(super) async fn prepare(
     }
     let (name, server) = (&branch.name, Arc::clone(&local.server));
     let (execution, counts) = (new_execution(), local.write_counts().await);
-    let sql = settings_kept(Sql::default().text("SELECT "), server.kind).text(", @pactum_database; ");
+    let sql = settings_kept(guards::before_prepare(Sql::default()).text("SELECT "), server.kind)
+        .text(", @pactum_database; ");
     let sql = marker::insert(sql, &server, name, execution).text("; XA END ").splice(&local.xid);
     let sql = sql.text("; XA PREPARE ").splice(&local.xid);
     let sql = match server.kind {
         Kind::MariaDb => sql.text(HOLD),
         Kind::Mysql => restore(sql.text("; "), server.kind),
     };
-    let answer = bounded(send(local.connection(), sql)).await.and_then(|rows| {
-        let row = rows.last().ok_or(sqlx::Error::RowNotFound)?;
-        Ok((is_on(row, 0)?, Anchor::read(row, 1)?))
-    });
+    let answer =
+        bounded(send(local.connection(), sql)).await.map_err(guards::explain_prepare).and_then(|rows| {
+            let row = rows.last().ok_or(sqlx::Error::RowNotFound)?;
+            Ok((is_on(row, 0)?, Anchor::read(row, 1)?))
+        });
     match answer {
         Ok((reusable, anchor)) => {
             let (evidence, xid) =

@@ -189,16 +189,7 @@ pub(super) async fn list(
     let keys: Vec<Key> = names.keys().copied().collect();
     let mut found = Vec::with_capacity(names.len());
     for keys in keys.chunks(MARKERS_MAX) {
-        // Only this isolation level shows the rows of prepared branches without waiting.
-        let sql = Sql::default()
-            .text("SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED; SELECT ")
-            .text(Key::COLUMNS);
-        let sql = sql.text(", execution, owner, TIMESTAMPDIFF(SECOND, written, UTC_TIMESTAMP()) FROM ");
-        let mut sql = marker::table(sql, server).text(" WHERE committed AND (false");
-        for key in keys {
-            sql = key.condition(sql.text(" OR "));
-        }
-        for row in send(session, sql.text(")")).await? {
+        for row in send(session, marker::select_uncommitted(server, keys)).await? {
             // A branch without a row has ended in the meantime.
             if let Some(name) = names.remove(&Key::read(&row)?) {
                 let seconds = column(&row, 5)?.and_then(|text| text.parse().ok()).unwrap_or(0);

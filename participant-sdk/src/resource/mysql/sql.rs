@@ -168,8 +168,8 @@ pub(super) const LOCKED: u16 = 1205;
 pub(super) const DEADLOCK: u16 = 1213;
 /// `ER_TABLEACCESS_DENIED_ERROR`
 pub(super) const TABLE_DENIED: u16 = 1142;
-/// Missing rights: on a table, in general, on `XA RECOVER`.
-pub(super) const DENIED: [u16; 3] = [TABLE_DENIED, 1227, XA_FAILED];
+/// Missing rights: on a table, on a database, in general, on `XA RECOVER`.
+pub(super) const DENIED: [u16; 4] = [TABLE_DENIED, 1044, 1227, XA_FAILED];
 /// `ER_OPTION_PREVENTS_STATEMENT`: `read_only`
 pub(super) const READ_ONLY: u16 = 1290;
 /// `XAER_NOTA`

@@ -63,6 +63,9 @@ pub(super) struct Inner {
     pub(super) ages: Arc<Ages>,
     pub(super) cancelling: Arc<Cancelling>,
     pub(super) write_counts: Arc<super::write_counts::WriteCounts>,
+    pub(super) losses: crate::resource::losses::Losses,
+    /// The server whose markers were last compared with the log.
+    pub(super) compared_at: Mutex<Option<Anchor>>,
     pub(super) telling: Telling,
     /// Set by the first check that found no fault.
     pub(super) passed: OnceLock<()>,

@@ -13,7 +13,6 @@ const PROTOCOL_41: u32 = 1 << 9;
 const TLS: u32 = 1 << 11;
 const PASSWORD_HAS_LENGTH: u32 = 1 << 15;
 const MULTI_STATEMENTS: u32 = 1 << 16;
-const PLUGINS: u32 = 1 << 19;
 const KEPT: u32 = 0xc0ff_ffff & !COMPRESSION;
 
 /// Of MariaDB's own: batches of parameters, the names of types such as JSON, and a result for each part of a batch.
@@ -55,6 +54,8 @@ pub struct Response {
     /// The name of the account. It is empty in a request for TLS.
     pub(crate) user: String,
     pub(super) has_password: bool,
+    /// It was not offered, but such a client would compress its commands all the same.
+    pub(crate) asks_for_compression: bool,
     capabilities: u32,
 }
 
@@ -66,6 +67,7 @@ impl Response {
         let (fixed, rest) = body.split_first_chunk_mut::<FIXED>().ok_or_else(unknown)?;
         let mut reader = Reader(fixed);
         let capabilities = flags(&mut reader).zip(flags(&mut reader)).ok_or_else(unknown)?;
+        let asks_for_compression = u32::from(capabilities.0) & COMPRESSION != 0;
         let capabilities = (u32::from(capabilities.0) | u32::from(capabilities.1) << 16) & KEPT;
         if !capabilities & (PROTOCOL_41 | PASSWORD_HAS_LENGTH) != 0 {
             return Err(unknown());
@@ -76,15 +78,7 @@ impl Response {
         let mut reader = Reader(rest);
         let user = String::from_utf8_lossy(reader.text().unwrap_or_default()).into_owned();
         let has_password = text(&mut reader).is_some_and(is_password);
-        Ok(Self { body, sequence, user, has_password, capabilities })
-    }
-
-    /// A response without a password, for an account that should not exist.
-    pub(crate) fn of_nobody() -> Vec<u8> {
-        let capabilities = IS_MYSQL | PROTOCOL_41 | PASSWORD_HAS_LENGTH | PLUGINS;
-        let (packet_max, latin1) = ([0, 0, 1, 0], 8);
-        let rest = b"pactum: the client has left\0\0mysql_native_password\0";
-        [&capabilities.to_le_bytes()[..], &packet_max, &[latin1], &[0; 23], rest].concat()
+        Ok(Self { body, sequence, user, has_password, asks_for_compression, capabilities })
     }
 
     pub(crate) fn asks_for_tls(&self) -> bool {

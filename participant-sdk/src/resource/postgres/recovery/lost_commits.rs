@@ -18,6 +18,7 @@ use sqlx::PgConnection;
 use super::evidence::{self, Anchor};
 use crate::resource::ending::Fate;
 use crate::resource::limits::bounded;
+use crate::resource::losses::Losses;
 use crate::resource::postgres::branch::finish::see_fate;
 use crate::resource::postgres::sessions::sql::is_lost;
 use crate::resource::postgres::state::Inner;
@@ -29,14 +30,14 @@ const COMMITS_MAX: usize = 1024;
 /// Of how many servers. Each start of a server counts as another one.
 const SERVERS_MAX: usize = 4;
 
-/// In how many scans a loss is reported. No coordinator acknowledges the report.
-const REPORTS: u8 = 3;
-
 type Commit = (PreparedName, Evidence);
 
 /// The last commits of a resource, and those that are known to be lost.
 #[derive(Debug, Default)]
-pub(crate) struct Commits(Mutex<State>);
+pub(crate) struct Commits {
+    state: Mutex<State>,
+    losses: Losses,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -46,13 +47,11 @@ struct State {
     /// The place for which the log was last asked, and the commits from there that are not compared yet.
     asked_at: Option<Arc<str>>,
     from_log: Vec<Commit>,
-    /// With the number of reports that are still to be sent.
-    lost: Vec<(PreparedName, HeuristicOutcome, u8)>,
 }
 
 impl Commits {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notes that a session at `place` has committed this execution.
@@ -91,24 +90,13 @@ impl Commits {
     }
 
     /// Forgets commits whose fate is known.
-    fn settle(&self, known: &BTreeSet<PreparedName>, lost: Vec<(PreparedName, HeuristicOutcome)>) {
+    fn settle(&self, known: &BTreeSet<PreparedName>) {
         let mut state = self.lock();
         state.from_log.clear();
         state.servers.retain_mut(|(_, commits)| {
             commits.retain(|(name, _)| !known.contains(name));
             !commits.is_empty()
         });
-        state.lost.extend(lost.into_iter().map(|(name, outcome)| (name, outcome, REPORTS)));
-    }
-
-    fn reports(&self) -> Vec<(PreparedName, HeuristicOutcome)> {
-        let mut reports = Vec::new();
-        self.lock().lost.retain_mut(|(name, outcome, left)| {
-            reports.push((name.clone(), *outcome));
-            *left -= 1;
-            *left > 0
-        });
-        reports
     }
 }
 
@@ -144,10 +132,7 @@ pub(crate) async fn look(inner: &Inner) -> bool {
 /// Reports those that were found to a coordinator.
 pub(crate) async fn report(inner: &Inner) {
     let enlister = inner.settings().enlister.clone();
-    let Some(enlister) = enlister.filter(crate::participant::Enlister::is_attached) else { return };
-    for (name, outcome) in inner.commits.reports() {
-        enlister.report_lost(&inner.name, &name, outcome).await;
-    }
+    inner.commits.losses.report(&inner.name, enlister).await;
 }
 
 async fn find(inner: &Inner) -> Result<(), HookError> {
@@ -195,14 +180,8 @@ async fn compare(
         }
         known.insert(name);
     }
-    if let Some((oldest, _)) = lost.first() {
-        tracing::error!(
-            resource = %inner.name, count = lost.len(), %oldest,
-            "the database has lost committed branches, in a failover or restore: `pactum heuristic list` shows them. \
-             Only the latest commits were checked"
-        );
-    }
-    inner.commits.settle(&known, lost);
+    inner.commits.settle(&known);
+    inner.commits.losses.add(&inner.name, lost);
     Ok(())
 }
 
