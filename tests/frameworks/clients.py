@@ -24,7 +24,7 @@ PACKAGES = {
     "spring": ["jpa", "jdbc"],
 }
 #: The variants that can use MySQL and MariaDB.
-WITH_MYSQL = ["sqlalchemy", "go:gorm", "go:sql", "spring"]
+WITH_MYSQL = ["sqlalchemy", "go:gorm", "go:sql", "node", "spring"]
 CLIENTS = PACKAGES | {"rails": ["default"], "laravel": ["default"]}
 
 #: The seconds that a driver may take to start. On a busy machine, Spring needs more than a minute.

@@ -141,7 +141,8 @@ def rank(job: Job) -> tuple[bool, int]:
 
 
 #: The part of the clients' suite that CI repeats with a database in MariaDB.
-ON_MARIADB = ["--client=go", "--client=sqlalchemy", "test_mysql.py", "test_blocks.py", "test_services.py"]
+ON_MARIADB = [f"--client={name}" for name in ("go", "sqlalchemy", "node")]
+ON_MARIADB += ["test_mysql.py", "test_blocks.py", "test_services.py", "node"]
 
 
 def counting_jobs(layer: str, counter: str) -> list[str]:

@@ -1,28 +1,24 @@
 import { EventEmitter } from "node:events";
-import { escapeIdentifier, escapeLiteral, type QueryConfig, type QueryResult } from "pg";
+import type { QueryConfig, QueryResult } from "pg";
 import type { Block } from "./block";
 import type { Database } from "./database";
-import { UsageError } from "./errors";
-import { controlOf, LibraryTransaction } from "./library-transaction";
+import { type Control, controlOf, LibraryTransaction } from "./library-transaction";
 import { innerHelper } from "./savepoints";
 import { currentBlock, scopes } from "./scope";
 import { shareClass } from "./shared";
 import { isImplicitTransaction, setsForSession } from "./statements";
 
-type Callback = (error: unknown, result?: QueryResult) => void;
-type Statement = string | (QueryConfig & { callback?: Callback; submit?: unknown });
-
 /**
  * The stand-in for a connection that the application gets inside a block (a call of `transaction` or `join`). A real
  * connection is never handed out, because the application could keep it and use it after the block has ended.
  */
-export class BlockClient extends EventEmitter {
-  readonly escapeIdentifier = escapeIdentifier;
-  readonly escapeLiteral = escapeLiteral;
+export abstract class BlockClient extends EventEmitter {
   readonly source: Database;
   readonly #owner: Block;
   /** The open transaction of a library on this client. After a failed BEGIN or COMMIT, a ROLLBACK may follow. */
   #nested: LibraryTransaction | "failed" | undefined;
+  /** At MySQL, a library sets the mode of its transaction before it begins that. */
+  #nextMode: Control | undefined;
   readonly #isHeld: boolean;
   /** Set once it has made a setting for its session, which the block's other clients must not see meanwhile. */
   #session: { block: Block; outer: string; helper: string } | undefined;
@@ -44,24 +40,8 @@ export class BlockClient extends EventEmitter {
     return current?.path.includes(this.#owner) ? current : this.#owner;
   }
 
-  query(statement: Statement, values?: unknown[] | Callback, callback?: Callback): Promise<QueryResult> | undefined {
-    if (typeof values === "function") return this.query(statement, undefined, values);
-
-    const config = typeof statement === "string" ? { text: statement } : statement;
-    if (config.submit) throw new UsageError("a block cannot use streams or pg-cursor: use DECLARE and FETCH");
-    if (config.callback) return this.query({ ...config, callback: undefined }, values, callback ?? config.callback);
-
-    const result = this.#send(config, values);
-    if (!callback) return result;
-
-    // Call the callback from a promise, so that it runs in its caller's async scope. The driver would run it in the
-    // scope of the socket.
-    result.then((answer) => callback(null, answer), callback);
-    return undefined;
-  }
-
-  async #send(config: QueryConfig, values?: unknown[]): Promise<QueryResult> {
-    if (scopes.getStore()?.isMuted) return emptyResult("");
+  protected async send(config: QueryConfig, values?: unknown[]): Promise<QueryResult> {
+    if (scopes.getStore()?.isMuted) return this.withoutResult("");
     const { block } = this;
     const control = controlOf(config.text);
     const command = control?.command;
@@ -71,7 +51,11 @@ export class BlockClient extends EventEmitter {
       this.#nested = "failed";
       block.checkIsolation(control.isolation);
       this.#nested = new LibraryTransaction(block, this.source, this.#session?.helper ?? block.helper);
-      await this.#nested.setMode(control);
+      for (const mode of [this.#nextMode, control]) if (mode) await this.#nested.setMode(mode);
+      this.#nextMode = undefined;
+    } else if (control && command === "SET" && !nested && this.#isHeld && !this.source.dialect.isPostgres) {
+      block.checkIsolation(control.isolation);
+      this.#nextMode = control;
     } else if (control && command === "SET" && nested) {
       await nested.setMode(control);
     } else if (command === "COMMIT" && nested) {
@@ -86,7 +70,12 @@ export class BlockClient extends EventEmitter {
     } else {
       return block.query(this.source, config, values, this.#helperOf(config.text, block));
     }
-    return emptyResult(command);
+    return this.withoutResult(command);
+  }
+
+  /** The result of a statement that was not sent. */
+  protected withoutResult(command: string): QueryResult {
+    return { command, rowCount: null, oid: 0, fields: [], rows: [] };
   }
 
   /** Returns the helper for a statement outside of a library's transaction. Without one, it belongs to the block. */
@@ -116,7 +105,3 @@ export class BlockClient extends EventEmitter {
 }
 
 shareClass("BlockClient", BlockClient);
-
-function emptyResult(command: string): QueryResult {
-  return { command, rowCount: null, oid: 0, fields: [], rows: [] };
-}

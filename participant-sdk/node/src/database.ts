@@ -1,9 +1,11 @@
 // The application's pools, and the connections that Pactum borrows from them.
 
 import { setTimeout as sleep } from "node:timers/promises";
-import type { ClientBase, QueryConfig, QueryResult } from "pg";
+import type { QueryConfig, QueryResult } from "pg";
 import { waitUntil } from "./deadline";
+import type { Call, Client, Dialect, Mode } from "./dialect";
 import { ignore, sqlState, UsageError } from "./errors";
+import type { Formatter } from "./mysql";
 import { Savepoints } from "./savepoints";
 import { outside, scopes } from "./scope";
 import { shared } from "./shared";
@@ -13,19 +15,16 @@ const QUICK_FAILURE_MS = 2000;
 /** With the growing pauses between them, so many broken connections take about 30 s. */
 const SKIPPED_MAX = 250;
 
-/** The options of BEGIN. */
-interface Mode {
-  isolation: string | undefined;
-  readOnly: boolean | undefined;
-}
-
 export interface Lease {
-  client: ClientBase;
+  client: Client;
   release(mustClose: boolean): unknown;
 }
 
-/** A pool of node-postgres or Sequelize. */
+/** A pool of node-postgres, mysql2 or Sequelize. */
 export interface Database {
+  readonly dialect: Dialect;
+  /** A pool of mysql2 lends its settings and its escaping to the stand-ins for its connections. */
+  readonly formatter?: Formatter;
   acquire(): Promise<Lease>;
   /** Whether one more caller would have to wait until another gives its connection back. */
   isFull(): boolean;
@@ -43,7 +42,8 @@ export const databases = shared("databases", new Map<unknown, Database>());
 /** Finds the database of a wrapped pool, or of an instance of Knex, Drizzle, Sequelize or TypeORM. */
 export function databaseOf(handle: unknown): Database {
   const { client, $client, driver } = Object(handle);
-  const database = databases.get($client ?? client?.config?.connectionPool ?? driver?.master ?? handle);
+  const pool = $client ?? client?.config?.connectionPool ?? driver?.master ?? driver?.pool ?? handle;
+  const database = databases.get(pool) ?? databases.get(pool?.pool);
   if (!database)
     throw new UsageError("Pactum needs a database that was set up with wrapPool: for Prisma or Kysely, pass the pool");
   return database;
@@ -53,7 +53,7 @@ export function firstDatabase(): Database {
   return databaseOf(databases.keys().next().value);
 }
 
-/** The connections that are known to lead to PostgreSQL itself. */
+/** The connections that are known to lead to a database itself. */
 const directClients = new WeakSet<object>();
 
 export class Connection {
@@ -65,18 +65,27 @@ export class Connection {
   isInFixture = false;
   /** Whether it must not return to the pool after its rollback or commit. */
   mustClose = false;
-  readonly savepoints = new Savepoints((text) => this.query(text));
+  readonly savepoints: Savepoints;
+  readonly #dialect: Dialect;
+  /** Whether a transaction was begun on it, and has not committed. */
+  #isOpen = false;
   #isBusy = false;
   #lease: Lease | undefined;
 
-  constructor(lease: Lease) {
+  constructor(lease: Lease, dialect: Dialect) {
+    this.#dialect = dialect;
+    this.savepoints = new Savepoints((text) => this.query(text), dialect);
     this.#lease = lease;
     listenForErrors(lease.client);
   }
 
   /** The transaction status: "I" outside of a transaction, "T" inside one, and "E" inside one that has failed. */
   get status() {
-    return this.#lease?.client.getTransactionStatus();
+    return this.#lease && this.#statusOf(this.#lease.client);
+  }
+
+  #statusOf(client: Client): string {
+    return this.#dialect.status(client) ?? (this.#isOpen ? "T" : "I");
   }
 
   /** Runs a statement outside of the async scope, so that strays.ts does not take it for one of another pool. */
@@ -90,12 +99,9 @@ export class Connection {
 
     this.#isBusy = true;
     try {
-      return await client.query(statement, values);
+      return await this.#dialect.send(client, statement, values);
     } catch (error) {
-      // The driver reports an error before it has read the new transaction status. Sending an empty statement waits for
-      // that status, and shows whether the connection still works.
-      const isAlive = sqlState(error) && (await client.query("").catch(sqlState));
-      this.isBroken ||= !isAlive;
+      this.isBroken ||= !(await this.#dialect.survives(client, error));
       throw error;
     } finally {
       this.#isBusy = false;
@@ -103,11 +109,14 @@ export class Connection {
   }
 
   /** Begins the branch. In tests, a fixture may have begun a transaction on this connection. */
-  async begin({ isolation, readOnly }: Mode, mayBypass: boolean): Promise<void> {
-    this.isInFixture = mayBypass && this.status === "T";
+  async begin(mode: Mode, mayBypass: boolean): Promise<void> {
+    const client = Object(this.#lease?.client);
+    this.isInFixture = mayBypass && (await outside(() => this.#dialect.isInTransaction(client)));
     this.isAtGateway = !mayBypass || (!this.isInFixture && (await this.#leadsToGateway()));
-    const begin = `BEGIN${isolation ? ` ISOLATION LEVEL ${isolation}` : ""}${readOnly ? " READ ONLY" : ""}`;
-    await this.query(this.isInFixture ? "SAVEPOINT pactum" : begin);
+    this.#isOpen = true;
+    for (const text of this.isInFixture ? ["SAVEPOINT pactum"] : this.#dialect.begin(mode, this.isAtGateway)) {
+      await this.query(text);
+    }
   }
 
   async #leadsToGateway(): Promise<boolean> {
@@ -122,14 +131,14 @@ export class Connection {
   }
 
   async commit(): Promise<void> {
-    // In a fixture, set the savepoint again, so that the rollback in `release` undoes nothing.
-    await this.query(this.isInFixture ? "RELEASE pactum; SAVEPOINT pactum" : "COMMIT");
+    await this.query(this.isInFixture ? "RELEASE SAVEPOINT pactum" : this.#dialect.end("commit", this.isAtGateway));
+    this.#isOpen = false;
   }
 
   /** Calls one of the gateway's SQL functions, such as `pactum.enter`, and returns its result. */
-  async call(name: "enter" | "turn" | "finish" | "outcome" | "catch_up", ...values: [string] | []): Promise<string> {
-    const result = await this.query(`SELECT pactum.${name}(${values.length ? "$1" : ""}) AS answer`, values);
-    return result.rows[0].answer;
+  async call(name: Call, ...values: [string] | []): Promise<string> {
+    const { rows } = await this.query(this.#dialect.call(name, values));
+    return String(Object.values(rows[0])[0]);
   }
 
   /**
@@ -144,12 +153,18 @@ export class Connection {
 
     let mustClose = this.isBroken || this.#isBusy;
     try {
-      const rollback = this.isInFixture ? "ROLLBACK TO pactum; RELEASE pactum" : "ROLLBACK";
-      if (!mustClose && lease.client.getTransactionStatus() !== "I") await outside(() => lease.client.query(rollback));
+      for (const text of mustClose ? [] : this.#rollback(lease.client)) {
+        await outside(() => this.#dialect.send(lease.client, text));
+      }
     } catch {
       mustClose = true;
     }
     outside(() => lease.release(mustClose || this.mustClose)).catch(ignore);
+  }
+
+  #rollback(client: Client): string[] {
+    if (this.isInFixture) return this.#isOpen ? ["ROLLBACK TO pactum", "RELEASE SAVEPOINT pactum"] : [];
+    return this.#statusOf(client) === "I" ? [] : [this.#dialect.end("roll_back", this.isAtGateway)];
   }
 }
 
@@ -157,7 +172,7 @@ export class Connection {
  * Ignores a client's `error` events, which would end the process if they had no listener. No error is lost, because the
  * next statement reports the closed connection.
  */
-export function listenForErrors(client: ClientBase): void {
+export function listenForErrors(client: Client): void {
   client.off("error", ignore).on("error", ignore);
 }
 
@@ -187,9 +202,8 @@ export async function connect<T>(database: Database, deadline: number, firstUse:
       throw error;
     });
 
-    const connection = new Connection(lease);
+    const connection = new Connection(lease, database.dialect);
     try {
-      if (!lease.client.getTransactionStatus) throw new UsageError("pactum-pg needs pg 8.21 or later");
       return { connection, answer: await firstUse(connection) };
     } catch (error) {
       await connection.release();

@@ -37,13 +37,16 @@ for (const [name, type] of Object.entries({ TransactionAborted, OutcomeUnknown, 
   shareClass(name, type);
 }
 
+/** The errors of MySQL whose own SQLSTATE says too little: MariaDB's conflict of two writers, and an unknown function. */
+const MYSQL_STATES: Record<number, string> = { 1020: "40001", 1049: "3F000", 1305: "42883", 1370: "42883" };
+
 /**
  * Returns the SQLSTATE of an error from the server, and otherwise undefined. Socket errors also have a `code`, such as
- * EPIPE, so server errors are recognised by their `severity`.
+ * EPIPE, so server errors are recognised by their `severity`, or by the `sqlState` of mysql2.
  */
 export function sqlState(error: unknown): string | undefined {
-  const { severity, code } = Object(error);
-  return severity ? code : undefined;
+  const { severity, code, errno, sqlState: ofMysql } = Object(error);
+  return severity ? code : ofMysql ? (MYSQL_STATES[errno] ?? ofMysql) : undefined;
 }
 
 export function isConflict(error: unknown): boolean {

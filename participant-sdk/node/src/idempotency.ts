@@ -1,6 +1,6 @@
 import type { Block } from "./block";
 import { databaseOf } from "./database";
-import { KeyReused } from "./errors";
+import { KeyReused, UsageError } from "./errors";
 import type { Work } from "./scope";
 
 export interface IdempotencyKey {
@@ -19,6 +19,7 @@ export interface IdempotencyKey {
 export async function runOnce<T>(block: Block, options: IdempotencyKey, work: Work<T>): Promise<T> {
   const { scope, key, request, keepMs } = options;
   const database = databaseOf(options.database);
+  if (!database.dialect.isPostgres) throw new UsageError("an idempotency key needs a database of PostgreSQL");
 
   const keep = keepMs === undefined ? null : `${keepMs} milliseconds`;
   const claim = "SELECT pactum_participant.claim_key($1, $2, $3, $4) AS stored";

@@ -1,8 +1,9 @@
 import type { Pool } from "pg";
-import { BlockClient } from "./block-client";
 import { type Database, databases, listenForErrors } from "./database";
 import { ignore, UsageError } from "./errors";
+import { type MysqlPool, wrapMysqlPool } from "./mysql-pool";
 import { overlay } from "./overlay";
+import { postgres } from "./postgres";
 import { currentBlock, refuseInBlock } from "./scope";
 import { shared } from "./shared";
 import { SPARE } from "./spares";
@@ -11,22 +12,31 @@ import { SPARE } from "./spares";
  * The wrapper of each pool. A pool is wrapped only once, as two wrappers would open two local transactions in one
  * database.
  */
-const wrappers = shared("wrappers", new WeakMap<Pool, Pool>());
-
-const NO_MYSQL =
-  "pactum-pg works only with PostgreSQL: MySQL and MariaDB take part from Spring, SQLAlchemy, Go or Rust";
+const wrappers = shared("wrappers", new WeakMap<object, object>());
 
 /**
- * Wraps a pool, so that its statements inside `transaction()` or `join()` run in that transaction. Other statements run as
+ * Wraps a pool of pg or mysql2, so that its statements inside `transaction()` or `join()` run in that transaction. Other statements run as
  * before.
  */
-export function wrapPool(pool: Pool): Pool {
-  const known = wrappers.get(pool);
-  if (known) return known;
-  if ("getConnection" in pool && !("connect" in pool)) throw new UsageError(NO_MYSQL);
+export function wrapPool<P extends Pool | { getConnection: unknown }>(pool: P): P {
+  const wrapper = wrappers.get(pool) ?? wrap(pool);
+  wrappers.set(pool, wrapper).set(wrapper, wrapper);
+  return wrapper as P;
+}
 
+function wrap(pool: object): object {
+  if (!("getConnection" in pool) || "connect" in pool) return wrapPostgresPool(pool as Pool);
+  // A pool of mysql2 with promises has one with callbacks inside.
+  if ("pool" in pool) return wrapPool(pool.pool as MysqlPool).promise();
+  if (!("_allConnections" in pool))
+    throw new UsageError("wrapPool needs a pool of pg or mysql2, and no cluster of pools");
+  return wrapMysqlPool(pool as MysqlPool);
+}
+
+function wrapPostgresPool(pool: Pool): Pool {
   const lease = (from: Pool) => from.connect().then((client) => ({ client, release: client.release }));
   const database: Database = {
+    dialect: postgres,
     limits: () => ({ waitMs: pool.options?.connectionTimeoutMillis }),
     acquire: () => lease(pool),
     hearsOfRelease: () => pool.listenerCount("release") > 0,
@@ -40,13 +50,13 @@ export function wrapPool(pool: Pool): Pool {
   const wrapper = overlay(pool, {
     query(...parameters: unknown[]) {
       const block = currentBlock();
-      const target = block ? new BlockClient(block, database, false) : pool;
-      return Reflect.apply(target.query, target, parameters);
+      const target = block ? postgres.newClient(block, database, false) : pool;
+      return Reflect.apply(Reflect.get(target, "query"), target, parameters);
     },
 
     connect(callback?: (error: unknown, client: unknown, release: () => void) => void) {
       const block = currentBlock();
-      const taken = block ? Promise.resolve(new BlockClient(block, database)) : connectOutside(pool);
+      const taken = block ? Promise.resolve(postgres.newClient(block, database)) : connectOutside(pool);
       if (!callback) return taken;
 
       taken.then(
@@ -65,7 +75,6 @@ export function wrapPool(pool: Pool): Pool {
   // A gateway closes idle connections whenever it is redeployed. The pool then drops them and emits an `error` event,
   // which would end the process if it had no listener.
   pool.on("error", ignore);
-  wrappers.set(pool, wrapper).set(wrapper, wrapper);
   databases.set(wrapper, database);
   return wrapper;
 }
@@ -79,11 +88,11 @@ function newSpare(pool: Pool): Pool {
   return spare;
 }
 
-/** Wraps the module `pg`, for a library such as TypeORM that makes its pools itself. Each new pool is then wrapped. */
-export function wrapDriver<D extends { Pool: typeof Pool }>(driver: D): D {
-  if ("createPool" in driver) throw new UsageError(NO_MYSQL);
-  const wrapping = new Proxy(driver.Pool, { construct: (type, [config]) => wrapPool(new type(config)) });
-  return { ...driver, Pool: wrapping };
+/** Wraps the module `pg` or `mysql2`, for a library such as TypeORM that makes its pools itself. Each new pool is then wrapped. */
+export function wrapDriver<D extends { Pool: typeof Pool } | { createPool: unknown }>(driver: D): D {
+  const { createPool, Pool: type } = Object(driver);
+  if (createPool) return { ...driver, createPool: (config: unknown) => wrapPool(createPool(config)) };
+  return { ...driver, Pool: new Proxy(type, { construct: (_, [config]) => wrapPool(new type(config)) }) };
 }
 
 async function connectOutside(pool: Pool) {

@@ -1,13 +1,17 @@
 // Sequelize has a pool of its own, so it cannot use `wrapPool`.
 
-import type { ClientBase } from "pg";
 import { BlockClient } from "./block-client";
 import { type Database, databases } from "./database";
+import type { Client, Dialect } from "./dialect";
 import { UsageError } from "./errors";
 import { holdSequelizeHooks } from "./library-hooks";
+import { mysql } from "./mysql";
+import { postgres } from "./postgres";
 import { currentBlock } from "./scope";
 import { SPARE } from "./spares";
 import { testing } from "./testing";
+
+const DIALECTS: Record<string, Dialect> = { postgres, mysql };
 
 interface Usage {
   using: number;
@@ -40,9 +44,12 @@ interface Inserter {
 /** Makes the queries of a Sequelize instance belong to the surrounding block. Returns that instance. */
 export function wrapSequelize<S extends Sequelize>(sequelize: S): S {
   if (databases.has(sequelize)) return sequelize;
-  if (sequelize.getDialect() !== "postgres") {
+  const dialect = DIALECTS[sequelize.getDialect()];
+  if (!dialect) {
     if (testing.isWithoutGateway) return sequelize;
-    throw new UsageError("wrapSequelize needs the dialect postgres: in tests, call withoutGateway() first");
+    throw new UsageError(
+      "wrapSequelize needs the dialect postgres, or mysql also for MariaDB: in tests, call withoutGateway() first",
+    );
   }
 
   const manager = sequelize.connectionManager as Manager;
@@ -53,10 +60,11 @@ export function wrapSequelize<S extends Sequelize>(sequelize: S): S {
   }
 
   const lease = async (from: Manager) => {
-    const client = (await getConnection.call(from)) as ClientBase;
+    const client = (await getConnection.call(from)) as Client;
     return { client, release: (isBad: boolean) => (isBad ? destroyConnection : releaseConnection).call(from, client) };
   };
   const database: Database = {
+    dialect,
     limits: () => ({ waitMs: manager.config.pool.acquire }),
     acquire: () => lease(manager),
     isFull() {
@@ -71,7 +79,7 @@ export function wrapSequelize<S extends Sequelize>(sequelize: S): S {
 
   manager.getConnection = async (options) => {
     const block = currentBlock();
-    return block ? new BlockClient(block, database) : getConnection.call(manager, options);
+    return block ? dialect.newClient(block, database) : getConnection.call(manager, options);
   };
   manager.releaseConnection = (client) =>
     client instanceof BlockClient ? client.release() : releaseConnection.call(manager, client);
@@ -81,7 +89,7 @@ export function wrapSequelize<S extends Sequelize>(sequelize: S): S {
     return close.call(manager);
   };
 
-  avoidTemporaryFunctions(inserter);
+  if (dialect.isPostgres) avoidTemporaryFunctions(inserter);
   holdSequelizeHooks(Object(sequelize.constructor).Transaction.prototype);
   databases.set(sequelize, database);
   return sequelize;

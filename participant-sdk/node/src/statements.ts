@@ -2,7 +2,8 @@
 
 const SESSION_SETTING =
   /(^|;|\*\/)\s*(re)?set\s+(?!\s|local\b|transaction\b|constraints\b)|set_config[^;]{0,500}\bfalse\b/i;
-const LOCK = /\bfor\s+(update|share|no\s+key|key)\b|advisory_(xact_)?lock|(^|;|\*\/)\s*lock\s/i;
+const LOCK =
+  /\bfor\s+(update|share|no\s+key|key)\b|advisory_(xact_)?lock|\bshare\s+mode\b|\bget_lock\b|(^|;|\*\/)\s*lock\s/i;
 const LOCAL_SETTING = /\bset\s+local\b|\bset_config\b/i;
 const STRING_OR_COMMENT = /'[^']*'|--.*?$|\/\*.*?\*\//gms;
 const QUOTED = /'[^']*'|(\$\w*\$).*?\1|--.*?$|\/\*.*?\*\//gms;

@@ -1,6 +1,7 @@
 // Notices the statements that a block sends through a pool that was not wrapped. They would commit alone. A library
 // can make its pool in private, so the check is in the driver's own classes.
 
+import { EventEmitter } from "node:events";
 import type { Client, Pool } from "pg";
 import * as driver from "pg";
 import { ignore, UsageError } from "./errors";
@@ -9,6 +10,7 @@ import { currentBlock, scopes } from "./scope";
 import { shared } from "./shared";
 
 const DRIVER_PATH = /[\\/]pg[\\/]lib[\\/]index\.js$/;
+const MYSQL_PATH = /[\\/]mysql2[\\/]lib[\\/]base[\\/](connection|pool)\.js$/;
 
 const watchedDrivers = shared("watchedDrivers", new WeakSet<object>());
 const independentClients = shared("independentClients", new WeakSet<object>());
@@ -16,8 +18,8 @@ const independentClients = shared("independentClients", new WeakSet<object>());
 const openedIn = new WeakMap<object, unknown>();
 
 /** Declares that a pool takes no part in blocks, such as that of a replica or of a session store. Returns the pool. */
-export function independent<P extends Pool>(pool: P): P {
-  return pool.on("acquire", (client) => independentClients.add(client));
+export function independent<P extends Pool | { getConnection: unknown }>(pool: P): P {
+  return Object(pool).on("acquire", (client: object) => independentClients.add(client));
 }
 
 /** Watches our copy of the driver, and all others that are loaded by now. pg-promise brings its own, for example. */
@@ -25,6 +27,7 @@ export function watchDriver(): void {
   watch(driver);
   for (const [path, loaded] of Object.entries(require.cache ?? {})) {
     if (DRIVER_PATH.test(path)) watch(Object(loaded?.exports));
+    if (MYSQL_PATH.test(path)) watchMysql(Object(loaded?.exports.prototype));
   }
 }
 
@@ -39,7 +42,7 @@ function watch({ Client, Pool }: typeof driver): void {
   Reflect.set(Client.prototype, "query", function (this: Client, ...parameters: unknown[]) {
     if (independentClients.has(this)) return Reflect.apply(query, this, parameters.map(keepScope));
 
-    const refusal = refusalOf(this, parameters[0]);
+    const refusal = refusalOf(this.database, Object(parameters[0]).text ?? parameters[0]);
     if (!refusal) return Reflect.apply(query, this, parameters);
     // A library forgets a new connection whose setup has failed, so it would stay open.
     if (openedIn.get(this) === currentBlock()) this.end().catch(ignore);
@@ -50,12 +53,45 @@ function watch({ Client, Pool }: typeof driver): void {
   });
 }
 
-function refusalOf(client: Client, statement: unknown): unknown {
+/** Watches the class of the connections of mysql2, or that of its pools. */
+function watchMysql(prototype: Record<string, (...parameters: unknown[]) => unknown>): void {
+  if (watchedDrivers.has(prototype)) return;
+  watchedDrivers.add(prototype);
+  const isPool = "getConnection" in prototype;
+  const { addCommand } = prototype;
+  if (isPool) connectOutsideOfBlocks(prototype, "getConnection");
+  else {
+    // The first command of a connection is its login, which has no id yet.
+    prototype.addCommand = function (this: { threadId?: number }, command) {
+      if (!this.threadId && !openedIn.has(this)) openedIn.set(this, currentBlock());
+      return addCommand?.call(this, command);
+    };
+  }
+
+  for (const [name, run] of Object.entries({ query: prototype.query, execute: prototype.execute })) {
+    prototype[name] = function (this: { config: { database?: string }; destroy(): void }, ...parameters: unknown[]) {
+      const { sql = parameters[0], onResult = parameters.find((each) => typeof each === "function") } = Object(
+        parameters[0],
+      );
+      const refusal = !isPool && !independentClients.has(this) && refusalOf(this.config.database, sql);
+      if (!refusal) return run?.apply(this, parameters.map(keepScope));
+      if (openedIn.get(this) === currentBlock()) this.destroy();
+      if (!onResult) throw refusal;
+
+      // A pool takes its connection back at this event.
+      const command = new EventEmitter();
+      process.nextTick(() => [onResult(refusal), command.emit("end")]);
+      return command;
+    };
+  }
+}
+
+function refusalOf(database: string | undefined, text: unknown): unknown {
   const block = currentBlock();
   // The end of a transaction is let through, since a refusal would return an open transaction to its pool.
-  if (!block?.isOpen || controlOf(Object(statement).text ?? statement)) return;
+  if (!block?.isOpen || controlOf(text)) return;
   const problem =
-    `a statement in the database "${client.database}" is no part of the block, and would commit alone: ` +
+    `a statement in the database "${database}" is no part of the block, and would commit alone: ` +
     "wrap its pool as the README of pactum-pg shows, or use independent(pool) or outside()";
   return block.transaction.doom(new UsageError(problem));
 }
@@ -64,9 +100,9 @@ function refusalOf(client: Client, statement: unknown): unknown {
  * A socket keeps the async scope in which it was opened, and a pool serves a waiting caller in the scope of the one
  * that has released a connection. Neither may make a statement look as if it came from another request's block.
  */
-function connectOutsideOfBlocks(prototype: Client | Pool): void {
-  const { connect } = prototype;
-  Reflect.set(prototype, "connect", function (this: object, callback?: (...results: unknown[]) => void) {
+function connectOutsideOfBlocks(prototype: object, name = "connect"): void {
+  const connect = Reflect.get(prototype, name);
+  Reflect.set(prototype, name, function (this: object, callback?: (...results: unknown[]) => void) {
     openedIn.set(this, currentBlock());
     const parameters = callback ? [keepScope(callback)] : [];
     return scopes.run({}, () => Reflect.apply(connect, this, parameters));

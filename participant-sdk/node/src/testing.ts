@@ -3,7 +3,7 @@ import { shared } from "./shared";
 export const testing = shared("testing", { isWithoutGateway: false });
 
 /**
- * Lets pools lead to PostgreSQL itself. Such databases commit one after the other, so call it only in tests.
+ * Lets pools lead to their databases directly. Such databases commit one after the other, so call it only in tests.
  * Transactions at a gateway stay atomic.
  */
 export function withoutGateway(isOn = true): void {

@@ -181,7 +181,7 @@ export class Transaction {
     } catch (cause) {
       if (this.#isClosed) forgetRoute(this);
       if (!["3F000", "42883"].includes(sqlState(cause) ?? "")) throw this.doom(cause);
-      const problem = "the pool leads to PostgreSQL itself, and not to a gateway: in tests, call withoutGateway()";
+      const problem = "the pool leads to the database itself, and not to a gateway: in tests, call withoutGateway()";
       throw this.doom(new UsageError(problem, { cause }));
     }
   }

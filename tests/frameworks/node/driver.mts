@@ -11,7 +11,7 @@ import {
   transaction,
   withoutGateway,
 } from "pactum-pg";
-import { openStore, pgStore, type Store } from "./variants.mjs";
+import { openStore, type Store } from "./variants.mjs";
 
 interface Step {
   op: string;
@@ -63,10 +63,8 @@ async function runStep(step: Step, state: State): Promise<unknown> {
       return state[db].transaction((inner) => run(steps, { ...state, [db]: inner }), state.isInBlock);
     case "helper":
       return state[db].transaction((inner) => run(steps, { ...state, [db]: inner }), false, step.readOnly);
-    case "connection": {
-      const client = await state[db].pool.connect();
-      return run(steps, { ...state, [db]: pgStore(state[db].pool, client) }).finally(client.release);
-    }
+    case "connection":
+      return state[db].connection((inner) => run(steps, { ...state, [db]: inner }));
     case "on_pool":
       return run(steps, { ...state, ...stores });
     case "plain":
@@ -123,11 +121,12 @@ async function call({ url, steps }: Step) {
 }
 
 function byHand([first, second]: [Step, Step]) {
-  return plainStores.orders.transaction(async (orders) => {
+  const inBranch = <T,>(store: Store, work: (inner: Store) => Promise<T>) => (store.byHand ?? store.transaction)(work);
+  return inBranch(plainStores.orders, async (orders) => {
     const context = await orders.call("enter", "");
     await orders.sql(first.text);
 
-    const branches = await plainStores.stock.transaction(async (stock) => {
+    const branches = await inBranch(plainStores.stock, async (stock) => {
       await stock.call("enter", `context=${context}`);
       await stock.sql(second.text);
       return stock.call("finish", "");

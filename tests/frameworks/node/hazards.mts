@@ -14,17 +14,7 @@ import { TransactionRollbackError } from "drizzle-orm";
 import { drizzle } from "drizzle-orm/node-postgres";
 import express from "express";
 import knex from "knex";
-import mysql from "mysql2";
-import {
-  callService,
-  fetchInTransaction,
-  joinCaller,
-  outside,
-  transaction,
-  wrapDriver,
-  wrapDrizzle,
-  wrapPool,
-} from "pactum-pg";
+import { callService, fetchInTransaction, joinCaller, outside, transaction, wrapDrizzle, wrapPool } from "pactum-pg";
 import pg from "pg";
 import { notes, settings } from "./variants.mjs";
 
@@ -269,10 +259,4 @@ test("a redirect is not followed", async () => {
     callWithOrder((_, response) => response.writeHead(307, { location: "/" }).end()),
     /307/,
   );
-});
-
-test("MySQL is refused", () => {
-  const other = mysql.createPool({});
-  for (const each of [other, other.promise()]) assert.throws(() => wrapPool(each as never), /only with PostgreSQL/);
-  assert.throws(() => wrapDriver(mysql as never), /only with PostgreSQL/);
 });

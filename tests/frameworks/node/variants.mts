@@ -8,12 +8,16 @@ import { integer, pgTable, serial } from "drizzle-orm/pg-core";
 import knex, { type Knex } from "knex";
 import { transaction, wrapDrizzle, wrapPool } from "pactum-pg";
 import pg from "pg";
+import { openMysqlStore } from "./mysql-variants.mjs";
 
 export interface Store {
   handle: object;
-  pool: pg.Pool;
+  /** Runs the work on one connection of the pool. */
+  connection(work: (inner: Store) => Promise<void>): Promise<void>;
   write(n: number): PromiseLike<unknown>;
   sql(text: string): PromiseLike<unknown>;
+  /** Runs the work in a transaction that it makes a branch by hand. The default is `transaction`. */
+  byHand?<T>(work: (inner: Store) => Promise<T>): Promise<T>;
   call(name: string, argument: string): Promise<string>;
   transaction<T>(work: (inner: Store) => Promise<T>, isInBlock?: boolean, readOnly?: boolean): Promise<T>;
 }
@@ -26,6 +30,7 @@ export function settings(database: string) {
 }
 
 export function openStore(variant: string, database: string, max: number, usesPackage: boolean): Store {
+  if (process.env[`MYSQL_PORT_${database}`]) return openMysqlStore(variant, database, max, usesPackage);
   const connection = settings(database);
   const pool = new pg.Pool({ ...connection, max });
   // Without the package, a closed idle connection would end the process.
@@ -39,7 +44,7 @@ export function openStore(variant: string, database: string, max: number, usesPa
 /** In a block, a nested block surrounds each transaction of Knex, so that its rollback covers the other databases too. */
 function knexStore(pool: pg.Pool, db: Knex): Store {
   return {
-    pool,
+    connection: pgStore(pool).connection,
     handle: db,
     write: (n) => db("notes").insert({ n }),
     sql: (text) => db.raw(text),
@@ -53,7 +58,7 @@ function knexStore(pool: pg.Pool, db: Knex): Store {
 
 function drizzleStore(pool: pg.Pool, db: NodePgDatabase): Store {
   return {
-    pool,
+    connection: pgStore(pool).connection,
     handle: db,
     write: (n) => db.insert(notes).values({ n }),
     sql: (text) => db.execute(text),
@@ -64,9 +69,12 @@ function drizzleStore(pool: pg.Pool, db: NodePgDatabase): Store {
   };
 }
 
-export function pgStore(pool: pg.Pool, db: pg.Pool | pg.PoolClient = pool): Store {
+function pgStore(pool: pg.Pool, db: pg.Pool | pg.PoolClient = pool): Store {
   return {
-    pool,
+    async connection(work) {
+      const client = await pool.connect();
+      return work(pgStore(pool, client)).finally(client.release);
+    },
     handle: pool,
     write: (n) => db.query("INSERT INTO notes (n) VALUES ($1)", [n]),
     sql: (text) => db.query(text),
