@@ -7,6 +7,7 @@ import { innerHelper } from "./savepoints";
 import { currentBlock, scopes } from "./scope";
 import { shareClass } from "./shared";
 import { isImplicitTransaction, setsForSession } from "./statements";
+import type { Isolation } from "./transaction";
 
 /**
  * The stand-in for a connection that the application gets inside a block (a call of `transaction` or `join`). A real
@@ -19,14 +20,15 @@ export abstract class BlockClient extends EventEmitter {
   #nested: LibraryTransaction | "failed" | undefined;
   /** At MySQL, a library sets the mode of its transaction before it begins that. */
   #nextMode: Control | undefined;
-  readonly #isHeld: boolean;
+  /** Whether the application has taken it from the pool, and not yet given it back. */
+  protected isHeld: boolean;
   /** Set once it has made a setting for its session, which the block's other clients must not see meanwhile. */
   #session: { block: Block; outer: string; helper: string } | undefined;
 
   /** `isHeld` is false for the client of a single `pool.query`. */
   constructor(owner: Block, source: Database, isHeld = true) {
     super();
-    this.#isHeld = isHeld;
+    this.isHeld = isHeld;
     this.#owner = owner;
     this.source = source;
   }
@@ -53,9 +55,11 @@ export abstract class BlockClient extends EventEmitter {
       this.#nested = new LibraryTransaction(block, this.source, this.#session?.helper ?? block.helper);
       for (const mode of [this.#nextMode, control]) if (mode) await this.#nested.setMode(mode);
       this.#nextMode = undefined;
-    } else if (control && command === "SET" && !nested && this.#isHeld && !this.source.dialect.isPostgres) {
-      block.checkIsolation(control.isolation);
-      this.#nextMode = control;
+    } else if (control && command === "SET" && !nested && this.isHeld && this.checkNextIsolation) {
+      this.#nested = "failed";
+      if (control.isolation) await this.checkNextIsolation(block, control.isolation);
+      this.#nested = undefined;
+      this.#nextMode = { ...control, isolation: undefined };
     } else if (control && command === "SET" && nested) {
       await nested.setMode(control);
     } else if (command === "COMMIT" && nested) {
@@ -73,6 +77,9 @@ export abstract class BlockClient extends EventEmitter {
     return this.withoutResult(command);
   }
 
+  /** At MySQL, throws unless the block can stand in for a transaction of this level. */
+  protected checkNextIsolation?(block: Block, wanted: Isolation): Promise<void>;
+
   /** The result of a statement that was not sent. */
   protected withoutResult(command: string): QueryResult {
     return { command, rowCount: null, oid: 0, fields: [], rows: [] };
@@ -81,7 +88,7 @@ export abstract class BlockClient extends EventEmitter {
   /** Returns the helper for a statement outside of a library's transaction. Without one, it belongs to the block. */
   #helperOf(text: string, block: Block): string | undefined {
     const { transaction, helper: outer } = block;
-    if (this.#isHeld && setsForSession(text)) {
+    if (this.isHeld && setsForSession(text)) {
       this.#session ??= { block, outer, helper: innerHelper(outer, transaction.newName("c")) };
       transaction.dirtyClients.add(this);
       block.forbidRollback("it has changed a setting of a connection that was in use before", this.#session.block);
@@ -97,6 +104,7 @@ export abstract class BlockClient extends EventEmitter {
   readonly release = (mustClose?: unknown): void => {
     const session = this.#session;
     this.#session = undefined;
+    this.isHeld = false;
     const { dirtyClients } = this.#owner.transaction;
     if (mustClose) dirtyClients.add(this);
     else if (session && !this.source.hearsOfRelease?.()) dirtyClients.delete(this);

@@ -5,7 +5,6 @@ import type { QueryConfig, QueryResult } from "pg";
 import { waitUntil } from "./deadline";
 import type { Call, Client, Dialect, Mode } from "./dialect";
 import { ignore, sqlState, UsageError } from "./errors";
-import type { Formatter } from "./mysql";
 import { Savepoints } from "./savepoints";
 import { outside, scopes } from "./scope";
 import { shared } from "./shared";
@@ -23,8 +22,8 @@ export interface Lease {
 /** A pool of node-postgres, mysql2 or Sequelize. */
 export interface Database {
   readonly dialect: Dialect;
-  /** A pool of mysql2 lends its settings and its escaping to the stand-ins for its connections. */
-  readonly formatter?: Formatter;
+  /** A connection of mysql2 that has logged in. It lends its settings and its escaping to the stand-ins. */
+  sample?: object;
   acquire(): Promise<Lease>;
   /** Whether one more caller would have to wait until another gives its connection back. */
   isFull(): boolean;

@@ -1,16 +1,18 @@
 import { type Database, databases, type Lease } from "./database";
-import { type Callback, type Formatter, type MysqlConnection, mysql } from "./mysql";
+import { mysql } from "./mysql";
+import type { Callback, MysqlConnection } from "./mysql-statement";
 import { overlay } from "./overlay";
 import { currentBlock } from "./scope";
 
 /** The part of a pool of mysql2 that is used here. The lists are private, and tell whether it is full. */
-export interface MysqlPool extends Formatter {
+export interface MysqlPool {
   config: { connectionConfig: object; connectionLimit: number };
   _allConnections: { length: number };
   _freeConnections: { length: number };
   getConnection(callback: (error: unknown, connection: MysqlConnection) => void): void;
   end(callback?: Callback): void;
   emit(...parameters: unknown[]): boolean;
+  once(event: string, listener: (connection: MysqlConnection) => void): void;
   listenerCount(event: string): number;
   promise(): object;
 }
@@ -19,7 +21,6 @@ export interface MysqlPool extends Formatter {
 export function wrapMysqlPool(pool: MysqlPool): MysqlPool {
   const database: Database = {
     dialect: mysql,
-    formatter: pool,
     limits: () => ({ waitMs: undefined }),
     acquire: () => lease(pool),
     hearsOfRelease: () => pool.listenerCount("release") > 0,
@@ -44,8 +45,12 @@ export function wrapMysqlPool(pool: MysqlPool): MysqlPool {
 
     getConnection(callback: Callback) {
       const block = currentBlock();
-      if (block) process.nextTick(callback, null, mysql.newClient(block, database));
-      else pool.getConnection(callback);
+      if (!block) return pool.getConnection(callback);
+      if (database.sample) return process.nextTick(callback, null, mysql.newClient(block, database));
+      lease(pool).then(({ release }) => {
+        release(false);
+        callback(null, mysql.newClient(block, database));
+      }, callback);
     },
 
     releaseConnection: (connection: MysqlConnection) => connection.release(),
@@ -55,6 +60,7 @@ export function wrapMysqlPool(pool: MysqlPool): MysqlPool {
       pool.end(callback);
     },
   });
+  pool.once("acquire", (sample) => Object.assign(database, { sample }));
   databases.set(wrapper, database);
   return wrapper;
 }

@@ -4,6 +4,9 @@ const SESSION_SETTING =
   /(^|;|\*\/)\s*(re)?set\s+(?!\s|local\b|transaction\b|constraints\b)|set_config[^;]{0,500}\bfalse\b/i;
 const LOCK =
   /\bfor\s+(update|share|no\s+key|key)\b|advisory_(xact_)?lock|\bshare\s+mode\b|\bget_lock\b|(^|;|\*\/)\s*lock\s/i;
+const TAKE_NAMED_LOCK = /\bget_lock\s*\(/i;
+const RELEASE_NAMED_LOCK = /\brelease_(lock|all_locks)\s*\(/i;
+const COUNT = /\b(found_rows|row_count)\s*\(/i;
 const LOCAL_SETTING = /\bset\s+local\b|\bset_config\b/i;
 const STRING_OR_COMMENT = /'[^']*'|--.*?$|\/\*.*?\*\//gms;
 const QUOTED = /'[^']*'|(\$\w*\$).*?\1|--.*?$|\/\*.*?\*\//gms;
@@ -14,9 +17,15 @@ export function setsForSession(text: string): boolean {
 }
 
 /** Libraries such as Sequelize write values into the text, and the words of those must not count. */
-export function takesLock(text: string): boolean {
-  return LOCK.test(text) && LOCK.test(text.replace(STRING_OR_COMMENT, " "));
+function has(words: RegExp): (text: string) => boolean {
+  return (text) => words.test(text) && words.test(text.replace(STRING_OR_COMMENT, " "));
 }
+
+export const takesLock = has(LOCK);
+export const takesNamedLock = has(TAKE_NAMED_LOCK);
+export const releasesNamedLock = has(RELEASE_NAMED_LOCK);
+/** Whether the text asks MySQL about the statement before it. */
+export const asksForCount = has(COUNT);
 
 /** Whether the text makes local settings and then uses them. Without Pactum, it is a transaction by itself. */
 export function isImplicitTransaction(text: string): boolean {

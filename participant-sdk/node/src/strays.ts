@@ -58,15 +58,8 @@ function watchMysql(prototype: Record<string, (...parameters: unknown[]) => unkn
   if (watchedDrivers.has(prototype)) return;
   watchedDrivers.add(prototype);
   const isPool = "getConnection" in prototype;
-  const { addCommand } = prototype;
   if (isPool) connectOutsideOfBlocks(prototype, "getConnection");
-  else {
-    // The first command of a connection is its login, which has no id yet.
-    prototype.addCommand = function (this: { threadId?: number }, command) {
-      if (!this.threadId && !openedIn.has(this)) openedIn.set(this, currentBlock());
-      return addCommand?.call(this, command);
-    };
-  }
+  else watchCommands(prototype);
 
   for (const [name, run] of Object.entries({ query: prototype.query, execute: prototype.execute })) {
     prototype[name] = function (this: { config: { database?: string }; destroy(): void }, ...parameters: unknown[]) {
@@ -76,14 +69,35 @@ function watchMysql(prototype: Record<string, (...parameters: unknown[]) => unkn
       const refusal = !isPool && !independentClients.has(this) && refusalOf(this.config.database, sql);
       if (!refusal) return run?.apply(this, parameters.map(keepScope));
       if (openedIn.get(this) === currentBlock()) this.destroy();
-      if (!onResult) throw refusal;
-
-      // A pool takes its connection back at this event.
-      const command = new EventEmitter();
-      process.nextTick(() => [onResult(refusal), command.emit("end")]);
-      return command;
+      return fail(refusal, onResult);
     };
   }
+}
+
+/** Everything that a connection of mysql2 sends is a command, also a statement that was prepared earlier. */
+function watchCommands(prototype: Record<string, (...parameters: unknown[]) => unknown>): void {
+  const { addCommand } = prototype;
+  prototype.addCommand = function (this: { threadId?: number; config: { database?: string } }, given) {
+    const block = currentBlock();
+    // The first command of a connection is its login, which has no id yet.
+    if (!this.threadId && !openedIn.has(this)) openedIn.set(this, block);
+    if (!block || !this.threadId) return addCommand?.call(this, given);
+
+    const command = Object(given);
+    const { statement, onResult } = command;
+    const refusal = statement && !independentClients.has(this) && refusalOf(this.config.database, statement.query);
+    if (refusal) return fail(refusal, onResult);
+    Object.assign(command, { onResult: keepScope(onResult), emit: keepScope(command.emit.bind(command)) });
+    return addCommand?.call(this, command);
+  };
+}
+
+/** Returns a command of mysql2 that fails. A pool takes its connection back at the event. */
+function fail(refusal: unknown, onResult: ((error: unknown) => void) | undefined): EventEmitter {
+  if (!onResult) throw refusal;
+  const command = new EventEmitter();
+  process.nextTick(() => [onResult(refusal), command.emit("end")]);
+  return command;
 }
 
 function refusalOf(database: string | undefined, text: unknown): unknown {

@@ -197,14 +197,104 @@ test("a callback stays in its block, also that of an independent pool", async ()
   }
 });
 
-test("a stream is refused, and a wrong parameter leaves the block usable", async () => {
-  const pool = newPool();
+test("a wrong parameter leaves the block usable", async () => {
   await transaction(async () => {
-    assert.throws(() => pool.query("SELECT 1").stream(), /streams/);
-    await assert.rejects(pool.promise().execute("SELECT ?", [undefined as never]), /undefined/);
-    await pool.promise().query("INSERT INTO notes (n) VALUES (1)");
+    await assert.rejects(stock.execute("SELECT ?", [undefined as never]), /undefined/);
+    await stock.query("INSERT INTO notes (n) VALUES (1)");
   });
   await expectRows([], [1]);
+});
+
+test("a stream shows the block's own rows, and its error", async () => {
+  const pool = newPool();
+  const db = require("knex")({ client: "mysql2", connectionPool: pool });
+  await transaction(async () => {
+    await db("notes").insert([{ n: 1 }, { n: 2 }]);
+    for await (const { n } of db("notes").stream()) await order(n);
+    await assert.rejects(pool.query("SELECT missing").stream().toArray(), /missing/);
+  });
+  await expectRows([1, 2], [1, 2]);
+});
+
+test("queued statements keep their order, and an error that nobody hears fails the block", async () => {
+  const pool = newPool();
+  const queue = (n: number, end: "commit" | "rollback") =>
+    new Promise((done) =>
+      pool.getConnection((_, connection) => {
+        connection.beginTransaction(ignore);
+        connection.query("INSERT INTO notes (n) VALUES (?)", [n]);
+        connection[end](() => done(connection.release()));
+      }),
+    );
+  await transaction(() => queue(1, "commit").then(() => queue(2, "rollback")));
+  await assert.rejects(transaction(() => order(3).then(() => queue(-1, "commit"))));
+  await expectRows([], [1]);
+});
+
+test("a statement that was prepared before the block is refused in it", async () => {
+  const connection = await newPool(false).promise().getConnection();
+  const insert = await connection.prepare("INSERT INTO notes (n) VALUES (?)");
+  await assert.rejects(
+    transaction(() => insert.execute([1]).catch(ignore)),
+    /aborted/,
+  );
+  await insert.execute([2]);
+  connection.release();
+  await expectRows([], [2]);
+});
+
+test("the events of an independent pool stay in their block", async () => {
+  const pool = independent(newPool(false));
+  const work = () => new Promise((done) => pool.query("SELECT 1").on("result", () => done(order(1)))).then(raise);
+  await assert.rejects(transaction(work), /raised/);
+});
+
+test("a named lock lasts until the block ends, and no longer", async () => {
+  const take = async (seconds: number) => numbers((await stock.query("SELECT GET_LOCK('item', ?) AS n", [seconds]))[0]);
+  await assert.rejects(
+    transaction(() => take(0).then(() => stock.query("DO RELEASE_LOCK('item')"))),
+    /lock ends with the block/,
+  );
+  const other = newPool().promise();
+  await transaction(async () => {
+    assert.deepEqual(numbers((await other.query("SELECT GET_LOCK('item', 20) AS n"))[0]), [1]);
+  });
+  assert.deepEqual(await transaction(() => take(20)), [1]);
+});
+
+test("a setting that a failed block could not undo does not reach the next user", async () => {
+  const pool = newPool(true, { connectionLimit: 1 }).promise();
+  const work = async () => {
+    const connection = await pool.getConnection();
+    await connection.query("SET foreign_key_checks = 0");
+    await newPool(false).promise().query("DO 0").catch(ignore);
+    await connection.query("SET foreign_key_checks = 1").finally(() => connection.release());
+  };
+  await assert.rejects(transaction(work), /aborted/);
+  assert.deepEqual(numbers((await pool.query("SELECT @@foreign_key_checks AS n"))[0]), [1]);
+});
+
+test("a helper's isolation level is compared with the server's default", async () => {
+  const db = require("knex")({ client: "mysql2", connectionPool: newPool() });
+  const helper = (isolationLevel: string) => () =>
+    db.transaction((trx: Untyped) => trx("notes").insert({ n: isolationLevel.length }), { isolationLevel });
+  await transaction(helper("repeatable read"));
+  await assert.rejects(transaction(helper("read committed")), /give the outermost block "read committed"/);
+  await transaction(helper("read committed"), { isolation: "read committed" });
+  await expectRows([], [14, 15]);
+});
+
+test("each connection has its own LAST_INSERT_ID, and escapes as a real one", async () => {
+  const insert = async (n: number) => {
+    const connection = await stock.getConnection();
+    await connection.query(connection.format("INSERT INTO notes (n) VALUES (?)", [n]));
+    const [rows] = await connection.query("SELECT n FROM notes WHERE id = LAST_INSERT_ID()");
+    assert.equal(connection.escape("it's"), stock.escape("it's"));
+    connection.release();
+    return numbers(rows);
+  };
+  assert.deepEqual(await transaction(() => Promise.all([insert(1), insert(2)])), [[1], [2]]);
+  await expectRows([], [1, 2]);
 });
 
 for (const [place, port] of Object.entries({ "a gateway": "MYSQL_PORT_stock", "the server": "SERVER_PORT" })) {
