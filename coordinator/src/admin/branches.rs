@@ -17,7 +17,7 @@ use pactum_proto::v1;
 
 use super::Admin;
 use crate::decision_log::causes::chain;
-use crate::decision_log::heartbeats;
+use crate::decision_log::{DecisionLogError, heartbeats};
 use crate::error::ServiceError;
 use crate::examine::Silent;
 use crate::shard::{Inspect, Selection};
@@ -85,7 +85,14 @@ impl Admin {
             let findings = answer.into_iter().flat_map(|found| found.findings);
             prepared.extend(findings.filter_map(|found| Prepared::new(&resource, found)));
         }
-        let facts = self.facts(&prepared).await?;
+        let mut facts = self.facts(&prepared).await?;
+        for _ in 1..ATTEMPTS {
+            if facts.silence.is_none() && !facts.owners.values().any(|it| matches!(it, Owner::Unknown { .. }))
+            {
+                break;
+            }
+            facts = self.facts(&prepared).await?;
+        }
         Ok(prepared.into_iter().map(|prepared| facts.show(prepared)).collect())
     }
 
@@ -117,20 +124,26 @@ impl Admin {
         let undecided: Vec<TransactionId> =
             others.iter().filter(without_record).copied().chain(held).collect();
         known.surviving = self.surviving(&undecided).await;
-        known.lacking = self.doubt_lost_heartbeats(undecided).await;
+        match self.doubt_lost_heartbeats(undecided).await {
+            Ok(lacking) => known.lacking = lacking,
+            Err(error) => known.silence = Some(chain(&error)),
+        }
         known.owners = self.owners(owners).await;
         Ok(known)
     }
 
     /// Returns those whose heartbeat the log has lost, and puts it in doubt then. Recovery does that too, but only once their owner's
     /// lease has run out. It also makes up for a failure here.
-    async fn doubt_lost_heartbeats(&self, mut ids: Vec<TransactionId>) -> BTreeSet<TransactionId> {
+    async fn doubt_lost_heartbeats(
+        &self,
+        mut ids: Vec<TransactionId>,
+    ) -> Result<BTreeSet<TransactionId>, DecisionLogError> {
         ids.retain(|id| Some(id.incarnation) != self.lifecycle.own());
-        let lacking = heartbeats::lacking(&*self.log, ids).await.unwrap_or_default();
+        let lacking = heartbeats::lacking(&*self.log, ids).await?;
         if !lacking.is_empty() {
             self.log.doubt_lost_heartbeats(&Vec::from_iter(lacking.clone())).await.ok();
         }
-        lacking
+        Ok(lacking)
     }
 
     /// The state of these owners. Our own list of living coordinators can be as old as a heartbeat, so an owner that is
@@ -157,7 +170,7 @@ impl Admin {
                     standing.insert(owner, stands);
                 }
             }
-            Err::<_, crate::decision_log::DecisionLogError>(error) => {
+            Err::<_, DecisionLogError>(error) => {
                 let why = chain(&error);
                 standing.extend(unseen.into_iter().map(|owner| (owner, Owner::Unknown { why: why.clone() })));
             }
@@ -179,6 +192,10 @@ pub(super) fn without_verdicts(answers: &[Answer]) -> Vec<v1::PreparedBranch> {
     });
     branches.collect()
 }
+
+/// How often the log is asked. Whoever finds an earlier copy of it closes its connections, and so fails the questions that would
+/// show the copy.
+const ATTEMPTS: usize = 3;
 
 /// What is known of transactions.
 #[derive(Debug, Default)]

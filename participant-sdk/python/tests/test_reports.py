@@ -247,10 +247,11 @@ def test_a_failed_statement_and_a_refusal_are_reported_for_their_database(
     shop = Shop(coordinator, orders, stock, False)
 
     with shop.pactum:
-        for sqlstate in "SO001", "53100":
+        for sqlstate, name in ("SO001", "DatabaseError"), ("53100", "DiskFull"):
             with pytest.raises(psycopg.Error), pactum.transaction(), shop.stock.begin() as shelf, shop.orders.begin():
                 shelf.execute(f"do $$begin raise sqlstate '{sqlstate}'; end$$".encode())
-            assert failure(scripted) == ("stock", FAILURE_KIND_APPLICATION, f"{sqlstate} (SQLSTATE {sqlstate})")
+            text = f"a statement has failed with {name} (SQLSTATE {sqlstate})"
+            assert failure(scripted) == ("stock", FAILURE_KIND_APPLICATION, text)
 
         with psycopg.connect(stock.url) as holder:
             holder.execute("select pg_advisory_xact_lock(1)")

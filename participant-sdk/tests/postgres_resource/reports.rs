@@ -162,7 +162,7 @@ async fn old_messages_are_critical_only_once_their_relay_has_been_away_for_long(
         bank.run(sql).await;
         let [problem] = &attached.problems().await[..] else { panic!("not one problem after {sql}") };
         assert_eq!((problem.kind, problem.concern()), (v1::ReportKind::Messages.into(), concern), "{sql}");
-        assert!(problem.text.contains(words), "{problem:?}");
+        assert!(problem.text.contains(words) && !problem.text.contains("too large"), "{problem:?}");
     };
 
     let publish = "SELECT pactum_participant.publish('mail', 'sold', 'lamp'); \
@@ -180,6 +180,6 @@ async fn old_messages_are_critical_only_once_their_relay_has_been_away_for_long(
     let killed = "UPDATE pactum_participant.lease SET until = now() - interval '1 min'";
     expect(killed, Concern::Critical, "no relay runs").await;
     let rejected = "UPDATE pactum_participant.outbox SET retry_at = 'infinity', error = 'too large'";
-    expect(rejected, Concern::Warning, "1 rejected: too large").await;
+    expect(rejected, Concern::Warning, "1 rejected").await;
     expect(publish, Concern::Critical, "no relay runs").await;
 }

@@ -93,7 +93,7 @@ impl<D: Dialect> Session<D> {
     fn instead_of_refusal(&self) -> Option<Report> {
         let outage =
             self.served.database.resource().outage().now_or_never().filter(|_| D::REFUSES_THROUGH_SERVER)?;
-        Some(refusals::down(&outage.to_string()))
+        Some(refusals::down(&outage))
     }
 
     pub(super) async fn open_root(&mut self, options: Root) -> Result<(), Failed> {

@@ -152,8 +152,10 @@ async fn from_elsewhere(port: u16) -> u16 {
 #[tokio::test]
 async fn logins_that_break_off_do_not_get_the_gateways_host_blocked() {
     for kind in MysqlKind::under_test() {
-        // The server counts only with names of hosts.
-        let server = mysql::own(kind, &[("skip_name_resolve", "OFF"), ("max_connect_errors", "5")]);
+        // The server counts only with names of hosts. On a busy machine, it must not end the logins that wait for their turn.
+        let settings =
+            [("skip_name_resolve", "OFF"), ("max_connect_errors", "5"), ("connect_timeout", "600")];
+        let server = mysql::own(kind, &settings);
         let (direct, elsewhere) =
             (server.port().to_string(), from_elsewhere(server.port()).await.to_string());
         let change = |url: &str| url.replace(&format!(":{direct}/"), &format!(":{elsewhere}/"));
@@ -167,7 +169,7 @@ async fn logins_that_break_off_do_not_get_the_gateways_host_blocked() {
                 // The server asks for another kind of proof.
                 _ => raw.respond(&stand.name, b"no proof", "mysql_clear_password").await,
             }
-            if step % 3 != 0 {
+            if !step.is_multiple_of(3) {
                 raw.next().await;
             }
         };
