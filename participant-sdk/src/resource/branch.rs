@@ -228,6 +228,12 @@ impl<D: Database> Branch<D> {
         (self.local(), watch)
     }
 
+    /// See [`Local::note_statement`].
+    #[cfg(feature = "executor")]
+    pub(super) fn note_statement(&mut self, text: &str) {
+        self.local().note_statement(text);
+    }
+
     /// The same for a driver that runs statements through a shared reference.
     #[cfg(any(feature = "sea-orm", feature = "tokio-postgres"))]
     pub(super) fn for_shared_statement(&self) -> (&D::Connection, Watch) {

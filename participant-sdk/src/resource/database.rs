@@ -213,6 +213,10 @@ pub(super) trait Local: Send + 'static {
     /// The connection, for the service.
     fn connection(&mut self) -> &mut Self::Connection;
 
+    /// Hears the text of a statement that it is about to run.
+    #[cfg(feature = "executor")]
+    fn note_statement(&mut self, _text: &str) {}
+
     /// The connection, for a statement that [`Database::refusal`] has seen.
     fn connection_for_seen(&mut self) -> &mut Self::Connection {
         self.connection()

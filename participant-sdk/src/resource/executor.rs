@@ -24,8 +24,9 @@ macro_rules! branch_executor {
                 where
                     'c: 'e,
                 {
-                    let (raw, watch) = self.for_statement();
                     let query = Owned::new(query);
+                    self.0.note_statement(query.sql.as_str());
+                    let (raw, watch) = self.for_statement();
                     Box::pin(watch.of_text(|| query.sql.as_str()).stream(raw.fetch_many(query), false))
                 }
 
@@ -36,8 +37,9 @@ macro_rules! branch_executor {
                 where
                     'c: 'e,
                 {
-                    let (raw, watch) = self.for_statement();
                     let query = Owned::new(query);
+                    self.0.note_statement(query.sql.as_str());
+                    let (raw, watch) = self.for_statement();
                     Box::pin(watch.of_text(|| query.sql.as_str()).run(raw.fetch_optional(query)))
                 }
 

@@ -41,6 +41,7 @@ mod guards;
 mod holders;
 mod hooks;
 mod lent;
+mod locks;
 mod lost_commits;
 mod marker;
 mod names;
@@ -59,14 +60,16 @@ use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use pactum_core::id::{Gid, NameError, ResourceName};
+use pactum_core::id::{Gid, NameError, PreparedName, ResourceName};
 use sqlx::{MySqlConnection, MySqlPool};
 use tokio::sync::Semaphore;
 
 pub use self::branch::{BranchConnection, MysqlBranch};
 use self::holders::Telling;
 #[doc(hidden)]
-pub use self::lent::{Answer, ClientSession, XaSession};
+pub use self::lent::{Answer, ClientSession, Work, XaSession};
+#[doc(hidden)]
+pub use self::locks::takes_shared_lock;
 use self::marker::Anchor;
 use self::prepare::HeldBranches;
 #[doc(hidden)]
@@ -196,6 +199,18 @@ impl MysqlResource {
     /// The list is not available. Says why.
     pub async fn prepared_branches(&self) -> Result<Vec<BranchFinding>, HookError> {
         examine::every(&self.inner).await
+    }
+
+    /// Only their names, which is quick. For `pactum backup`; no part of the SDK's interface.
+    #[doc(hidden)]
+    pub async fn prepared_names(&self) -> Result<Vec<PreparedName>, HookError> {
+        super::backlog::Listing::prepared(&*self.inner).await
+    }
+
+    /// Whether a committed branch is missing here. For `pactum backup`, too.
+    #[doc(hidden)]
+    pub async fn lacks_marker(&self, name: &PreparedName) -> Result<bool, HookError> {
+        lost_commits::lacks_marker(&self.inner, name).await
     }
 
     /// Creates the marker tables in the pool's database, if they are missing. The first start of a participant does the

@@ -28,6 +28,29 @@ async fn the_rest_of_a_branch_commits_after_a_failed_statement_that_was_handled(
     }
 }
 
+/// [M11]
+#[tokio::test]
+async fn a_shared_lock_outlasts_the_prepare_or_its_branch_votes_no() {
+    for (kind, bank) in Bank::of_each_kind().await {
+        bank.run("INSERT INTO ledger (entry) VALUES (1)").await;
+        let (branch, mut work) = bank.work().await;
+        sqlx::query("SELECT entry FROM ledger WHERE entry = 1 LOCK IN SHARE MODE")
+            .execute(&mut *work)
+            .await
+            .unwrap();
+        work.enlist().await.unwrap();
+
+        let vote = bank.resource.prepare(&branch, None).await;
+        if kind == MysqlKind::MariaDb {
+            assert!(vote.unwrap_err().to_string().contains("use FOR UPDATE"));
+        } else {
+            let mut rival = MySqlConnection::connect(&bank.url).await.unwrap();
+            rival.try_run("SELECT entry FROM ledger WHERE entry = 1 FOR UPDATE NOWAIT").await.unwrap_err();
+            bank.resource.abort(&branch, Some(&yes(vote))).await.unwrap();
+        }
+    }
+}
+
 /// [C6] The marker would be committed alone, and falsely prove a commit.
 #[tokio::test]
 async fn a_branch_that_its_user_ended_votes_no_and_has_no_marker() {

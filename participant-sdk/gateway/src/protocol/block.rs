@@ -59,6 +59,8 @@ pub struct Block {
     pub(crate) doom: Option<Report>,
     /// Whether it still has the work and the locks of that transaction.
     pub(crate) must_be_cleared: bool,
+    /// At MySQL and MariaDB: whether the branch has asked for a shared lock.
+    pub(crate) has_shared_lock: bool,
 }
 
 impl Block {

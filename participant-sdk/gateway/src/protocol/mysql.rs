@@ -9,6 +9,7 @@
 mod answer;
 pub mod handshake;
 pub(crate) mod packet;
+mod shared_locks;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use bytes::BytesMut;
 use self::answer::{Answer, Part};
 use self::handshake::{Response, is_password};
 use self::packet::{Command, HEAD, Head, Packets, ServerError, put};
+use self::shared_locks::SharedLocks;
 use super::block::{Block, End};
 use super::common::{BUFFER_MAX, Buffers, CALL_MAX, LOOK_MAX, Protocol, too_long};
 use super::savepoints::Name;
@@ -92,6 +94,7 @@ pub struct Proxy {
     /// The answers that the server owes, oldest first.
     due: VecDeque<(Answer, Owner)>,
     block: Block,
+    shared_locks: SharedLocks,
     /// The flags of the server's last answer.
     status: u16,
     /// The sequence number that the client expects next, while it waits for an answer.
@@ -198,6 +201,9 @@ impl Proxy {
     fn take_of_server(&mut self, head: Head, start: &[u8]) -> Option<Event> {
         let (answer, owner) = self.due.front_mut()?;
         let is_login = *answer == Answer::Login;
+        if *answer == Answer::Prepared {
+            self.shared_locks.note_prepared(start);
+        }
         let (part, is_last) = answer.take(start, head.length, &mut self.status);
         self.down.rest.is_hidden = !owner.is_client();
         if let Some(reply) = self.reply.as_mut().filter(|_| *owner == Owner::Gateway) {
@@ -352,6 +358,8 @@ impl Proxy {
         if command == Command::CHANGE_USER {
             self.has_password = handshake::changes_user_with_password(body);
         }
+        self.block.has_shared_lock |=
+            self.shared_locks.note_command(command, body, self.block.role.is_some());
         self.has_quit |= command == Command::QUIT;
         self.due.extend(answer.map(|answer| (answer, owner)));
     }

@@ -9,7 +9,7 @@ use std::ops::ControlFlow::{Break, Continue};
 use futures::future::OptionFuture;
 use pactum::resource::MysqlResource;
 use pactum::resource::lent::{Enlistment, JoinError};
-use pactum::resource::mysql::{ClientSession as _, XaSession};
+use pactum::resource::mysql::{ClientSession as _, Work, XaSession};
 use pactum::{AbortKind, AbortReason, Context};
 use pactum_timers::gateway::CLEAR_WITHIN;
 use tokio::time::timeout;
@@ -97,6 +97,7 @@ impl Session<AtMysql> {
         *self.link.proxy.server_failure() = None;
         let block = self.link.proxy.block();
         let flaw = block.flaw().map(str::to_owned).or(block.behind.clone());
+        let has_shared_lock = block.has_shared_lock;
         let (Some(open), Some(xa)) = (self.open.take(), self.dialect.xa.take()) else {
             return Err(Failed::Fatal(refusals::aborted_for("it is not open", false)));
         };
@@ -111,7 +112,8 @@ impl Session<AtMysql> {
             return Err(error.into());
         }
         let is_aborted = branch.aborted();
-        if let Err(reason) = xa.prepare(branch, &mut self.link).await {
+        let is_sole = root.is_some() && context.enlisted().iter().all(|it| it.id == branch.enlisted().id);
+        if let Err(reason) = xa.prepare(branch, Work { is_sole, has_shared_lock }, &mut self.link).await {
             return Err(self.not_prepared(&context, root, &reason, is_aborted).await.into());
         }
 

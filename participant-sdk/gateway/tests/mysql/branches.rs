@@ -145,8 +145,32 @@ async fn set_transaction_holds_for_one_branch_and_a_reader_is_not_prepared() {
         stock.call(&enter).await;
         stock.fails("INSERT INTO items VALUES (3)", &["1792"]).await;
         assert_eq!(commit(&mut orders, &stock.prepare().await).await, COMMITTED);
-        assert_eq!(stand.direct.value::<i64>("SELECT COUNT(*) FROM pactum_marker").await, 2);
+        assert_eq!(stand.direct.value::<i64>("SELECT COUNT(*) FROM pactum_marker").await, 0);
         stock.commit_item(4).await;
+    })
+    .await;
+}
+
+/// [M11]
+#[tokio::test]
+async fn mariadb_refuses_the_shared_lock_of_a_statement_that_was_prepared_before_the_branch() {
+    on_each(async |stand| {
+        let (mut stock, share) =
+            (stand.stock().await, "SELECT id FROM items WHERE id = ? LOCK IN SHARE MODE");
+        sqlx::query(share).bind(1).execute(&mut stock.0).await.unwrap();
+        stock.commit_item(1).await;
+
+        stock.call("enter('')").await;
+        sqlx::query(share).bind(1).execute(&mut stock.0).await.unwrap();
+        stock.insert(2).await;
+        stock.call("finish('')").await;
+        if stand.kind == MysqlKind::MariaDb {
+            stock.fails("SELECT pactum.commit()", &["use FOR UPDATE"]).await;
+        } else {
+            stock.call("commit()").await;
+        }
+        stock.commit_item(3).await;
+        assert_eq!(stand.items().await[1].contains(&2), stand.kind == MysqlKind::MySql);
     })
     .await;
 }

@@ -126,6 +126,7 @@ impl<D: Database> Lent<D::Sqlx> for Branch<D> {
         text: &'a str,
         reading: &'a pactum_guards::lexer::Reading,
     ) -> BoxFuture<'a, Result<Option<&'static str>, sqlx::Error>> {
+        self.local().note_statement(text);
         D::refusal(Lent::connection(self), text, reading)
     }
 

@@ -155,6 +155,8 @@ pub(super) struct LocalTransaction {
     writes_at_begin: Option<u64>,
     /// Whether a part has had a lock timeout in its options. Each later part must then set its own.
     has_lock_timeout: bool,
+    /// Whether it has asked for a lock that its PREPARE would release.
+    pub(super) has_fleeting_lock: bool,
 }
 
 impl LocalTransaction {
@@ -275,6 +277,12 @@ impl Local for LocalTransaction {
         Ok(())
     }
 
+    #[cfg(feature = "executor")]
+    fn note_statement(&mut self, text: &str) {
+        self.has_fleeting_lock |=
+            self.server.kind == Kind::MariaDb && super::takes_shared_lock(text.as_bytes());
+    }
+
     fn connection(&mut self) -> &mut MySqlConnection {
         self.session.connection()
     }
@@ -329,6 +337,7 @@ async fn begin_on(
         writes_before: None,
         writes_at_begin: None,
         has_lock_timeout: options.has_lock_timeout(),
+        has_fleeting_lock: false,
         user: None,
     };
     if options.read_only && options.may_write_later {

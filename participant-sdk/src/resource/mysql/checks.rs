@@ -29,6 +29,12 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version'
 const UNSAFE_TABLES: &str = "SELECT table_name FROM information_schema.tables \
      WHERE table_schema = DATABASE() AND table_type = 'BASE TABLE' AND engine <> 'InnoDB' ORDER BY table_name LIMIT 6";
 
+const RESTORE_MARK: &str = concat!(
+    "SELECT 1 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '",
+    pactum_guards::restore_mark!(),
+    "'"
+);
+
 /// The lock keeps trial commits from piling up if they hang, and ends with the session.
 const LOCK_TRIAL: &str = "SELECT 1 FROM DUAL WHERE GET_LOCK('pactum-probe', 0)";
 
@@ -150,6 +156,13 @@ async fn ask(
         Ok(found) => found,
         Err(why) => return refuse(why),
     };
+    if !send(session, Sql::default().text(RESTORE_MARK)).await?.is_empty() {
+        return refuse(String::from(concat!(
+            "the restore of this database is unfinished (it has the table ",
+            pactum_guards::restore_mark!(),
+            "): run `pactum backup settle`, or restore into new databases"
+        )));
+    }
     // What is prepared already must be finished. No new branch can be prepared meanwhile.
     if logs_statements(&variables) && prepared(session, server).await?.is_empty() {
         return refuse(String::from(NOT_ROW));

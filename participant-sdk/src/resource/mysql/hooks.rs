@@ -14,7 +14,7 @@ use super::begin::LocalTransaction;
 use super::sql::LOCKED;
 use super::sql::abort_reason;
 use super::state::{Finished, Inner};
-use super::{checks, examine, lost_commits, marker, prepare, waits};
+use super::{checks, examine, locks, lost_commits, marker, prepare, waits};
 use crate::access::registry::Registry;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
@@ -142,7 +142,15 @@ impl Resource for Inner {
         branch: &BranchContext,
         operation: Option<&Operation>,
     ) -> Result<Prepared, AbortReason> {
+        let opened = self.early.opened(&branch.name);
         if let Some(vote) = self.early.ask(branch, &self.name).await {
+            if let (Ok(Prepared::Yes(evidence)), Some(opened)) = (&vote, opened)
+                && let Err(reason) = Box::pin(locks::check_no_restart(self, opened.elapsed())).await
+            {
+                // If this fails, a scan finds the branch.
+                Box::pin(ending::abort(self, branch, Some(evidence))).await.ok();
+                return Err(reason);
+            }
             return vote;
         }
         match ready(self, branch, operation).await? {

@@ -26,11 +26,11 @@ use sqlx::MySqlPool;
 use super::begin::{limit, restore_limits, save_limits};
 use super::marker::{self, Anchor, evidence};
 use super::names::{Xid, session_of, take_name};
-use super::server::Server;
+use super::server::{Kind, Server};
 use super::sql::{IN_TRANSACTION, Sql, TABLE_DENIED, abort_reason, is_lost, number, prepare_and_detach};
 use super::state::Inner;
-use super::write_counts::WRITES;
-use super::{MysqlResource, guards, prepare, waits};
+use super::write_counts::{WRITE_COUNTERS, WRITES};
+use super::{MysqlResource, guards, locks, prepare, waits};
 use crate::context::Context;
 use crate::resource::backlog::Listing as _;
 use crate::resource::ending;
@@ -64,6 +64,15 @@ pub struct Answer {
     pub rows: Vec<Vec<String>>,
     /// Whether the session's transaction is READ ONLY.
     pub is_read_only: bool,
+}
+
+/// What the lender knows of a branch's finished work.
+#[derive(Clone, Copy, Debug)]
+pub struct Work {
+    /// Whether its transaction has no other branch.
+    pub is_sole: bool,
+    /// Whether one of its statements [takes a shared lock](super::takes_shared_lock).
+    pub has_shared_lock: bool,
 }
 
 impl Lender for Inner {
@@ -139,14 +148,20 @@ pub struct XaSession {
     xid: Xid,
     /// The server's number of the session. Some versions of MariaDB say 0 for `CONNECTION_ID()` after its first branch.
     id: u64,
+    /// Whether it is READ ONLY, or has turned out to need no PREPARE.
     is_read_only: bool,
     /// The sum of [`WRITES`] at the begin, if it was wanted then.
     writes_at_begin: Option<u64>,
 }
 
 async fn writes(session: &mut dyn ClientSession) -> Option<u64> {
-    let answer = bounded(session.send(WRITES)).await.ok()?;
-    answer.rows.iter().map(|row| row.get(1)?.parse::<u64>().ok()).sum()
+    sum_of_writes(&bounded(session.send(WRITES)).await.ok()?.rows)
+}
+
+/// `None` if the rows cannot be read, as in the character set UTF-16, or under a `sql_select_limit` of 0.
+fn sum_of_writes(rows: &[Vec<String>]) -> Option<u64> {
+    let counts: Option<Vec<u64>> = rows.iter().map(|row| row.get(1)?.parse().ok()).collect();
+    counts.filter(|counts| counts.len() == WRITE_COUNTERS).map(|counts| counts.iter().sum())
 }
 
 impl XaSession {
@@ -156,6 +171,9 @@ impl XaSession {
         let sql = Sql::default().text("XA START ").splice(&self.xid).text("; SAVEPOINT pactum_guard; SET ");
         let sql = take_name(save_limits(sql, kind).text(", @pactum_named = "), &self.name);
         let sql = limit(sql.text("; SET SESSION "), kind, BeginOptions::new(), left);
+        // A root may stay the only branch, and then needs no PREPARE unless it writes.
+        let is_counted = context.is_own() || self.inner.write_counts.are_wanted();
+        let sql = if is_counted { sql.text("; ").text(WRITES) } else { sql };
         let sql = session_of(sql.text("; SELECT CAST("), &SessionName::new(&self.name));
         let sql = self.sole_lock(sql.text(" AS BINARY), CAST(GET_LOCK(")).text(", 0) AS BINARY) LIMIT 1");
 
@@ -173,9 +191,7 @@ impl XaSession {
             return Err(not_begun(String::from("its answer cannot be read")));
         };
         (self.id, self.is_read_only) = (id, answer.is_read_only);
-        if !self.is_read_only && self.inner.write_counts.are_wanted() {
-            self.writes_at_begin = writes(session).await;
-        }
+        self.writes_at_begin = answer.rows.split_last().and_then(|(_, counts)| sum_of_writes(counts));
 
         let may_be_several = self.name.id.gid.has_separate_branches();
         if may_be_several || is_sole && (context.is_own() || !self.has_prepared_sibling().await?) {
@@ -212,17 +228,28 @@ impl XaSession {
         Box::pin(waits::stop_waiting(&self.inner, &self.name))
     }
 
-    /// Prepares the finished work, or commits a branch that is READ ONLY. Do not drop the future: an abort would not wait for
+    /// Prepares the finished work, or commits a branch that needs no PREPARE. Do not drop the future: an abort would not wait for
     /// the PREPARE then, and the branch would keep its locks until the next scan.
     ///
     /// # Errors
     /// The branch votes no. It is rolled back, or its session was abandoned.
     pub fn prepare(
-        self,
+        mut self,
         mut enlistment: Enlistment,
+        work: Work,
         session: &mut dyn ClientSession,
     ) -> BoxFuture<'_, Result<(), AbortReason>> {
         Box::pin(async move {
+            let counts = self.count_writes(work, session).await;
+            // A branch with others must keep its locks until they have committed.
+            self.is_read_only |= work.is_sole && counts.is_some_and(|(before, after)| before == after);
+            if work.has_shared_lock && self.server.kind == Kind::MariaDb && !self.is_read_only {
+                enlistment.note_failure(&locks::shared_lock_refusal());
+                enlistment.fail(locks::shared_lock_refusal()).await;
+                self.roll_back(session).await;
+                return Err(locks::shared_lock_refusal());
+            }
+
             let vote = match enlistment.begin_vote().await {
                 Ok(vote) => vote,
                 Err(reason) => {
@@ -230,7 +257,7 @@ impl XaSession {
                     return Err(reason);
                 }
             };
-            let voted = bounded(self.vote(session)).await;
+            let voted = bounded(self.vote(session, counts)).await;
             match &voted {
                 Ok(_) => self.inner.cancelling.over().await,
                 Err(error) if !self.roll_back(session).await && self.may_be_prepared(error).await => {
@@ -253,7 +280,17 @@ impl XaSession {
         !self.is_read_only && (is_lost(error) || !matches!(self.inner.listed(&self.name).await, Ok(None)))
     }
 
-    async fn vote(&self, session: &mut dyn ClientSession) -> Result<Prepared, sqlx::Error> {
+    /// The sums of [`WRITES`] around the work, if they matter.
+    async fn count_writes(&self, work: Work, session: &mut dyn ClientSession) -> Option<(u64, u64)> {
+        let matters = !self.is_read_only && (work.is_sole || self.inner.write_counts.are_wanted());
+        Some((self.writes_at_begin.filter(|_| matters)?, writes(session).await?))
+    }
+
+    async fn vote(
+        &self,
+        session: &mut dyn ClientSession,
+        counts: Option<(u64, u64)>,
+    ) -> Result<Prepared, sqlx::Error> {
         let (server, xid) = (&*self.server, &self.xid);
         let sql = Sql::default().text("RELEASE SAVEPOINT pactum_guard; ");
         if self.is_read_only {
@@ -261,10 +298,6 @@ impl XaSession {
             return session.send(self.restore(sql).as_str()).await.map(|_| Prepared::ReadOnly);
         }
 
-        let counts = match self.writes_at_begin {
-            Some(before) => Some(before).zip(writes(session).await),
-            None => None,
-        };
         let execution = prepare::new_execution();
         let sql = marker::anchor(guards::before_prepare(sql).text("SELECT CAST("), server)
             .text(" AS BINARY) LIMIT 1; ");

@@ -49,6 +49,13 @@ async fn find(inner: &Inner) -> Result<(), HookError> {
     Ok(())
 }
 
+/// Whether a branch that was prepared has no marker, although none of its age was deleted.
+pub(super) async fn lacks_marker(inner: &Inner, name: &PreparedName) -> Result<bool, HookError> {
+    let (server, mut control) = (inner.server().await?, inner.control().await?);
+    let missing = bounded(without_marker(control.session(), &server, vec![name.clone()])).await;
+    Ok(!control.conclude(missing, "looking for a marker")?.is_empty())
+}
+
 async fn without_marker(
     session: &mut MySqlConnection,
     server: &Server,

@@ -20,12 +20,12 @@ use sqlx::MySql;
 
 use super::begin::let_go;
 use super::begin::{restore, settings_kept};
-use super::guards;
 use super::marker::{self, Anchor, evidence};
 use super::names::Xid;
 use super::server::Kind;
 use super::sql::{Sql, abort_reason, is_lost, is_on, send};
 use super::state::{Inner, Open};
+use super::{guards, locks};
 use crate::resource::ages::Age;
 use crate::resource::database::Local as _;
 use crate::resource::ending::{self, Verb};
@@ -155,6 +155,10 @@ pub(super) async fn prepare(
             None => local.roll_back().await,
         }
         return Ok(Prepared::ReadOnly);
+    }
+    if local.has_fleeting_lock {
+        local.roll_back().await;
+        return Err(locks::shared_lock_refusal());
     }
     let (name, server) = (&branch.name, Arc::clone(&local.server));
     let (execution, counts) = (new_execution(), local.write_counts().await);

@@ -11,6 +11,8 @@ use pactum_core::vote::Evidence;
 pub(super) const WRITES: &str = "SHOW SESSION STATUS WHERE Variable_name IN ('Com_insert', 'Com_insert_select', 'Com_replace', \
      'Com_replace_select', 'Com_update', 'Com_update_multi', 'Com_delete', 'Com_delete_multi', 'Com_load')";
 
+pub(super) const WRITE_COUNTERS: usize = 9;
+
 /// Whether a resource's branches count their writes now.
 #[derive(Debug, Default)]
 pub(super) struct WriteCounts(AtomicBool);
