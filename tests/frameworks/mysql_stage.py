@@ -111,8 +111,8 @@ class Follower(Proxy):
 class MysqlStage(Stage):
     balancer_class = Balancer
 
-    def __init__(self, on_disk, kind, databases):
-        self.mysql = Mysql(kind, *databases, on_disk=on_disk, with_tls=True, **SETTINGS[kind])
+    def __init__(self, on_disk, kind, databases, **settings):
+        self.mysql = Mysql(kind, *databases, on_disk=on_disk, with_tls=True, **SETTINGS[kind], **settings)
         self.in_mysql = databases
         #: For each port of PostgreSQL's protocol, the ports at which MySQL's databases are reached in the same way.
         self.mysql_ports_at = {}
@@ -124,12 +124,24 @@ class MysqlStage(Stage):
             direct.close()
 
         super().__init__(on_disk)
-        self.direct |= {name: Connection(self.mysql.port, name) for name in databases}
-        for name in databases:
-            self.direct[name].execute("SET sql_mode = CONCAT(@@sql_mode, ',NO_AUTO_VALUE_ON_ZERO')")
+        self.connect_directly()
         self.balancer.followers = {name: Follower(self, name) for name in databases}
         self.mysql_ports_at[self.balancer.port] = {name: it.port for name, it in self.balancer.followers.items()}
         self.mysql_ports_at[self.server.port] = dict.fromkeys(databases, self.mysql.port)
+
+    def connect_directly(self):
+        for name in self.in_mysql:
+            self.direct[name] = Connection(self.mysql.port, name)
+            self.direct[name].execute("SET sql_mode = CONCAT(@@sql_mode, ',NO_AUTO_VALUE_ON_ZERO')")
+
+    def restart_mysql(self):
+        self.mysql.stop()
+        self.mysql.start()
+        self.connect_directly()
+        for name in self.in_mysql:
+            self.direct[name].execute("INSERT INTO conflicts VALUES (0)")
+        for gateway in self.gateways.values():
+            gateway.wait_ready()
 
     def new_proxy(self, database):
         def watch(_name, piece):

@@ -127,9 +127,25 @@ def test_the_binary_log_has_the_rows_of_an_aborted_branch(stage, gateway):
     assert events.index("stock.notes") < events.index("XA PREPARE") < events.index("XA ROLLBACK")
 
 
-def test_backups_and_the_outbox_need_postgresql(stage):
+def test_a_restart_of_the_server_aborts_a_transaction_whose_branch_has_not_voted(stage, gateway):
+    """The restart frees the row that the branch has only locked."""
+    with closing(stage.connect("orders")) as root, closing(stage.connect("stock")) as stock:
+        context = value(root, "SELECT pactum.begin(300)")
+        root.execute("INSERT INTO notes (n) VALUES (1)")
+        branch = value(stock, "SELECT pactum.join(%s)", context)
+        stock.execute("SELECT n FROM locks FOR UPDATE")
+        stock.commit()
+        root.execute("SELECT pactum.include(%s)", [branch])
+
+        stage.restart_mysql()
+        stage.direct["stock"].execute("UPDATE locks SET n = 7")
+        with pytest.raises(psycopg.Error, match="restarted"):
+            root.commit()
+
+
+def test_restore_points_and_the_outbox_need_postgresql(stage):
     stock = stage.mysql.url("stock")
-    backup = ["backup", "dump", f"--log={stage.url('log')}", f"--to={stage.folder}/backup"]
+    backup = ["backup", "point", "monday", f"--log={stage.url('log')}"]
     for command in [*backup, f"--database=stock={stock}"], ["outbox", "install", f"--database={stock}"]:
         answer = try_pactum(*command)
         assert answer.code == 2 and "PostgreSQL" in answer.text

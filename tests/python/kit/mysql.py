@@ -29,6 +29,14 @@ def program(kind: str) -> Path:
     return Path(found)
 
 
+def client(kind: str, tool: str = "") -> Path:
+    """Finds the client of `mariadb` or `mysql`, or another of its tools, such as `dump`."""
+    name = f"mariadb-{tool}" if tool and kind == "mariadb" else kind + tool
+    if not (found := shutil.which(name, path=f"{program(kind).parent}:{os.environ['PATH']}")):
+        raise Failure(f"{name} is missing. Run tests/install{' mysql' if kind == 'mysql' else ''}.")
+    return Path(found)
+
+
 class Mysql(Process):
     """A running server of the kind `mariadb` or `mysql`, on a free port and with these databases."""
 

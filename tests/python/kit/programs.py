@@ -15,15 +15,16 @@ from .web import Response, request
 PACTUM = os.path.abspath(os.environ["PACTUM"]) if os.environ.get("PACTUM") else "pactum"
 
 
-def try_pactum(*arguments: str) -> Answer:
+def try_pactum(*arguments: str, **variables: str) -> Answer:
     """Runs `pactum` with these arguments, and returns its exit code and output. After a success, stderr is dropped."""
-    answer = attempt([PACTUM, "--no-input", f"--timeout={LIMIT}s", *arguments], env=ENVIRONMENT, timeout=2 * LIMIT)
+    command: Command = [PACTUM, "--no-input", f"--timeout={LIMIT}s", *arguments]
+    answer = attempt(command, env=ENVIRONMENT | variables, timeout=2 * LIMIT)
     return answer if answer.code else answer._replace(stderr="")
 
 
-def pactum(*arguments: str) -> str:
+def pactum(*arguments: str, **variables: str) -> str:
     """Runs `pactum` with these arguments, checks that it succeeds, and returns its stdout."""
-    answer = try_pactum(*arguments)
+    answer = try_pactum(*arguments, **variables)
     assert answer.code == 0, f"pactum {' '.join(arguments)} exits with {answer.code}:\n{answer.text}"
     return answer.text
 

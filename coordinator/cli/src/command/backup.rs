@@ -8,6 +8,7 @@ mod dump;
 mod folder;
 mod grants;
 mod mark;
+mod mysql;
 mod point;
 mod prepare;
 mod program;

@@ -1,6 +1,6 @@
 //! `pactum backup dump`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use pactum_coordinator::decision_log::{Access, DecisionLog};
 use super::catalog::{Catalog, Stage};
 use super::database::Database;
 use super::folder::{self, Draft, Entry, FORMAT, Manifest, Origin};
+use super::mysql::{Dumping, Mysql};
 use super::program::Program;
 use super::settings;
 use super::system::{HELP, LOG, Places, System, at_one_moment};
@@ -86,13 +87,14 @@ impl Dump {
         if let Some(name) = system.moved.iter().find(|name| !self.except.contains(name)) {
             return Err(Failure::new(
                 Exit::Refused,
-                format!("the last transaction in {name} ran on another server"),
+                format!("the last transaction in {name} ran on another server, or in another database"),
             )
             .next(format!(
                 "give the URL that the services use. If the database has just moved, add --except {name}"
             )));
         }
         try_join_all(system.all().map(Database::revive)).await?;
+        try_join_all(system.mysql.iter().map(Mysql::check_rights)).await?;
         let mut exports = Exports::new(system, &self.without_rows, output).await?;
         let to = typed::meant(&self.to);
         let draft = Draft::begin(&to)?;
@@ -192,6 +194,23 @@ async fn dump(
     Ok(Entry::read(to, database.name.as_str()).await?)
 }
 
+/// `before` has the definitions from before the program's snapshot.
+async fn finish_mysql(
+    (database, before): (&Mysql, BTreeSet<String>),
+    dumping: Dumping,
+    to: &Path,
+    output: &Output,
+) -> Result<Entry, Spoiled> {
+    let finished = dumping.finish(to, output).await;
+    // A migration can also be why the program has failed.
+    match before.symmetric_difference(&database.definitions().await?).next() {
+        Some(object) => {
+            Err(Spoiled::Migrated(format!("{object} in {} has changed during the dump", database.name)))
+        }
+        None => Ok(finished?),
+    }
+}
+
 async fn compare(
     database: &mut Database,
     selection: &Selection,
@@ -222,9 +241,16 @@ struct Exports {
     /// The database whose dump contains the log.
     log_in: Option<String>,
     log_origin: Option<Origin>,
-    /// These two are in the order of [`all`](Self::all).
+    /// In the order of [`all`](Self::all).
     selections: Vec<Selection>,
+}
+
+/// The snapshots of one attempt: the exported ones of PostgreSQL, and the running dumps of MySQL and MariaDB.
+struct Snapshots<'a> {
+    system: &'a mut System,
+    to: &'a Path,
     ids: Vec<String>,
+    dumping: Vec<Dumping>,
 }
 
 impl Exports {
@@ -266,7 +292,7 @@ impl Exports {
             return Err(Failure::usage(format!("--without-rows: no database has a table {table} of yours"))
                 .next("name it with its schema, like public.imports"));
         }
-        Ok(Self { system, log_in, log_origin, selections, ids: Vec::new() })
+        Ok(Self { system, log_in, log_origin, selections })
     }
 
     /// All databases are dumped again, since they agree only at one moment.
@@ -310,15 +336,26 @@ impl Exports {
             sources.insert(database.name.to_string(), source);
             database.text(BEGIN).await?;
         }
-        let held = at_one_moment(&log, self).await?;
+        let definitions = try_join_all(self.system.mysql.iter().map(Mysql::definitions)).await?;
+        let mut snapshots = Snapshots { system: &mut self.system, to, ids: Vec::new(), dumping: Vec::new() };
+        let held = at_one_moment(&log, &mut snapshots).await?;
+        let Snapshots { ids, dumping, .. } = snapshots;
         let taken_at = format!("{:.0}", jiff::Timestamp::now());
         let cluster = log.cluster().to_string();
         drop(log);
         output.hint(format_args!("took the snapshots; commits were held for {held} ms"));
-        let dumps = self.system.all().zip(&self.ids).zip(&self.selections);
+        let System { logs, databases, mysql: in_mysql, .. } = &mut self.system;
+        let dumps = logs.iter_mut().chain(databases).zip(&ids).zip(&self.selections);
         let dumps = dumps.map(|((database, id), selection)| dump(database, id, selection, to, output));
+        let running = in_mysql.iter().zip(definitions).zip(dumping);
+        let running = running.map(|(database, dumping)| finish_mysql(database, dumping, to, output));
+        let (of_postgres, of_mysql) = tokio::try_join!(try_join_all(dumps), try_join_all(running))?;
         let (mut logs, databases): (Vec<_>, _) =
-            try_join_all(dumps).await?.into_iter().partition(|it| it.name == LOG);
+            of_postgres.into_iter().chain(of_mysql).partition(|it| it.name == LOG);
+        let mut mysql = BTreeMap::new();
+        for database in &self.system.mysql {
+            mysql.insert(database.name.to_string(), database.original().await);
+        }
         let origins = self.system.databases.iter().map(Database::origin).collect();
         Ok(Manifest {
             format: FORMAT,
@@ -332,6 +369,7 @@ impl Exports {
             omitted: Vec::new(),
             settings,
             sources,
+            mysql,
         })
     }
 
@@ -342,18 +380,20 @@ impl Exports {
 }
 
 #[tonic::async_trait]
-impl Reader for Exports {
+impl Reader for Snapshots<'_> {
     async fn list(&mut self) -> Result<Prepared, SnapshotError> {
         self.system.prepared().await
     }
 
     async fn take(&mut self) -> Result<(), SnapshotError> {
+        self.dumping.clear();
         let mut ids = Vec::new();
-        for database in self.all() {
+        for database in self.system.all() {
             let id = database.text(EXPORT).await.map_err(|failure| SnapshotError::Reader(failure.line()))?;
             ids.push(id.ok_or_else(|| database.failed("it has exported no snapshot"))?);
         }
-        self.ids = ids;
+        let dumping = try_join_all(self.system.mysql.iter().map(|it| Dumping::start(it, self.to))).await;
+        (self.ids, self.dumping) = (ids, dumping.map_err(|failure| SnapshotError::Reader(failure.line()))?);
         Ok(())
     }
 

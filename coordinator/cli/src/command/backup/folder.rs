@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use super::mysql::Original;
 use crate::exit::Exit;
 use crate::failure::Failure;
 
@@ -18,8 +19,9 @@ const MANIFEST: &str = "manifest.json";
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 const INCOMPLETE: &str = "incomplete";
 
-/// The version of the manifest. Version 1 has no `log_in`, so its readers would leave such a log unsettled.
-pub(super) const FORMAT: u32 = 2;
+/// The version of the manifest. Version 1 has no `log_in`, so its readers would leave such a log unsettled. Version 2 has no
+/// `mysql`.
+pub(super) const FORMAT: u32 = 3;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Manifest {
@@ -43,6 +45,9 @@ pub(super) struct Manifest {
     /// By the names of the files. Version 0.2.0 wrote none, and dumped in the server's time zone.
     #[serde(default)]
     pub(super) sources: BTreeMap<String, Source>,
+    /// Those of the databases that are in MySQL or MariaDB. Their files are SQL.
+    #[serde(default)]
+    pub(super) mysql: BTreeMap<String, Original>,
 }
 
 /// What tells a database from one that is restored from it, and how it prints its rows.
@@ -74,7 +79,7 @@ pub(super) struct Origin {
 pub(super) struct Entry {
     pub(super) name: String,
     pub(super) bytes: u64,
-    sha256: String,
+    pub(super) sha256: String,
 }
 
 pub(super) fn file(folder: &Path, name: &str) -> PathBuf {

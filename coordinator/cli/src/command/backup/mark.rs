@@ -35,6 +35,9 @@ pub(super) async fn set(system: &mut System, output: &Output) -> Result<(), Fail
             return Err(Failure::new(Exit::Refused, problem).next("let it end, or give other databases"));
         }
     }
+    for database in &system.mysql {
+        database.set_mark().await?;
+    }
     Ok(())
 }
 
@@ -54,6 +57,9 @@ pub(super) async fn is_whole(log: &mut Database, fingerprint: &str) -> Result<bo
 
 /// The log comes last.
 pub(super) async fn remove(system: &mut System) -> Result<(), Failure> {
+    for database in &system.mysql {
+        database.remove_mark().await?;
+    }
     for database in system.distinct().into_iter().rev() {
         database.text(REMOVE).await?;
     }

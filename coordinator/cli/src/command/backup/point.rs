@@ -76,6 +76,13 @@ struct Made {
 impl Point {
     pub(super) async fn run(self, output: &Output) -> Result<(), Failure> {
         let (name, mut system) = (self.name, self.places.connect().await?);
+        if let Some(database) = system.mysql.first() {
+            return Err(Failure::usage(format!(
+                "restore points need PostgreSQL, which {} is not in",
+                database.name
+            ))
+            .next("use `pactum backup dump`"));
+        }
         let log = system.open_log(Access::Change, output).await?;
         check_branches(&mut system, &*log).await?;
         let not_written = |error| server::log_failure(&system.url, &error);

@@ -25,6 +25,13 @@ pub(crate) struct Prepare {
 impl Prepare {
     pub(super) async fn run(self, output: &Output) -> Result<(), Failure> {
         let mut target = self.check(output).await?;
+        if let Some(database) = target.system.mysql.first() {
+            return Err(Failure::usage(format!(
+                "another tool's restore of {} could not be checked",
+                database.name
+            ))
+            .next("use `pactum backup restore` for a backup with MySQL or MariaDB"));
+        }
         mark::set(&mut target.system, output).await?;
         if !output.for_people() {
             return output.document(&serde_json::json!({ "databases": target.names() }));
@@ -38,6 +45,9 @@ impl Prepare {
         let mut target = self.given.open(output).await?;
         for database in &mut target.system.databases {
             check_empty(database, A_TABLE).await?;
+        }
+        for database in &target.system.mysql {
+            database.check_empty().await?;
         }
         for log in &mut target.system.logs {
             check_empty(log, A_LOG).await?;

@@ -10,6 +10,7 @@ use futures::future::try_join_all;
 use super::contents::Contents;
 use super::database::Database;
 use super::mark;
+use super::mysql::Mysql;
 use super::prepare::Prepare;
 use super::program::{self, Program};
 use super::rows::Likeness;
@@ -59,11 +60,16 @@ impl Restore {
 
         let mut target = self.prepare.check(output).await?;
         // A mistyped option, or a program that is too old for the files, must not spoil the empty databases.
-        let mut trial = program::command("pg_restore");
-        trial.args(&options).args(["--list", "--"]).arg(target.file(&target.system.databases[0]));
-        Contents::printed_by(trial, Likeness::Unknown).await?;
+        if let Some(file) = target.system.databases.first().map(|it| target.file(it)).or(target.log_file()) {
+            let mut trial = program::command("pg_restore");
+            trial.args(&options).args(["--list", "--"]).arg(file);
+            Contents::printed_by(trial, Likeness::Unknown).await?;
+        }
+        try_join_all(target.system.mysql.iter().map(Mysql::try_client)).await?;
 
         mark::set(&mut target.system, output).await?;
+        let loads = target.in_mysql().map(|(database, file)| database.load(&target.from, file));
+        try_join_all(loads).await.map_err(|failure| failure.next(BEGIN_AGAIN))?;
         let runs = Runs { options, with_rights, output };
         let is_clean = runs.restore_all(&mut target).await.map_err(|failure| failure.next(BEGIN_AGAIN))?;
         // An option can make the program leave something out, and still succeed.

@@ -35,6 +35,14 @@ IF to_regclass('pactum_participant.lease') IS NOT NULL THEN
 END IF;
 END $$";
 
+/// The original's processes would be reported as vanished. The notes about wrong or lost rows stay.
+const FORGET_PROCESSES: &str = "\
+DO $$ BEGIN
+IF to_regclass('pactum.notes') IS NOT NULL THEN
+    DELETE FROM pactum.notes WHERE name LIKE 'node/%' OR name LIKE 'vanished/%';
+END IF;
+END $$";
+
 /// A dump does not show the triggers that check a constraint, and a restore creates them enabled.
 const UNCHECKED: &str = "\
 SELECT min(format('the constraint %I of %s', conname, conrelid::regclass))
@@ -87,6 +95,7 @@ impl Settle {
 
 /// A database without the mark may be in use. It counts as restored only if it is no original, and all its rows are the backup's.
 async fn check_unmarked(target: &mut Target, accept_missing: bool) -> Result<(), Failure> {
+    try_join_all(target.in_mysql().map(|(database, file)| database.check_loaded(file))).await?;
     let manifest = &target.manifest;
     for database in &mut target.system.databases {
         if database.is_unfinished().await? {
@@ -309,6 +318,7 @@ async fn take_over(
         if with_rights {
             rights::restore(log, &file, "pactum", output).await?;
         }
+        log.text(FORGET_PROCESSES).await?;
         let settled = settle_restored(&log.options, &cluster, &names, purpose).await;
         name = Some(settled.map_err(|error| server::log_failure(&target.system.url, &error))?.to_string());
     }

@@ -12,10 +12,11 @@ use pactum::resource::postgres::{evidence, list_prepared};
 use pactum_coordinator::config::LogUrl;
 use pactum_coordinator::decision_log::snapshots::{Prepared, Reader, SnapshotError, Snapshots};
 use pactum_coordinator::decision_log::{Access, DecisionLog, ListPage, StoredState};
-use pactum_core::id::BranchId;
+use pactum_core::id::{BranchId, PreparedName};
 use pactum_guards::restore::DEMO_PREFIX;
 
 use super::database::{A_TABLE, Database};
+use super::mysql::Mysql;
 use super::whereabouts::{self, XIDS_MAX};
 use crate::command::log::{Opened, Which};
 use crate::config::gateway::{named, read_databases};
@@ -53,7 +54,9 @@ pub(super) struct System {
     pub(super) url: LogUrl,
     /// One for each server of the log.
     pub(super) logs: Vec<Database>,
+    /// The databases in PostgreSQL, and those in MySQL or MariaDB.
     pub(super) databases: Vec<Database>,
+    pub(super) mysql: Vec<Mysql>,
     /// The databases whose last transaction ran on another server, and not before a restore. `open_log` finds them.
     pub(super) moved: Vec<String>,
 }
@@ -70,13 +73,6 @@ impl Places {
         if let Some(path) = &self.database_file {
             given.extend(read_databases(&typed::meant(path))?);
         }
-        if let Some((name, _)) =
-            given.iter().find(|(_, url)| pactum_gateway::Database::is_mysql(url.reveal()))
-        {
-            return Err(Failure::new(Exit::Usage, format!("database {name} has no URL of PostgreSQL")).next(
-                "this command covers only PostgreSQL: leave MySQL and MariaDB out, and use their own tools",
-            ));
-        }
         let mut names = BTreeSet::from([LOG]);
         if let Some((name, _)) = given.iter().find(|(name, _)| !names.insert(name)) {
             return Err(Failure::new(Exit::Usage, format!("the name {name} is used twice")));
@@ -85,24 +81,33 @@ impl Places {
             return Err(Failure::new(Exit::Usage, "no database is given: use --database NAME=URL"));
         }
         let servers = url.servers().unwrap_or_else(|| vec![url.clone()]);
-        let (logs, databases) = tokio::try_join!(
+        let (in_mysql, given): (Vec<_>, Vec<_>) =
+            given.iter().partition(|(_, url)| pactum_gateway::Database::is_mysql(url.reveal()));
+        let (logs, databases, mysql) = tokio::try_join!(
             try_join_all(servers.iter().map(|url| Database::connect(LOG, url))),
-            try_join_all(given.iter().map(|(name, url)| Database::connect(name, url)))
+            try_join_all(given.iter().map(|(name, url)| Database::connect(name, url))),
+            try_join_all(in_mysql.iter().map(|(name, url)| Mysql::connect(name, url)))
         )?;
-        for (place, one) in databases.iter().enumerate() {
-            if let Some(other) = databases[..place].iter().find(|other| other.is(one)) {
-                return Err(Failure::new(
-                    Exit::Usage,
-                    format!("{} and {} are the same database", other.name, one.name),
-                ));
-            }
+        let twins = same(&databases, Database::is).map(|both| both.map(|it| &it.name));
+        if let Some([one, other]) = twins.or(same(&mysql, Mysql::is).map(|both| both.map(|it| &it.name))) {
+            return Err(Failure::new(Exit::Usage, format!("{one} and {other} are the same database")));
         }
-        Ok(System { url, logs, databases, moved: Vec::new() })
+        Ok(System { url, logs, databases, mysql, moved: Vec::new() })
     }
 }
 
+fn same<T>(all: &[T], is: fn(&T, &T) -> bool) -> Option<[&T; 2]> {
+    let with_earlier = |(place, one)| Some([all[..place].iter().find(|other| is(other, one))?, one]);
+    all.iter().enumerate().find_map(with_earlier)
+}
+
 impl System {
-    /// The log comes first.
+    pub(super) fn names(&self) -> BTreeSet<&str> {
+        let in_mysql = self.mysql.iter().map(|it| it.name.as_str());
+        self.databases.iter().map(|it| it.name.as_str()).chain(in_mysql).collect()
+    }
+
+    /// Those in PostgreSQL. The log comes first.
     pub(super) fn all(&mut self) -> impl Iterator<Item = &mut Database> {
         self.logs.iter_mut().chain(&mut self.databases)
     }
@@ -120,7 +125,7 @@ impl System {
         let mut all: Vec<(String, String)> = all.context("cannot read the resources of the log")?;
         all.retain(|(_, branch)| !branch.parse::<BranchId>().is_ok_and(BranchId::is_remote));
         all.retain(|(name, _)| !name.starts_with(DEMO_PREFIX));
-        all.retain(|(name, _)| self.databases.iter().all(|it| it.name.as_str() != name));
+        all.retain(|(name, _)| !self.names().contains(name.as_str()));
         Ok(all.into_iter().map(|(name, _)| name).collect())
     }
 
@@ -133,6 +138,7 @@ impl System {
         for database in self.all() {
             database.refuse_unfinished().await?;
         }
+        try_join_all(self.mysql.iter().map(Mysql::refuse_unfinished)).await?;
         let log = Opened::at(self.url.clone(), access).await?.log;
         // Only a prepared branch tells which log a database uses, and it lasts for milliseconds.
         for _ in 0..40 {
@@ -154,9 +160,17 @@ impl System {
         let last_event = UNIX_EPOCH + Duration::from_micros(last_event.unsigned_abs());
         // For each resource, the server of its newest transaction, and its newest xids there.
         let mut changed = BTreeMap::new();
+        let mut newest_branches = BTreeMap::new();
         for stored in newest {
             let StoredState::Decided { record, decided_at, .. } = stored.state else { continue };
             for it in record.branches.iter().filter(|it| !it.branch.id.is_remote()) {
+                if decided_at > last_event {
+                    let name =
+                        PreparedName { cluster: log.cluster().clone(), id: record.id, branch: it.branch.id };
+                    newest_branches
+                        .entry(it.branch.resource.clone())
+                        .or_insert_with(|| (name, it.evidence.anchor.clone()));
+                }
                 let (xid, system) =
                     evidence::read(&it.evidence).map(|(xid, anchor)| (xid, anchor.system)).unzip();
                 let (newest_system, xids) = changed
@@ -165,6 +179,14 @@ impl System {
                 if *newest_system == system && decided_at > last_event && xids.len() < XIDS_MAX {
                     xids.extend(xid);
                 }
+            }
+        }
+        for database in &self.mysql {
+            changed.remove(&database.name);
+            if let Some((branch, anchor)) = newest_branches.get(&database.name)
+                && !database.has(branch, anchor).await?
+            {
+                self.moved.push(database.name.to_string());
             }
         }
         changed.retain(|resource, _| !resource.as_str().starts_with(DEMO_PREFIX));
@@ -221,6 +243,9 @@ impl System {
             let names = list_prepared(&mut database.session).await.map_err(|error| database.failed(error))?;
             prepared
                 .extend(names.iter().filter_map(|name| Some((database.name.clone(), name.parse().ok()?))));
+        }
+        for database in &self.mysql {
+            prepared.extend(database.prepared().await?);
         }
         Ok(prepared)
     }

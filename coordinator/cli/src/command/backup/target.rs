@@ -7,7 +7,8 @@ use clap::{Args, ValueEnum};
 use sha2::{Digest as _, Sha256};
 
 use super::database::Database;
-use super::folder::{self, Manifest, Origin, Source};
+use super::folder::{self, Entry, Manifest, Origin, Source};
+use super::mysql::Mysql;
 use super::system::{Places, System};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -67,6 +68,13 @@ impl Target {
         self.manifest.databases.iter().map(|entry| entry.name.clone()).collect()
     }
 
+    /// The databases in MySQL or MariaDB, with their files.
+    pub(super) fn in_mysql(&self) -> impl Iterator<Item = (&Mysql, &Entry)> {
+        let entry =
+            |database: &Mysql| self.manifest.databases.iter().find(|it| it.name == database.name.as_str());
+        self.system.mysql.iter().filter_map(move |database| Some((database, entry(database)?)))
+    }
+
     pub(super) fn file(&self, database: &Database) -> PathBuf {
         folder::file(&self.from, database.name.as_str())
     }
@@ -108,10 +116,16 @@ impl Target {
 
     fn check_names(&self) -> Result<(), Failure> {
         let names = self.names();
-        let given: BTreeSet<&str> = self.system.databases.iter().map(|it| it.name.as_str()).collect();
-        if given != names.iter().map(String::as_str).collect() {
+        if self.system.names() != names.iter().map(String::as_str).collect() {
             return Err(Failure::usage(format!("the backup has the databases {}", names.join(", ")))
                 .next("give --database NAME=URL for exactly these: they agree only with each other"));
+        }
+        for name in &names {
+            let given = self.system.mysql.iter().find(|it| it.name.as_str() == name).map(|it| it.kind);
+            if given != self.manifest.mysql.get(name).map(|it| it.kind) {
+                return Err(Failure::usage(format!("{name} was dumped from another kind of server"))
+                    .next("restore PostgreSQL, MySQL and MariaDB each to its own kind"));
+            }
         }
         if self.log_file().is_some() && self.system.logs.len() > 1 {
             return Err(Failure::usage("the backup has a log for one server")
@@ -129,6 +143,11 @@ impl Target {
             )
             .next("rename it, so that an old URL fails; or use --as copy. Nothing was changed")
         };
+        for database in &self.system.mysql {
+            for original in self.manifest.mysql.values() {
+                database.check_gone(original).await?;
+            }
+        }
         let targets: Vec<Origin> = self.system.all().map(|it| it.origin()).collect();
         let old_log = self.manifest.log_origin.as_ref().filter(|it| **it != self.system.logs[0].origin());
         for database in self.system.all() {
