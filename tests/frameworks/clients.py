@@ -24,8 +24,8 @@ PACKAGES = {
     "spring": ["jpa", "jdbc"],
 }
 #: The variants that can use MySQL and MariaDB.
-WITH_MYSQL = ["sqlalchemy", "go:gorm", "go:sql", "node", "spring"]
-CLIENTS = PACKAGES | {"rails": ["default"], "laravel": ["default"]}
+WITH_MYSQL = ["sqlalchemy", "go:gorm", "go:sql", "node", "spring", "django"]
+CLIENTS = PACKAGES | {"django": ["default"], "rails": ["default"], "laravel": ["default"]}
 
 #: The seconds that a driver may take to start. On a busy machine, Spring needs more than a minute.
 START_WITHIN = 300

@@ -76,7 +76,11 @@ def applies(item):
     if "variant" not in item.fixturenames:
         return True
 
-    limits = [mark.args for mark in item.iter_markers("only")] + [PACKAGES for _ in item.iter_markers("packages")]
+    if item.get_closest_marker("not_django") and is_among(item.callspec.params["variant"], ["django"]):
+        return False
+    limits = [mark.args for mark in item.iter_markers("only")] + [
+        [*PACKAGES, "django"] for _ in item.iter_markers("packages")
+    ]
     if item.path.parent.name in CLIENTS:
         limits.append([item.path.parent.name])
     return all(is_among(item.callspec.params["variant"], words) for words in limits)

@@ -41,6 +41,7 @@ def test_a_block_runs_once_unless_it_asks_for_more(app, stage):
     stage.expect([2], [2])
 
 
+@pytest.mark.not_django("each statement of the thread joins")
 def test_work_that_would_commit_alone_joins_or_is_refused(app):
     stray = insert("stock", 1) | {"op": "stray"}
     with fails("raised" if app.client == "spring" else "alone|AUTOCOMMIT|pass the block's context"):
@@ -70,6 +71,7 @@ def test_a_deadlock_with_a_plain_transaction_is_an_ordinary_one(app, stage):
             app.run(once(*both_now(1), sql("stock", second), stage.visit(wait_for_the_sale), sql("stock", first)))
 
 
+@pytest.mark.not_django("its test runner needs no switch")
 def test_one_switch_lets_tests_run_without_a_gateway(variant, stage):
     with Driver(variant, stage, stage.server.port, WITHOUT_GATEWAY="1") as direct:
         nested = caught(atomic(*both_now(2), RAISE))
@@ -87,6 +89,7 @@ def test_one_switch_lets_tests_run_without_a_gateway(variant, stage):
     stage.expect([1, 3, 4], [1, 3])
 
 
+@pytest.mark.not_django("its test runner needs no switch")
 def test_the_switch_cannot_split_a_transaction_at_a_gateway(variant, stage):
     port = stage.add_gateway(tls=False)
     with Driver(variant, stage, port, WITHOUT_GATEWAY="1") as app:

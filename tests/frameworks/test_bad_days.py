@@ -32,6 +32,7 @@ def test_a_pool_full_of_closed_connections_fails_no_request(app, stage):
 
 
 @pytest.mark.packages
+@pytest.mark.not_django("Django itself logs in, once")
 def test_a_login_that_is_reset_fails_no_request(app, stage):
     def reset(_database, _piece):
         stage.balancer.before_request = None
@@ -85,7 +86,7 @@ def test_a_gateway_is_killed_after_the_decision(app, stage):
 def test_a_gateway_is_killed_before_the_decision(app, stage):
     was_killed = kill_gateway_before(stage, "PREPARE TRANSACTION")
     sale = atomic(note("run"), *both_now(1), hook(note("hook")), retries=3)
-    if app.client in PACKAGES:
+    if app.client in (*PACKAGES, "django"):
         notes = app.run(sale)
         assert notes[:2] == ["run", "run"] and notes.count("hook") == 1
         stage.expect([1], [1])

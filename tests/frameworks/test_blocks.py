@@ -92,6 +92,8 @@ def test_a_block_does_not_outlive_the_frameworks_transaction_in_part(app, stage,
 @pytest.mark.parametrize("statement", ["BEGIN", "COMMIT", "ROLLBACK"])
 @each_database
 def test_nothing_commits_after_an_end_by_hand(app, db, statement):
+    if (app.client, statement) == ("django", "BEGIN"):
+        pytest.skip("PostgreSQL ignores it, and Django's package refuses the COMMIT that would follow")
     with fails():
         app.run(atomic(*both_now(1), caught(sql(db, statement)), caught(insert(db, 2)), caught(insert(db, 3))))
 
@@ -161,6 +163,7 @@ def test_a_block_that_only_reads_one_database_is_not_prepared(app, db):
 
 
 @pytest.mark.packages
+@pytest.mark.not_django("its transactions have the name of their view")
 def test_the_name_and_the_trace_reach_the_log_and_a_service(app, stage):
     name, headers = "it's */ 100% ü &context=", []
     service = stage.serve(lambda sent: (headers.append(sent) or 409, {}))

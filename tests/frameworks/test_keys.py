@@ -7,7 +7,7 @@ import pytest
 from kit import side_by_side
 from steps import RAISE, atomic, both, fails, hook, note, write
 
-pytestmark = [pytest.mark.packages, pytest.mark.postgres("orders")]
+pytestmark = [pytest.mark.packages, pytest.mark.postgres("orders"), pytest.mark.not_django("keys belong to views")]
 
 
 @pytest.fixture

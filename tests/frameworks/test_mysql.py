@@ -5,6 +5,7 @@ The fixture `app` is a *driver*, which runs the steps of steps.py. Its transacti
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 from uuid import uuid4
 
 import pytest
@@ -12,7 +13,25 @@ from clients import Driver
 from kit import try_pactum, until
 from kit.sql import value
 from mysql_stage import Connection
-from steps import RAISE, atomic, both, both_now, call, caught, fails, insert, lock, must, note, once, sql, write
+from steps import (
+    RAISE,
+    atomic,
+    both,
+    both_now,
+    call,
+    caught,
+    conflict,
+    fails,
+    insert,
+    lock,
+    must,
+    note,
+    once,
+    plain,
+    sql,
+    transaction,
+    write,
+)
 
 pytestmark = pytest.mark.mysql
 
@@ -38,6 +57,53 @@ def test_mysql_comes_first_only_in_a_declared_transaction(variant, stage):
         if "orders" not in stage.in_mysql:
             app.run(once(*both_now(5)))
             stage.expect([5], [5])
+
+
+@pytest.mark.only("django")
+def test_a_plain_block_that_has_worked_in_mysql_cannot_become_global(app, stage):
+    with fails("outermost block"):
+        app.run(plain("stock", insert("stock", 1), caught(atomic(insert("orders", 1)))))
+    app.run(plain("stock", insert("stock", 2), atomic(insert("stock", 3))), plain("stock", atomic(*both_now(4))))
+    stage.expect([4], [2, 3, 4])
+
+
+@pytest.mark.only("django")
+def test_a_caught_conflict_repeats_the_block(app, stage):
+    inner = caught(transaction("stock", conflict("stock", 1)))
+    assert app.run(atomic(note("run"), *both(1), inner, retries=1)).count("run") == 2
+    stage.expect([1], [1])
+
+
+def count(stage, what):
+    return value(stage.direct["stock"], f"SELECT count(*) FROM {what}")
+
+
+def test_a_transaction_that_only_reads_leaves_no_marker(app, stage):
+    stage.direct["stock"].execute("DROP FUNCTION IF EXISTS hidden")
+    stage.direct["stock"].execute(
+        "CREATE FUNCTION hidden() RETURNS int BEGIN INSERT INTO notes (n) VALUES (1); RETURN 0; END"
+    )
+    before = count(stage, "pactum_marker")
+    # With Django, `orders` would be the root unless a block on `stock` comes first.
+    alone = partial(plain, "stock") if app.client == "django" else lambda step: step
+    app.run(alone(once(sql("stock", "SELECT n FROM locks FOR UPDATE"))))
+    assert count(stage, "pactum_marker") == before
+    app.run(alone(once(sql("stock", "SELECT hidden()"))))
+    stage.expect(stock=[1])
+    assert count(stage, "pactum_marker") == before + 1
+
+
+def test_a_shared_lock_holds_until_the_outcome_or_the_sale_aborts(app, stage):
+    """MariaDB releases it at the PREPARE."""
+    sale = once(*both_now(1), sql("stock", "SELECT n FROM locks LOCK IN SHARE MODE"))
+    if stage.mysql.kind == "mariadb":
+        with fails("use FOR UPDATE"):
+            app.run(sale)
+    else:
+        app.run(sale)
+        stage.expect([1], [1])
+    app.run(once(*both_now(2), sql("stock", "SELECT 'LOCK IN SHARE MODE' FROM locks FOR UPDATE")))
+    stage.expect([2], [2])
 
 
 def test_a_swallowed_deadlock_is_no_commit(app, stage):
@@ -86,7 +152,7 @@ def test_a_failed_statement_leaves_the_others_as_without_pactum(app, stage):
 @pytest.mark.parametrize("statement", ["COMMIT", "ROLLBACK", "BEGIN", "DROP TABLE notes", "LOCK TABLES notes WRITE"])
 def test_the_server_refuses_an_end_by_hand(app, statement):
     # In Node.js, BEGIN starts a helper's transaction, which is then left open.
-    with fails("XAER_RMFAIL|the block has ended"):
+    with fails("XAER_RMFAIL|the block has ended|not allowed inside an atomic block"):
         app.run(once(*both_now(1), sql("stock", statement)))
 
 
@@ -97,7 +163,7 @@ def test_a_header_of_a_service_stays_text(app, stage, text):
         app.run(once(insert("stock", 1), call(service)))
 
 
-@pytest.mark.only("sqlalchemy:sync", "go", "node", "spring")
+@pytest.mark.only("sqlalchemy:sync", "go", "node", "spring", "django")
 def test_the_mode_of_a_transaction_reaches_the_server_and_ends_with_it(app, stage):
     with fails("READ ONLY|is read-only"):
         app.run(atomic(insert("stock", 1), readOnly=True))
@@ -114,6 +180,7 @@ def test_the_mode_of_a_transaction_reaches_the_server_and_ends_with_it(app, stag
     stage.expect(stock=range(1, 10))
 
 
+@pytest.mark.not_django("keys belong to views")
 def test_an_idempotency_key_needs_postgresql(variant, stage):
     pools = {"orders": ("stock", 2), "stock": ("third", 2)}
     with Driver(variant, stage, pools=pools) as app, fails("key"):
@@ -121,7 +188,7 @@ def test_an_idempotency_key_needs_postgresql(variant, stage):
     stage.expect()
 
 
-@pytest.mark.only("sqlalchemy:sync", "go", "node", "spring")
+@pytest.mark.only("sqlalchemy:sync", "go", "node", "spring", "django")
 def test_tls_works_with_each_driver(variant, stage):
     """This gateway refuses a client without TLS."""
     port = stage.add_gateway(server_port=stage.server.port, mysql_tls=True)

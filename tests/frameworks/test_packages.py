@@ -19,6 +19,7 @@ from steps import DATABASES, atomic, both_now, insert, plain, repeat, sql
 NOT_POSSIBLE = 77
 
 SPEED_GOAL = 0.9
+TWO_DATABASES = {"sale": both_now("NULL"), "read": [sql(db, "SELECT n FROM locks") for db in DATABASES]}
 
 #: The work of a block in one database, and the goal for its rate beside a plain transaction.
 ONE_DATABASE = {"reads": (sql("orders", "SELECT 1"), 0.7), "writes": (insert("orders", "NULL"), 0.6)}
@@ -57,7 +58,8 @@ def test_the_readme_sells_a_lamp(package, stage, source):
 
 @pytest.mark.speed
 @pytest.mark.packages
-def test_speed_beside_the_same_calls_by_hand(variant, stage, capsys):
+@pytest.mark.parametrize("work", TWO_DATABASES)
+def test_speed_beside_the_same_calls_by_hand(variant, stage, capsys, work):
     """Prints the package's throughput relative to the same SQL calls without the package.
 
     A low ratio does not fail the test. The variable `BENCHMARK` tells the driver that it is being measured.
@@ -67,7 +69,7 @@ def test_speed_beside_the_same_calls_by_hand(variant, stage, capsys):
 
     def rate(op):
         began = time.monotonic()
-        side_by_side(in_flight, app.run, [repeat(sales, {"op": op, "steps": both_now("NULL")})] * in_flight)
+        side_by_side(in_flight, app.run, [repeat(sales, {"op": op, "steps": TWO_DATABASES[work]})] * in_flight)
         return in_flight * sales / (time.monotonic() - began)
 
     port = stage.add_gateway(server_port=stage.server.port)
@@ -75,11 +77,12 @@ def test_speed_beside_the_same_calls_by_hand(variant, stage, capsys):
         packaged, by_hand = in_turns(rate, ["atomic", "by_hand"], rounds, warm_up)
     stage.stop_gateway(port)
 
+    written = 2 * (warm_up + rounds) * in_flight * sales if work == "sale" else 0
     for db in DATABASES:
-        assert stage.direct[db].execute("DELETE FROM notes").rowcount == 2 * (warm_up + rounds) * in_flight * sales
+        assert stage.direct[db].execute("DELETE FROM notes").rowcount == written
     with capsys.disabled():
         print(flush=True)
-        compare(f"{variant}, to the calls by hand", packaged, by_hand, SPEED_GOAL)
+        compare(f"{variant}, a {work}, to the calls by hand", packaged, by_hand, SPEED_GOAL)
 
 
 @pytest.mark.speed

@@ -15,7 +15,7 @@ from kit import LIMIT, side_by_side, until
 from kit.sql import value
 from steps import DATABASES, IN_MYSQL, call, insert, lock, once, other, plain, sql, together
 
-pytestmark = pytest.mark.packages
+pytestmark = [pytest.mark.packages, pytest.mark.not_django("each thread has its own connections")]
 
 SIZES = {"orders": 3, "stock": 8}
 TENANTS = [f"tenant{n}" for n in range(60)]

@@ -112,6 +112,7 @@ def test_a_service_prepares_before_it_responds(app, caller, db):
     assert app.join(caller.context, *both(1), write(db, 1)).status >= 400
 
 
+@pytest.mark.not_django("it runs them after the caller has committed")
 def test_a_service_refuses_hooks(app, stage, caller):
     runs = []
     assert app.join(caller.context, *both(1), hook(stage.visit(lambda: runs.append(1)))).status >= 400

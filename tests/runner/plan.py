@@ -163,6 +163,7 @@ def checks(python: Path) -> list[Job]:
         *(Job(f"clients/{name}.more", [*clients, "--client", name, *more], Lane.WAITS) for name in CLIENT_PACKAGES),
         Job("clients/together", [*clients, "-k", "all_languages"], Lane.WAITS),
         Job("clients/mariadb", [*clients, "--mysql=mariadb", *ON_MARIADB], Lane.WAITS),
+        Job("clients/mariadb.django", [*clients[:-1], "--mysql=mariadb", "--client=django"], Lane.WAITS),
         # It comes before clippy, since it would wait for cargo's lock until that has ended.
         Job("docs/examples", ["cargo", "test", *TESTED, "--doc", "--no-fail-fast"], tests=1),
         Job("lints/rustfmt", ["cargo", "fmt", "--all", "--check"]),

@@ -32,5 +32,5 @@ def test_the_log_names_the_view_or_else_the_function():
 def test_a_name_cannot_leave_its_comment():
     assert origin.path_of(RedirectView.as_view()).endswith(".RedirectView")
     token = origin.view.set("*/ü%s")
-    assert origin.comment() == " /* pactum.name=____s */"
+    assert origin.name() == "____s"
     origin.view.reset(token)

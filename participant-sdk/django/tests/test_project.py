@@ -56,14 +56,14 @@ def test_checks_name_a_wrong_setting(more, found):
     assert status == ("E" in found) and all(f"pactum.{each}" in output for each in found.split()), output
 
 
-def test_mysql_is_refused():
+def test_djangos_own_engine_for_mysql_is_refused_with_its_cure():
     more = "import pymysql; pymysql.install_as_MySQLdb()\n"
     absent = {"ENGINE": "django.db.backends.mysql", "NAME": "stock", "HOST": "127.0.0.1", "PORT": free_port()}
     more += f"DATABASES['plain'] = {absent}"
     block = "import pactum_django\nwith pactum_django.atomic('default', 'plain'): pass"
     # Without `--database`, Django 6.1 connects to every database for its own checks.
     for command in ["check", "--database=default"], ["shell", "--command", block]:
-        assert "MySQL and MariaDB cannot take part" in python("manage.py", *command, MORE=more)[1]
+        assert "pactum_django.mysql" in python("manage.py", *command, MORE=more)[1]
 
 
 def test_a_query_cache_is_refused(monkeypatch):

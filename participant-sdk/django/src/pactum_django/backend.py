@@ -20,7 +20,7 @@ from django.db.backends.base.base import NO_DB_ALIAS, BaseDatabaseWrapper
 
 from . import gateway, statements, tenants, testing
 from .config import independent
-from .errors import Aborted, as_database_errors
+from .errors import Aborted, as_database_errors, is_conflict
 from .foreign import replaced
 from .testing import IS_FOR_TESTS
 from .waiting import name_at_gateway, program
@@ -78,6 +78,7 @@ def _joining(usual: Any) -> type:
         def get(cursor: Any) -> Any:
             cursor.db.before_statement(name)
             cursor.db.after_statement()
+            cursor.db.may_have_written = True
             if cursor.db.is_behind and cursor.db.autocommit:
                 raise program.refusal()
             return getattr(usual, name).__get__(cursor) if hasattr(usual, name) else getattr(cursor.cursor, name)
@@ -88,7 +89,7 @@ def _joining(usual: Any) -> type:
 
 
 class PactumMixin(BaseDatabaseWrapper):
-    """Adds Pactum to a PostgreSQL backend, such as that of PostGIS. List it before that backend's `DatabaseWrapper`.
+    """Adds Pactum to a backend for PostgreSQL or MySQL, such as PostGIS. List it before its `DatabaseWrapper`.
 
     During a shared transaction, each connection appears to Django to be inside an atomic block already. So Django asks
     for a savepoint for each of the program's blocks, and the mixin passes these requests to the shared transaction.
@@ -101,6 +102,9 @@ class PactumMixin(BaseDatabaseWrapper):
     #: The locks, and the obstacles to a PREPARE, that a `TestCase`'s transaction had before the program's transaction
     #: began inside it.
     locks_before = obstacles_before = 0
+    #: At MySQL: whether `pactum.enter` was sent, so that only a call can end the transaction. And whether the words of
+    #: one of its statements allow a write, since the server does not tell.
+    is_entered = may_have_written = False
     #: Whether this connection applies the waiting rule before its statements.
     _waits = False
     _runs_own_statements = False
@@ -138,7 +142,7 @@ class PactumMixin(BaseDatabaseWrapper):
     @property
     def _has_gateway(self) -> bool:
         given = self.settings_dict
-        return self.vendor == "postgresql" and IS_FOR_TESTS not in given and given["NAME"] is not None
+        return self.vendor in gateway.PORTS and IS_FOR_TESTS not in given and given["NAME"] is not None
 
     @property
     def _is_traced(self) -> bool:
@@ -148,14 +152,21 @@ class PactumMixin(BaseDatabaseWrapper):
         params = super().get_connection_params()
         if not self._has_gateway:
             return params
-        return {**params, "host": "127.0.0.1", "hostaddr": "", "port": 7602, **self.settings_dict.get("GATEWAY", {})}
+        address = {"host": "127.0.0.1", "port": gateway.PORTS[self.vendor], **self.settings_dict.get("GATEWAY", {})}
+        if self.vendor == "postgresql":
+            return {**params, "hostaddr": "", **address}
+        # With the host "localhost", the driver would take the server's own socket.
+        address |= {"host": "127.0.0.1" if address["host"] == "localhost" else address["host"]}
+        params |= {**address, "port": int(address["port"])}
+        return {name: value for name, value in params.items() if name not in ("unix_socket", "dbname")}
 
     def get_new_connection(self, conn_params: Any) -> Any:
         try:
             return super().get_new_connection(conn_params)
         except self.Database.OperationalError as error:  # type: ignore[attr-defined]
-            if conn_params.get("hostaddr") == "":
-                error.args = (f"{error}\nThe ENGINE of {self.alias!r} connects to `pactum gateway`: see its GATEWAY.",)
+            if self._has_gateway and error.args:
+                hint = f"The ENGINE of {self.alias!r} connects to `pactum gateway`: see its GATEWAY."
+                error.args = (*error.args[:-1], f"{error.args[-1]}\n{hint}")
             raise
 
     # The methods below are called by the shared transaction.
@@ -250,7 +261,7 @@ class PactumMixin(BaseDatabaseWrapper):
         sets_level = is_first and statements.sets_level(sql)
         if self.shared and is_first:
             self.shared.open(self)
-            if sets_level or self.shared.branches.has_joined(self):
+            if self.vendor != "mysql" and (sets_level or self.shared.branches.has_joined(self)):
                 self.shared.release_savepoints(self)
         if sets_level:
             return
@@ -269,12 +280,14 @@ class PactumMixin(BaseDatabaseWrapper):
 
         A failed statement counts too, because its error can reveal a row. An error from a lost connection cannot.
         """
-        if self._waits and self.connection and not self.connection.closed:
+        if self._waits and self.connection and gateway.status(self) != gateway.Status.LOST:
             program.has_used(name_at_gateway(self))
 
     def _wait(self) -> None:
         if self._waits and self.connection:
-            program.turn_to(self, begins=self.work == Work.NONE, waits=not self.shared or self.shared.has_waiting_rule)
+            # While it connects, its statements do not see `self.shared`.
+            shared = current()
+            program.turn_to(self, begins=self.work == Work.NONE, waits=not shared or shared.has_waiting_rule)
 
     # The methods below are called by Django.
 
@@ -282,6 +295,7 @@ class PactumMixin(BaseDatabaseWrapper):
         if self.reading:
             raise transaction.TransactionManagementError(f"A new connection {self.alias!r} would leave the snapshot.")
         self._waits = self._has_gateway and self.alias not in (*independent(), NO_DB_ALIAS)
+        self.is_entered = False
         super().connect()
         if self._waits and self.autocommit:
             gateway.check_version(self)
@@ -298,6 +312,20 @@ class PactumMixin(BaseDatabaseWrapper):
         if self.is_behind and gateway.has_written(self):
             raise program.refusal()
         super().commit()
+
+    def _commit(self) -> None:
+        if self.is_entered:
+            return self._end_branch("commit")
+        super()._commit()  # type: ignore[misc]
+
+    def _rollback(self) -> None:
+        if self.is_entered:
+            return self._end_branch("roll_back")
+        super()._rollback()  # type: ignore[misc]
+
+    def _end_branch(self, function: str) -> None:
+        gateway.run(self, f"SELECT pactum.{function}()")
+        self.is_entered = False
 
     def chunked_cursor(self) -> Any:
         cursor: Any = super().chunked_cursor()
@@ -352,8 +380,13 @@ class PactumMixin(BaseDatabaseWrapper):
                 transaction.atomic(self.alias) if needs_block else nullcontext(),
                 testing.counting_notifications(self) if self._is_traced and self.connection else nullcontext(),
             ):
+                if self.vendor == "mysql" and not self.may_have_written:
+                    self.may_have_written = statements.may_write(text)
                 result = execute(sql, values, many, context)
-        except Error:
+        except Error as error:
+            # MySQL has then rolled back the whole local transaction, and not only to a savepoint.
+            if self.shared and self.vendor == "mysql" and is_conflict(error):
+                self.shared.branches.fail(error)
             if self.shared and statements.only_unlocks(text):
                 self.shared.branches.unlocks.append((self, text, values))
             raise
@@ -378,6 +411,7 @@ class PactumMixin(BaseDatabaseWrapper):
 
         super().set_autocommit(autocommit, force_begin_transaction_with_broken_autocommit)
         self.work, self.locks_before, self.obstacles_before = Work.NONE, 0, 0
+        self.may_have_written = False
         self._opened = {} if autocommit else {BEGINNING: next(_ticks)}
 
     def rollback(self) -> None:

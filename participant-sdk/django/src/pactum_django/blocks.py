@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import wraps
 from types import TracebackType
-from typing import Any, overload
+from typing import Any, Literal, get_args, overload
 
 from asgiref.local import Local
 from django.core.exceptions import ImproperlyConfigured
@@ -18,9 +18,11 @@ from django.utils.asyncio import async_unsafe
 from .backend import PactumMixin, current, in_snapshot
 from .config import independent
 from .errors import may_pass
-from .foreign import NO_MYSQL
+from .foreign import engine
 from .gateway import TIMEOUT_MAX
 from .shared import SharedTransaction
+
+Isolation = Literal["read committed", "repeatable read", "serializable"]
 
 # The blocks that `with` has entered. One `Atomic` may be in use several times.
 _entered = Local(thread_critical=True)
@@ -29,8 +31,7 @@ _entered = Local(thread_critical=True)
 def member(alias: str) -> PactumMixin:
     database, shared = connections[alias], current()
     if not isinstance(database, PactumMixin):
-        needs = f"is refused. {NO_MYSQL}" if database.vendor == "mysql" else "needs the ENGINE 'pactum_django'."
-        raise ImproperlyConfigured(f"Database {alias!r} {needs}")
+        raise ImproperlyConfigured(f"Database {alias!r} needs the ENGINE {engine(database)!r}.")
     if alias in independent() or shared and database not in shared.members:
         raise ImproperlyConfigured(f"Database {alias!r} is left out by PACTUM_INDEPENDENT or non_atomic_requests.")
     return database
@@ -49,21 +50,26 @@ def block(
     savepoint: bool = True,
     without: Collection[str] = (),
     caller: str | None = None,
+    configure: Callable[[SharedTransaction], None] = lambda _: None,
 ) -> Iterator[SharedTransaction]:
-    """A plain atomic block in the shared transaction, which begins now if there is none."""
+    """A plain atomic block in the shared transaction, which begins now if there is none.
+
+    `configure` runs before the block uses any database.
+    """
     if in_snapshot():
         raise transaction.TransactionManagementError("A snapshot only reads. Use pactum_django.atomic after its block.")
     shared = current() or SharedTransaction(first, without, caller)
     depth = len(shared.levels)
     is_outermost = not depth
     try:
+        configure(shared)
         with transaction.atomic(first.alias, savepoint=savepoint or is_outermost):
             for level in shared.levels[depth:]:
                 level.databases = named or shared.atomic_for_requests()
             shared.branches.name(named)
             yield shared
     finally:
-        # Only after an interrupt. Later blocks of this thread would be inside it, and never commit.
+        # Only after an interrupt or a refusal. Later blocks of this thread would be inside it, and never commit.
         if is_outermost and current() is shared:
             shared.end(commit=False)
 
@@ -87,6 +93,8 @@ class Atomic:
     retries: int
     waiting_rule: bool = True
     separate_branches: bool = False
+    isolation: Isolation | None = None
+    read_only: bool = False
 
     @async_unsafe
     @contextmanager
@@ -95,14 +103,25 @@ class Atomic:
         is_nested = is_inside_block()
         if self.durable and is_nested:
             raise RuntimeError("A durable atomic block cannot be inside another atomic block.")
-        with block(named[0], named, savepoint=self.savepoint) as shared:
-            if not is_nested:
-                shared.has_waiting_rule = self.waiting_rule is not False
+        modes = [f"ISOLATION LEVEL {self.isolation.upper()}"] if self.isolation else []
+        modes += ["READ ONLY"] if self.read_only else []
+        outer = current()
+        if is_nested and not set(modes) <= set(outer.branches.modes if outer else ()):
+            raise transaction.TransactionManagementError(
+                "Give isolation and read_only to the outermost block. Under the middleware, the view needs "
+                "non_atomic_requests for that."
+            )
+
+        def configure(shared: SharedTransaction) -> None:
             branches = shared.branches
+            if not is_nested:
+                shared.has_waiting_rule, branches.modes = self.waiting_rule is not False, modes
             if self.separate_branches:
                 branches.declare_separate()
             if self.timeout and not branches.deadline:
                 branches.deadline = time.monotonic() + self.timeout
+
+        with block(named[0], named, savepoint=self.savepoint, configure=configure) as shared:
             yield shared
             shared.check_no_error_was_caught()
 
@@ -152,6 +171,8 @@ def atomic(
     retries: int = 0,
     waiting_rule: bool = True,
     separate_branches: bool = False,
+    isolation: Isolation | None = None,
+    read_only: bool = False,
 ) -> Atomic: ...
 def atomic(
     *aliases: Any,
@@ -162,6 +183,8 @@ def atomic(
     retries: int = 0,
     waiting_rule: bool = True,
     separate_branches: bool = False,
+    isolation: Isolation | None = None,
+    read_only: bool = False,
 ) -> Any:
     """Like `transaction.atomic`, for all databases. Those that are not named join when they are used.
 
@@ -171,6 +194,7 @@ def atomic(
     `retries`: how often a function runs again after a conflict or a lost connection, if nothing has committed.
     `waiting_rule`: with False on the outermost block, a lock or a row in one database says nothing about the others.
     `separate_branches`: a service may be called several times, although its calls do not see each other's changes.
+    `isolation`, `read_only`: the mode of the transaction in each database. Only the outermost block can set them.
     """
     if len(aliases) == 1 and callable(aliases[0]):
         return atomic(
@@ -181,6 +205,8 @@ def atomic(
             retries=retries,
             waiting_rule=waiting_rule,
             separate_branches=separate_branches,
+            isolation=isolation,
+            read_only=read_only,
         )(aliases[0])
     aliases = (using, *aliases) if using else aliases or (DEFAULT_DB_ALIAS,)
     if not all(isinstance(alias, str) for alias in aliases):
@@ -189,4 +215,6 @@ def atomic(
         raise ValueError(f"The timeout must be above 0, and at most {TIMEOUT_MAX} seconds.")
     if not isinstance(retries, int) or retries < 0:
         raise ValueError("retries must be a whole number, and at least 0.")
-    return Atomic(aliases, savepoint, durable, timeout, retries, waiting_rule, separate_branches)
+    if isolation not in (None, *get_args(Isolation)):
+        raise ValueError(f"isolation must be one of: {', '.join(get_args(Isolation))}.")
+    return Atomic(aliases, savepoint, durable, timeout, retries, waiting_rule, separate_branches, isolation, read_only)

@@ -1,4 +1,7 @@
-"""The local transactions of a shared one. When a second one locks or writes, they become branches at the gateway."""
+"""The local transactions of a shared one. When a second one locks or writes, they become branches at the gateway.
+
+MySQL cannot turn a running transaction into a branch. So there the first use makes the transaction global.
+"""
 
 import logging
 import math
@@ -10,12 +13,13 @@ from typing import Any
 from django.db import Error, NotSupportedError
 from django.db.transaction import TransactionManagementError
 
-from . import gateway, statements, testing
-from .backend import PactumMixin
+from . import gateway, origin, statements, testing
+from .backend import PactumMixin, Work
 from .config import job_queue
-from .errors import Aborted, OutcomeUnknown, is_outage, sqlstate
+from .errors import GENERAL, Aborted, OutcomeUnknown, is_outage, sqlstate
 from .gateway import Status
 from .hooks import when_committed, when_visible
+from .raw_savepoints import REFUSAL, RawSavepoints
 from .traces import EndSpan
 from .waiting import program
 
@@ -25,6 +29,11 @@ logger = logging.getLogger("pactum_django")
 _LOCKING = "INSERT", "UPDATE", "DELETE", "MERGE", "LOCK"
 
 _LIMIT_WAITS = "SELECT CASE current_setting('lock_timeout') WHEN '0' THEN set_config('lock_timeout', '30s', true) END"
+
+_TOO_LATE = (
+    "A plain atomic block has already worked in {!r}, and MySQL cannot make that a part of a larger transaction. "
+    "Make pactum_django.atomic the outermost block, or add the middleware pactum_django.AtomicRequests."
+)
 
 _ASK_AGAIN = "Ask again: pactum_django.outcome({!r})"
 
@@ -36,6 +45,11 @@ _ADVICE = {
 }
 
 
+def _has_begun(member: PactumMixin) -> bool:
+    """Whether its server has had work or a savepoint. Its first two blocks, of which one is ours, set none."""
+    return member.work != Work.NONE or len(member.atomic_blocks) > member.test_blocks + 2
+
+
 class Branches:
     def __init__(
         self, members: list[PactumMixin], root: PactumMixin, begun: list[PactumMixin], caller: str | None
@@ -44,6 +58,10 @@ class Branches:
         #: Those that have locks or changes, and those that had none at their last statement.
         self._holders: set[PactumMixin] = set()
         self._readers: set[PactumMixin] = set()
+        #: Those in MySQL that have worked before the shared transaction began, and so cannot become branches.
+        self._ordinary = [each for each in begun if each.vendor == "mysql" and _has_begun(each)]
+        #: The options of `SET TRANSACTION` for each database.
+        self.modes: list[str] = []
         #: Those whose waits for a lock have a limit, which a rollback to a savepoint may undo.
         self.limited: set[PactumMixin] = set()
         #: The commit order, from the one that commits last: as blocks have named it, and then by the first use.
@@ -65,6 +83,7 @@ class Branches:
         #: Statements that should have freed locks of a session, with their parameters. No rollback frees these locks.
         self.unlocks: list[tuple[PactumMixin, str, Any]] = []
         self._are_separate = False
+        self._raw_savepoints = RawSavepoints()
         #: For each database, the helper that its gateway was last told of.
         self._helpers: dict[PactumMixin, str] = {}
         self._has_committed = False
@@ -124,13 +143,23 @@ class Branches:
     def announce(self, member: PactumMixin, helper: str) -> None:
         """Tells the gateway to which helper's transaction the next statements belong."""
         is_due = self._helpers.get(member, "") != helper and member in self.begun and not self.is_test
-        if is_due and gateway.status(member) in (Status.IDLE, Status.BUSY, Status.OPEN):
+        if (
+            is_due
+            and member.vendor == "postgresql"
+            and gateway.status(member) in (Status.IDLE, Status.BUSY, Status.OPEN)
+        ):
             with self.or_abort():
                 gateway.run(member, f"/*pactum_helper={helper}*/ SHOW transaction_read_only")
             self._helpers[member] = helper
 
     def place(self, members: list[PactumMixin]) -> None:
         self._used += [each for each in members if each not in self._used]
+
+    def before_work(self, member: PactumMixin) -> None:
+        """Comes before a database's first savepoint or statement."""
+        if member.vendor == "mysql" and member not in self._ordinary and not self.has_joined(member):
+            self._readers.discard(member)
+            self.join_all(except_readers=True)
 
     def before_statement(self, member: PactumMixin, sql: str) -> None:
         """Joins now if the statement can close a deadlock across databases, since only those of branches are found.
@@ -139,6 +168,9 @@ class Branches:
         """
         if statements.ends_transaction(sql):
             self.fail(Aborted("COMMIT and ROLLBACK are not allowed inside an atomic block."))
+            self.check()
+        if self._raw_savepoints.undoes_half(member.alias, sql, len(self.remote)):
+            self.fail(Aborted(REFUSAL))
             self.check()
         if statements.is_no_query(sql):
             return
@@ -166,7 +198,7 @@ class Branches:
 
     def _holds(self, member: PactumMixin) -> bool:
         if member.vendor != "postgresql":
-            return not self.is_test
+            return not self.is_test or member in self._ordinary
         if member not in self._holders | self._readers and gateway.status(member) == Status.OPEN:
             (self._holders if gateway.locks(member) > member.locks_before else self._readers).add(member)
         return member in self._holders
@@ -195,6 +227,9 @@ class Branches:
     def join_all(self, except_readers: bool = False) -> None:
         """A join takes the snapshot. So those without locks may wait, if no other must join after them."""
         self.is_global = True
+        for member in self._ordinary:
+            with self.or_abort():
+                raise TransactionManagementError(_TOO_LATE.format(member.alias))
         if self.is_test:
             return
         order = dict.fromkeys([*self._queue, *self._named, *self._used, self.root])
@@ -209,16 +244,29 @@ class Branches:
                 self._begin_at_gateway()
             for member in order:
                 if member in self.begun and member not in self._joined and (self.has_caller or member is not self.root):
-                    self._joined[member] = gateway.call(member, "join", self.context)
+                    self._joined[member] = self._join(member)
                     self.has_run(member)
+
+    def _join(self, member: PactumMixin) -> str:
+        """Returns the branch's entry for the root. MySQL tells that only at the end."""
+        if member.vendor != "mysql":
+            return gateway.call(member, "join", self.context)
+        member.is_entered = True
+        gateway.enter(member, context=self.context)
+        return ""
 
     def _begin_at_gateway(self) -> None:
         seconds = math.ceil(self.deadline - time.monotonic()) if self.deadline else None
         if seconds is not None and seconds <= 0:
             raise Aborted("The timeout has passed.")
-        if self._queue:
-            gateway.run(self.root, gateway.WITHOUT_ORDER)
-        self.context = gateway.call(self.root, "begin_separate" if self._are_separate else "begin", seconds)
+        if self.root.vendor == "mysql":
+            self.root.is_entered = True
+            options = {"timeout_ms": seconds and seconds * 1000, "branches": self._are_separate and "separate"}
+            self.context = gateway.enter(self.root, name=origin.name(), **options)
+        else:
+            if self._queue:
+                gateway.run(self.root, gateway.WITHOUT_ORDER)
+            self.context = gateway.call(self.root, "begin_separate" if self._are_separate else "begin", seconds)
         self.has_run(self.root)
 
     def begin(self, member: PactumMixin) -> None:
@@ -232,6 +280,9 @@ class Branches:
             self.begun.append(member)
             self._readers.add(member)
             self.place([member])
+            if self.modes and member.vendor in gateway.PORTS and not member.test_blocks:
+                with self.or_abort():
+                    gateway.run(member, f"SET TRANSACTION {', '.join(self.modes)}")
 
     def withdraw(self, member: PactumMixin) -> None:
         """Rolls one database back. It can join again."""
@@ -269,10 +320,15 @@ class Branches:
         members = [each for each in self.begun if not each.test_blocks]
         if self.is_test and len(members) > 1:
             for member in members:
-                member.check_constraints()
+                if member.features.can_defer_constraint_checks:
+                    member.check_constraints()
             # Deferred triggers have run only now.
             if self.is_global:
                 self._refuse_as_in_production()
+        for member in self._joined:
+            if member.is_entered:
+                self._joined[member] = gateway.call(member, "finish", "")
+
         if self.has_caller or self.is_test:
             for member in reversed(members):
                 member.commit()
@@ -281,7 +337,8 @@ class Branches:
             self.context = None
         elif self.context:
             # Only now, so that no rollback to a savepoint follows.
-            receipt = gateway.include(self.root, self.enlisted) if self.enlisted else self.context
+            is_due = self.enlisted or self.root.vendor == "mysql"
+            receipt = gateway.include(self.root, self.enlisted) if is_due else self.context
             for member in reversed(self._joined):
                 member.commit()
             self._decide(self.root, receipt)
@@ -303,7 +360,7 @@ class Branches:
         except Error as error:
             if (
                 gateway.status(member) != Status.LOST
-                and sqlstate(error) not in ("", "08007")
+                and sqlstate(error) not in ("", "08007", GENERAL)
                 or sqlstate(error).startswith("40")
             ):
                 self.may_have_committed = False
@@ -329,7 +386,8 @@ class Branches:
             if member.connection and not member.test_blocks:
                 try:
                     # A failed COMMIT leaves nothing open, but the backend must learn that its settings are undone.
-                    if not self._has_committed or gateway.status(member) != Status.IDLE:
+                    is_open = member.is_entered if member.vendor == "mysql" else gateway.status(member) != Status.IDLE
+                    if is_open or not self._has_committed:
                         member.rollback()
                     member.set_autocommit(True)
                 except Error:

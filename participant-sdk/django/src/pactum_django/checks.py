@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from typing import Any
 
 from django.conf import settings
@@ -37,27 +38,29 @@ def _databases() -> Iterator[checks.CheckMessage]:
                     f"Writes to {alias!r} are refused in Pactum's transactions.", hint, id="pactum.W001"
                 )
             continue
-        address, server = given.get("GATEWAY", {}), (str(given["PORT"] or 5432), given["HOST"] or "localhost")
+        port = given["PORT"] or (3306 if database.vendor == "mysql" else 5432)
+        address, server = given.get("GATEWAY", {}), (str(port), given["HOST"] or "localhost")
+        spellings = partial(_spellings, address, gateway.PORTS.get(database.vendor))
         if not isinstance(address, dict) or not all(str(key).islower() for key in address):
-            hint = 'Use the parameters of libpq, such as {"host": "127.0.0.1", "port": 7602}.'
+            hint = 'Use the parameters of the driver, such as {"host": "127.0.0.1", "port": 7602}.'
             yield checks.Error(f"The GATEWAY of {alias!r} is invalid.", hint, id="pactum.E002")
         elif str(address.get("dbname", "")) == f"{given['NAME']}_strict":
             hint = "The backend itself keeps writes inside their transaction. Use the plain name."
             yield checks.Error(f"{alias!r} has a strict name, which refuses ordinary writes.", hint, id="pactum.E003")
-        elif servers.setdefault(f"{_spellings(address)} {address.get('dbname', given['NAME'])}", server) != server:
+        elif servers.setdefault(f"{spellings()} {address.get('dbname', given['NAME'])}", server) != server:
             hint = "Give it a name of its own there, as dbname in GATEWAY. A replica keeps Django's ENGINE."
             yield checks.Error(
                 f"{alias!r} would reach another server's database at the gateway.", hint, id="pactum.E008"
             )
-        elif server in _spellings(address):
+        elif server in spellings():
             hint = "Tests need the server there. The gateway's address belongs in GATEWAY."
             yield checks.Warning(f"HOST and PORT of {alias!r} are those of its gateway.", hint, id="pactum.W002")
         if not given["AUTOCOMMIT"] and alias not in independent():
             yield checks.Error(f"Database {alias!r} needs AUTOCOMMIT.", id="pactum.E004")
 
 
-def _spellings(address: dict[str, Any]) -> list[tuple[str, str]]:
-    return [(str(address.get("port", 7602)), address.get("host", host)) for host in ("127.0.0.1", "localhost")]
+def _spellings(address: dict[str, Any], usual_port: int | None) -> list[tuple[str, str]]:
+    return [(str(address.get("port", usual_port)), address.get("host", host)) for host in ("127.0.0.1", "localhost")]
 
 
 def _caches() -> Iterator[checks.CheckMessage]:
@@ -107,11 +110,15 @@ def check_gateway(databases: Sequence[str] | None = None, **_: Any) -> list[chec
     with ExitStack() as stack:
         for alias in databases or ():
             database = connections.create_connection(alias)
-            if not isinstance(database, PactumMixin) or database.is_for_tests or database.vendor != "postgresql":
+            if not isinstance(database, PactumMixin) or database.is_for_tests or database.vendor not in gateway.PORTS:
                 continue
             try:
                 stack.enter_context(closing(database)).set_autocommit(False)
                 stack.callback(_roll_back, database)
+                if database.vendor == "mysql":
+                    database.is_entered = True
+                    context = gateway.enter(database, context=context)
+                    continue
                 if alias == job_queue():
                     gateway.run(database, "NOTIFY pactum_django_check")
                     gateway.call(database, "begin")

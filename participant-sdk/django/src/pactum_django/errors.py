@@ -5,8 +5,14 @@ from contextlib import contextmanager
 
 from django.db import DatabaseError, InterfaceError, OperationalError
 
-#: Conflicts, deadlocks, and a server or gateway that is stopping or not ready.
-PASSING = {"40001", "40P01", "57P01", "57P03"}
+_CONFLICTS = {"40001", "40P01"}
+#: Those, and a server or gateway that is stopping or not ready.
+PASSING = {*_CONFLICTS, "57P01", "57P03"}
+
+#: What MySQL's error numbers mean, since mysqlclient reports no SQLSTATE. The last three end a connection.
+_OF_MYSQL = {1213: "40001", 1020: "40001", 1402: "40000", 1180: "08007", 1053: "", 1927: "", 4031: ""}
+#: The code of its other errors.
+GENERAL = "HY000"
 
 
 class Aborted(OperationalError):
@@ -45,6 +51,10 @@ def as_database_errors() -> Iterator[None]:
 
 def sqlstate(error: BaseException) -> str:
     """The code that the server or the gateway has sent. Empty if the connection has failed."""
+    match getattr(error.__cause__, "args", ()):
+        # The driver's own errors have the numbers 0 and 2000 to 2999.
+        case (int(number), *_) if number > 0 and not 2000 <= number < 3000:
+            return _OF_MYSQL.get(number, GENERAL)
     return getattr(getattr(error.__cause__, "diag", None), "sqlstate", None) or ""
 
 
@@ -54,6 +64,10 @@ def is_outage(error: BaseException | None) -> bool:
     They are needed because the drivers report no code for a failed login.
     """
     return isinstance(error, OperationalError) and " is down: " in str(error)
+
+
+def is_conflict(error: BaseException | None) -> bool:
+    return isinstance(error, DatabaseError) and (sqlstate(error) in _CONFLICTS or is_conflict(error.__cause__))
 
 
 def may_pass(error: BaseException | None) -> bool:

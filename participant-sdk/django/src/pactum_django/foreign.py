@@ -11,13 +11,13 @@ from django.db.transaction import TransactionManagementError, atomic
 from . import gateway
 from .statements import UNWRAPPED, may_write, text
 
-NO_MYSQL = "In Django, MySQL and MariaDB cannot take part."
+
+def engine(database: BaseDatabaseWrapper) -> str:
+    return "pactum_django.mysql" if database.vendor == "mysql" else "pactum_django"
 
 
 def cure(database: BaseDatabaseWrapper) -> str:
-    if database.vendor == "mysql":
-        return f"{NO_MYSQL} List it in PACTUM_INDEPENDENT."
-    return "Give it the ENGINE 'pactum_django', or list it in PACTUM_INDEPENDENT."
+    return f"Give it the ENGINE {engine(database)!r}, or list it in PACTUM_INDEPENDENT."
 
 
 @contextmanager

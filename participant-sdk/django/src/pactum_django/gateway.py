@@ -4,13 +4,17 @@ import re
 import time
 from contextlib import closing
 from enum import IntEnum
+from urllib.parse import urlencode
 
 from django.core.exceptions import ImproperlyConfigured
-from django.db import DEFAULT_DB_ALIAS, OperationalError, ProgrammingError, connections
+from django.db import DEFAULT_DB_ALIAS, Error, OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from . import origin, traces
-from .errors import as_database_errors, is_outage, sqlstate
+from .errors import GENERAL, as_database_errors, is_outage, sqlstate
+
+#: The kinds of database that a gateway serves, each with its usual port there.
+PORTS = {"postgresql": 7602, "mysql": 7604}
 
 #: The longest timeout of a transaction, in seconds.
 TIMEOUT_MAX = 3600
@@ -27,6 +31,9 @@ CONTEXT_TEXT = re.compile(r"\w{32}-\w{32}-\d{1,7}", re.ASCII)
 
 #: The code with which the gateway refuses a second branch in a database.
 SPLIT = "25002"
+
+#: How PostgreSQL and MySQL say that they have no such function, or do not let this login look for it.
+_NO_FUNCTION = {"3F000", "42883", 1305, 1370}
 
 #: Lets the root commit together with the decision, if its database has the log. It is then not prepared.
 WITHOUT_ORDER = "SET LOCAL pactum.commit_order = 'none'"
@@ -54,8 +61,10 @@ _STATUSES = tuple(Status)
 
 
 def status(database: BaseDatabaseWrapper) -> Status:
+    if database.vendor == "mysql" and not database.connection.open:
+        return Status.LOST
     if database.vendor != "postgresql":
-        return Status.OPEN
+        return Status.IDLE if database.vendor == "mysql" and database.autocommit else Status.OPEN
     return Status.LOST if database.connection.closed else _STATUSES[database.connection.info.transaction_status]
 
 
@@ -70,28 +79,43 @@ def run(database: BaseDatabaseWrapper, sql: str, *values: object) -> str:
         return str(cursor.fetchone()[0]) if sql.lstrip().startswith(("SELECT", "SHOW")) else ""
 
 
-def check_is_postgres(database: BaseDatabaseWrapper) -> None:
-    if database.vendor != "postgresql":
-        raise ImproperlyConfigured(f"Database {database.alias!r} is not PostgreSQL, and can take part only in tests.")
+def check_is_served(database: BaseDatabaseWrapper) -> None:
+    if database.vendor not in PORTS:
+        raise ImproperlyConfigured(
+            f"Database {database.alias!r} is {database.vendor}, and can take part only in tests."
+        )
+
+
+def refuse_mysql(database: BaseDatabaseWrapper, feature: str) -> None:
+    if database.vendor == "mysql":
+        raise ImproperlyConfigured(f"{feature} need PostgreSQL, and {database.alias!r} is in MySQL or MariaDB.")
 
 
 def call(database: BaseDatabaseWrapper, function: str, argument: object = None) -> str:
-    check_is_postgres(database)
-    comment = origin.comment() if function.startswith("begin") else ""
-    if function.startswith(("begin", "join")):
-        comment += traces.comment()
+    check_is_served(database)
+    comment = f" /* pactum.name={origin.name()} */" if function.startswith("begin") else ""
+    if function.startswith(("begin", "join")) and (parent := traces.traceparent()):
+        comment += f" /*traceparent='{parent}'*/"
     try:
         return run(database, f"SELECT pactum.{function}(%s){comment}", argument)
-    except ProgrammingError as error:
-        if sqlstate(error) in ("3F000", "42883"):
+    except Error as error:
+        if not _NO_FUNCTION.isdisjoint([sqlstate(error), *error.args[:1]]):
             raise ImproperlyConfigured(
                 f"The GATEWAY of database {database.alias!r} is no `pactum gateway`, or is too old for {function}."
             ) from error
         raise
 
 
+def enter(database: BaseDatabaseWrapper, **options: object) -> str:
+    """Begins a branch at MySQL, and returns the context. This package applies the waiting rule itself."""
+    options |= {"waiting_rule": "off", "traceparent": traces.traceparent()}
+    return call(database, "enter", urlencode({name: value for name, value in options.items() if value}))
+
+
 def include(database: BaseDatabaseWrapper, enlisted: str) -> str:
     """Returns the receipt. A long list is sent in parts, because the gateway does not look into long statements."""
+    if database.vendor == "mysql":
+        return call(database, "finish", enlisted)
     entries = enlisted.split(",")
     for start in range(0, len(entries), _INCLUDE_MAX):
         receipt = call(database, "include", ",".join(entries[start : start + _INCLUDE_MAX]))
@@ -125,7 +149,7 @@ def catch_up(database: BaseDatabaseWrapper, seen: list[str]) -> str:
     try:
         return call(database, "catch_up", ",".join(seen))
     except OperationalError as error:
-        if sqlstate(error) != "55000":
+        if sqlstate(error) not in ("55000", GENERAL):
             raise
         return str(error)
 
@@ -136,6 +160,8 @@ def locks(database: BaseDatabaseWrapper) -> int:
 
 def has_written(database: BaseDatabaseWrapper, only_tables: bool = False) -> bool:
     """A row lock or a GRANT shows only in the transaction's id, which `only_tables` ignores."""
+    if database.vendor == "mysql":
+        return bool(getattr(database, "may_have_written", True))
     kinds = "locktype = 'relation'" if only_tables else "locktype <> 'advisory'"
     ask = f"{_LOCKS} AND {kinds} AND mode <> 'RowShareLock'"
     is_open = database.connection is not None and status(database) in (Status.OPEN, Status.BUSY)
@@ -144,7 +170,7 @@ def has_written(database: BaseDatabaseWrapper, only_tables: bool = False) -> boo
 
 def _limit_connecting(database: BaseDatabaseWrapper, seconds: float) -> None:
     """Divides the time among the gateway's hosts. A shorter `connect_timeout` stays, and libpq's shortest is 2 s."""
-    if database.vendor == "postgresql":
+    if database.vendor in PORTS:
         settings = database.settings_dict
         given = {**settings["OPTIONS"], **settings.get("GATEWAY", {})}
         share = seconds / len(str(given.get("hostaddr") or given.get("host")).split(","))

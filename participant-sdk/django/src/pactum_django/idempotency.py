@@ -22,7 +22,7 @@ from django.db.models.signals import post_migrate
 from django.dispatch import receiver
 from django.http import HttpResponseBase
 
-from . import tenants
+from . import gateway, tenants
 from .blocks import around_view, atomic
 from .digests import bookmark, digests_of, hash_of
 from .errors import sqlstate
@@ -222,6 +222,7 @@ def idempotent(
 
         header, database = request.headers.get("Idempotency-Key"), connections[using]
         is_safe = request.method in ("GET", "HEAD", "OPTIONS", "TRACE")
+        gateway.refuse_mysql(database, "Idempotency keys")
         has_no_keys = database.vendor == "sqlite" and IS_FOR_TESTS in database.settings_dict
         if header is None or is_safe or has_no_keys or "pactum.key" in request.META:
             with around_view(using):

@@ -12,7 +12,7 @@ from django.utils.module_loading import import_string
 
 from . import origin
 from .blocks import block, member
-from .errors import AbortedByService, sqlstate
+from .errors import AbortedByService, is_conflict, sqlstate
 from .gateway import CONTEXT_TEXT, SPLIT
 from .services import ABORTED, CONTEXT, ENLISTED, MUST_ABORT, USED
 from .shared import SharedTransaction
@@ -63,7 +63,7 @@ class View:
         if caller is not None and len(self.shared.levels) > 1:
             raise ImproperlyConfigured("A request cannot join its caller inside another middleware's atomic block.")
 
-    def end(self, response: HttpResponseBase | None) -> None:
+    def end(self, response: HttpResponseBase | None, error: Exception | None = None) -> None:
         """Without a response, it rolls back."""
         shared, self.shared = self.shared, None
         if not shared:
@@ -76,9 +76,11 @@ class View:
             # Only the caller can mend this, so it gets the reason.
             self.enlisted = MUST_ABORT
             self.aborted = "failed; " + str(branches.failure).splitlines()[0]
+        elif branches.has_caller and (is_conflict(error) or is_conflict(branches.failure)):
+            self.enlisted, self.aborted = MUST_ABORT, "conflict; a called service has lost to another transaction"
         with self.stack:
             # Django REST framework turns exceptions into responses, and marks these.
-            has_failed = getattr(response, "exception", None) is True
+            has_failed = getattr(response, "exception", None) is True or bool(self.aborted)
             can_refuse_and_commit = not (branches.has_caller or branches.failure or shared.needs_rollback)
             if response is None or has_failed or response.status_code >= (500 if can_refuse_and_commit else 400):
                 branches.root.set_rollback(True)
@@ -132,8 +134,8 @@ class AtomicRequests:
                 view.end(None)
                 raise
 
-    def process_exception(self, request: HttpRequest, _: Exception) -> None:
-        getattr(request, VIEW).end(None)
+    def process_exception(self, request: HttpRequest, error: Exception) -> None:
+        getattr(request, VIEW).end(None, error)
 
     def process_template_response(self, request: HttpRequest, response: HttpResponseBase) -> HttpResponseBase:
         # For a caller, the end only prepares. The template would not find the rows then.

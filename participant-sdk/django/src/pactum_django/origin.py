@@ -31,6 +31,5 @@ def _caller() -> str:
     return ""
 
 
-def comment() -> str:
-    """Names the transaction if it follows `pactum.begin`."""
-    return f" /* pactum.name={_UNSAFE.sub('_', view.get() or _caller())[-64:]} */"
+def name() -> str:
+    return _UNSAFE.sub("_", view.get() or _caller())[-64:]

@@ -52,6 +52,7 @@ def check_can_pause(database: PactumMixin) -> None:
 class Reading:
     def __init__(self, database: PactumMixin) -> None:
         self.database = database
+        gateway.refuse_mysql(database, "Snapshots")
         self._is_postgres = database.vendor == "postgresql"
         self.is_closed = False
         #: Those of `iterator()`. To close one later would fail the transaction that is open then.

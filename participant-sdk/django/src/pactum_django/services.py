@@ -50,6 +50,8 @@ def call[R](send: Callable[..., R], /, *args: Any, **kwargs: Any) -> R:
         enlisted = [each.headers[ENLISTED] for each in (*response.history, response) if each.headers.get(ENLISTED)]
         if not enlisted and response.status_code < 400:
             raise Aborted(f"The response has no header {ENLISTED}: the service has rolled back, or committed alone.")
+        if not {"'", "\\"}.isdisjoint("".join(enlisted)):
+            raise Aborted(f"The response has an invalid header {ENLISTED}.")
         branches.remote += enlisted
         for level in shared.levels:
             level.has_called_service |= bool(enlisted)

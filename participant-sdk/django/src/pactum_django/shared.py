@@ -81,6 +81,7 @@ class SharedTransaction:
         if member not in self.branches.begun:
             self.branches.place([level.owner for level in self.levels[1:]])
         self.branches.begin(member)
+        self.branches.before_work(member)
         if not member.test_blocks:
             self.levels[0].savepoints.setdefault(member, BEGINNING)
         if member not in self.levels[-1].savepoints:

@@ -52,7 +52,7 @@ def _export(readings: list[Reading]) -> list[str | None]:
     if any(each.is_for_tests for each in databases):
         return [None] * len(databases)
     for each in databases:
-        gateway.check_is_postgres(each)
+        gateway.check_is_served(each)
     names = [each.connection.info.dbname for each in databases]
     first, distinct = databases[0], list(dict.fromkeys(names))
     ids = gateway.call(first, "snapshot", ",".join(distinct)).split(",")

@@ -21,7 +21,10 @@ OF_ORM = re.compile(r'\sFROM "|^\s*(SET|SHOW)\s', re.I)
 ENDS_WITH_TRANSACTION = re.compile(r"\b(set\s+(local|transaction|constraints)|set_config|pg_notify)\b", re.I)
 END = re.compile(r"\s*(commit|end|rollback|abort)(\s+(work|transaction|and|no|chain))*\s*", re.I)
 UNLOCK = re.compile(r"\s*select\s+pg_advisory_unlock\w*\s*\(([^()]|%\(\w+\)|\bhashtext\w*\([^()]*\))*\)\s*", re.I)
-SAVEPOINT = re.compile(r'(RELEASE |ROLLBACK TO )?SAVEPOINT "s\d+_x\d+"')
+SAVEPOINT = re.compile(r'(RELEASE |ROLLBACK TO )?SAVEPOINT ["`]s\d+_x\d+["`]')
+BY_HAND = re.compile(
+    r"""\s*(?:savepoint|(rollback)(?:\s+work|\s+transaction)?\s+to(?:\s+savepoint)?)\s+["`]?([^\s"`;]+)""", re.I
+)
 LEVEL = re.compile(r"\s*set\s+transaction\s.*\bisolation\b", re.I | re.S)
 SETTING = re.compile(r"\s*(set|show)\s", re.I)
 

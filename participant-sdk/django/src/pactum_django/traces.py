@@ -17,12 +17,12 @@ def _api_if_sampled() -> Any:
     return api if is_sampled else None
 
 
-def comment() -> str:
-    """Returns an SQL comment that passes the current span to the gateway when a branch is opened."""
+def traceparent() -> str:
+    """The current span, which the gateway gets when a branch is opened. Empty if there is none."""
     if not (api := _api_if_sampled()):
         return ""
     span = api.get_current_span().get_span_context()
-    return f" /*traceparent='00-{span.trace_id:032x}-{span.span_id:016x}-01'*/"
+    return f"00-{span.trace_id:032x}-{span.span_id:016x}-01"
 
 
 class EndSpan:

@@ -16,7 +16,7 @@ from .errors import Aborted
 
 logger = logging.getLogger("pactum_django")
 
-#: No gateway has this name, so it stands for any database.
+#: No gateway has a name that begins so, and an unknown name stands for any database.
 ANY = "*"
 
 #: The longest list that is taken from another service.
@@ -26,6 +26,9 @@ _ticks = itertools.count(1)
 
 
 def name_at_gateway(database: BaseDatabaseWrapper) -> str:
+    if database.vendor == "mysql":
+        # Its NAME is that at its server, which other databases may have too.
+        return ANY + database.alias
     given = database.settings_dict
     return str(given.get("GATEWAY", {}).get("dbname") or given["NAME"] or ANY)
 
