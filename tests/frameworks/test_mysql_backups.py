@@ -18,7 +18,7 @@ import pytest
 from kit import Gateway, free_port, pactum, run, temporary_directory, try_pactum, until
 from kit.mysql import Mysql, client
 from kit.sql import open_connection, value
-from mysql_stage import Connection, MysqlStage, Service
+from mysql_stage import SETTINGS, Connection, MysqlStage, Service
 
 pytestmark = [pytest.mark.mysql, pytest.mark.postgres("orders")]
 
@@ -139,13 +139,14 @@ def follow(shop, replica):
     )
     source = "MASTER_HOST = '127.0.0.1', MASTER_USER = 'me', MASTER_PASSWORD = 'secret', "
     source += f"MASTER_PORT = {shop.mysql.port}, MASTER_LOG_FILE = '{file}', MASTER_LOG_POS = {position}"
+    source += "" if is_mariadb else ", GET_MASTER_PUBLIC_KEY = 1"
     change = f"MASTER TO {source}" if is_mariadb else f"REPLICATION SOURCE TO {source.replace('MASTER', 'SOURCE')}"
     replica.sql("stock", f"CHANGE {change}", "START REPLICA")
 
 
 def test_a_replica_and_all_dumps_stay_right_while_gateways_are_killed(shop):
     kind = shop.mysql.kind
-    with Mysql(kind, server_id=8) as replica, Mysql(kind) as elsewhere:
+    with Mysql(kind, server_id=8, **SETTINGS[kind]) as replica, Mysql(kind) as elsewhere:
         follow(shop, replica)
         folders, sizes = [temporary_directory() / "backup" for _ in range(ROUNDS)], set()
         with sales(shop):
