@@ -134,6 +134,12 @@ def test_a_duplicate_key_keeps_its_error_and_its_connection(app, stage):
         app.run(atomic(note("run"), *both(1), write("stock", 1), retries=3))
     assert failure.value.notes == ["run"]
 
+    if app.client == "django":
+        # Each of its requests has new connections, so one request must show it.
+        failing = caught(once(*both(1), write("stock", 1)))
+        app.run(sql("stock", "SET @kept = 1"), failing, must("stock", "@kept <=> 1"))
+        return
+
     def logins():
         return stage.direct["stock"].execute("SHOW GLOBAL STATUS LIKE 'Aborted_clients'").fetchone()
 

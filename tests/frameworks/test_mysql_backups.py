@@ -164,6 +164,8 @@ def test_a_replica_and_all_dumps_stay_right_while_gateways_are_killed(shop):
         until("both databases agree", lambda: orders_in(shop, "orders") == sold)
         until("the replica has all", lambda: replica.sql("stock", "SELECT n FROM sold") == str(len(sold)))
         assert sales_in(replica, "stock") == sold
+        gateway = next(iter(shop.gateways.values()))
+        until("the table is named", lambda: "a table without a key: conflicts" in gateway.attempt("status").text)
 
         for folder in folders:
             assert "is complete" in pactum("backup", "verify", f"--from={folder}")

@@ -13,6 +13,8 @@ from mysql_stage import Connection, Service
 
 pytestmark = [pytest.mark.mysql, pytest.mark.postgres("orders")]
 
+UPTIME = "SHOW GLOBAL STATUS LIKE 'Uptime'"
+
 
 @pytest.fixture
 def gateway(stage):
@@ -129,6 +131,7 @@ def test_the_binary_log_has_the_rows_of_an_aborted_branch(stage, gateway):
 
 def test_a_restart_of_the_server_aborts_a_transaction_whose_branch_has_not_voted(stage, gateway):
     """The restart frees the row that the branch has only locked."""
+    until("its next start has another second", lambda: stage.direct["stock"].execute(UPTIME).fetchone()[1] != "0")
     with closing(stage.connect("orders")) as root, closing(stage.connect("stock")) as stock:
         context = value(root, "SELECT pactum.begin(300)")
         root.execute("INSERT INTO notes (n) VALUES (1)")

@@ -127,6 +127,7 @@ impl MysqlResource {
                 held: HeldBranches::default(),
                 early: Early::default(),
                 detached: sessions::Detached::default(),
+                unvoted: locks::Unvoted::default(),
                 identified: probes::Identified::default(),
                 siblings: LookUps::default(),
                 losses: Losses::default(),

@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 use pactum_core::id::{PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
@@ -32,8 +31,6 @@ pub(crate) struct Entry {
     /// A hook has come. It may still wait for the lock.
     reached: CancellationToken,
     taken: CancellationToken,
-    #[cfg_attr(not(feature = "mysql"), expect(dead_code))]
-    opened: Instant,
 }
 
 /// One branch, for its session. Unless it is [kept](Self::keep), dropping this removes the branch.
@@ -48,12 +45,7 @@ impl Early {
     /// Adds an open branch.
     pub(crate) fn open(&self, name: PreparedName) -> Slot {
         let taken = CancellationToken::new();
-        let entry = Arc::new(Entry {
-            vote: Arc::default(),
-            reached: taken.child_token(),
-            taken,
-            opened: Instant::now(),
-        });
+        let entry = Arc::new(Entry { vote: Arc::default(), reached: taken.child_token(), taken });
         self.lock().insert(name.clone(), Arc::clone(&entry));
         Slot { entry, unknown: Some((self.clone(), name)), announced: None }
     }
@@ -61,12 +53,6 @@ impl Early {
     /// Whether no hook has taken the branch.
     pub(crate) fn contains(&self, name: &PreparedName) -> bool {
         self.lock().contains_key(name)
-    }
-
-    /// When a branch was opened that no hook has taken.
-    #[cfg(feature = "mysql")]
-    pub(crate) fn opened(&self, name: &PreparedName) -> Option<Instant> {
-        self.lock().get(name).map(|entry| entry.opened)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

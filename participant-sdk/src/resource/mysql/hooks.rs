@@ -142,10 +142,9 @@ impl Resource for Inner {
         branch: &BranchContext,
         operation: Option<&Operation>,
     ) -> Result<Prepared, AbortReason> {
-        let opened = self.early.opened(&branch.name);
         if let Some(vote) = self.early.ask(branch, &self.name).await {
-            if let (Ok(Prepared::Yes(evidence)), Some(opened)) = (&vote, opened)
-                && let Err(reason) = Box::pin(locks::check_no_restart(self, opened.elapsed())).await
+            if let Ok(Prepared::Yes(evidence)) = &vote
+                && let Err(reason) = Box::pin(locks::check_no_restart(self, &branch.name)).await
             {
                 // If this fails, a scan finds the branch.
                 Box::pin(ending::abort(self, branch, Some(evidence))).await.ok();
@@ -177,7 +176,9 @@ impl Resource for Inner {
         prepared: Option<&Evidence>,
     ) -> Result<BranchOutcome, HookError> {
         if let Some(entry) = self.early.take(&branch.name) {
-            return ending::abort_lent(self, branch, entry.vote().await).await;
+            let vote = entry.vote().await;
+            self.unvoted.take(&branch.name);
+            return ending::abort_lent(self, branch, vote).await;
         }
         if give_up(self, &branch.name).await {
             return Ok(BranchOutcome::Aborted);

@@ -300,12 +300,16 @@ impl XaSession {
 
         let execution = prepare::new_execution();
         let sql = marker::anchor(guards::before_prepare(sql).text("SELECT CAST("), server)
-            .text(" AS BINARY) LIMIT 1; ");
+            .text(" AS BINARY), ")
+            .text(locks::RUN)
+            .text(" LIMIT 1; ");
         let sql = marker::insert_for(sql, server, &self.name, execution, &self.id);
         let sql = prepare_and_detach(sql.text("; XA END ").splice(xid).text("; "), server.kind).splice(xid);
         let answer =
             session.send(self.restore(sql.text("; ")).as_str()).await.map_err(guards::explain_prepare)?;
         let anchor = Anchor::required(answer.rows.last().and_then(|row| row.first()).map(String::as_str))?;
+        let run = answer.rows.last().and_then(|row| row.get(1));
+        self.inner.unvoted.add(&self.name, run.cloned().unwrap_or_default());
         self.inner.detached.add(&self.name, server.kind);
         Ok(Prepared::Yes(self.inner.write_counts.mark(evidence(execution, &anchor), counts)))
     }

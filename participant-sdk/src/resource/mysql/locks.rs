@@ -4,17 +4,20 @@
 //!   but then each sale would queue behind every service's prepared branch, although few have such a lock.
 //! * After a restart, a prepared branch has only the locks of the rows that it has changed.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
+use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
 
-use super::sql::{Sql, count, send};
+use super::sql::{Sql, column, send};
 use super::state::Inner;
 use crate::resource::limits::prompt;
 use crate::session::resource::HookError;
 
 /// No server stops, starts and recovers in less time. So the usual branch needs no question.
-const RESTART_TIME_MIN: Duration = Duration::from_millis(250);
+const RESTART_TIME_MIN: Duration = Duration::from_millis(100);
 
 pub(super) fn shared_lock_refusal() -> AbortReason {
     AbortReason::new(
@@ -62,23 +65,36 @@ fn quoted_length(text: &[u8]) -> usize {
     text.len().min(at + 1)
 }
 
-/// Fails unless the server has run without a break for the `age` of a branch that was prepared before its vote.
-pub(super) async fn check_no_restart(inner: &Inner, age: Duration) -> Result<(), AbortReason> {
-    if age < RESTART_TIME_MIN {
-        return Ok(());
+/// An expression that changes with each start of the server. `UUID_SHORT()` has the second of that start above its counter.
+pub(super) const RUN: &str = "CAST(UUID_SHORT() >> 24 AS BINARY)";
+
+/// The branches that are prepared before their vote. Each has the time of its PREPARE, and the server's [`RUN`] then.
+#[derive(Debug, Default)]
+pub(super) struct Unvoted(Mutex<BTreeMap<PreparedName, (Instant, String)>>);
+
+impl Unvoted {
+    pub(super) fn add(&self, name: &PreparedName, run: String) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone(), (Instant::now(), run));
     }
-    let asked = std::time::Instant::now();
-    // The first connection may be one from before a restart or a failover.
-    let seconds = match uptime(inner).await {
-        Ok(seconds) => Ok(seconds),
-        Err(_) => uptime(inner).await,
+
+    pub(super) fn take(&self, name: &PreparedName) -> Option<(Instant, String)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(name)
+    }
+}
+
+/// Fails if the server has restarted since the PREPARE of a branch that is about to vote.
+pub(super) async fn check_no_restart(inner: &Inner, name: &PreparedName) -> Result<(), AbortReason> {
+    let Some((_, then)) = inner.unvoted.take(name).filter(|(at, _)| at.elapsed() >= RESTART_TIME_MIN) else {
+        return Ok(());
     };
-    let problem = match seconds {
-        // The server counts whole seconds, and may say one too many.
-        Ok(seconds) if Duration::from_secs(seconds.saturating_sub(1)) >= age + asked.elapsed() => {
-            return Ok(());
-        }
-        Ok(_) => String::from("has restarted"),
+    // The first connection may be one from before a restart or a failover.
+    let now = match run(inner).await {
+        Err(_) => run(inner).await,
+        now => now,
+    };
+    let problem = match now {
+        Ok(now) if now == then => return Ok(()),
+        Ok(_) => String::from("has restarted or was replaced"),
         Err(error) => format!("may have restarted ({error})"),
     };
     let message = format!(
@@ -88,11 +104,11 @@ pub(super) async fn check_no_restart(inner: &Inner, age: Duration) -> Result<(),
     Err(AbortReason::new(AbortKind::LocalFailure, &message))
 }
 
-async fn uptime(inner: &Inner) -> Result<u64, HookError> {
+async fn run(inner: &Inner) -> Result<String, HookError> {
     let mut control = inner.control().await?;
-    let rows = prompt(send(control.session(), Sql::default().text("SHOW GLOBAL STATUS LIKE 'Uptime'"))).await;
-    let seconds = rows.and_then(|rows| count(rows.first().ok_or(sqlx::Error::RowNotFound)?, 1));
-    Ok(control.conclude(seconds, "asking for the server's uptime")?)
+    let rows = prompt(send(control.session(), Sql::default().text("SELECT ").text(RUN))).await;
+    let run = rows.and_then(|rows| column(rows.first().ok_or(sqlx::Error::RowNotFound)?, 0));
+    Ok(control.conclude(run, "asking when the server has started")?.unwrap_or_default())
 }
 
 #[cfg(test)]
