@@ -102,9 +102,10 @@ class PactumMixin(BaseDatabaseWrapper):
     #: The locks, and the obstacles to a PREPARE, that a `TestCase`'s transaction had before the program's transaction
     #: began inside it.
     locks_before = obstacles_before = 0
-    #: At MySQL: whether `pactum.enter` was sent, so that only a call can end the transaction. And whether the words of
-    #: one of its statements allow a write, since the server does not tell.
-    is_entered = may_have_written = False
+    #: At MySQL, whether `pactum.enter` was sent. Only `pactum.commit` or `pactum.roll_back` ends the transaction then.
+    is_entered = False
+    #: At MySQL, whether a statement of its transaction looks like a write. The server cannot be asked for that.
+    may_have_written = False
     #: Whether this connection applies the waiting rule before its statements.
     _waits = False
     _runs_own_statements = False

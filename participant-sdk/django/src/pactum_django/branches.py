@@ -46,7 +46,8 @@ _ADVICE = {
 
 
 def _has_begun(member: PactumMixin) -> bool:
-    """Whether its server has had work or a savepoint. Its first two blocks, of which one is ours, set none."""
+    """Whether its server has run a statement or set a savepoint in the open transaction."""
+    # The first two blocks set no savepoint: the one that `share` has inserted, and the program's outermost one.
     return member.work != Work.NONE or len(member.atomic_blocks) > member.test_blocks + 2
 
 

@@ -22,6 +22,7 @@ ENDS_WITH_TRANSACTION = re.compile(r"\b(set\s+(local|transaction|constraints)|se
 END = re.compile(r"\s*(commit|end|rollback|abort)(\s+(work|transaction|and|no|chain))*\s*", re.I)
 UNLOCK = re.compile(r"\s*select\s+pg_advisory_unlock\w*\s*\(([^()]|%\(\w+\)|\bhashtext\w*\([^()]*\))*\)\s*", re.I)
 SAVEPOINT = re.compile(r'(RELEASE |ROLLBACK TO )?SAVEPOINT ["`]s\d+_x\d+["`]')
+#: Sets a savepoint, or rolls back to one. Group 1 is set for a rollback, and group 2 is the name.
 BY_HAND = re.compile(
     r"""\s*(?:savepoint|(rollback)(?:\s+work|\s+transaction)?\s+to(?:\s+savepoint)?)\s+["`]?([^\s"`;]+)""", re.I
 )
