@@ -45,7 +45,8 @@ class PostgresLog(Stage):
         go_back()
         self.stock.let_in()
         self.start_gateways()
-        self.assertEqual(self.one.attempt("check").code, 2, "the first check must not wait for a lease")
+        first = self.one.attempt("check")
+        self.assertEqual(first.code, 2, f"the first check must not wait for a lease:\n{first.text}")
         self.wait_for_page([half])
 
         # The page and the branch outlast another restart.

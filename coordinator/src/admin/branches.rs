@@ -9,7 +9,7 @@ mod verdict;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use pactum_core::coordinator::TransactionView;
+use pactum_core::coordinator::{Phase, TransactionView};
 use pactum_core::id::{BranchId, Gid, Incarnation, ResourceName, TransactionId};
 use pactum_core::outcome::LookUpResult;
 use pactum_core::vote::Evidence;
@@ -103,9 +103,18 @@ impl Admin {
         if gids.is_empty() {
             return Ok(known);
         }
+        // The abort of an ended coordinator's transaction may still be refused, so the log says what is known of it.
+        let own = known.own;
+        let is_being_closed = |view: &TransactionView| {
+            view.phase == Phase::Deciding
+                && view.held.is_none()
+                && own.is_some_and(|own| own != view.id.incarnation)
+        };
         let selection = Selection::These(gids.iter().copied().collect());
         for views in self.shards.inspect(|reply| Inspect::Transactions(selection.clone(), reply)).await? {
-            known.open.extend(views.into_iter().map(|view| (view.id, view)));
+            known
+                .open
+                .extend(views.into_iter().filter(|view| !is_being_closed(view)).map(|view| (view.id, view)));
         }
         let others = prepared.iter().filter(|prepared| !known.open.contains_key(&prepared.id));
         let others: BTreeSet<TransactionId> = others.map(|prepared| prepared.id).collect();
