@@ -2,14 +2,15 @@
 //!
 //! A server draws it at each start, and writes it to a file that only its user can read. The file's name is the admin address,
 //! so the command finds it without a setting. Its folder does not depend on the environment, which differs between a service and
-//! a shell.
+//! a shell. The server keeps the file locked, so that the token of a killed server is not sent to the port's next owner.
 
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 #[cfg(unix)]
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use crate::sessions::Secret;
 
@@ -21,12 +22,13 @@ const OF_SERVICES: &str = "/run/pactum";
 pub struct OwnToken {
     secret: Secret,
     address: SocketAddr,
+    locked: Mutex<Option<File>>,
 }
 
 impl OwnToken {
     /// Draws the token of this admin address. It has no file before [`store`](Self::store).
     pub fn draw(address: SocketAddr) -> Self {
-        Self { secret: Secret::draw(), address }
+        Self { secret: Secret::draw(), address, locked: Mutex::default() }
     }
 
     /// The token itself.
@@ -50,8 +52,12 @@ impl OwnToken {
         }
         let path = file(&folder, self.address);
         let new = path.with_extension("new");
-        writeln!(options.write(true).create(true).truncate(true).open(&new)?, "{}", self.reveal())?;
-        fs::rename(new, path)
+        let mut file = options.write(true).create(true).truncate(true).open(&new)?;
+        writeln!(file, "{}", self.reveal())?;
+        file.lock_shared()?;
+        fs::rename(new, path)?;
+        *self.locked.lock().unwrap_or_else(PoisonError::into_inner) = Some(file);
+        Ok(())
     }
 }
 
@@ -59,15 +65,10 @@ impl Drop for OwnToken {
     fn drop(&mut self) {
         // A successor may have the address already.
         if read(self.address).is_some_and(|stored| stored == self.reveal()) {
-            remove(self.address);
+            for folder in folders() {
+                drop(fs::remove_file(file(&folder, self.address)));
+            }
         }
-    }
-}
-
-/// Removes the file that a killed server has left for this address.
-pub fn remove(address: SocketAddr) {
-    for folder in folders() {
-        drop(fs::remove_file(file(&folder, address)));
     }
 }
 
@@ -88,8 +89,9 @@ pub fn login_link(url: &str, token: &str) -> String {
 fn read(address: SocketAddr) -> Option<String> {
     let [of_services, of_user] = folders();
     let trusted = [Some(of_services), Some(of_user).filter(|folder| is_own(folder))];
-    let text =
-        trusted.into_iter().flatten().find_map(|folder| fs::read_to_string(file(&folder, address)).ok())?;
+    let mut files =
+        trusted.into_iter().flatten().filter_map(|folder| File::open(file(&folder, address)).ok());
+    let text = io::read_to_string(files.find(|file| file.try_lock().is_err())?).ok()?;
     Secret::from_text(text.trim()).map(|secret| secret.as_str().to_owned())
 }
 
@@ -136,6 +138,18 @@ mod tests {
         assert_eq!(find("127.0.0.1", address.port()).as_deref(), Some(second.reveal()));
         drop(second);
         assert_eq!(find("127.0.0.1", address.port()), None);
+    }
+
+    #[test]
+    fn the_token_of_a_killed_server_is_not_found() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let token = OwnToken::draw(address);
+        token.store().unwrap();
+        token.locked.lock().unwrap().take();
+        assert_eq!(find("127.0.0.1", address.port()), None);
+        token.store().unwrap();
+        assert!(find("127.0.0.1", address.port()).is_some());
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::middleware::from_fn_with_state;
 use pactum_access::gate::{Access, Gate};
 use pactum_access::identities::Identities;
-use pactum_access::own_token::{self, OwnToken};
+use pactum_access::own_token::OwnToken;
 use pactum_proto::frames::participants_service_server::ParticipantsServiceServer;
 use pactum_proto::frames::transactions_service_server::TransactionsServiceServer;
 use pactum_proto::v1::admin_service_server::AdminServiceServer;
@@ -168,7 +168,6 @@ impl Ports {
 /// The token of the server's own user, if its admin port needs one. Keeps the token's file for as long as the tasks run.
 pub(super) fn own_token(config: &Config, bound: SocketAddr, tasks: &Tasks) -> Option<Arc<OwnToken>> {
     if config.identities.is_some() || config.admin_tokens.is_some() || config.unsafe_admin {
-        own_token::remove(bound);
         return None;
     }
     let token = Arc::new(OwnToken::draw(bound));
