@@ -1,5 +1,8 @@
 //! What a transaction costs the log: one forced write for a commit, none for an abort (law 3).
 
+use std::time::Duration;
+
+use pactum_coordinator::config::Config;
 use pactum_postgres_server::PostgresServer;
 use pactum_test_kit::Psql as _;
 use pactum_test_kit::postgres;
@@ -35,7 +38,7 @@ async fn forces(server: &PostgresServer) -> i64 {
     let version: i64 = server.psql("postgres", "show server_version_num").unwrap().parse().unwrap();
     if version < 150_000 {
         // It may answer with statistics that are half a second old.
-        tokio::time::sleep(std::time::Duration::from_millis(600)).await;
+        tokio::time::sleep(Duration::from_millis(600)).await;
     }
     let query = if version < 180_000 {
         "select wal_sync from pg_stat_wal"
@@ -43,6 +46,11 @@ async fn forces(server: &PostgresServer) -> i64 {
         "select sum(fsyncs)::bigint from pg_stat_io where object = 'wal'"
     };
     server.psql("postgres", query).unwrap().parse().unwrap()
+}
+
+/// Each heartbeat forces the log too, so their number would depend on the speed of the machine.
+fn without_heartbeats() -> Config {
+    Config { heartbeat: Duration::from_mins(10), lease: Duration::from_mins(30), ..config() }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -56,7 +64,7 @@ enum Work {
 /// the number of forced writes.
 async fn run(server: &PostgresServer, log_url: &str, work: Work, urls: &[String; 2]) -> i64 {
     let before = forces(server).await;
-    let cluster = Cluster::start_on(log_url, config()).await;
+    let cluster = Cluster::start_on(log_url, without_heartbeats()).await;
     let url = cluster.coordinator.public_url();
     let (a, b) = (
         Bank::start("bank-a", &urls[0], &url, false).await,
@@ -93,7 +101,7 @@ async fn run(server: &PostgresServer, log_url: &str, work: Work, urls: &[String;
 async fn a_commit_forces_the_log_once_and_an_abort_never() {
     let server =
         postgres::own(&[("wal_writer_delay", "10s"), ("autovacuum", "off"), ("checkpoint_timeout", "1h")]);
-    // It forces writes that no commit waits for (heartbeats, end records): the more of them, the slower the machine.
+    // It forces writes that no commit waits for (end records): the more of them, the slower the machine.
     let wal_writer = pause_wal_writer(&server).await;
     let log_url = postgres::database(&server, "log");
     let database = async |name| bank::database(postgres::shared(), name).await;

@@ -7,8 +7,8 @@
 //! * A log that went back in time is noticed before it is used (`history/adoption.rs`, `history/ledger.rs`). `history/doubt.rs` lifts the
 //!   doubts that follow.
 //! * The log may move between several hosts (`connections/hosts.rs`).
-//! * Forced and lazy statements use separate connections. Heartbeats, finish marks and prepare records run with
-//!   `synchronous_commit = off`, so they cost no flush and delay no decision.
+//! * Forced and lazy statements use separate connections. Finish marks and prepare records run with
+//!   `synchronous_commit = off`, so they cost no flush and delay no decision. Heartbeats use the same connections, and wait for the disk.
 //! * An idle coordinator holds two connections: a lazy one for heartbeats, and a forced one that its periodic work and its
 //!   writers share (`connections/control.rs`, `borrowing.rs`).
 //! * To raise the floor or end an incarnation, the table is first locked in EXCLUSIVE mode. Last branches rely on that. It also
