@@ -5561,6 +5561,29 @@ pub struct CommittedBranch {
     #[prost(message, optional, tag = "3")]
     pub evidence: ::core::option::Option<Evidence>,
 }
+/// Names branches of one resource.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportLostLocksRequest {
+    /// The caller must be a participant for it.
+    #[prost(string, tag = "1")]
+    pub resource: ::prost::alloc::string::String,
+    /// At most 1024.
+    #[prost(message, repeated, tag = "2")]
+    pub branches: ::prost::alloc::vec::Vec<NamedBranch>,
+}
+/// A branch, without its participant.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NamedBranch {
+    /// Its transaction.
+    #[prost(message, optional, tag = "1")]
+    pub id: ::core::option::Option<TransactionId>,
+    /// Its id.
+    #[prost(fixed64, tag = "2")]
+    pub branch: u64,
+}
+/// No vote that arrives from now on lets one of these transactions commit.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportLostLocksResponse {}
 /// Generated client implementations.
 pub mod evidence_service_client {
     #![allow(
@@ -5710,6 +5733,33 @@ pub mod evidence_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Says that prepared branches have lost locks, as in a restart of MySQL. This coordinator aborts their transactions, unless they
+        /// are decided or are another coordinator's. The branches stay prepared until they are told the outcome. May be repeated.
+        /// INVALID_ARGUMENT: an id is malformed, or there are too many.
+        pub async fn report_lost_locks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportLostLocksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportLostLocksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/pactum.v1.EvidenceService/ReportLostLocks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("pactum.v1.EvidenceService", "ReportLostLocks"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -5744,6 +5794,16 @@ pub mod evidence_service_server {
             request: tonic::Request<super::GetLatestCommitsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::GetLatestCommitsResponse>,
+            tonic::Status,
+        >;
+        /// Says that prepared branches have lost locks, as in a restart of MySQL. This coordinator aborts their transactions, unless they
+        /// are decided or are another coordinator's. The branches stay prepared until they are told the outcome. May be repeated.
+        /// INVALID_ARGUMENT: an id is malformed, or there are too many.
+        async fn report_lost_locks(
+            &self,
+            request: tonic::Request<super::ReportLostLocksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportLostLocksResponse>,
             tonic::Status,
         >;
     }
@@ -5900,6 +5960,52 @@ pub mod evidence_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetLatestCommitsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/pactum.v1.EvidenceService/ReportLostLocks" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportLostLocksSvc<T: EvidenceService>(pub Arc<T>);
+                    impl<
+                        T: EvidenceService,
+                    > tonic::server::UnaryService<super::ReportLostLocksRequest>
+                    for ReportLostLocksSvc<T> {
+                        type Response = super::ReportLostLocksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportLostLocksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as EvidenceService>::report_lost_locks(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportLostLocksSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

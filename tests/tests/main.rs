@@ -34,6 +34,7 @@ mod log_restore;
 mod majority_gauntlet;
 mod messages;
 mod mysql_deadlocks;
+mod mysql_restart;
 mod one_branch;
 mod operators;
 mod other_language;

@@ -31,7 +31,7 @@ impl Needed {
 }
 
 /// The table. Planning changes nothing, so viewers may do it.
-const CALLS: [(&str, &str, Needed); 45] = {
+const CALLS: [(&str, &str, Needed); 46] = {
     use Needed::{Application, Identity, Nothing, Participant, Role as Of};
     const ADMIN: &str = "pactum.v1.AdminService";
     const TRANSACTIONS: &str = "pactum.v1.TransactionsService";
@@ -60,6 +60,7 @@ const CALLS: [(&str, &str, Needed); 45] = {
         ("pactum.v1.OutagesService", "ReportOutage", Participant),
         ("pactum.v1.EvidenceService", "GetNeeded", Participant),
         ("pactum.v1.EvidenceService", "GetLatestCommits", Participant),
+        ("pactum.v1.EvidenceService", "ReportLostLocks", Participant),
         ("pactum.v1.RelaysService", "GetUnfinished", Application),
         ("pactum.v1.ReportsService", "Report", Participant),
         // It also needs `Identity::takes_snapshots`.

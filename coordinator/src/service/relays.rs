@@ -5,7 +5,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use pactum_core::id::{ResourceName, TransactionId};
+use pactum_core::coordinator::Event;
+use pactum_core::id::{BranchId, ResourceName, TransactionId};
+use pactum_core::vote::AbortReason;
 use pactum_proto::limits::BATCH_MESSAGES_MAX;
 use pactum_proto::v1;
 use pactum_proto::v1::evidence_service_server::EvidenceService;
@@ -53,9 +55,7 @@ impl EvidenceService for Relays {
         &self,
         request: Request<v1::GetLatestCommitsRequest>,
     ) -> Result<Response<v1::GetLatestCommitsResponse>, Status> {
-        let resource = ResourceName::new(&request.get_ref().resource)
-            .map_err(|error| ServiceError::malformed("resource", error.to_string()))?;
-        request.extensions().get::<Caller>().map_or(Ok(()), |caller| caller.speaks_for([&resource]))?;
+        let resource = own_resource(&request, &request.get_ref().resource)?;
         let branches = self
             .latest
             .of(&*self.log, &resource)
@@ -63,6 +63,40 @@ impl EvidenceService for Relays {
             .map_err(|error| ServiceError::LogFailed { why: chain(&error) })?;
         Ok(Response::new(v1::GetLatestCommitsResponse { branches }))
     }
+
+    async fn report_lost_locks(
+        &self,
+        request: Request<v1::ReportLostLocksRequest>,
+    ) -> Result<Response<v1::ReportLostLocksResponse>, Status> {
+        let resource = own_resource(&request, &request.get_ref().resource)?;
+        let branches = request.into_inner().branches;
+        check_count("branches", branches.len())?;
+        let reason = AbortReason::lost_locks(&resource, "has restarted");
+        for v1::NamedBranch { id, branch } in branches {
+            let gid = TransactionId::try_from(id.unwrap_or_default()).map_err(ServiceError::from)?.gid;
+            // A shard handles this before any vote that it gets later.
+            self.shards.tell(
+                gid,
+                Event::DeadlockFound { gid, branch: BranchId::new(branch), reason: reason.clone() },
+            );
+        }
+        Ok(Response::new(v1::ReportLostLocksResponse {}))
+    }
+}
+
+/// Reads the name of a resource for which the caller must be a participant.
+fn own_resource<T>(request: &Request<T>, name: &str) -> Result<ResourceName, Status> {
+    let resource =
+        ResourceName::new(name).map_err(|error| ServiceError::malformed("resource", error.to_string()))?;
+    request.extensions().get::<Caller>().map_or(Ok(()), |caller| caller.speaks_for([&resource]))?;
+    Ok(resource)
+}
+
+fn check_count(field: &'static str, count: usize) -> Result<(), ServiceError> {
+    if count > BATCH_MESSAGES_MAX {
+        return Err(ServiceError::malformed(field, format!("there are more than {BATCH_MESSAGES_MAX}")));
+    }
+    Ok(())
 }
 
 /// Who must know that a transaction has ended.
@@ -80,9 +114,7 @@ impl Relays {
         proof: Proof,
     ) -> Result<BTreeSet<TransactionId>, ServiceError> {
         self.lifecycle.serves()?;
-        if ids.len() > BATCH_MESSAGES_MAX {
-            return Err(ServiceError::malformed("ids", format!("there are more than {BATCH_MESSAGES_MAX}")));
-        }
+        check_count("ids", ids.len())?;
         let mut ids = ids.into_iter().map(TransactionId::try_from).collect::<Result<BTreeSet<_>, _>>()?;
         let these = Selection::These(ids.iter().map(|id| id.gid).collect());
         let open = self.shards.inspect(|reply| Inspect::Transactions(these.clone(), reply)).await?;

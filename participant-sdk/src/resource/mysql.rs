@@ -48,6 +48,7 @@ mod names;
 mod pooler;
 mod prepare;
 mod probes;
+mod restart;
 mod server;
 mod sessions;
 mod sql;
@@ -127,7 +128,7 @@ impl MysqlResource {
                 held: HeldBranches::default(),
                 early: Early::default(),
                 detached: sessions::Detached::default(),
-                unvoted: locks::Unvoted::default(),
+                restarts: restart::Restarts::default(),
                 identified: probes::Identified::default(),
                 siblings: LookUps::default(),
                 losses: Losses::default(),

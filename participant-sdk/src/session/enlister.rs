@@ -237,6 +237,25 @@ impl Enlister {
         None
     }
 
+    /// Asks all coordinators to abort the transactions of these branches, unless they are decided. One that does not answer has
+    /// probably ended, and its undecided transactions abort too.
+    #[cfg(feature = "mysql")]
+    pub(crate) async fn report_lost_locks(&self, resource: &ResourceName, names: &[PreparedName]) {
+        let named =
+            |name: &PreparedName| v1::NamedBranch { id: Some(name.id.into()), branch: name.branch.number() };
+        for names in names.chunks(pactum_proto::limits::BATCH_MESSAGES_MAX) {
+            let request = v1::ReportLostLocksRequest {
+                resource: resource.to_string(),
+                branches: names.iter().map(named).collect(),
+            };
+            let report = async |connection| {
+                let mut client = EvidenceServiceClient::new(connection);
+                timeout(REPORT_ANSWER.get(), client.report_lost_locks(request.clone())).await.ok();
+            };
+            futures::future::join_all(self.shared.connections.all().into_iter().map(report)).await;
+        }
+    }
+
     pub(crate) fn availability(&self, resource: &ResourceName) -> Arc<super::availability::Availability> {
         self.shared.availabilities.of(resource)
     }

@@ -184,6 +184,14 @@ impl AbortReason {
     pub fn withdrawal(resource: &ResourceName) -> Self {
         Self::caused_by(AbortCause::Withdrawn, &format!("the local transaction in {resource}"))
     }
+
+    /// A server has freed the rows that a prepared branch had only locked. `event` says how, as in "has restarted".
+    pub fn lost_locks(resource: &ResourceName, event: &str) -> Self {
+        let message = format!(
+            "the server of {resource} {event}, which frees the rows that a prepared branch has only locked"
+        );
+        Self::new(AbortKind::LocalFailure, &message)
+    }
 }
 
 /// A fact about an abort that programs act on.

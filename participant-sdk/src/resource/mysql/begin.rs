@@ -20,12 +20,12 @@ use sqlx::pool::PoolConnection;
 use sqlx::{MySql, MySqlConnection, MySqlPool, SqlSafeStr as _};
 use sqlx_core::transaction::TransactionManager as _;
 
-use super::marker;
 use super::names::{Xid, take_name};
 use super::server::{Kind, Server};
 use super::sql::{NO_SUCH_XID, Sql, abort_reason, column, count, is_lost, is_on, number, send};
 use super::state::Inner;
 use super::write_counts::{WRITES, WriteCounts};
+use super::{marker, restart};
 use crate::context::Context;
 use crate::resource::ages::Age;
 use crate::resource::database::Local;
@@ -102,8 +102,8 @@ pub(super) fn restore_limits(sql: Sql, kind: Kind) -> Sql {
 }
 
 /// The statements that begin a branch.
-fn statement(options: BeginOptions, name: &PreparedName, xid: &Xid, server: &Server, left: Duration) -> Sql {
-    let sql = settings(Sql::default().text("SET @pactum_settings = "), server.kind);
+fn statement(sql: Sql, options: BeginOptions, name: &PreparedName, server: &Server, left: Duration) -> Sql {
+    let sql = settings(sql.text("SET @pactum_settings = "), server.kind);
     let sql = save_limits(sql.text(", "), server.kind);
     let sql = take_name(sql.text(", @pactum_named = "), name);
     // Without autocommit this query would begin a transaction, inside of which no branch can begin.
@@ -117,7 +117,7 @@ fn statement(options: BeginOptions, name: &PreparedName, xid: &Xid, server: &Ser
     if !options.may_write() {
         return sql.text("; START TRANSACTION READ ONLY");
     }
-    sql.text("; XA START ").splice(xid).text("; SET SESSION TRANSACTION READ ONLY")
+    sql.text("; XA START ").splice(&Xid::new(name, server)).text("; SET SESSION TRANSACTION READ ONLY")
 }
 
 /// The settings that limit waits for locks.
@@ -314,9 +314,20 @@ async fn begin_on(
     }
     let mut beginning = Doubtful::new(connection);
     let xid = Xid::new(name, server);
-    let statement = statement(options, name, &xid, server, left).trusted().into_sql_str();
+    let text =
+        || Some(statement(inner.restarts.guard(), options, name, server, left).trusted().into_sql_str());
     // By sqlx's own begin, so that a nested one is a savepoint.
-    let begin = MySqlTransactionManager::begin(beginning.session(), Some(statement));
+    let begin = async {
+        match MySqlTransactionManager::begin(beginning.session(), text()).await {
+            Err(error) if restart::is_unsettled(&error) => {
+                Box::pin(restart::settle(inner))
+                    .await
+                    .map_err(|error| sqlx::Error::Protocol(error.to_string()))?;
+                MySqlTransactionManager::begin(beginning.session(), text()).await
+            }
+            begun => begun,
+        }
+    };
     limited(left.saturating_add(ABANDONED_GRACE.get()), begin)
         .await
         .map_err(|error| BranchError::NotBegun { message: describe(&error).into() })?;

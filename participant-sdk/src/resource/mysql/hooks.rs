@@ -14,7 +14,7 @@ use super::begin::LocalTransaction;
 use super::sql::LOCKED;
 use super::sql::abort_reason;
 use super::state::{Finished, Inner};
-use super::{checks, examine, locks, lost_commits, marker, prepare, waits};
+use super::{checks, examine, lost_commits, marker, prepare, restart, waits};
 use crate::access::registry::Registry;
 use crate::participant::Enlister;
 use crate::resource::ages::Ages;
@@ -144,7 +144,7 @@ impl Resource for Inner {
     ) -> Result<Prepared, AbortReason> {
         if let Some(vote) = self.early.ask(branch, &self.name).await {
             if let Ok(Prepared::Yes(evidence)) = &vote
-                && let Err(reason) = Box::pin(locks::check_no_restart(self, &branch.name)).await
+                && let Err(reason) = Box::pin(restart::check_before_vote(self, &branch.name)).await
             {
                 // If this fails, a scan finds the branch.
                 Box::pin(ending::abort(self, branch, Some(evidence))).await.ok();
@@ -177,7 +177,7 @@ impl Resource for Inner {
     ) -> Result<BranchOutcome, HookError> {
         if let Some(entry) = self.early.take(&branch.name) {
             let vote = entry.vote().await;
-            self.unvoted.take(&branch.name);
+            self.restarts.take_unvoted(&branch.name);
             return ending::abort_lent(self, branch, vote).await;
         }
         if give_up(self, &branch.name).await {

@@ -30,7 +30,7 @@ use super::server::{Kind, Server};
 use super::sql::{IN_TRANSACTION, Sql, TABLE_DENIED, abort_reason, is_lost, number, prepare_and_detach};
 use super::state::Inner;
 use super::write_counts::{WRITE_COUNTERS, WRITES};
-use super::{MysqlResource, guards, locks, prepare, waits};
+use super::{MysqlResource, guards, locks, prepare, restart, waits};
 use crate::context::Context;
 use crate::resource::backlog::Listing as _;
 use crate::resource::ending;
@@ -178,7 +178,13 @@ impl XaSession {
         let sql = self.sole_lock(sql.text(" AS BINARY), CAST(GET_LOCK(")).text(", 0) AS BINARY) LIMIT 1");
 
         let not_begun = |message: String| JoinError::from(BranchError::NotBegun { message: message.into() });
-        let answer = bounded(session.send(sql.as_str())).await.map_err(|error| match number(&error) {
+        let guarded = || [self.inner.restarts.guard().as_str(), sql.as_str()].concat();
+        let mut answer = bounded(session.send(&guarded())).await;
+        if answer.as_ref().is_err_and(restart::is_unsettled) {
+            Box::pin(restart::settle(&self.inner)).await.map_err(|error| no_connection(&error))?;
+            answer = bounded(session.send(&guarded())).await;
+        }
+        let answer = answer.map_err(|error| match number(&error) {
             Some(IN_TRANSACTION) => JoinError::HasBegun,
             _ => not_begun(describe(&error)),
         })?;
@@ -300,16 +306,16 @@ impl XaSession {
 
         let execution = prepare::new_execution();
         let sql = marker::anchor(guards::before_prepare(sql).text("SELECT CAST("), server)
-            .text(" AS BINARY), ")
-            .text(locks::RUN)
-            .text(" LIMIT 1; ");
+            .text(" AS BINARY), CAST(")
+            .text(restart::RUN)
+            .text(" AS BINARY) LIMIT 1; ");
         let sql = marker::insert_for(sql, server, &self.name, execution, &self.id);
         let sql = prepare_and_detach(sql.text("; XA END ").splice(xid).text("; "), server.kind).splice(xid);
         let answer =
             session.send(self.restore(sql.text("; ")).as_str()).await.map_err(guards::explain_prepare)?;
         let anchor = Anchor::required(answer.rows.last().and_then(|row| row.first()).map(String::as_str))?;
-        let run = answer.rows.last().and_then(|row| row.get(1));
-        self.inner.unvoted.add(&self.name, run.cloned().unwrap_or_default());
+        let run = answer.rows.last().and_then(|row| row.get(1)?.parse().ok());
+        self.inner.restarts.add_unvoted(&self.name, run.unwrap_or_default());
         self.inner.detached.add(&self.name, server.kind);
         Ok(Prepared::Yes(self.inner.write_counts.mark(evidence(execution, &anchor), counts)))
     }

@@ -1,23 +1,9 @@
-//! The locks that these servers drop before a branch's outcome. A branch that may have relied on one votes no.
+//! MariaDB releases a branch's shared locks at `XA PREPARE`, except under SERIALIZABLE. So a branch that has asked for one votes no.
 //!
-//! * MariaDB releases shared locks at `XA PREPARE`, except under SERIALIZABLE. Others could wait for all undecided branches instead,
-//!   but then each sale would queue behind every service's prepared branch, although few have such a lock.
-//! * After a restart, a prepared branch has only the locks of the rows that it has changed.
+//! Others could wait for all undecided branches instead. But then each sale would queue behind every service's prepared branch,
+//! although few have such a lock.
 
-use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
-
-use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
-
-use super::sql::{Sql, column, send};
-use super::state::Inner;
-use crate::resource::limits::prompt;
-use crate::session::resource::HookError;
-
-/// No server stops, starts and recovers in less time. So the usual branch needs no question.
-const RESTART_TIME_MIN: Duration = Duration::from_millis(100);
 
 pub(super) fn shared_lock_refusal() -> AbortReason {
     AbortReason::new(
@@ -63,52 +49,6 @@ fn quoted_length(text: &[u8]) -> usize {
         at += if text[at] == b'\\' && text[0] != b'`' { 2 } else { 1 };
     }
     text.len().min(at + 1)
-}
-
-/// An expression that changes with each start of the server. `UUID_SHORT()` has the second of that start above its counter.
-pub(super) const RUN: &str = "CAST(UUID_SHORT() >> 24 AS BINARY)";
-
-/// The branches that are prepared before their vote. Each has the time of its PREPARE, and the server's [`RUN`] then.
-#[derive(Debug, Default)]
-pub(super) struct Unvoted(Mutex<BTreeMap<PreparedName, (Instant, String)>>);
-
-impl Unvoted {
-    pub(super) fn add(&self, name: &PreparedName, run: String) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone(), (Instant::now(), run));
-    }
-
-    pub(super) fn take(&self, name: &PreparedName) -> Option<(Instant, String)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(name)
-    }
-}
-
-/// Fails if the server has restarted since the PREPARE of a branch that is about to vote.
-pub(super) async fn check_no_restart(inner: &Inner, name: &PreparedName) -> Result<(), AbortReason> {
-    let Some((_, then)) = inner.unvoted.take(name).filter(|(at, _)| at.elapsed() >= RESTART_TIME_MIN) else {
-        return Ok(());
-    };
-    // The first connection may be one from before a restart or a failover.
-    let now = match run(inner).await {
-        Err(_) => run(inner).await,
-        now => now,
-    };
-    let problem = match now {
-        Ok(now) if now == then => return Ok(()),
-        Ok(_) => String::from("has restarted or was replaced"),
-        Err(error) => format!("may have restarted ({error})"),
-    };
-    let message = format!(
-        "the server of {} {problem}, which frees the rows that its prepared branch has only locked",
-        inner.name
-    );
-    Err(AbortReason::new(AbortKind::LocalFailure, &message))
-}
-
-async fn run(inner: &Inner) -> Result<String, HookError> {
-    let mut control = inner.control().await?;
-    let rows = prompt(send(control.session(), Sql::default().text("SELECT ").text(RUN))).await;
-    let run = rows.and_then(|rows| column(rows.first().ok_or(sqlx::Error::RowNotFound)?, 0));
-    Ok(control.conclude(run, "asking when the server has started")?.unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ pub(super) struct Inner {
     /// The branches of lent sessions that no hook has taken.
     pub(super) early: Early,
     pub(super) detached: sessions::Detached,
-    pub(super) unvoted: super::locks::Unvoted,
+    pub(super) restarts: super::restart::Restarts,
     pub(super) identified: Identified,
     /// Questions whether a transaction has a prepared branch here.
     pub(super) siblings: LookUps<TransactionId, bool>,

@@ -149,11 +149,12 @@ pub enum Event {
         gid: Gid,
     },
     /// A branch waits for another transaction's lock, which waits for one of this transaction's: see
-    /// [`deadlock`](crate::deadlock).
+    /// [`deadlock`](crate::deadlock). The transaction aborts unless it is decided. The same is asked for a branch that
+    /// waits behind an outage, or that has lost its locks.
     DeadlockFound {
         /// The transaction.
         gid: Gid,
-        /// The branch that waits.
+        /// The branch in question.
         branch: BranchId,
         /// What to tell the application.
         reason: AbortReason,

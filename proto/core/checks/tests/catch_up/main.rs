@@ -2,6 +2,7 @@
 //! is down is one whose branch makes no step. Faulty variants prove that each part of the waiting rule is needed.
 
 mod model;
+mod restart;
 
 use stateright::{Checker, Model, Property};
 
