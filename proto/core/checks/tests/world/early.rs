@@ -4,8 +4,8 @@
 //! processes find it prepared. Its prepare hook only returns what the client's COMMIT has left. One lock keeps the hooks
 //! waiting while that PREPARE is under way.
 //!
-//! In the log's database, a COMMIT may instead wait for the prepare hook, and offer its branch as the last one there. A hook that
-//! waits for an announced COMMIT is the same as a Prepare that arrives later.
+//! In the log's database, the gateway may answer a COMMIT at once, and keep the branch open. It offers the branch as the last one in
+//! the prepare hook, and rolls it back in the abort hook. If the client needs its session before that, the branch is prepared.
 
 use pactum_core_checked::id::{Branch, BranchId};
 use pactum_core_checked::participant::{BranchKey, Command, Event};
@@ -20,7 +20,7 @@ use super::{Held, Message, Reported, TIMEOUT, ToCoordinator, World, branch_id, r
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Early {
     Working,
-    /// The COMMIT has come, and holds the lock. Its PREPARE may begin at any time.
+    /// The COMMIT is answered, and holds the lock. Its PREPARE may begin at any time.
     Waiting,
     /// The PREPARE is under way.
     Sent,
@@ -92,7 +92,7 @@ impl Database {
     /// Takes the branch for its abort hook. Returns false if no order can end it yet, since its PREPARE is under way.
     pub(super) fn take_early(&mut self, key: BranchKey, place: usize) -> bool {
         match self.early.get(&key) {
-            Some(Early::Working | Early::Prepared(_) | Early::RolledBack)
+            Some(Early::Working | Early::Waiting | Early::Prepared(_) | Early::RolledBack)
                 if super::place_of(key.branch) == place =>
             {
                 self.early.remove(&key).is_some()
@@ -152,7 +152,7 @@ impl World {
         self.participants[home].database.early.insert(key, Early::Sent);
     }
 
-    /// The client sends COMMIT together with that of the root.
+    /// The client sends COMMIT, and has promised that the root's follows.
     pub fn commit_with_root(&mut self, home: usize, key: BranchKey) {
         self.participants[home].database.early.insert(key, Early::Waiting);
     }
@@ -187,7 +187,7 @@ impl World {
         let is_locked = super::place_of(key.branch) == place
             && match self.participants[home].database.early.get(&key) {
                 Some(Early::Waiting) => {
-                    !(matches!(command, Command::RunPrepare { .. }) && self.may_offer(home, key))
+                    matches!(command, Command::RunPrepare { .. }) && !self.may_offer(home, key)
                 }
                 early => early == Some(&Early::Sent),
             };
