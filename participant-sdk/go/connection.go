@@ -98,16 +98,6 @@ func rollBackAndRelease(ctx context.Context, conn connection) {
 	}
 }
 
-// commitAndRelease returns the connection to its pool, also if the COMMIT fails.
-func commitAndRelease(ctx context.Context, conn connection) error {
-	if err := conn.commit(ctx); err != nil {
-		rollBackAndRelease(ctx, conn)
-		return err
-	}
-	conn.release()
-	return nil
-}
-
 // privateField returns a pointer to a field of another package's struct. It panics if that package has changed it.
 func privateField[T any](owner any, name string) *T {
 	field := reflect.ValueOf(owner).Elem().FieldByName(name)

@@ -19,9 +19,6 @@ type branch struct {
 	helper      string // The helper whose settings the connection has.
 
 	sqlSavepoints map[string]*sqlSavepoint
-
-	// commitsWithRoot says that its COMMIT goes together with the root's, if no other branch has finished before it.
-	commitsWithRoot bool
 }
 
 // statement is a running statement. It has exclusive use of its branch's connection until its results are read.

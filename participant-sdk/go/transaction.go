@@ -36,8 +36,7 @@ type transaction struct {
 	id          string
 	deadline    time.Time
 	outermost   *block
-	branches    []*branch  // The first is the root, whose COMMIT commits all, unless the transaction is joined.
-	lastBranch  connection // A finished branch whose COMMIT is sent together with the root's.
+	branches    []*branch // The first is the root, whose COMMIT commits all, unless the transaction is joined.
 	hasBypassed bool
 	hooks       []hook
 	enlisted    []string
@@ -103,7 +102,6 @@ func (t *transaction) enterOptions() string {
 	if t.traceparent != "" {
 		options.Set("traceparent", t.traceparent)
 	}
-	// Beside a root of our own, the branch offers to commit together with it.
 	if t.id != "" && !t.hasCaller {
 		options.Set("commit", "with_root")
 	}
@@ -154,7 +152,6 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 		}
 		text, err := conn.text(ctx, "SELECT pactum.enter($1)", t.enterOptions())
 		if err != nil || t.id != "" {
-			opened.commitsWithRoot = text == "with_root"
 			return err
 		}
 		return t.adopt(text)
@@ -197,15 +194,10 @@ func (t *transaction) commit(ctx context.Context) (err error) {
 	t.finished = strings.Join(t.enlisted, ",")
 	root := slices.IndexFunc(t.branches, func(br *branch) bool { return br.isAtGateway })
 	for i, br := range slices.Backward(t.branches) {
-		isLast := br.commitsWithRoot && t.finished == ""
 		if br.isAtGateway {
 			if t.finished, err = br.conn.text(ctx, "SELECT pactum.finish($1)", t.finished); err != nil {
 				return t.fail(err)
 			}
-		}
-		if isLast {
-			t.lastBranch, t.branches = br.conn, t.branches[:i]
-			continue
 		}
 		if i == root && !t.hasCaller {
 			err = t.commitRoot(ctx, br.conn)
@@ -215,7 +207,8 @@ func (t *transaction) commit(ctx context.Context) (err error) {
 		if err != nil {
 			return t.fail(err)
 		}
-		br.conn.release()
+		// Another statement on this connection would keep the branch from committing with the root.
+		defer br.conn.release()
 		t.branches = t.branches[:i]
 	}
 	return nil
@@ -227,19 +220,7 @@ func (t *transaction) commitRoot(ctx context.Context, conn connection) error {
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), t.deadline.Add(cleanupTimeout))
 	defer cancel()
 
-	lastErr := make(chan error, 1)
-	if last := t.lastBranch; last != nil {
-		t.lastBranch = nil
-		go func() { lastErr <- commitAndRelease(ctx, last) }()
-	} else {
-		lastErr <- nil
-	}
-
-	// The root's answer is the outcome. If it says only that the transaction has aborted, the other branch may say why.
 	err := conn.commit(ctx)
-	if cause := <-lastErr; hasState(err, "40000") && sqlState(cause) != "" {
-		return cause
-	}
 	if isDisconnect(err) || hasState(err, "57", "HY") {
 		t.lostAnswer = err
 	}
@@ -248,9 +229,6 @@ func (t *transaction) commitRoot(ctx context.Context, conn connection) error {
 
 // close rolls back the branches that have not committed.
 func (t *transaction) close() {
-	if t.lastBranch != nil {
-		rollBackAndRelease(t.ctx, t.lastBranch)
-	}
 	for _, br := range slices.Backward(t.branches) {
 		if br.running == nil {
 			rollBackAndRelease(t.ctx, br.conn)
@@ -259,6 +237,6 @@ func (t *transaction) close() {
 			br.conn.discard()
 		}
 	}
-	t.branches, t.lastBranch = nil, nil
+	t.branches = nil
 	t.leavePools()
 }

@@ -1,11 +1,10 @@
-"""Tests the packages that send the COMMIT of a branch in the log's database together with that of the root.
+"""Tests that the packages let a branch in the log's database commit together with the decision.
 
 The fixture `shop` is a *driver*, which runs the steps of steps.py. Its pool `stock` leads to the database `fourth`,
 where its gateways keep their log. It reaches one gateway at a time, through the proxy `shop.front`.
 """
 
 import signal
-import threading
 
 import pytest
 from clients import Driver
@@ -13,7 +12,7 @@ from kit import LIMIT, Proxy, side_by_side
 from kit.sql import value
 from steps import atomic, both_now, each_database, fails, hook, lock, note, sql, write
 
-pytestmark = [pytest.mark.only("go", "node"), pytest.mark.postgres("orders", "stock")]
+pytestmark = [pytest.mark.packages, pytest.mark.postgres("orders", "stock")]
 
 WERE_LAST = "SELECT count(*) FROM notes n JOIN pactum.decisions d ON d.xmin = n.xmin"
 
@@ -51,30 +50,7 @@ def test_a_branch_that_cannot_be_prepared_keeps_its_error(shop):
     assert "the transaction has aborted" not in str(failure.value)
 
 
-def test_a_commit_succeeds_if_only_the_root_answers(shop, stage):
-    is_held, has_returned, has_given_up = (threading.Event() for _ in range(3))
-
-    def hold(_database, _answer):
-        shop.front.before_answer = None
-        is_held.set()
-        if not has_returned.wait(LIMIT):
-            has_given_up.set()
-
-    # The answers are encrypted. That of the last branch is the only one between these two statements.
-    def before_request(_database, request):
-        if b"EXECUTE pactum_decide" in request:
-            shop.front.before_answer = hold
-        elif b"COMMIT PREPARED" in request:
-            is_held.wait(LIMIT)
-
-    stage.proxy.before_request = before_request
-    assert shop.run(atomic(*both_now(1), hook(note("hook")), timeout=5)) == ["hook"]
-    has_returned.set()
-    assert is_held.is_set() and not has_given_up.is_set()
-    stage.expect([1], fourth=[1])
-
-
-def test_a_commit_whose_answers_are_lost_succeeds(shop, stage):
+def test_a_commit_whose_answer_is_lost_succeeds(shop, stage):
     was_cut = stage.once_before("fourth", "EXECUTE pactum_decide", shop.front.cut)
     assert shop.run(atomic(note("run"), *both_now(1), hook(note("hook")))) == ["run", "hook"]
     assert was_cut.is_set()

@@ -92,19 +92,6 @@ pub(crate) trait Dialect: Sized + Send + Sync {
     fn sees_commit(session: &Session<Self>) -> bool {
         session.open.is_some()
     }
-
-    /// Whether the branch could commit together with the decision.
-    fn could_be_last(_branch: &Self::Branch) -> bool {
-        false
-    }
-
-    /// Such a branch has finished, and its COMMIT comes at about the same time as the root's.
-    fn announce_commit(
-        _branch: &mut Self::Branch,
-        _link: &mut Link<Self::Proxy>,
-    ) -> impl Future<Output = Result<(), AbortReason>> + Send {
-        ready(Ok(()))
-    }
 }
 
 /// A session after its login.
@@ -127,6 +114,8 @@ struct Open<B> {
     root: Option<Transaction>,
     /// Set if a client library has opened it.
     managed: Option<Managed>,
+    /// Whether the client sends the root's COMMIT soon after that of this joined branch, and leaves this session alone until then.
+    commits_with_root: bool,
     _counted: OpenBranch,
 }
 

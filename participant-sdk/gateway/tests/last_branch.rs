@@ -59,3 +59,25 @@ async fn it_is_rolled_back_if_it_or_another_branch_or_the_log_refuses() {
         assert_eq!(stand.items().await, NONE);
     }
 }
+
+#[tokio::test]
+async fn the_insert_is_prepared_once_unless_the_client_replaces_it() {
+    let stand = stand().await;
+    let mut a = stand.client("a").await;
+    let replace =
+        "DEALLOCATE pactum_decide; PREPARE pactum_decide (uuid, uuid, int8, text, text, int2) AS SELECT";
+    let mut times = Vec::new();
+    for (id, before) in [(1, "SELECT"), (2, "SELECT"), (3, replace), (4, "DEALLOCATE ALL")] {
+        a.run(before).await;
+        a.begin().await;
+        a.insert(id).await;
+        a.run("COMMIT").await;
+        times.push(
+            a.run("SELECT prepare_time FROM pg_prepared_statements WHERE name = 'pactum_decide'").await,
+        );
+    }
+    assert_eq!(times[0], times[1]);
+    let were_last =
+        "SELECT array_agg(id ORDER BY id) FROM items i JOIN pactum.decisions d ON d.xmin = i.xmin";
+    assert_eq!(a.run(were_last).await, "{1,2,3,4}");
+}

@@ -1,4 +1,4 @@
-//! A joined branch in the log's database commits together with the decision, if its COMMIT is sent with the root's. The log is in
+//! A joined branch in the log's database commits together with the decision, if the root's COMMIT follows its own. The log is in
 //! `a`, so the root is in `b`.
 
 use pactum_test_kit::Sql as _;
@@ -35,7 +35,7 @@ async fn open(root: &mut Client, joined: &mut Client, item: i32) -> String {
 
 async fn open_with(root: &mut Client, joined: &mut Client, options: &str, item: i32) -> String {
     let context = enter(root, options, item).await;
-    assert_eq!(enter(joined, &format!("commit=with_root&context={context}"), item).await, "with_root");
+    enter(joined, &format!("commit=with_root&context={context}"), item).await;
     context
 }
 
@@ -43,64 +43,98 @@ async fn finish(client: &mut Client, branches: &str) -> String {
     client.run(&format!("SELECT pactum.finish('{branches}')")).await
 }
 
-/// Sends the COMMIT of the joined branch, and waits until its check at the server has ended.
-async fn commit_ahead(stand: &Stand, joined: &mut Client) {
-    joined.send(&query("COMMIT")).await;
-    until_sessions(&stand.shop.orders, "state = 'idle in transaction' AND query LIKE '%remote_apply%'", 1)
-        .await;
+/// Commits the joined branch, and gets the root ready for its COMMIT. Returns the receipt.
+async fn commit_joined(root: &mut Client, joined: &mut Client) -> String {
+    let branches = finish(joined, "").await;
+    assert_eq!(joined.ask("COMMIT").await, COMMITTED);
+    finish(root, &branches).await
 }
 
-/// Sends the COMMIT of the root, and waits until that is prepared.
-async fn commit_root_ahead(stand: &Stand, root: &mut Client) {
-    root.send(&query("COMMIT")).await;
-    let prepared = "SELECT count(*) FROM pg_prepared_xacts WHERE database = current_database()";
-    until("the root is prepared", async || stand.shop.stock.value::<i64>(prepared).await == 1).await;
+async fn prepared(stand: &Stand) -> i64 {
+    stand
+        .shop
+        .orders
+        .value("SELECT count(*) FROM pg_prepared_xacts WHERE database = current_database()")
+        .await
 }
 
 #[tokio::test]
-async fn either_commit_may_arrive_first() {
+async fn it_commits_with_the_decision() {
     let stand = stand().await;
     let (mut joined, mut root) = stand.both().await;
-    for (item, is_root_ahead) in [(1, false), (2, true)] {
+    for item in [1, 2] {
         open(&mut root, &mut joined, item).await;
-        let receipt = finish(&mut root, &finish(&mut joined, "").await).await;
-        if is_root_ahead {
-            commit_root_ahead(&stand, &mut root).await;
-            joined.send(&query("COMMIT")).await;
-        } else {
-            commit_ahead(&stand, &mut joined).await;
-            root.send(&query("COMMIT")).await;
-        }
-        assert_eq!([root.answers().await, joined.answers().await], [COMMITTED; 2]);
+        let receipt = commit_joined(&mut root, &mut joined).await;
+        assert_eq!(root.ask("COMMIT").await, COMMITTED);
         assert_eq!(root.run(&format!("SELECT pactum.outcome('{receipt}')")).await, "committed");
     }
-    assert_eq!(stand.items().await, [[1, 2]; 2]);
-    assert_eq!(were_last(&stand).await, [1, 2]);
+
+    root.run("BEGIN").await;
+    let context = root.run("SELECT pactum.begin()").await;
+    joined.run("BEGIN").await;
+    let branch = joined.run(&format!("SELECT pactum.join('{context}') /* pactum.commit=with_root */")).await;
+    root.insert(3).await;
+    joined.insert(3).await;
+    root.include(&branch).await;
+    assert_eq!([joined.ask("COMMIT").await, root.ask("COMMIT").await], [COMMITTED; 2]);
+
+    assert_eq!(stand.items().await, [[1, 2, 3]; 2]);
+    assert_eq!(were_last(&stand).await, [1, 2, 3]);
 }
 
 #[tokio::test]
-async fn the_offer_is_declined_where_the_branch_cannot_be_last() {
+async fn it_is_prepared_if_its_client_goes_on_or_leaves() {
+    let stand = stand().await;
+    let (mut joined, mut root) = stand.both().await;
+    open(&mut root, &mut joined, 1).await;
+    commit_joined(&mut root, &mut joined).await;
+    assert_eq!(prepared(&stand).await, 0);
+    assert_eq!(joined.run("SELECT count(*) FROM items").await, "0", "a statement runs outside of the branch");
+    assert_eq!(prepared(&stand).await, 1);
+    assert_eq!(root.ask("COMMIT").await, COMMITTED);
+
+    open(&mut root, &mut joined, 2).await;
+    commit_joined(&mut root, &mut joined).await;
+    drop(joined);
+    until("the branch is prepared", async || prepared(&stand).await == 1).await;
+    assert_eq!(root.ask("COMMIT").await, COMMITTED);
+    assert_eq!((stand.items().await, were_last(&stand).await), ([vec![1, 2], vec![1, 2]], vec![]));
+}
+
+#[tokio::test]
+async fn the_root_aborts_if_that_prepare_fails() {
+    let stand = stand().await;
+    let (mut joined, mut root) = stand.both().await;
+    open(&mut root, &mut joined, 1).await;
+    joined.run("NOTIFY changes").await;
+    commit_joined(&mut root, &mut joined).await;
+    assert_eq!(joined.ask("BEGIN").await, ["C BEGIN", "Z T"]);
+    joined.insert(2).await;
+    assert_eq!(joined.ask("COMMIT").await, COMMITTED);
+
+    assert_eq!(root.ask("COMMIT").await, ["E 40000", "Z I"]);
+    assert!(root.report.contains("NOTIFY"), "{}", root.report);
+    assert_eq!(stand.items().await, [vec![2], vec![]]);
+}
+
+#[tokio::test]
+async fn it_is_prepared_at_once_where_it_cannot_be_last() {
     let stand = stand().await;
     let other = stand.second().await;
-    let cases = [
-        (&stand, "a", "b", ""),
-        (&other, "b", "a", ""),
-        (&stand, "b", "a", "READ ONLY"),
-        (&stand, "b", "a", "ISOLATION LEVEL SERIALIZABLE"),
-    ];
+    let cases =
+        [(&stand, "a", "b", ""), (&other, "b", "a", ""), (&stand, "b", "a", "ISOLATION LEVEL SERIALIZABLE")];
     for (item, (gateway, first, second, mode)) in (1..).zip(cases) {
         let (mut root, mut joined) = (stand.client(first).await, gateway.client(second).await);
         let context = enter(&mut root, "", item).await;
         joined.run(&format!("BEGIN {mode}")).await;
-        let answer = joined.run(&format!("SELECT pactum.enter('commit=with_root&context={context}')")).await;
-        assert_eq!(answer, "before_root", "case {item}");
-
-        let branches = finish(&mut joined, "").await;
-        joined.run("COMMIT").await;
-        finish(&mut root, &branches).await;
+        joined.run(&format!("SELECT pactum.enter('commit=with_root&context={context}')")).await;
+        commit_joined(&mut root, &mut joined).await;
+        let database = if second == "a" { &stand.shop.orders } else { &stand.shop.stock };
+        let count = "SELECT count(*) FROM pg_prepared_xacts WHERE database = current_database()";
+        assert_eq!(database.value::<i64>(count).await, 1, "case {item}");
         root.run("COMMIT").await;
     }
-    assert_eq!(stand.items().await, [vec![1], vec![2, 3, 4]]);
+    assert_eq!(stand.items().await, [vec![1], vec![2, 3]]);
 
     let mut client = stand.client("a").await;
     for options in ["commit=with_root", "commit=later"] {
@@ -115,47 +149,37 @@ async fn it_is_prepared_if_another_branch_commits_before_it() {
     let stand = stand().await;
     let (mut joined, mut root) = stand.both().await;
     let mut inner = stand.client("b").await;
-    for (item, is_named) in [(1, true), (2, false)] {
-        // The stand has only two databases, so the third branch shares one with the root.
-        let context = open_with(&mut root, &mut joined, "branches=separate", item).await;
-        let inner_branch = inner.join(&context).await;
-        inner.insert(-item).await;
-        inner.run("COMMIT").await;
-        root.include(&inner_branch).await;
+    // The stand has only two databases, so the third branch shares one with the root.
+    let context = open_with(&mut root, &mut joined, "branches=separate", 1).await;
+    let inner_branch = inner.join(&context).await;
+    inner.insert(-1).await;
+    inner.run("COMMIT").await;
+    root.include(&inner_branch).await;
 
-        let branches = finish(&mut joined, if is_named { &inner_branch } else { "" }).await;
-        finish(&mut root, branches.rsplit(',').next().unwrap()).await;
-        let answers = if is_named {
-            (joined.ask("COMMIT").await, root.ask("COMMIT").await)
-        } else {
-            tokio::join!(joined.ask("COMMIT"), root.ask("COMMIT"))
-        };
-        assert_eq!(<[_; 2]>::from(answers), [COMMITTED; 2]);
-    }
-    assert_eq!(stand.items().await, [vec![1, 2], vec![-2, -1, 1, 2]]);
-    assert_eq!(were_last(&stand).await, [0; 0]);
+    commit_joined(&mut root, &mut joined).await;
+    assert_eq!(root.ask("COMMIT").await, COMMITTED);
+    assert_eq!((stand.items().await, were_last(&stand).await), ([vec![1], vec![-1, 1]], vec![]));
 }
 
 #[tokio::test]
 async fn it_is_prepared_if_its_login_may_not_write_the_log() {
     let (stand, mut joined, mut root) = Stand::with_both().await;
     open(&mut root, &mut joined, 1).await;
-    finish(&mut root, &finish(&mut joined, "").await).await;
-    let answers = tokio::join!(root.ask("COMMIT"), joined.ask("COMMIT"));
-    assert_eq!(<[_; 2]>::from(answers), [COMMITTED; 2]);
+    commit_joined(&mut root, &mut joined).await;
+    assert_eq!(root.ask("COMMIT").await, COMMITTED);
     assert_eq!((stand.items().await, were_last(&stand).await), ([vec![1], vec![1]], vec![]));
 }
 
 #[tokio::test]
-async fn its_deferred_constraints_are_checked_before_the_root_commits() {
+async fn its_own_commit_reports_a_deferred_constraint() {
     let stand = stand().await;
     let (mut joined, mut root) = stand.both().await;
     open(&mut root, &mut joined, 1).await;
     joined.run("INSERT INTO once VALUES (1), (1)").await;
-    assert_eq!(joined.ask("SELECT pactum.finish('')").await, ["E 23505", "Z E"]);
-    for client in [&mut joined, &mut root] {
-        client.run("ROLLBACK").await;
-    }
+    let branches = finish(&mut joined, "").await;
+    assert_eq!(joined.ask("COMMIT").await, ["E 23505", "Z I"]);
+    root.ask(&format!("SELECT pactum.finish('{branches}')")).await;
+    assert_eq!(root.ask("COMMIT").await, ["E 40000", "Z I"]);
     assert_eq!(stand.items().await, NONE);
 }
 
@@ -167,50 +191,32 @@ async fn an_abort_ends_the_wait_of_a_deferred_constraint() {
     holder.run("BEGIN; INSERT INTO once VALUES (1)").await;
     open(&mut root, &mut joined, 1).await;
     joined.run("INSERT INTO once VALUES (1)").await;
-    joined.send(&query("SELECT pactum.finish('')")).await;
+    finish(&mut joined, "").await;
+    joined.send(&query("COMMIT")).await;
     stand.waiting(0, 1).await;
 
     root.run("ROLLBACK").await;
-    assert_eq!(joined.answers().await, ["E 40000", "Z E"]);
+    assert_eq!(joined.answers().await, ["E 40000", "Z I"]);
     holder.run("ROLLBACK").await;
     assert_eq!(stand.items().await, NONE);
 }
 
 #[tokio::test]
-async fn its_commit_returns_without_effect_if_the_root_fails() {
+async fn it_is_rolled_back_if_the_root_fails() {
     let stand = stand().await;
     let mut joined = stand.client("a").await;
     for end in [Some("COMMIT"), Some("ROLLBACK"), None] {
         let mut root = stand.client("b").await;
         open(&mut root, &mut joined, 1).await;
         root.run("INSERT INTO once VALUES (1), (1)").await;
-        finish(&mut root, &finish(&mut joined, "").await).await;
-        commit_ahead(&stand, &mut joined).await;
+        commit_joined(&mut root, &mut joined).await;
 
         if let Some(end) = end {
             assert_eq!(root.ask(end).await[0], if end == "COMMIT" { "E 23505" } else { "C ROLLBACK" });
         }
         drop(root);
-        assert_eq!(joined.answers().await.last().unwrap(), "Z I");
-        assert_eq!(stand.items().await, NONE);
-    }
-}
-
-#[tokio::test]
-async fn the_root_aborts_if_the_announced_commit_does_not_come() {
-    let stand = stand().await;
-    let mut root = stand.client("b").await;
-    for rolls_back in [true, false] {
-        let mut joined = stand.client("a").await;
-        open(&mut root, &mut joined, 1).await;
-        finish(&mut root, &finish(&mut joined, "").await).await;
-        commit_root_ahead(&stand, &mut root).await;
-
-        if rolls_back {
-            joined.run("ROLLBACK").await;
-        }
-        drop(joined);
-        assert_eq!(root.answers().await, ["E 40000", "Z I"]);
+        until_sessions(&stand.shop.orders, "usename = 'app' AND xact_start IS NOT NULL", 0).await;
+        assert_eq!(prepared(&stand).await, 0);
         assert_eq!(stand.items().await, NONE);
     }
 }
@@ -224,13 +230,11 @@ async fn the_root_aborts_if_the_waiting_session_ends_or_the_log_refuses() {
     for fault in [terminate, "REVOKE INSERT ON pactum.decisions FROM app"] {
         let mut joined = stand.client("a").await;
         open(&mut root, &mut joined, 1).await;
-        finish(&mut root, &finish(&mut joined, "").await).await;
-        commit_ahead(&stand, &mut joined).await;
+        commit_joined(&mut root, &mut joined).await;
 
         stand.send(0, fault).await;
         let answers = root.ask("COMMIT").await;
         assert!(answers[0].starts_with("E 4000"), "{fault}: {answers:?} {}", root.report);
-        joined.answers().await;
         assert_eq!(stand.items().await, NONE);
     }
 }

@@ -2,7 +2,6 @@
 // its commit.
 
 import { type Connection, connect, type Database } from "./database";
-import { waitUntil } from "./deadline";
 import { ignore, isConflict, sqlState, TransactionAborted, UsageError } from "./errors";
 import { recoverOutcome } from "./outcome";
 import { scopes } from "./scope";
@@ -67,8 +66,6 @@ export class Transaction {
   readonly #branches = new Map<Database, Connection>();
   /** For each branch whose local transaction has failed, the error that caused the failure. */
   readonly #errors = new Map<Connection, unknown>();
-  /** The branches whose COMMIT goes together with the root's, if no other branch has finished before them. */
-  readonly #withRoot = new Set<Connection>();
   #queue: Promise<unknown> = Promise.resolve();
   #names = 0;
   #isClosed = false;
@@ -170,7 +167,7 @@ export class Transaction {
         }
 
         this.upToDate = branch;
-        const context = branch.isAtGateway ? await this.#callEnter(branch) : undefined;
+        const context = branch.isAtGateway ? await branch.call("enter", this.#enterOptions()) : undefined;
         if (this.#isClosed) throw new UsageError("the block of this statement has ended");
 
         if (context && !this.context) this.deadline = deadlineOf(context);
@@ -191,21 +188,11 @@ export class Transaction {
     return !this.isJoined || this.mayBypass;
   }
 
-  /** Returns the context. Beside a root of our own, the branch offers to commit together with it. */
-  async #callEnter(branch: Connection): Promise<string> {
-    const { context } = this;
-    if (!context || !this.#hasRoot) return branch.call("enter", this.#enterOptions());
-
-    const answer = await branch.call("enter", `${this.#enterOptions()}&commit=with_root`);
-    if (answer === "with_root") this.#withRoot.add(branch);
-    return context;
-  }
-
   #enterOptions(): string {
     const { timeoutMs, name, traceparent } = this.options;
     const branches = this.options.separateBranches ? "separate" : undefined;
     const options = this.context
-      ? { context: this.context, traceparent }
+      ? { context: this.context, traceparent, commit: this.#hasRoot ? "with_root" : undefined }
       : { timeout_ms: timeoutMs, name, traceparent, branches };
 
     const query = new URLSearchParams(this.options.waitingRule === false ? "waiting_rule=off" : "");
@@ -225,31 +212,21 @@ export class Transaction {
     this.check(branches);
 
     let answer = this.enlisted.join(",");
-    let lastBranch: Connection | undefined;
     for (const branch of branches.toReversed()) {
-      if (answer === "" && this.#withRoot.has(branch)) lastBranch = branch;
       if (branch.isAtGateway) answer = await branch.call("finish", answer);
       // Check again, because a task that was not awaited may have tried a statement in the meantime.
       this.check();
 
-      if (branch === root) await this.#commitRoot(root, lastBranch, answer);
-      else if (branch !== lastBranch) await branch.commit();
+      if (branch === root) await this.#commitRoot(root, answer);
+      else await branch.commit();
     }
     return answer;
   }
 
-  /** The root's answer is the outcome. If that of the last branch is lost, `close` ends its connection. */
-  async #commitRoot(root: Connection, last: Connection | undefined, receipt: string): Promise<void> {
-    const lastCommit = last?.commit().catch((error: unknown) => last.release().then(() => error));
-    const lastError = () => lastCommit && waitUntil(this.deadline, "a commit", lastCommit).catch(ignore);
+  async #commitRoot(root: Connection, receipt: string): Promise<void> {
     try {
       await root.commit();
-      await lastError();
     } catch (error) {
-      // If the root says only that the transaction has aborted, the other branch may say why.
-      const cause = await lastError();
-      if (sqlState(error) === "40000" && sqlState(cause)) throw cause;
-
       await this.close();
       await recoverOutcome(error, receipt, [...this.#branches.keys()]);
     }

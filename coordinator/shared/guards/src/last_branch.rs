@@ -58,20 +58,9 @@ macro_rules! work_fits_record {
 #[macro_export]
 macro_rules! has_deferred_triggers {
     () => {
-        concat!(
-            "EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE CASE WHEN ",
-            $crate::is_deferred_trigger!(),
-            " THEN tgrelid = ANY (ARRAY(SELECT relation FROM pg_catalog.pg_lock_status() \
-             WHERE pid = pg_backend_pid() AND mode <> 'AccessShareLock')) END)"
-        )
-    };
-}
-
-/// A condition: whether a row of `pg_trigger` is such a trigger.
-#[macro_export]
-macro_rules! is_deferred_trigger {
-    () => {
-        "tgdeferrable AND tgfoid >= 16384 AND tgname <> 'demand_result'"
+        "EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE CASE WHEN tgdeferrable AND tgfoid >= 16384 AND tgname <> 'demand_result' \
+         THEN tgrelid = ANY (ARRAY(SELECT relation FROM pg_catalog.pg_lock_status() \
+         WHERE pid = pg_backend_pid() AND mode <> 'AccessShareLock')) END)"
     };
 }
 

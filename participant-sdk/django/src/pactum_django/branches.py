@@ -251,7 +251,7 @@ class Branches:
     def _join(self, member: PactumMixin) -> str:
         """Returns the branch's entry for the root. MySQL tells that only at the end."""
         if member.vendor != "mysql":
-            return gateway.call(member, "join", self.context)
+            return gateway.call(member, "join", self.context, "" if self.has_caller else gateway.WITH_ROOT)
         member.is_entered = True
         gateway.enter(member, context=self.context)
         return ""

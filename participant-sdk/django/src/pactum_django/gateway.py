@@ -38,6 +38,9 @@ _NO_FUNCTION = {"3F000", "42883", 1305, 1370}
 #: Lets the root commit together with the decision, if its database has the log. It is then not prepared.
 WITHOUT_ORDER = "SET LOCAL pactum.commit_order = 'none'"
 
+#: After a join, it lets that branch commit together with the decision. The connection must rest until the root commits.
+WITH_ROOT = " /* pactum.commit=with_root */"
+
 #: The locks of this session that no plain query takes. A transaction that has written has one on its own id.
 _LOCKS = """
 SELECT count(*) FROM pg_catalog.pg_locks WHERE pid = pg_catalog.pg_backend_pid()
@@ -91,9 +94,10 @@ def refuse_mysql(database: BaseDatabaseWrapper, feature: str) -> None:
         raise ImproperlyConfigured(f"{feature} need PostgreSQL, and {database.alias!r} is in MySQL or MariaDB.")
 
 
-def call(database: BaseDatabaseWrapper, function: str, argument: object = None) -> str:
+def call(database: BaseDatabaseWrapper, function: str, argument: object = None, comment: str = "") -> str:
     check_is_served(database)
-    comment = f" /* pactum.name={origin.name()} */" if function.startswith("begin") else ""
+    if function.startswith("begin"):
+        comment += f" /* pactum.name={origin.name()} */"
     if function.startswith(("begin", "join")) and (parent := traces.traceparent()):
         comment += f" /*traceparent='{parent}'*/"
     try:

@@ -1,5 +1,8 @@
 //! Lends a session of PostgreSQL to the SDK.
 
+use std::future::poll_fn;
+use std::task::Poll;
+
 use pactum::SqlError;
 use pactum::resource::postgres::driver::{Answer, Message, Row, Session, SqlFuture};
 
@@ -22,6 +25,19 @@ impl Link<Proxy> {
         self.error.get_or_insert(error);
         let (sqlstate, message) = (sqlstate.unwrap_or_default(), message.unwrap_or_default());
         Err(SqlError::refused(&sqlstate, &message, hint.as_deref(), constraint.as_deref()))
+    }
+
+    /// Sends the client its answers, and returns once it sends more, or either side has left. The future may be dropped.
+    pub(crate) async fn until_needed(&mut self) {
+        poll_fn(|context| {
+            while !(self.proxy.is_needed() || self.client.has_ended || self.server.has_ended) {
+                if !(self.write(context) || self.read(context)) {
+                    return Poll::Pending;
+                }
+            }
+            Poll::Ready(())
+        })
+        .await;
     }
 
     /// Runs statements of the client again.

@@ -98,6 +98,8 @@ enum Held {
     Execute,
     /// An Execute whose Parse or Bind has failed. The client has that error, and expects no other answer.
     Skipped,
+    /// A Query that has its answer already. See [`Proxy::commit_later`].
+    Answered,
 }
 
 /// One session. The shell fills the two buffers `from_…`, calls [`advance`](Self::advance), and empties the two others.
@@ -307,6 +309,20 @@ impl Proxy {
         self.has_answered = true;
     }
 
+    /// Answers the held COMMIT, although the server still has the transaction. The shell must end that with statements of its own, and
+    /// then call [`resume`](Self::resume). Until then it may advance only while such a statement runs.
+    pub(crate) fn commit_later(&mut self) {
+        let was_query = self.held_query().is_some();
+        self.block.ready(Status::Idle);
+        self.committed(None);
+        (self.held, self.block.status) = (was_query.then_some(Held::Answered), Status::Open);
+    }
+
+    /// The transaction of [`commit_later`](Self::commit_later) has ended at the server too.
+    pub(crate) fn resume(&mut self) {
+        self.held = None;
+    }
+
     /// Answers the held message without the server.
     fn complete(&mut self, tag: &[u8]) {
         put(&mut self.to_client, Backend::CommandComplete, &[tag]);
@@ -459,7 +475,7 @@ impl Protocol for Proxy {
             }
             Some(Held::Execute) => self.send(Frontend::Execute, &[NO_PORTAL], &owner),
             Some(Held::Skipped) => self.send(Frontend::Execute, &[NO_PORTAL], &Owner::Gateway),
-            None => {}
+            Some(Held::Answered) | None => {}
         }
     }
 

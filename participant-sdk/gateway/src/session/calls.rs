@@ -204,8 +204,9 @@ impl<D: Dialect> Session<D> {
     fn opened(&mut self, branch: D::Branch, context: Context, root: Option<Transaction>) {
         D::opened(&mut self.link.proxy, &branch, if root.is_some() { Role::Root } else { Role::Joined });
         let awaited = (!self.shared.branches.is_closed()).then(|| self.shared.branches.token());
+        let counted = self.served.metrics.open(awaited);
         self.open =
-            Some(Open { branch, context, root, managed: None, _counted: self.served.metrics.open(awaited) });
+            Some(Open { branch, context, root, managed: None, commits_with_root: false, _counted: counted });
     }
 }
 

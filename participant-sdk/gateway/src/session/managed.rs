@@ -5,9 +5,6 @@
 //! each library would otherwise have to implement. A branch that `enter` has opened is called *managed*, and
 //! `protocol/block.rs` checks its statements. The first branch of a transaction is its *root*, whose COMMIT commits all
 //! branches. The other branches have *joined* the transaction.
-//!
-//! A joined branch in the log's database can commit together with the decision, which saves two forced writes. Its COMMIT then
-//! waits for the root's, so a client must offer to send both at once.
 
 use std::future::pending;
 use std::time::Duration;
@@ -19,8 +16,7 @@ use pactum::context::TIME_LEFT_MAX;
 use pactum_proto::headers::{self, EnlistedHeader};
 
 use super::calls::{Failed, Root, parse_branches};
-use super::{Dialect, Open, Session, or_never};
-use crate::outcome::why_aborted;
+use super::{Dialect, Session, or_never};
 use crate::protocol::scan::Function;
 use crate::protocol::{Protocol as _, Report};
 use crate::refusals;
@@ -29,29 +25,12 @@ use crate::refusals;
 #[derive(Clone, Copy)]
 pub(super) struct Managed {
     has_waiting_rule: bool,
-    commit: CommitTime,
-}
-
-/// When the client sends the COMMIT of a joined branch.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum CommitTime {
-    BeforeRoot,
-    /// With the root's if no other branch has finished before this one.
-    WithRootIfFirst,
-    WithRoot,
-}
-
-impl Managed {
-    pub(super) fn commits_with_root(self) -> bool {
-        self.commit == CommitTime::WithRoot
-    }
 }
 
 impl<D: Dialect> Session<D> {
-    /// Opens a managed branch, and returns the context of its transaction. A client that has offered to commit the branch with
-    /// the root has that context already, and learns instead whether it should.
+    /// Opens a managed branch, and returns the context of its transaction.
     pub(super) async fn enter(&mut self, options: Option<&str>) -> Result<String, Failed> {
-        let Options { context, root, mut managed, savepoint_prefix } =
+        let Options { context, root, managed, commits_with_root, savepoint_prefix } =
             Options::parse(options.unwrap_or_default(), self.shared.options.timeout)?;
 
         let wait = context.as_ref().and_then(|context| self.wait_of(context, managed));
@@ -67,21 +46,13 @@ impl<D: Dialect> Session<D> {
             self.open_root(root).await?;
         }
         self.link.proxy.block().manage(savepoint_prefix);
-        let has_offered = managed.commit == CommitTime::WithRootIfFirst;
         if let Some(open) = &mut self.open {
-            if has_offered && !D::could_be_last(&open.branch) {
-                managed.commit = CommitTime::BeforeRoot;
-            }
-            open.managed = Some(managed);
+            (open.managed, open.commits_with_root) = (Some(managed), commits_with_root);
         }
         if let Some(wait) = wait {
             self.catch_up_or_fail(wait).await?;
         }
-        Ok(match managed.commit {
-            _ if !has_offered => self.open_branch()?.context_text(),
-            CommitTime::BeforeRoot => String::from("before_root"),
-            CommitTime::WithRootIfFirst | CommitTime::WithRoot => String::from("with_root"),
-        })
+        Ok(self.open_branch()?.context_text())
     }
 
     /// Waits until this database shows all commits that the transaction may have seen elsewhere. The client calls this
@@ -120,9 +91,6 @@ impl<D: Dialect> Session<D> {
             Some(others) => parse_branches(Function::Finish, others)?,
         };
 
-        if enlisted == EnlistedHeader::default() {
-            self.announce_commit().await?;
-        }
         let open = self.open_branch()?;
         enlisted.branches.push(open.branch.as_ref().enlisted().clone());
         open.refuse_split(&enlisted.branches)?;
@@ -134,23 +102,6 @@ impl<D: Dialect> Session<D> {
         self.link.proxy.block().finished();
         Ok(answer)
     }
-
-    /// No other branch has finished yet. So this one commits with the root, if `enter` has agreed to that.
-    async fn announce_commit(&mut self) -> Result<(), Report> {
-        let Some(Open { branch, context, managed: Some(managed), .. }) = &mut self.open else {
-            return Ok(());
-        };
-        if managed.commit != CommitTime::WithRootIfFirst {
-            return Ok(());
-        }
-
-        managed.commit = CommitTime::WithRoot;
-        let Err(reason) = D::announce_commit(branch, &mut self.link).await else { return Ok(()) };
-        Err(match branch.as_ref().aborted().now_or_never() {
-            Some(()) => why_aborted(&self.shared, context).await,
-            None => refusals::not_prepared(&reason, self.link.error.take()),
-        })
-    }
 }
 
 /// The argument of `pactum.enter`, which has the form of a URL's query.
@@ -159,6 +110,7 @@ struct Options {
     context: Option<Context>,
     root: Root,
     managed: Managed,
+    commits_with_root: bool,
     savepoint_prefix: String,
 }
 
@@ -169,8 +121,9 @@ impl Options {
             refusals::invalid(&format!("pactum.enter needs {problem}"), hint)
         };
         let root = Root { timeout, name: None, traceparent: None, has_separate_branches: false };
-        let managed = Managed { has_waiting_rule: true, commit: CommitTime::BeforeRoot };
-        let mut options = Self { context: None, root, managed, savepoint_prefix: String::from("pactum_") };
+        let managed = Managed { has_waiting_rule: true };
+        let savepoint_prefix = String::from("pactum_");
+        let mut options = Self { context: None, root, managed, commits_with_root: false, savepoint_prefix };
 
         for (key, value) in url::form_urlencoded::parse(text.as_bytes()) {
             match &*key {
@@ -197,14 +150,14 @@ impl Options {
                     options.managed.has_waiting_rule = value == "on";
                 }
                 "waiting_rule" => return Err(invalid("on or off in the option waiting_rule")),
-                "commit" if value == "with_root" => options.managed.commit = CommitTime::WithRootIfFirst,
+                "commit" if value == "with_root" => options.commits_with_root = true,
                 "commit" => return Err(invalid("with_root in the option commit")),
                 // Refuse unknown options. If a misspelt `context` were ignored, the service would commit outside its
                 // caller's transaction.
                 _ => return Err(invalid("options that this gateway knows")),
             }
         }
-        if options.context.is_none() && options.managed.commit != CommitTime::BeforeRoot {
+        if options.context.is_none() && options.commits_with_root {
             return Err(invalid("a context beside the option commit"));
         }
         Ok(options)

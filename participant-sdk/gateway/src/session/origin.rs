@@ -14,8 +14,8 @@ pub(super) fn describe(
     root.describe(name, &[("login", login), ("application", application)]);
 }
 
-/// Unlike the setting, a comment costs the client no round trip.
-pub(super) fn name_in_comment(call: &[u8]) -> Option<&str> {
-    let (_, rest) = str::from_utf8(call).ok()?.split_once("/* pactum.name=")?;
+/// The value of an option in a comment, such as `/* pactum.name=sale */`. Unlike a setting, that costs the client no round trip.
+pub(super) fn in_comment<'a>(call: &'a [u8], option: &str) -> Option<&'a str> {
+    let (_, rest) = str::from_utf8(call).ok()?.split_once(&format!("/* pactum.{option}="))?;
     Some(rest.split_once("*/")?.0.trim())
 }

@@ -1,5 +1,6 @@
 //! A session of PostgreSQL: its COMMIT and its other events, and the calls that only PostgreSQL has.
 
+use std::future::ready;
 use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
 
@@ -14,7 +15,6 @@ use pactum_timers::gateway::CLEAR_WITHIN;
 use tokio::time::timeout;
 
 use super::calls::{Failed, Root, parse_branches};
-use super::managed::Managed;
 use super::{Dialect, Open, Session, Step, decide, helpers, origin};
 use crate::cancellable::cancellable;
 use crate::database::postgres::{Cancel, Postgres};
@@ -114,14 +114,6 @@ impl Dialect for AtPostgres {
     fn sees_commit(session: &Session<Self>) -> bool {
         session.link.proxy.is_in_transaction()
     }
-
-    fn could_be_last(branch: &LentBranch) -> bool {
-        branch.could_be_last()
-    }
-
-    async fn announce_commit(branch: &mut LentBranch, link: &mut Link<Proxy>) -> Result<(), AbortReason> {
-        branch.announce_commit(link).await
-    }
 }
 
 impl Session<AtPostgres> {
@@ -196,7 +188,9 @@ impl Session<AtPostgres> {
     /// `flaw`: why the branch cannot commit.
     async fn commit(&mut self, flaw: Option<&str>) -> Step {
         *self.link.proxy.server_failure() = None;
-        let Some(Open { branch, context, mut root, managed, _counted }) = self.open.take() else {
+        let Some(Open { mut branch, context, mut root, managed, commits_with_root, _counted }) =
+            self.open.take()
+        else {
             let error = self.link.proxy.block().doom.clone();
             return self
                 .fail_commit(error.unwrap_or_else(|| refusals::aborted_for("it is not open", false)))
@@ -214,13 +208,15 @@ impl Session<AtPostgres> {
             drop(root);
             return self.fail_commit(error).await;
         }
+        if commits_with_root && branch.can_wait(&mut self.link).await {
+            return self.commit_with_root(branch).await;
+        }
         // A root's session waits for the decision, but a root commits after its other branches. A root of `pactum.begin` always
         // counts as one of several: Django's system check finds out with such a root whether a branch may NOTIFY.
         let position = match (&root, context.enlisted().len()) {
             (Some(_), 1) if managed.is_some() => Position::Alone,
             (Some(_), 1) => Position::First,
             (Some(_), _) if order == Some(CommitOrder::None) => Position::First,
-            (None, _) if managed.is_some_and(Managed::commits_with_root) => Position::BesideRoot,
             (Some(_), _) => Position::Root,
             (None, _) => Position::Joined,
         };
@@ -258,6 +254,31 @@ impl Session<AtPostgres> {
             Err(error) => self.link.proxy.refuse(error),
         }
         if is_lost { Break(refusals::lost()) } else { Continue(()) }
+    }
+
+    /// Answers the COMMIT of a joined branch, but keeps the branch open. It can then commit together with the decision, which saves two
+    /// forced writes. If the client needs the session before the root's COMMIT, the branch is prepared after all, so the client never
+    /// waits for itself. After a failure the branch votes no, and the root's COMMIT reports the reason.
+    async fn commit_with_root(&mut self, branch: LentBranch) -> Step {
+        self.link.proxy.commit_later();
+        tokio::select! {
+            biased;
+            () = branch.asked() => {}
+            () = self.link.until_needed() => {}
+        }
+        let voted = branch.commit_at(Position::Joined, &mut self.link, ready(())).await;
+        self.served.metrics.ended(if voted.is_ok() { Ending::Prepared } else { Ending::Aborted });
+        if self.link.proxy.is_in_transaction() {
+            timeout(CLEAR_WITHIN.get(), self.link.commands(&["ROLLBACK"])).await.ok();
+        }
+        self.link.proxy.settings.take();
+        self.free_session_locks().await;
+        self.link.proxy.resume();
+        if self.link.is_lost() || self.link.proxy.is_in_transaction() {
+            Break(refusals::lost())
+        } else {
+            Continue(())
+        }
     }
 
     /// The connection of a managed branch now returns to its pool, where the application cannot reach it. The application's own
@@ -336,7 +357,8 @@ impl Session<AtPostgres> {
             let hint = "Give a whole number of seconds from 1 to 3600, or nothing.";
             return Err(refusals::invalid("the timeout of pactum.begin is invalid", hint).into());
         };
-        let name = self.link.proxy.held_query().and_then(origin::name_in_comment).map(str::to_owned);
+        let name =
+            self.link.proxy.held_query().and_then(|call| origin::in_comment(call, "name")).map(str::to_owned);
         let traceparent = self.link.proxy.traceparent.take();
         let has_separate_branches = function == Function::BeginSeparate;
         self.open_root(Root { timeout: time, name, traceparent, has_separate_branches }).await?;
@@ -350,6 +372,10 @@ impl Session<AtPostgres> {
         })?;
         let traceparent = self.link.proxy.traceparent.take();
         self.open_joined(context, traceparent.as_deref()).await?;
+        if let Some(open) = &mut self.open {
+            let commit = self.link.proxy.held_query().and_then(|call| origin::in_comment(call, "commit"));
+            open.commits_with_root = commit == Some("with_root");
+        }
         Ok(list(vec![self.open_branch()?.branch.enlisted().clone()]))
     }
 

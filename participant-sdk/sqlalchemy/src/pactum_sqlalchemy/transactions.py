@@ -139,6 +139,8 @@ class Transaction:
             timeout_ms = None if self.options.timeout is None else round(self.options.timeout * 1000)
             options = {"timeout_ms": timeout_ms, "name": self.options.name, "traceparent": self.traceparent}
             options["branches"] = "separate" if self.options.separate_branches else None
+        elif not self.is_joined:
+            options["commit"] = "with_root"
         context = branch.enter(options | {"waiting_rule": "off" if self.options.waiting_rule is False else None})
         self.context = self.context or context
 

@@ -3,8 +3,7 @@
 //! One lock for each branch orders its PREPARE and its hooks. A hook waits for a PREPARE that is under way, and no PREPARE
 //! begins after a hook. The first hook removes the branch.
 //!
-//! A branch that has [announced](Slot::announce) its COMMIT holds that lock already. So the prepare hook waits for a COMMIT that
-//! the root's has overtaken.
+//! A branch that stays open after its COMMIT [holds](Slot::hold) that lock already. So the prepare hook waits for its vote.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -38,7 +37,7 @@ pub(crate) struct Entry {
 pub(crate) struct Slot {
     entry: Arc<Entry>,
     unknown: Option<(Early, PreparedName)>,
-    announced: Option<OwnedMutexGuard<Vote>>,
+    held: Option<OwnedMutexGuard<Vote>>,
 }
 
 impl Early {
@@ -47,7 +46,7 @@ impl Early {
         let taken = CancellationToken::new();
         let entry = Arc::new(Entry { vote: Arc::default(), reached: taken.child_token(), taken });
         self.lock().insert(name.clone(), Arc::clone(&entry));
-        Slot { entry, unknown: Some((self.clone(), name)), announced: None }
+        Slot { entry, unknown: Some((self.clone(), name)), held: None }
     }
 
     /// Whether no hook has taken the branch.
@@ -64,8 +63,7 @@ impl Early {
         self.lock().remove(name).inspect(|entry| entry.taken.cancel())
     }
 
-    /// The vote for the prepare hook, if the branch is one of these. One that has announced its COMMIT has until the deadline
-    /// to send it.
+    /// The vote for the prepare hook, if the branch is one of these.
     pub(crate) async fn ask(
         &self,
         branch: &BranchContext,
@@ -113,14 +111,15 @@ impl Slot {
         self.entry.reached.cancelled().await;
     }
 
-    /// Makes the prepare hook wait for the vote from now on.
-    pub(crate) async fn announce(&mut self) {
-        self.announced = self.lock().await;
+    /// Makes the prepare hook wait for the vote from now on. Returns false if a hook has taken the branch.
+    pub(crate) async fn hold(&mut self) -> bool {
+        self.held = self.lock().await;
+        self.held.is_some()
     }
 
     /// The right to prepare the branch. `None` if a hook has taken it.
     pub(crate) async fn lock(&mut self) -> Option<OwnedMutexGuard<Vote>> {
-        let vote = match self.announced.take() {
+        let vote = match self.held.take() {
             Some(vote) => vote,
             None => Arc::clone(&self.entry.vote).lock_owned().await,
         };

@@ -344,7 +344,7 @@ pub(crate) struct NestedWork {
     pub(crate) connections: u32,
     /// Whether these addresses are those of a gateway. Otherwise the two commits are not atomic.
     pub(crate) through_gateway: bool,
-    /// Whether the second bank offers to commit with the root, as in the packages for Go and Node.js.
+    /// Whether the second bank commits with the root, as in the packages.
     #[serde(default)]
     pub(crate) offers_commit: bool,
 }

@@ -2,7 +2,7 @@
 
 use pactum::BoxError;
 use pactum_terminal::Failure;
-use sqlx::{PgConnection, PgPool};
+use sqlx::{Connection as _, PgConnection, PgPool};
 
 use super::script::Script;
 use super::worker::Worker;
@@ -46,8 +46,10 @@ impl Worker for Nested {
         const FINISH: &str = "SELECT pactum.finish($1)";
         let rule = if self.script.declines_wait { "waiting_rule=off&" } else { "" };
         let offer = if self.offers_commit { "commit=with_root&" } else { "" };
+        // A package keeps all connections until the root has committed.
+        let mut connections = [self.banks[0].acquire().await?, self.banks[1].acquire().await?];
+        let mut unused = connections.iter_mut();
         let (mut open, mut options, mut last) = (Vec::new(), Some(rule.to_owned()), 0);
-        let mut commits_with_root = false;
         for step in self.script.draw(transfers.draw()) {
             let (bank, query) = match step {
                 [Some(query), None] => (0, query),
@@ -58,10 +60,11 @@ impl Worker for Nested {
                     );
                 }
             };
-            if bank == open.len() {
-                open.push(self.banks[bank].begin().await?);
+            if bank == open.len()
+                && let Some(connection) = unused.next()
+            {
+                open.push(connection.begin().await?);
                 let answer = self.call(&mut open[bank], ENTER, options).await?;
-                commits_with_root = answer.as_deref() == Some("with_root");
                 options = answer.map(|context| format!("{rule}{offer}context={context}"));
             } else if bank != last {
                 self.call(&mut open[bank], "SELECT pactum.turn()", None).await?;
@@ -73,11 +76,6 @@ impl Worker for Nested {
         let mut finished = Some(String::new());
         while let Some(mut innermost) = open.pop() {
             finished = self.call(&mut innermost, FINISH, finished).await?;
-            if commits_with_root && let Some(mut root) = open.pop() {
-                self.call(&mut root, FINISH, finished).await?;
-                tokio::join!(innermost.commit(), root.commit()).1?;
-                break;
-            }
             innermost.commit().await?;
         }
         Ok(1)

@@ -97,7 +97,7 @@ fn lossy_text(bytes: &[u8]) -> String {
 impl Proxy {
     /// Runs commands of the gateway, up to the first that fails. [`Replied`](super::Event::Replied) follows.
     pub fn run<'a>(&mut self, commands: impl Iterator<Item = &'a str>) {
-        if matches!(self.held, Some(Held::Query(_))) {
+        if matches!(self.held, Some(Held::Query(_) | Held::Answered)) {
             // This costs the server less, and the client's own Query would end its unnamed statement too.
             return self.run_as_query(&commands.collect::<Vec<_>>().join("; "));
         }

@@ -8,6 +8,8 @@
 //! BEGIN is sent in the extended protocol, where an error makes the server skip everything up to the next Sync. Whatever follows
 //! that Sync waits for the answer to the BEGIN, and an error ends the session.
 
+use bytes::Buf as _;
+
 use super::Proxy;
 use crate::protocol::flow::Owner;
 use crate::protocol::message::{Backend, Frontend, Object, Status};
@@ -55,6 +57,22 @@ impl Proxy {
         }
         self.up.is_hidden = true;
         true
+    }
+
+    /// After [`commit_later`](Self::commit_later), answers the Close and the Sync with which drivers end a statement. Returns whether
+    /// the client has sent anything else.
+    pub(crate) fn is_needed(&mut self) -> bool {
+        let shortcuts: [(&[u8], _, &[u8]); 2] = [
+            (b"C\0\0\0\x06P\0", Backend::CloseComplete, &[]),
+            (b"S\0\0\0\x04", Backend::ReadyForQuery, Status::Idle.body()),
+        ];
+        for (message, answer, body) in shortcuts {
+            if self.from_client.starts_with(message) {
+                self.from_client.advance(message.len());
+                put(&mut self.to_client, answer, &[body]);
+            }
+        }
+        !self.from_client.is_empty()
     }
 
     /// Answers a Bind without the server, if that is possible. A malformed one is left to the server, which refuses it.

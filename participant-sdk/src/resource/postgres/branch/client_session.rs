@@ -15,10 +15,12 @@ use pactum_core::id::{Branch, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_guards::last_branch::LastBranches;
 use sqlx::PgPool;
+use tokio::time::timeout_at;
 
 use self::admission::{Admitted, admit, in_time, restore_marks};
 use self::voting::Left;
 pub use self::voting::Position;
+use super::probe::Probe;
 use super::{last, marks};
 use crate::context::Context;
 use crate::participant::StartError;
@@ -132,7 +134,7 @@ async fn join(
     let admitted = admit(inner, session, &named.branch, context.traceparent()).await?;
     let age = inner.ages.begin(&named.branch.name);
     let place = named.enlist(AnyLent(Arc::<Inner>::clone(inner)), age, context).await?;
-    Ok(LentBranch { inner: Arc::clone(inner), place, admitted })
+    Ok(LentBranch { inner: Arc::clone(inner), place, admitted, checked: None })
 }
 
 impl Lender for Inner {
@@ -147,6 +149,8 @@ pub struct LentBranch {
     inner: Arc<Inner>,
     place: Enlistment,
     admitted: Admitted,
+    /// What [`can_wait`](Self::can_wait) has found.
+    checked: Option<Result<Probe, AbortReason>>,
 }
 
 /// What has become of a lent session's transaction at its vote.
@@ -233,33 +237,29 @@ impl LentBranch {
         })
     }
 
-    /// Whether it could commit together with the decision, as far as is known before its work. No part of the SDK's interface.
+    /// Checks the finished work of a joined branch, and returns whether it could commit together with the decision. If so, the lender
+    /// may put [`commit_at`](Self::commit_at) off until the branch is [`asked`](Self::asked), and must send nothing on the session until
+    /// then. `commit_at` reports a failed check. No part of the SDK's interface.
     #[doc(hidden)]
-    pub fn could_be_last(&self) -> bool {
-        let Admitted { backend, is_read_only, has_triggers, .. } = &self.admitted;
-        let fits = |last: LastBranches| last.fits(self.place.branch.name.id, &backend.place);
-        !is_read_only
-            && !has_triggers
-            && !self.keeps_snapshot()
-            && self.inner.last_branches().is_some_and(fits)
+    pub fn can_wait<'a>(&'a mut self, session: &'a mut dyn Session) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let Admitted { backend, is_read_only, .. } = &self.admitted;
+            let fits = |last: LastBranches| last.fits(self.place.branch.name.id, &backend.place);
+            let may_fit =
+                !is_read_only && !self.keeps_snapshot() && self.inner.last_branches().is_some_and(fits);
+            // While the vote is held, an abort also ends a constraint's wait for a lock.
+            if !(may_fit && self.place.slot.hold().await) {
+                return false;
+            }
+            let checked = voting::check_ahead(&self.inner, session, &self.place.branch).await;
+            self.checked.insert(checked).as_ref().is_ok_and(|probe| probe.may_be_last_in.is_some())
+        })
     }
 
-    /// Its work is done, and its COMMIT will come at about the same time as the root's. Its constraints are checked now, so that
-    /// they still take their locks before those of the root. No part of the SDK's interface.
-    ///
-    /// # Errors
-    /// The local transaction has failed.
+    /// Returns once a hook has come for the branch, or its deadline has passed. No part of the SDK's interface.
     #[doc(hidden)]
-    pub fn announce_commit<'a>(
-        &'a mut self,
-        session: &'a mut dyn Session,
-    ) -> BoxFuture<'a, Result<(), AbortReason>> {
-        Box::pin(async move {
-            // From here on an abort also ends a trigger's wait for a lock.
-            self.place.slot.announce().await;
-            let checked = voting::run_deferred(&self.inner, session, &self.admitted).await;
-            checked.inspect_err(|reason| self.place.note_failure(reason))
-        })
+    pub async fn asked(&self) {
+        timeout_at(self.place.branch.deadline.into(), self.place.slot.reached()).await.ok();
     }
 
     /// Its program has rolled it back. The transaction can still commit, unless it names this branch.
@@ -297,12 +297,12 @@ impl LentBranch {
         let deciding = async {
             let decided = deciding.await;
             // A root is still offered if the coordinator has refused its call. Any other branch is offered only in its prepare hook.
-            if position != Position::BesideRoot {
+            if position != Position::Joined {
                 last::withdraw(&self.inner, &self.place.branch).await;
             }
             decided
         };
-        Ok((returned, tokio::join!(deciding, waiting.end(session)).0))
+        Ok((returned, tokio::join!(deciding, waiting.end(&self.inner.deciders, session)).0))
     }
 
     fn vote<'a>(
@@ -312,8 +312,8 @@ impl LentBranch {
     ) -> BoxFuture<'a, Result<(Returned, Left), AbortReason>> {
         Box::pin(async move {
             let vote = self.place.begin_vote().await?;
-            let Enlistment { branch, slot, .. } = &self.place;
-            let voted = voting::vote(&self.inner, session, branch, &self.admitted, slot, position).await;
+            let (branch, checked) = (&self.place.branch, self.checked.take());
+            let voted = voting::vote(&self.inner, session, branch, &self.admitted, checked, position).await;
             self.place.end_vote(vote, voted.as_ref().map(|(prepared, _)| prepared));
             voted.map(|voted| match voted {
                 (_, left @ Left::Reader) => (Returned::Open, left),

@@ -2,6 +2,10 @@
 //!
 //! A session that has inserted one has the rights to the log, and has prepared the statement. If either is no longer true, the
 //! insert fails before the COMMIT, and the transaction aborts. All sessions are then asked again.
+//!
+//! A lent session is asked each time, but its program could have prepared anything under the statement's name. So the statement is
+//! replaced unless it has inserted a record in this session. The gateway parses its check anew once the program frees a statement of
+//! Pactum, which makes that a new session here.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -70,6 +74,11 @@ impl Deciders {
             return Ok(Ability::LacksRights);
         }
         Ok(if row.is(1, "true") { Ability::KnowsInsert } else { Ability::MustPrepare })
+    }
+
+    /// Whether the session has inserted a record.
+    pub(crate) fn has_inserted(&self, decider: &Decider) -> bool {
+        self.lock().get(decider).is_some_and(|(ability, _)| *ability == Ability::KnowsInsert)
     }
 
     /// Notes the result of a commit with a record.

@@ -69,7 +69,7 @@ pub(crate) struct Probe {
     pub(crate) may_be_last_in: Option<String>,
     /// See [`pactum_guards::knows_insert`].
     pub(crate) knows_insert: bool,
-    /// Set if its rights to the log and `knows_insert` were not read. See `deciders.rs`.
+    /// Set if its session can be recognised. Unless that is lent, its rights and `knows_insert` were not read. See `deciders.rs`.
     pub(crate) decider: Option<Decider>,
     /// Whether a last branch may have constraints that are not checked yet.
     pub(crate) may_have_deferred: bool,
@@ -178,9 +178,16 @@ const PROBE_BESIDE_LOG: &str = probe_beside_log!(work_fits_record!(), parsed_at!
 const PROBE_ALL_BESIDE_LOG: &str = probe_beside_log!(may_insert_record!(), knows_insert!());
 
 /// A last branch closes all cursors. The program of a lent session may still need some.
-const PROBE_LENT_BESIDE_LOG: &str = probe_beside_log!(
-    concat!(may_insert_record!(), " AND NOT EXISTS (SELECT FROM pg_catalog.pg_cursor() WHERE is_holdable)"),
-    knows_insert!()
+const PROBE_LENT_BESIDE_LOG: &str = concat!(
+    probe_beside_log!(
+        concat!(
+            may_insert_record!(),
+            " AND NOT EXISTS (SELECT FROM pg_catalog.pg_cursor() WHERE is_holdable)"
+        ),
+        knows_insert!()
+    ),
+    ", ",
+    parsed_at!()
 );
 
 /// A query that assigns an xid if one of the conditions holds. With parameters to choose them, the server would plan it each time.
@@ -282,8 +289,8 @@ pub(crate) async fn check(inner: &Inner, session: &mut dyn Session, work: Work<'
         let may_be_last = fits_record && (!saw(&row.get::<String>(9)?) || inner.own_is_like_pool || is_lent);
         let Hex(role) = row.get(2)?;
         let other_role = role != owner.name();
-        let decider = if may_be_last && is_recognised {
-            Some(Decider { pid, role, parsed_at: row.get(8)? })
+        let decider = if may_be_last && (is_recognised || is_lent) {
+            Some(Decider { pid, role, parsed_at: row.get(if is_lent { 12 } else { 8 })? })
         } else {
             None
         };

@@ -26,7 +26,7 @@ use crate::session::resource::{BranchContext, HookError};
 /// every gateway sees whether a transaction has work here. A READ ONLY branch takes no lock, because a branch with a lock must be
 /// prepared. `$9` is the `traceparent` that messages of the outbox carry.
 macro_rules! mark {
-    ($has_triggers:expr) => {
+    () => {
         concat!(
             "SELECT ",
             to_hex!("quote_ident(session_user)"),
@@ -43,9 +43,8 @@ macro_rules! mark {
                  ::interval) * 1000)::int::text, ",
             may_claim!(),
             ", CASE WHEN $8::text IS NULL OR current_setting('transaction_read_only')::bool THEN 'true' \
-               ELSE pg_try_advisory_xact_lock(hashtextextended($8, 0))::text END, ",
-            $has_triggers,
-            "::text, concat(set_config('pactum.branch', $2, true), \
+               ELSE pg_try_advisory_xact_lock(hashtextextended($8, 0))::text END, \
+             concat(set_config('pactum.branch', $2, true), \
              CASE WHEN $9::text IS NOT NULL THEN set_config('pactum.traceparent', $9, true) END, \
              pg_advisory_xact_lock_shared($4::text::int8), pg_advisory_xact_lock_shared($5::text::int8), \
              pg_advisory_xact_lock_shared($6::text::int8), pg_advisory_xact_lock_shared($7::text::int8))"
@@ -63,20 +62,13 @@ macro_rules! may_claim {
     };
 }
 
-const MARK: &str = mark!("false");
+const MARK: &str = mark!();
 
 /// The same for a branch that has lost its marks. If its `application_name` is still the stand-in `$10`, it gets `$11` back.
 const MARK_AGAIN: &str = concat!(
-    mark!("false"),
+    mark!(),
     ", CASE current_setting('application_name') WHEN $10 THEN set_config('application_name', $11, true) END"
 );
-
-/// The same in the log's database.
-const MARK_BESIDE_LOG: &str = mark!(concat!(
-    "EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE ",
-    pactum_guards::is_deferred_trigger!(),
-    ")"
-));
 
 /// A session, as it was when it joined.
 pub(super) struct Admitted {
@@ -84,8 +76,6 @@ pub(super) struct Admitted {
     pub(super) is_owner: bool,
     /// Its limit for idle sessions as a branch, in milliseconds.
     pub(super) idle_limit: u32,
-    /// Whether a table may have deferred triggers. This is read only in the log's database.
-    pub(super) has_triggers: bool,
     pub(super) commit_order: Option<CommitOrder>,
     pub(super) isolation: Isolation,
     pub(super) is_read_only: bool,
@@ -144,17 +134,13 @@ pub(super) async fn admit(
     let owner = phase_two.role().await.map_err(no_connection)?;
     let gid = branch.name.id.gid;
     let sole_lock = (!gid.has_separate_branches()).then(|| format!("pactum-branch:{gid}:{}", inner.name));
-    let is_beside_log =
-        inner.last_branches().is_some_and(|last| last.fits(branch.name.id, &phase_two.purpose().place()));
-    let query = if is_beside_log { MARK_BESIDE_LOG } else { MARK };
-    let marking = mark(session, query, branch, Some(owner.name()), [sole_lock.as_deref(), traceparent], &[]);
+    let marking = mark(session, MARK, branch, Some(owner.name()), [sole_lock.as_deref(), traceparent], &[]);
     let row = in_time(branch, marking).await?.ok_or(JoinError::SecondBranch)?;
     let asked = async {
         let level: String = row.get(4)?;
         let admitted = Admitted {
             is_owner: row.get(2)?,
             idle_limit: row.get(9)?,
-            has_triggers: !is_beside_log || row.get(12)?,
             commit_order: None,
             isolation: [Isolation::RepeatableRead, Isolation::Serializable]
                 .into_iter()

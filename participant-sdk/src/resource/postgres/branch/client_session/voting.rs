@@ -5,13 +5,12 @@
 
 use futures::future::BoxFuture;
 use pactum_core::vote::{AbortKind, AbortReason};
-use pactum_guards::last_branch::{Insert, LastBranch};
+use pactum_guards::last_branch::{Insert, LastBranch, LastBranches};
 use tokio::sync::oneshot;
-use tokio::time::timeout_at;
 
 use super::admission::{Admitted, time_max};
-use crate::resource::lent::early_votes::Slot;
 use crate::resource::limits::bounded;
+use crate::resource::postgres::branch::deciders::{Decider, Deciders};
 use crate::resource::postgres::branch::prepare;
 use crate::resource::postgres::branch::probe::{self, Probe, Work, durable_end, lock_millis};
 use crate::resource::postgres::branch::then::Then;
@@ -37,14 +36,14 @@ pub(super) enum Left {
     Idle,
     /// The open transaction of a root without changes.
     Reader,
-    Last(Waiting),
+    Last(Box<Waiting>),
 }
 
 /// Where a branch stands in its transaction. No part of the SDK's interface.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Position {
-    /// Its session cannot wait for the decision.
+    /// Another session asks for the decision.
     Joined,
     /// Its session waits for the decision, and another branch must commit before it.
     Root,
@@ -52,41 +51,15 @@ pub enum Position {
     First,
     /// The same, and there is no other branch.
     Alone,
-    /// Its session waits for the decision, which another session asks for. The coordinator says whether it commits first.
-    BesideRoot,
 }
 
-/// Checks the deferred constraints now. As in a COMMIT, the limit for a statement does not apply to them.
-pub(super) async fn run_deferred(
-    inner: &Inner,
-    session: &mut dyn Session,
-    admitted: &Admitted,
-) -> Result<(), AbortReason> {
-    let sql = Sql::default().text("SET LOCAL statement_timeout = 0; ").text(last::CHECK_CONSTRAINTS);
-    let checked = inner.phase_two().hear_out(admitted.backend.pid, run(session, sql)).await;
-    checked.map(drop).map_err(|error| abort_reason("the branch cannot be prepared", &error))
-}
-
-/// Waits for the request to prepare, with which the coordinator says whether the branch commits before all others.
-async fn commits_first(inner: &Inner, branch: &BranchContext, slot: &Slot) -> bool {
-    timeout_at(branch.deadline.into(), slot.reached()).await.ok();
-    inner.last_branches().is_some_and(|last| last.allows(branch.name.id, branch.name.branch))
-}
-
-pub(super) async fn vote(
+async fn check(
     inner: &Inner,
     session: &mut dyn Session,
     branch: &BranchContext,
-    admitted: &Admitted,
-    slot: &Slot,
-    position: Position,
-) -> Result<(Prepared, Left), AbortReason> {
-    let is_alone = position == Position::Alone;
-    let may_be_last =
-        !matches!(position, Position::Joined | Position::Root) && inner.last_branches().is_some();
-    if !(is_alone || may_be_last || admitted.is_read_only) {
-        return prepare_at_once(inner, session, branch, admitted).await;
-    }
+    may_be_last: bool,
+    is_alone: bool,
+) -> Result<Probe, AbortReason> {
     let work = Work {
         name: &branch.name,
         is_read_only: false,
@@ -100,30 +73,79 @@ pub(super) async fn vote(
     };
     let mut probe = probe::check(inner, session, work).await.map_err(|unfit| unfit.reason)?;
     probe.other_role &= !inner.phase_two().connections.purpose().is_superuser();
+    Ok(probe)
+}
+
+/// Checks a joined branch before it waits for the coordinator. If it fits, its deferred constraints run now, so that its client
+/// gets their errors, and they take their locks before those of the root.
+pub(super) async fn check_ahead(
+    inner: &Inner,
+    session: &mut dyn Session,
+    branch: &BranchContext,
+) -> Result<Probe, AbortReason> {
+    let mut probe = check(inner, session, branch, true, false).await?;
+    if probe.may_be_last_in.is_some() {
+        run_deferred(inner, session, branch, &probe).await?;
+        probe.may_have_deferred = false;
+    }
+    Ok(probe)
+}
+
+async fn run_deferred(
+    inner: &Inner,
+    session: &mut dyn Session,
+    branch: &BranchContext,
+    probe: &Probe,
+) -> Result<(), AbortReason> {
+    let checked = last::run_deferred(inner, session, branch, probe).await;
+    checked.map_err(|error| abort_reason("the branch cannot be prepared", &error))
+}
+
+/// `checked` is the result of [`check_ahead`], if that has run.
+pub(super) async fn vote(
+    inner: &Inner,
+    session: &mut dyn Session,
+    branch: &BranchContext,
+    admitted: &Admitted,
+    checked: Option<Result<Probe, AbortReason>>,
+    position: Position,
+) -> Result<(Prepared, Left), AbortReason> {
+    let is_alone = position == Position::Alone;
+    let may_be_last =
+        matches!(position, Position::First | Position::Alone) && inner.last_branches().is_some();
+    let mut probe = match checked {
+        Some(checked) => checked?,
+        None if is_alone || may_be_last || admitted.is_read_only => {
+            check(inner, session, branch, may_be_last, is_alone).await?
+        }
+        None => return prepare_at_once(inner, session, branch, admitted).await,
+    };
     let around = (Sql::default(), Then::Idle);
     let Some(xid) = probe.xid else {
-        if !matches!(position, Position::Joined | Position::BesideRoot) {
+        if position != Position::Joined {
             return Ok((Prepared::ReadOnly, Left::Reader));
         }
         prepare::commit_read_only(inner, session, &branch.name, around, &probe).await?;
         return Ok((Prepared::ReadOnly, Left::Idle));
     };
-    if position == Position::BesideRoot
-        && probe.may_be_last_in.is_some()
-        && !commits_first(inner, branch, slot).await
-    {
+    // With its request to prepare, the coordinator says whether a joined branch commits before all others.
+    let commits_first = |last: LastBranches| last.allows(branch.name.id, branch.name.branch);
+    if position == Position::Joined && !inner.last_branches().is_some_and(commits_first) {
         probe.may_be_last_in = None;
     }
     if let Some((reservation, evidence)) = last::reserve(inner, branch, &probe) {
-        let checked = last::run_deferred(inner, session, branch, &probe).await;
-        checked.map_err(|error| abort_reason("the branch cannot be prepared", &error))?;
+        run_deferred(inner, session, branch, &probe).await?;
         let (offered, order) = oneshot::channel();
         let waiting = Waiting {
             order,
             knows_insert: probe.knows_insert,
             start: last::before_commit(&probe, branch.deadline),
+            decider: probe.decider.take(),
         };
-        return Ok((last::offer(reservation, branch, evidence, Offered(offered)), Left::Last(waiting)));
+        return Ok((
+            last::offer(reservation, branch, evidence, Offered(offered)),
+            Left::Last(Box::new(waiting)),
+        ));
     }
     match prepare::send(inner, session, branch, around, xid, &probe).await {
         Ok(evidence) => Ok((Prepared::Yes(evidence), Left::Idle)),
@@ -197,16 +219,26 @@ pub(super) struct Waiting {
     knows_insert: bool,
     /// How the message that commits it begins.
     start: Sql,
+    decider: Option<Decider>,
 }
 
 impl Waiting {
     /// Commits it with the record, or rolls it back once it is no longer offered.
-    pub(super) async fn end(self, session: &mut dyn Session) {
+    pub(super) async fn end(self, deciders: &Deciders, session: &mut dyn Session) {
         if let Ok((insert, reply)) = self.order.await {
-            // The session's program could have prepared anything under that name.
-            let sql = self.start.text(if self.knows_insert { "DEALLOCATE pactum_decide; " } else { "" });
+            let is_ours =
+                self.knows_insert && self.decider.as_ref().is_some_and(|it| deciders.has_inserted(it));
+            let sql = self.start.text(if self.knows_insert && !is_ours {
+                "DEALLOCATE pactum_decide; "
+            } else {
+                ""
+            });
             let committed =
-                bounded(unwarned(session, sql.append(&last::commit(&insert, false)).text("; COMMIT"))).await;
+                bounded(unwarned(session, sql.append(&last::commit(&insert, is_ours)).text("; COMMIT")))
+                    .await;
+            if let Some(decider) = self.decider {
+                deciders.note(decider, committed.is_ok());
+            }
             let has_ended = committed.as_ref().err().is_none_or(is_lost);
             reply.send(committed.map(drop)).ok();
             if has_ended {

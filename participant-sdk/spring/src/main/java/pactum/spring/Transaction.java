@@ -243,7 +243,7 @@ final class Transaction {
         var options = option("waiting_rule", declinesWait ? "off" : null);
         options += option("traceparent", Traces.orCurrent(traceparent));
         if (context != null) {
-            return options + option("context", context);
+            return options + option("commit", hasCaller ? null : "with_root") + option("context", context);
         }
 
         options += option("branches", hasSeparateBranches ? "separate" : null);
