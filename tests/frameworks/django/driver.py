@@ -82,6 +82,8 @@ def by_hand(steps):
     orders, stock = connections["plain_default"], connections["plain_stock"]
     is_mysql = stock.vendor == "mysql"
     orders.set_autocommit(False)
+    # The benchmark runs many blocks in one request, so each comes back from `stock`.
+    execute(orders.alias, "SELECT pactum.catch_up('*stock')")
     context = execute(orders.alias, "SELECT pactum.begin()")
     execute(orders.alias, steps[0]["text"])
     stock.set_autocommit(False)
