@@ -145,6 +145,21 @@ async fn it_is_prepared_at_once_where_it_cannot_be_last() {
 }
 
 #[tokio::test]
+async fn it_is_prepared_at_once_if_its_driver_must_hear_of_a_setting() {
+    let stand = stand().await;
+    let (mut joined, mut root) = stand.both().await;
+    for (item, setting) in [(1, "client_encoding = 'LATIN1'"), (2, "application_name = 'sale'")] {
+        open(&mut root, &mut joined, item).await;
+        joined.run(&format!("SET LOCAL {setting}")).await;
+        let branches = finish(&mut joined, "").await;
+        joined.run("COMMIT").await;
+        finish(&mut root, &branches).await;
+        root.run("COMMIT").await;
+    }
+    assert_eq!((stand.items().await, were_last(&stand).await), ([vec![1, 2], vec![1, 2]], vec![2]));
+}
+
+#[tokio::test]
 async fn it_is_prepared_if_another_branch_commits_before_it() {
     let stand = stand().await;
     let (mut joined, mut root) = stand.both().await;
@@ -234,7 +249,7 @@ async fn the_root_aborts_if_the_waiting_session_ends_or_the_log_refuses() {
 
         stand.send(0, fault).await;
         let answers = root.ask("COMMIT").await;
-        assert!(answers[0].starts_with("E 4000"), "{fault}: {answers:?} {}", root.report);
+        assert_eq!(answers, ["E 40001", "Z I"], "{fault}: {}", root.report);
         assert_eq!(stand.items().await, NONE);
     }
 }

@@ -59,6 +59,8 @@ pub struct Block {
     pub(crate) doom: Option<Report>,
     /// Whether it still has the work and the locks of that transaction.
     pub(crate) must_be_cleared: bool,
+    /// Whether it has changed a setting that drivers follow, such as `client_encoding`. They must hear at its end what the value is then.
+    pub(crate) has_reported_setting: bool,
     /// At MySQL and MariaDB: whether the branch has asked for a shared lock.
     pub(crate) has_shared_lock: bool,
 }

@@ -223,7 +223,9 @@ impl Proxy {
             }
             Backend::ParameterStatus => {
                 let mut setting = Reader(body);
-                self.syntax.set(setting.text().unwrap_or_default(), setting.text().unwrap_or_default());
+                let name = setting.text().unwrap_or_default();
+                self.syntax.set(name, setting.text().unwrap_or_default());
+                self.block.has_reported_setting |= self.is_in_transaction() && name != b"application_name";
                 None
             }
             Backend::Error => {

@@ -208,7 +208,8 @@ impl Session<AtPostgres> {
             drop(root);
             return self.fail_commit(error).await;
         }
-        if commits_with_root && branch.can_wait(&mut self.link).await {
+        let may_answer_early = commits_with_root && !self.link.proxy.block().has_reported_setting;
+        if may_answer_early && branch.can_wait(&mut self.link).await {
             return self.commit_with_root(branch).await;
         }
         // A root's session waits for the decision, but a root commits after its other branches. A root of `pactum.begin` always

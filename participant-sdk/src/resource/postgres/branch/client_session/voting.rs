@@ -128,9 +128,10 @@ pub(super) async fn vote(
         prepare::commit_read_only(inner, session, &branch.name, around, &probe).await?;
         return Ok((Prepared::ReadOnly, Left::Idle));
     };
+    let has_waited = position == Position::Joined && probe.may_be_last_in.is_some();
     // With its request to prepare, the coordinator says whether a joined branch commits before all others.
     let commits_first = |last: LastBranches| last.allows(branch.name.id, branch.name.branch);
-    if position == Position::Joined && !inner.last_branches().is_some_and(commits_first) {
+    if has_waited && !inner.last_branches().is_some_and(commits_first) {
         probe.may_be_last_in = None;
     }
     if let Some((reservation, evidence)) = last::reserve(inner, branch, &probe) {
@@ -149,7 +150,12 @@ pub(super) async fn vote(
     }
     match prepare::send(inner, session, branch, around, xid, &probe).await {
         Ok(evidence) => Ok((Prepared::Yes(evidence), Left::Idle)),
-        Err(error) => Err(prepare::undo(inner, branch, &probe, &error).await),
+        Err(error) => {
+            let reason = prepare::undo(inner, branch, &probe, &error).await;
+            // Its client has not seen the connection fail, so the root's COMMIT must say that another run can help.
+            let kind = if has_waited && is_lost(&error) { AbortKind::LockTimeout } else { reason.kind };
+            Err(AbortReason { kind, ..reason })
+        }
     }
 }
 
