@@ -5,7 +5,6 @@ package main
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"strings"
 	"sync"
@@ -78,7 +77,7 @@ func (p program) goStep(ctx context.Context, s step) (err error) {
 		}
 		return p.databases[s.DB].(withPgx).db.SendBatch(ctx, &batch).Close()
 	case "result_sets":
-		return p.resultSets(ctx, sqlOf(p.databases[s.DB]), s.Text)
+		return p.resultSets(ctx, p.databases[s.DB], s.Text)
 	case "array":
 		var numbers []int
 		err = sqlOf(p.databases[s.DB]).QueryRowContext(ctx, "SELECT 'a', ARRAY[1, 2]").Scan(new(string), &numbers)
@@ -95,8 +94,13 @@ func (p program) goStep(ctx context.Context, s step) (err error) {
 }
 
 // resultSets notes the first value of each result set.
-func (p program) resultSets(ctx context.Context, db *sql.DB, query string) error {
-	rows, err := db.QueryContext(ctx, query)
+func (p program) resultSets(ctx context.Context, db database, query string) error {
+	// A plain transaction of database/sql is no *sql.DB.
+	own, isSQL := db.(withSQL)
+	if !isSQL {
+		own.db = sqlOf(db)
+	}
+	rows, err := own.db.QueryContext(ctx, query)
 	if err != nil {
 		return err
 	}
