@@ -241,12 +241,12 @@ impl Enlister {
     /// probably ended, and its undecided transactions abort too.
     #[cfg(feature = "mysql")]
     pub(crate) async fn report_lost_locks(&self, resource: &ResourceName, names: &[PreparedName]) {
-        let named =
+        let to_wire =
             |name: &PreparedName| v1::NamedBranch { id: Some(name.id.into()), branch: name.branch.number() };
         for names in names.chunks(pactum_proto::limits::BATCH_MESSAGES_MAX) {
             let request = v1::ReportLostLocksRequest {
                 resource: resource.to_string(),
-                branches: names.iter().map(named).collect(),
+                branches: names.iter().map(to_wire).collect(),
             };
             let report = async |connection| {
                 let mut client = EvidenceServiceClient::new(connection);
