@@ -22,7 +22,7 @@ SPEED_GOAL = 0.9
 TWO_DATABASES = {"sale": both_now("NULL"), "read": [sql(db, "SELECT n FROM locks") for db in DATABASES]}
 
 #: The work of a block in one database, and the goal for its rate beside a plain transaction.
-ONE_DATABASE = {"reads": (sql("orders", "SELECT 1"), 0.7), "writes": (insert("orders", "NULL"), 0.6)}
+ONE_DATABASE = {"reads": (sql("orders", "SELECT 1"), 0.8), "writes": (insert("orders", "NULL"), 0.8)}
 
 
 def test_linters_and_unit_tests_pass(package):

@@ -8,6 +8,7 @@ import { waitUntil } from "./deadline";
 import { TransactionAborted, UsageError } from "./errors";
 import { innerHelper, type Level } from "./savepoints";
 import { outside, runIn, type Work } from "./scope";
+import { isPlain } from "./statements";
 import { ISOLATION_LEVELS, type Isolation, type Transaction } from "./transaction";
 
 export interface NestOptions {
@@ -20,6 +21,8 @@ export interface NestOptions {
 interface Within {
   level?: Level;
   helper?: string | undefined;
+  /** The statement, if the step sends only that. */
+  text?: string;
 }
 
 export class Block implements Level {
@@ -105,7 +108,8 @@ export class Block implements Level {
   }
 
   query(database: Database, statement: string | QueryConfig, values?: unknown[], helper?: string) {
-    return this.use<QueryResult>(database, (branch) => branch.query(statement, values), { helper });
+    const text = typeof statement === "string" ? statement : statement.text;
+    return this.use<QueryResult>(database, (branch) => branch.query(statement, values), { helper, text });
   }
 
   /** Runs one step on the transaction's connection to a database. It may belong to a library's transaction. */
@@ -120,7 +124,7 @@ export class Block implements Level {
     };
     const step = () => {
       this.check();
-      return this.transaction.use(database, send);
+      return this.transaction.use(database, send, levels.length === 0 && !helper && isPlain(within.text));
     };
     return this.track(() => this.transaction.enqueue(step));
   }

@@ -47,7 +47,9 @@ export async function callService<R extends ServiceResponse>(
   return block.track(async () => {
     // The context comes from a database. In tests without a gateway there is none, so the call passes nothing on.
     const needsBranch = () => !transaction.context && transaction.isEmpty && (databases.size || !transaction.mayBypass);
-    await transaction.enqueue(async () => needsBranch() && transaction.enter(firstDatabase()));
+    await transaction.enqueue(async () =>
+      needsBranch() ? transaction.enter(firstDatabase()) : transaction.makeGlobal(),
+    );
     block.check();
     if (!transaction.context) return send({});
 

@@ -54,6 +54,8 @@ export function firstDatabase(): Database {
 
 /** The connections that are known to lead to a database itself. */
 const directClients = new WeakSet<object>();
+/** For connections to a gateway, whether a transaction may write before `pactum.enter`. Under a strict name it may not. */
+const writesLocally = new WeakMap<object, boolean>();
 
 export class Connection {
   /** Only tests have other branches: see `withoutGateway`. */
@@ -62,6 +64,8 @@ export class Connection {
   isBroken = false;
   /** Whether the branch is an open savepoint in the transaction of a test's fixture. */
   isInFixture = false;
+  /** Whether its transaction needs no `pactum.enter` before its first statement. */
+  beganLocally = false;
   /** Whether it must not return to the pool after its rollback or commit. */
   mustClose = false;
   readonly savepoints: Savepoints;
@@ -108,14 +112,26 @@ export class Connection {
   }
 
   /** Begins the branch. In tests, a fixture may have begun a transaction on this connection. */
-  async begin(mode: Mode, mayBypass: boolean): Promise<void> {
+  async begin(mode: Mode, mayBypass: boolean, mayBeLocal: boolean): Promise<void> {
     const client = Object(this.#lease?.client);
     this.isInFixture = mayBypass && (await outside(() => this.#dialect.isInTransaction(client)));
     this.isAtGateway = !mayBypass || (!this.isInFixture && (await this.#leadsToGateway()));
+    if (mayBeLocal && this.isAtGateway && this.#dialect.isPostgres) {
+      this.beganLocally = writesLocally.get(client) ?? (await this.#askWhetherWritesLocally(client));
+    }
     this.#isOpen = true;
     for (const text of this.isInFixture ? ["SAVEPOINT pactum"] : this.#dialect.begin(mode, this.isAtGateway)) {
       await this.query(text);
     }
+  }
+
+  async #askWhetherWritesLocally(client: object): Promise<boolean> {
+    // This fails without a gateway, so that a wrong address shows before the first block that uses two databases.
+    await this.call("catch_up", "");
+    const { rows } = await this.query("SHOW default_transaction_read_only");
+    const isWritable = Object.values(rows[0])[0] === "off";
+    writesLocally.set(client, isWritable);
+    return isWritable;
   }
 
   async #leadsToGateway(): Promise<boolean> {

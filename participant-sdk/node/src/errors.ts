@@ -12,13 +12,19 @@ export class TransactionAborted extends Error {
   }
 }
 
-/** The transaction may have committed. Pass the receipt to `outcome` before you repeat the work. */
+/**
+ * The transaction may have committed. Pass the receipt to `outcome` before you repeat the work. The receipt is empty if
+ * the block has sent only plain statements to one database.
+ */
 export class OutcomeUnknown extends Error {
   override readonly name = "OutcomeUnknown";
   readonly receipt: string;
 
   constructor(receipt: string, options?: { cause?: unknown }) {
-    super(`the transaction may have committed: ask with outcome("${receipt}")`, options);
+    const advice = receipt
+      ? `ask with outcome("${receipt}")`
+      : "look at its rows, or give such blocks an idempotency key";
+    super(`the transaction may have committed: ${advice}`, options);
     this.receipt = receipt;
   }
 }

@@ -44,6 +44,7 @@ async function askEach(receipt: string, pools: Database[]): Promise<Outcome> {
 export async function recoverOutcome(cause: unknown, receipt: string, pools: Database[]): Promise<void> {
   const state = sqlState(cause);
   if (state && !["08", "57", "HY"].includes(state.slice(0, 2))) throw cause;
+  if (!receipt) throw new OutcomeUnknown(receipt, { cause });
 
   // SQLSTATE 08007 means that the gateway has already waited for the outcome, so ask only once.
   const deadline = performance.now() + (state === "08007" ? 0 : PATIENCE_MS);

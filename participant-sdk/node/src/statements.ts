@@ -11,6 +11,17 @@ const LOCAL_SETTING = /\bset\s+local\b|\bset_config\b/i;
 const STRING_OR_COMMENT = /'[^']*'|--.*?$|\/\*.*?\*\//gms;
 const QUOTED = /'[^']*'|(\$\w*\$).*?\1|--.*?$|\/\*.*?\*\//gms;
 
+const QUERY_OR_CHANGE = /^(\s|--.*\n|\/\*[^*/]*\*\/)*(select|insert|update|delete|merge|with|values)\b/i;
+const NOT_PLAIN = /;\s*\S|advisory|pactum/i;
+
+/**
+ * Whether the text is one query or change that needs no rule of the gateway. Those cover COMMIT, savepoints, session
+ * locks and Pactum's own tables. In doubt, a text is not plain.
+ */
+export function isPlain(text: unknown): boolean {
+  return typeof text === "string" && QUERY_OR_CHANGE.test(text) && !NOT_PLAIN.test(text);
+}
+
 /** Whether the text may change a setting for the whole session. */
 export function setsForSession(text: string): boolean {
   return SESSION_SETTING.test(text);

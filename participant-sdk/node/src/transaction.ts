@@ -1,5 +1,6 @@
 // One attempt at a transaction: its branches (one local transaction in each database), the order of its statements, and
-// its commit.
+// its commit. While it sends only plain statements to one database of PostgreSQL, it is *local*: an ordinary transaction,
+// which is about twice as fast. Before anything else it becomes *global*, and the gateway commits it.
 
 import { type Connection, connect, type Database } from "./database";
 import { ignore, isConflict, sqlState, TransactionAborted, UsageError } from "./errors";
@@ -18,7 +19,10 @@ const DEFAULT_TIMEOUT_MS = 30_000;
 const REAL_CONTEXT = /^[0-9a-f]{32}-[0-9a-f]{32}-/;
 
 export interface TransactionOptions {
-  /** The time limit for each attempt, in milliseconds. The default is set by the gateway, and is usually 30 000. */
+  /**
+   * The time limit for each attempt, in milliseconds. The default is set by the gateway, and is usually 30 000. That
+   * default does not count while the block sends only plain statements to its first database.
+   */
   timeoutMs?: number | undefined;
   /** The name under which operators see the transaction, such as "checkout". */
   name?: string | undefined;
@@ -66,6 +70,8 @@ export class Transaction {
   readonly #branches = new Map<Database, Connection>();
   /** For each branch whose local transaction has failed, the error that caused the failure. */
   readonly #errors = new Map<Connection, unknown>();
+  /** Its only branch, while it is local. */
+  #local: Connection | undefined;
   #queue: Promise<unknown> = Promise.resolve();
   #names = 0;
   #isClosed = false;
@@ -124,8 +130,9 @@ export class Transaction {
    * Runs statements in the database's branch. It first waits, if necessary, until that database shows all commits that
    * the transaction may have seen elsewhere. Call this only through `enqueue`.
    */
-  async use<T>(database: Database, statements: (branch: Connection) => Promise<T>): Promise<T> {
-    const branch = this.#branches.get(database) ?? (await this.enter(database));
+  async use<T>(database: Database, statements: (branch: Connection) => Promise<T>, isPlain: boolean): Promise<T> {
+    if (!(isPlain && this.#branches.has(database))) await this.makeGlobal();
+    const branch = this.#branches.get(database) ?? (await this.enter(database, isPlain));
     const hadFailed = branch.status === "E";
 
     try {
@@ -152,27 +159,46 @@ export class Transaction {
     }
   }
 
-  async enter(database: Database): Promise<Connection> {
+  /** Hands a local transaction to the gateway, with the work that it has done. Call this only through `enqueue`. */
+  async makeGlobal(): Promise<void> {
+    const root = this.#local;
+    if (!root) return;
+    try {
+      // It has no savepoint, so it cannot recover from an error.
+      this.check([root]);
+      this.context = await root.call("enter", this.#enterOptions());
+    } catch (error) {
+      throw this.doom(error);
+    }
+    this.deadline = deadlineOf(this.context);
+    this.#local = undefined;
+  }
+
+  /** Opens the branch in a database. `isPlain` describes its first statement. */
+  async enter(database: Database, isPlain = false): Promise<Connection> {
     const { isolation, readOnly, timeoutMs } = this.options;
+    const mayBeLocal = isPlain && !this.isJoined && this.#branches.size === 0 && timeoutMs === undefined;
     // Without a deadline yet, the transaction waits for the pool as long as it would without Pactum.
     const deadline = this.context || timeoutMs ? this.deadline : Infinity;
     try {
       const held = this.context && !this.#isClosed ? [...this.#branches.keys()] : [];
       const source = held.length > 0 ? { ...database, acquire: () => acquireLater(this, held, database) } : database;
       const { connection } = await connect(source, deadline, async (branch) => {
-        await branch.begin({ isolation, readOnly }, this.mayBypass);
+        await branch.begin({ isolation, readOnly }, this.mayBypass, mayBeLocal);
         const real = [branch, ...this.#branches.values()].filter((each) => !each.isInFixture);
         if (real.some((each) => each.isAtGateway !== real[0]?.isAtGateway)) {
           throw new UsageError("one pool leads to a gateway and another does not, so they cannot commit together");
         }
 
         this.upToDate = branch;
-        const context = branch.isAtGateway ? await branch.call("enter", this.#enterOptions()) : undefined;
+        const context =
+          branch.isAtGateway && !branch.beganLocally ? await branch.call("enter", this.#enterOptions()) : undefined;
         if (this.#isClosed) throw new UsageError("the block of this statement has ended");
 
         if (context && !this.context) this.deadline = deadlineOf(context);
         this.context ??= context;
         this.#branches.set(database, branch);
+        if (branch.beganLocally) this.#local = branch;
       });
       return connection;
     } catch (cause) {
@@ -203,8 +229,8 @@ export class Transaction {
   }
 
   /**
-   * Commits the transaction, and returns the receipt with which its outcome can be asked. A service that has joined its
-   * caller's transaction only prepares its branches, and returns their list.
+   * Commits the transaction, and returns the receipt with which its outcome can be asked. A local one has none. A
+   * service that has joined its caller's transaction only prepares its branches, and returns their list.
    */
   async commit(): Promise<string> {
     const branches = [...this.#branches.values()];
@@ -213,7 +239,7 @@ export class Transaction {
 
     let answer = this.enlisted.join(",");
     for (const branch of branches.toReversed()) {
-      if (branch.isAtGateway) answer = await branch.call("finish", answer);
+      if (branch.isAtGateway && branch !== this.#local) answer = await branch.call("finish", answer);
       // Check again, because a task that was not awaited may have tried a statement in the meantime.
       this.check();
 
