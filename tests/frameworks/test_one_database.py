@@ -57,6 +57,21 @@ def test_a_lost_answer_is_unknown_and_not_repeated(app, stage):
     stage.expect([1])
 
 
+def test_a_connection_that_is_lost_before_the_commit_aborts(app, stage):
+    # The second visit gives the driver time to notice.
+    with fails() as failure:
+        app.run(atomic(insert("orders", 1), stage.visit(stage.balancer.cut), stage.visit(stage.expect), retries=0))
+    assert "OutcomeUnknown" not in str(failure.value)
+
+
+def test_an_error_frees_the_session_lock_of_a_function(app, stage):
+    server = stage.direct["orders"]
+    server.execute("CREATE OR REPLACE FUNCTION take() RETURNS void LANGUAGE sql AS 'SELECT pg_advisory_lock(44)'")
+    with fails("division"):
+        app.run(atomic(sql("orders", "SELECT take()"), sql("orders", "SELECT 1 / 0")))
+    assert value(server, "SELECT pg_try_advisory_xact_lock(44)")
+
+
 def test_with_a_timeout_a_lost_answer_is_found_out(app, stage):
     was_cut = stage.once_before("orders", "COMMIT PREPARED", stage.balancer.cut)
     assert app.run(atomic(note("run"), insert("orders", 1), hook(note("hook")), timeout=60)) == ["run", "hook"]

@@ -87,6 +87,11 @@ export class Connection {
     return this.#lease && this.#statusOf(this.#lease.client);
   }
 
+  /** The error with which the connection has ended, if the driver has noticed that. */
+  get loss(): unknown {
+    return this.#lease && losses.get(this.#lease.client);
+  }
+
   #statusOf(client: Client): string {
     return this.#dialect.status(client) ?? (this.#isOpen ? "T" : "I");
   }
@@ -179,16 +184,23 @@ export class Connection {
 
   #rollback(client: Client): string[] {
     if (this.isInFixture) return this.#isOpen ? ["ROLLBACK TO pactum", "RELEASE SAVEPOINT pactum"] : [];
-    return this.#statusOf(client) === "I" ? [] : [this.#dialect.end("roll_back", this.isAtGateway)];
+    const status = this.#statusOf(client);
+    // A function may have taken a session lock, and the error has kept the application from freeing it.
+    if (status === "E" && this.beganLocally) return ["ROLLBACK; SELECT pg_advisory_unlock_all()"];
+    return status === "I" ? [] : [this.#dialect.end("roll_back", this.isAtGateway)];
   }
 }
 
-/**
- * Ignores a client's `error` events, which would end the process if they had no listener. No error is lost, because the
- * next statement reports the closed connection.
- */
+/** For each closed connection, the error with which it has ended. */
+const losses = new WeakMap<object, unknown>();
+
+function noteLoss(this: Client, error: unknown): void {
+  if (!losses.has(this)) losses.set(this, error);
+}
+
+/** Takes a client's `error` events, which would end the process if they had no listener. */
 export function listenForErrors(client: Client): void {
-  client.off("error", ignore).on("error", ignore);
+  client.off("error", noteLoss).on("error", noteLoss);
 }
 
 /** A login that fails at once may have reached a gateway that stops, so it is tried again. A timeout is not. */

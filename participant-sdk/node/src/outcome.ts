@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect, type Database, databases } from "./database";
 import { waitUntil } from "./deadline";
-import { OutcomeUnknown, sqlState, TransactionAborted } from "./errors";
+import { OutcomeUnknown, sqlState, TransactionAborted, UsageError } from "./errors";
 
 export type Outcome = "committed" | "aborted" | "pending" | "unknown" | "heuristic" | "forgotten" | "no_record";
 
@@ -11,7 +11,8 @@ const PAUSE_MS = 100;
 const isFinal = (answer?: Outcome) => answer !== undefined && answer !== "pending" && answer !== "unknown";
 
 /** Asks whether the transaction has committed. Throws `OutcomeUnknown` if no gateway answers. */
-export function outcome(receipt: string): Promise<Outcome> {
+export async function outcome(receipt: string): Promise<Outcome> {
+  if (!receipt) throw new UsageError("without a receipt nobody knows the outcome: look at the block's rows");
   return askEach(receipt, [...databases.values()]);
 }
 

@@ -1,6 +1,6 @@
 // One attempt at a transaction: its branches (one local transaction in each database), the order of its statements, and
 // its commit. While it sends only plain statements to one database of PostgreSQL, it is *local*: an ordinary transaction,
-// which is about twice as fast. Before anything else it becomes *global*, and the gateway commits it.
+// which is faster. Before anything else it becomes *global*, and the gateway commits it.
 
 import { type Connection, connect, type Database } from "./database";
 import { ignore, isConflict, sqlState, TransactionAborted, UsageError } from "./errors";
@@ -163,9 +163,10 @@ export class Transaction {
   async makeGlobal(): Promise<void> {
     const root = this.#local;
     if (!root) return;
+    // It has no savepoint, so it cannot recover from an error.
+    if (root.status === "E") this.doom(this.#errors.get(root));
+    this.check();
     try {
-      // It has no savepoint, so it cannot recover from an error.
-      this.check([root]);
       this.context = await root.call("enter", this.#enterOptions());
     } catch (error) {
       throw this.doom(error);
@@ -235,6 +236,8 @@ export class Transaction {
   async commit(): Promise<string> {
     const branches = [...this.#branches.values()];
     const root = this.#hasRoot ? branches.find((branch) => branch.isAtGateway) : undefined;
+    // Without a receipt, a COMMIT that cannot be sent would look like one whose answer is lost.
+    if (this.#local?.loss) this.doom(this.#local.loss);
     this.check(branches);
 
     let answer = this.enlisted.join(",");
