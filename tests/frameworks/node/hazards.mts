@@ -210,7 +210,7 @@ test("mistakes in the setup are named", async () => {
   assert.throws(() => wrapDrizzle(drizzle(direct)), /wrapPool/);
 
   const swallowing = () => Promise.allSettled([order(1), wrapPool(direct).query("SELECT 1")]);
-  await assert.rejects(transaction(swallowing), /PostgreSQL itself/);
+  await assert.rejects(transaction(swallowing), /the database itself/);
   await wrapPool(direct).end();
 });
 
