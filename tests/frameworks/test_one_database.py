@@ -11,6 +11,7 @@ from steps import DATABASES, atomic, both_now, call, caught, fails, hook, insert
 
 pytestmark = [pytest.mark.only("go", "node"), pytest.mark.postgres("orders", "stock")]
 
+#: The name is split, because a statement that names Pactum would itself make the block a branch.
 IS_BRANCH = "coalesce(current_setting('pac' || 'tum.branch', true), '') <> ''"
 
 
