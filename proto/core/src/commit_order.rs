@@ -13,7 +13,8 @@
 //! | a request | `unlimited`, `bounded` or `none`; without the label it is `unlimited` |
 //! | an event or a record | the same, a colon, and the branches from the outermost on: `unlimited:9f3c,71a0` |
 //!
-//! It is the order of the enlistments, whatever list a caller sends. Participants know nothing of it: they are only told later.
+//! It is the order of the enlistments, whatever list a caller sends. Only a [late root](BranchId::LATE_ROOT) counts as the first
+//! whenever it enlists. Participants know nothing of the order: they are only told later.
 //! How long to wait is no setting of a coordinator, so that a successor waits as the owner would have.
 
 use std::str::FromStr;

@@ -245,6 +245,10 @@ impl BranchId {
         matches!(self.kind(), BranchKind::Withdrawable)
     }
 
+    /// The withdrawable branch that was begun first, but may enlist after others. It is outermost in the
+    /// [commit order](crate::commit_order).
+    pub const LATE_ROOT: Self = Self::withdrawable(0);
+
     /// The id of a branch whose commit is a call to a remote system, and may be slow. It has the last 24 bits of the number.
     /// Such a branch has no place in the [commit order](crate::commit_order), so that no locks wait for it.
     pub const fn remote(number: u64) -> Self {

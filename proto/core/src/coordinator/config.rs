@@ -119,6 +119,9 @@ pub enum Mutant {
     /// Lets a store commit after a database that was begun later (D20).
     #[cfg(pactum_mutants)]
     StoreKeepsItsPlace,
+    /// Lets a late root commit before the branches that have enlisted earlier (D20).
+    #[cfg(pactum_mutants)]
+    LateRootIsInner,
     /// Gives up the order inside a resource, when an outer branch stops waiting for it (D20).
     #[cfg(pactum_mutants)]
     OvertakesOwnResource,

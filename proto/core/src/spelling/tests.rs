@@ -99,6 +99,7 @@ fn ids_anchors_and_orders_are_spelled_as_they_were_released() {
         (BranchId::new(u64::MAX), BranchKind::Plain, "ffffffffffffffff"),
         (BranchId::working_at_vote(u64::MAX), BranchKind::WorksAtVote, "a7c017ffffffffff"),
         (BranchId::withdrawable(u64::MAX), BranchKind::Withdrawable, "6a7e3affffffffff"),
+        (BranchId::LATE_ROOT, BranchKind::Withdrawable, "6a7e3a0000000000"),
         (BranchId::remote(u64::MAX), BranchKind::Remote, "7e407eca11ffffff"),
         (BranchId::of_store(u64::MAX), BranchKind::Store, "5704e5ffffffffff"),
         (BranchId::for_call(u64::MAX), BranchKind::Call, "ca11edffffffffff"),

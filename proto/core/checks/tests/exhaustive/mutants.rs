@@ -8,7 +8,7 @@ use crate::explorer::{Explorer, Trouble};
 use crate::run::turn;
 use crate::scopes::{
     NONE, ONE, PAIR, RESTORED, THREE, a_call, a_store, executed_again, forgetful, gateway, last_branch,
-    marker, nested, ordered, two_instances, two_writes, unnamed,
+    late_root, marker, nested, ordered, two_instances, two_writes, unnamed,
 };
 use crate::world::{DatabaseMutant, EarlyMutant, LastBranchMutant, LogMutant};
 
@@ -37,6 +37,7 @@ fn faults_of_the_coordinator_are_caught() {
             Explorer::new(1, THREE, Trouble { unblocks: 1, ..NONE }).with(two_writes).with(nested),
         ),
         (Fault::StoreKeepsItsPlace, Explorer::new(1, PAIR, NONE).with(a_store)),
+        (Fault::LateRootIsInner, Explorer::new(1, PAIR, NONE).with(late_root)),
         (Fault::CallTakenForEmpty, Explorer::new(1, PAIR, NONE).with(a_call)),
         (Fault::EndedTakenForCommitted, executed_again()),
         (Fault::DeadlineAfterProposed, Explorer::new(1, PAIR, late)),

@@ -73,6 +73,13 @@ pub fn a_store(scope: &mut Scope) {
     scope.store = Some(0);
 }
 
+/// The first participant is a gateway whose transaction has begun locally.
+pub fn late_root(scope: &mut Scope) {
+    nested(scope);
+    gateway(scope);
+    scope.has_late_root = true;
+}
+
 /// An outer branch stops waiting for those inside it.
 fn bounded(scope: &mut Scope) {
     scope.commit_order = CommitOrder::Bounded;
@@ -530,6 +537,15 @@ fn a_store_commits_before_a_database() {
     let store = || Explorer::new(1, PAIR, crash).with(a_store).sees(&[Sight::BranchCommitted]);
     store().explore("a store");
     store().with(|scope| scope.log_home = Some(1)).explore("a store beside the log");
+}
+
+/// D20: a root that enlists last still commits last, also after a takeover, and beside a database that has the log.
+#[test]
+fn a_late_root_commits_last() {
+    let crash = Trouble { coordinator_crashes: 1, ..NONE };
+    let late = || Explorer::new(1, PAIR, crash).with(late_root).sees(&[Sight::BranchCommitted]);
+    late().explore("a late root");
+    late().with(|scope| scope.log_home = Some(1)).explore("a late root beside the log");
 }
 
 /// Law 9: a branch for a call is beyond the limit. It votes read-only or no, or has work because its id is random.

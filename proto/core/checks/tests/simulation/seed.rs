@@ -62,6 +62,7 @@ impl Simulation {
             commit_order: CommitOrder::None,
             oldest_first: None,
             store: None,
+            has_late_root: false,
             calls: None,
             talkative: true,
             goes_back: trouble.goes_back > 0,

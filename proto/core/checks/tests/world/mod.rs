@@ -156,7 +156,9 @@ impl World {
         let run = self.coordinators[owner].run;
         let id = TransactionId { incarnation: incarnation(run), gid: gid(number) };
         let mut branches = BTreeSet::new();
-        for place in self.scope.transactions[number % self.scope.transactions.len()].clone() {
+        let mut enlisting = self.scope.transactions[number % self.scope.transactions.len()].clone();
+        enlisting.sort_by_key(|place| self.scope.has_late_root && *place == 0);
+        for place in enlisting {
             let branch = self.declared(self.participants[place].branch(number, self.scope.marker));
             if self.scope.one_shot {
                 branches.insert(branch);
@@ -175,7 +177,7 @@ impl World {
             // A real branch begins only when the one before it has enlisted, and this network would reorder them.
             let body = ToCoordinator::Enlist { id, branch: branch.clone() };
             let enlist = Message::ToCoordinator { to: run, from: place, body };
-            if self.scope.oldest_first == Some(home) {
+            if self.scope.oldest_first == Some(home) || self.scope.has_late_root {
                 self.send(enlist.clone());
                 self.deliver(&enlist, false, now);
                 // Such a resource gives its work up unless the coordinator has answered, which a paused one does not.

@@ -18,6 +18,8 @@ impl World {
             Branch { id: BranchId::for_call(branch.id.number()), ..branch }
         } else if self.scope.store == Some(place_of(branch.id)) {
             Branch { id: BranchId::of_store(branch.id.number()), ..branch }
+        } else if self.scope.has_late_root && place_of(branch.id) == 0 {
+            Branch { id: BranchId::LATE_ROOT, ..branch }
         } else {
             branch
         }

@@ -29,6 +29,8 @@ pub struct Scope {
     pub oldest_first: Option<usize>,
     /// The participant whose resource is a store, and must commit before all others.
     pub store: Option<usize>,
+    /// Whether the first participant begins first, but enlists after all others.
+    pub has_late_root: bool,
     /// The participant whose branches have ids for calls. Unless they vote read-only, that is by chance.
     pub calls: Option<usize>,
     /// Whether to send messages that usually change nothing, too: enlistments, since Commit names all
@@ -65,6 +67,7 @@ impl Default for Scope {
             commit_order: CommitOrder::None,
             oldest_first: None,
             store: None,
+            has_late_root: false,
             calls: None,
             talkative: false,
             goes_back: false,

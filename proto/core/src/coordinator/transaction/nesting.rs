@@ -66,7 +66,11 @@ impl Transaction {
         // The enlisted branches keep their places in the list, but fill them in the order of their enlistment.
         let mut enlisted = listed.clone();
         enlisted.retain(|state| state.rank.is_some());
-        enlisted.sort_by_key(|state| Reverse(state.rank));
+        enlisted.sort_by_key(|state| (state.branch.id == BranchId::LATE_ROOT, Reverse(state.rank)));
+        #[cfg(pactum_mutants)]
+        if step.config.plays(crate::coordinator::Mutant::LateRootIsInner) {
+            enlisted.sort_by_key(|state| Reverse(state.rank));
+        }
         let begun: SmallVec<&BranchState, 4> = listed
             .iter()
             .filter_map(|state| if state.rank.is_some() { enlisted.pop() } else { Some(*state) })
