@@ -23,6 +23,17 @@ pub(crate) async fn catch_up(shared: &Shared, served: &Served, seen: Option<&str
         Some((id, _)) => after_commit(shared, id).await,
         None => after_databases(shared, served, seen.unwrap_or_default()).await,
     };
+    count(served, began, waited)
+}
+
+/// Waits for the commits that this transaction may have seen in any of its databases.
+pub(crate) async fn catch_up_in(shared: &Shared, served: &Served, id: TransactionId) -> Result<(), String> {
+    let began = Instant::now();
+    let waited = shared.pactum.catch_up(served.database.resource()).after_services(id).await;
+    count(served, began, waited.map_err(|error| error.to_string()))
+}
+
+fn count(served: &Served, began: Instant, waited: Result<Duration, String>) -> Result<(), String> {
     let wait = match waited {
         Ok(Duration::ZERO) => Wait::None,
         Ok(_) => Wait::Ended,

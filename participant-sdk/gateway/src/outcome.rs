@@ -20,9 +20,7 @@ pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(50);
 pub(crate) async fn why_aborted(shared: &Shared, context: &Context) -> Report {
     match timeout(REASON_WITHIN.get(), ask(shared, context.id(), &[])).await {
         Ok(Ok(Standing::Decided(Outcome::Aborted { reason, .. }))) => refusals::aborted(&reason),
-        Ok(_) | Err(_) if context.time_left().is_zero() => {
-            refusals::aborted_for("its deadline has passed", false)
-        }
+        Ok(_) | Err(_) if context.time_left().is_zero() => refusals::too_late(),
         Ok(_) | Err(_) => refusals::aborted_for("it has ended before this branch had committed", false),
     }
 }

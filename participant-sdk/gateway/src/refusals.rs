@@ -23,6 +23,10 @@ pub(crate) fn aborted_for(why: &str, may_repeat: bool) -> Report {
     Report::error(if may_repeat { "40001" } else { "40000" }, &format!("the transaction has aborted: {why}"))
 }
 
+pub(crate) fn too_late() -> Report {
+    aborted_for("its deadline has passed", false)
+}
+
 /// A branch could not be prepared. `sent` is the server's error, which the client gets unchanged if its own work is the
 /// cause, as with a deferred constraint.
 pub(crate) fn not_prepared(reason: &AbortReason, sent: Option<Report>) -> Report {
@@ -51,6 +55,17 @@ pub(crate) fn not_writable(error: &SqlError) -> Report {
 /// The transaction may have committed. This ends the connection, so that no driver takes it for a rollback.
 pub(crate) fn unknown(why: &str, receipt: &str) -> Report {
     Report::error("08007", why).hint(&format!("Ask later: SELECT pactum.outcome('{receipt}')"))
+}
+
+/// The same for a local transaction, which has no receipt.
+pub(crate) fn unknown_without_receipt() -> Report {
+    Report::error("08007", "the connection to the database was lost during the commit")
+        .hint("Look at the transaction's rows before you repeat it.")
+}
+
+pub(crate) fn still_local() -> Report {
+    Report::error("25000", "the transaction of pactum.begin_local has not called pactum.enter")
+        .hint("Call pactum.enter when the transaction uses another database or a service.")
 }
 
 pub(crate) fn invalid(problem: &str, hint: &str) -> Report {

@@ -3,6 +3,7 @@
 
 mod calls;
 mod helpers;
+mod local;
 mod managed;
 pub(crate) mod mysql;
 mod origin;
@@ -17,12 +18,13 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::OptionFuture;
 use pactum::application::Commit;
-use pactum::resource::lent::{Enlistment, JoinError};
+use pactum::resource::lent::{Enlistment, JoinError, Joining};
 use pactum::{AbortReason, Certainty, Context, Outcome, Transaction};
 use pactum_proto::v1::FailureKind;
 use pactum_timers::gateway::{CLEAR_WITHIN, REASON_WITHIN};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use self::local::Local;
 use self::managed::Managed;
 use crate::cancellable::Signals;
 use crate::link::{Closed, Link};
@@ -70,7 +72,17 @@ pub(crate) trait Dialect: Sized + Send + Sync {
     fn lend(
         session: &mut Session<Self>,
         context: &Context,
+        joining: Joining,
     ) -> impl Future<Output = Result<Self::Branch, JoinError>> + Send;
+
+    /// Whether a join can look for prepared branches, and will probably find none.
+    fn expects_none_prepared(&self) -> bool {
+        false
+    }
+
+    fn found_none_prepared(_branch: &Self::Branch) -> bool {
+        false
+    }
 
     fn opened(proxy: &mut Self::Proxy, _branch: &Self::Branch, role: Role) {
         proxy.block().joined(role);
@@ -103,6 +115,7 @@ pub(crate) struct Session<D: Dialect> {
     client: Peer,
     signals: Signals,
     open: Option<Open<D::Branch>>,
+    local: Option<Local>,
     /// When to cancel the statement of an aborted branch next, and when to give up.
     clearing: Option<(Instant, Instant)>,
 }
@@ -127,7 +140,7 @@ impl<D: Dialect> Session<D> {
         client: Peer,
         signals: Signals,
     ) -> Self {
-        Self { link, dialect, shared, served, client, signals, open: None, clearing: None }
+        Self { link, dialect, shared, served, client, signals, open: None, local: None, clearing: None }
     }
 
     /// Serves the client until one side ends the connection, or the gateway stops.
@@ -138,8 +151,8 @@ impl<D: Dialect> Session<D> {
         self.note_server_failure();
 
         // The server would notice the end only after its statement.
-        let must_cancel = (self.open.take().is_some() || self.link.proxy.block().must_be_cleared)
-            && self.link.proxy.is_busy();
+        let was_open = self.open.take().is_some() || self.local.take().is_some();
+        let must_cancel = (was_open || self.link.proxy.block().must_be_cleared) && self.link.proxy.is_busy();
         tokio::join!(self.link.close(), OptionFuture::from(must_cancel.then(|| self.dialect.cancel())));
     }
 
@@ -150,6 +163,7 @@ impl<D: Dialect> Session<D> {
         let mut is_leaving = false;
         loop {
             let aborted = self.open.as_ref().map(|open| open.branch.as_ref().aborted());
+            let deadline = self.local.as_ref().map(|local| sleep_until(local.deadline()));
             let cancel_at = self
                 .clearing
                 .filter(|_| self.link.proxy.block().must_be_cleared)
@@ -157,6 +171,10 @@ impl<D: Dialect> Session<D> {
             let step = tokio::select! {
                 biased;
                 () = or_never(aborted) => self.aborted().boxed().await,
+                () = or_never(deadline) => {
+                    self.doom(refusals::too_late());
+                    Continue(())
+                }
                 () = or_never(cancel_at) => self.cancel_statement().boxed().await,
                 Ok(()) = stalled.changed() => D::end_stalled_statement(self).map(Continue).boxed().await,
                 () = &mut leaving, if !is_leaving => {
@@ -261,18 +279,26 @@ impl<D: Dialect> Session<D> {
 
     /// The branch has ended without being prepared.
     fn end(&mut self, ending: Ending) -> Option<Open<D::Branch>> {
-        self.open.take().inspect(|_| self.served.metrics.ended(ending))
+        if self.local.take().is_some() || self.open.is_some() {
+            self.served.metrics.ended(ending);
+        }
+        self.open.take()
     }
 
     /// The global transaction has aborted while the client works.
     async fn aborted(&mut self) -> Step {
         if let Some(open) = &self.open {
             let error = why_aborted(&self.shared, &open.context).await;
-            self.link.proxy.block().doom(error);
-            self.clearing = Some((Instant::now(), Instant::now() + CLEAR_WITHIN.get()));
+            self.doom(error);
         }
-        self.end(Ending::Aborted);
         Continue(())
+    }
+
+    /// Frees the locks of the session's transaction. Its client gets this error from now on.
+    fn doom(&mut self, error: Report) {
+        self.link.proxy.block().doom(error);
+        self.clearing = Some((Instant::now(), Instant::now() + CLEAR_WITHIN.get()));
+        self.end(Ending::Aborted);
     }
 
     async fn cancel_statement(&mut self) -> Step {

@@ -11,6 +11,7 @@ mod drivers;
 mod forwarding;
 mod helpers;
 mod last_branch;
+mod local;
 mod logins;
 mod managed;
 mod mysql;

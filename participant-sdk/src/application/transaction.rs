@@ -167,6 +167,12 @@ impl Transaction {
         self.shared.descriptions.insert(self.id(), self.details.clone());
     }
 
+    /// Ends a transaction that no branch has joined, without a message or a span. No part of the SDK's interface.
+    #[doc(hidden)]
+    pub fn discard(mut self) {
+        (self.ended, self.has_span) = (true, true);
+    }
+
     /// The context that travels with calls inside the transaction.
     /// [`WithTransaction::with`](crate::WithTransaction::with) takes the transaction itself.
     pub fn context(&self) -> &Context {

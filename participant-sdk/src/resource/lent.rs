@@ -57,6 +57,17 @@ pub enum JoinError {
     HasBegun,
 }
 
+/// What the lender knows of a session that joins.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Joining {
+    /// Whether its transaction has run statements already.
+    pub has_worked: bool,
+    /// Whether it is a root whose context other branches may have joined before.
+    pub is_late_root: bool,
+    /// Whether the join should tell if any branch is prepared in the database. If none is, the program has caught up.
+    pub looks_for_prepared: bool,
+}
+
 /// A database that takes lent sessions.
 pub(super) trait Lender: Listing + DynResource {
     fn early(&self) -> &Early;
@@ -123,7 +134,11 @@ pub(super) struct Named {
 }
 
 impl Named {
-    pub(super) async fn new(database: &impl Database, context: &Context) -> Result<Self, BranchError> {
+    pub(super) async fn new(
+        database: &impl Database,
+        context: &Context,
+        is_late_root: bool,
+    ) -> Result<Self, BranchError> {
         let enlister = database.enlister().ok_or(BranchError::NotStarted)?;
         let Ok(cluster) = timeout(JOIN_WAIT.get(), enlister.wait_for_cluster()).await else {
             return Err(BranchError::NotEnlisted(EnlistError::NotAttached));
@@ -131,7 +146,8 @@ impl Named {
         if context.time_left().is_zero() {
             return Err(BranchError::DeadlinePassed);
         }
-        let name = PreparedName { cluster, id: context.id(), branch: BranchId::withdrawable(rand::random()) };
+        let branch = if is_late_root { BranchId::LATE_ROOT } else { BranchId::withdrawable(rand::random()) };
+        let name = PreparedName { cluster, id: context.id(), branch };
         Ok(Self { branch: BranchContext { name, deadline: context.deadline() }, enlister })
     }
 

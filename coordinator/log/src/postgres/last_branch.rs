@@ -97,7 +97,7 @@ impl fmt::Display for Json<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Usually nothing needs quoting. Without an early exit, the compiler checks many bytes at once.
         let is_plain = |byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'\'' | b'\\');
-        if self.0.bytes().filter(|byte| !is_plain(*byte)).count() == 0 {
+        if self.0.bytes().fold(true, |all, byte| all & is_plain(byte)) {
             return write!(f, "E'{}'", self.0);
         }
 

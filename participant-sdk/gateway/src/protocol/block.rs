@@ -35,6 +35,8 @@ pub(super) struct Managed {
     pub(super) savepoint_prefix: String,
     /// Whether the library has announced its COMMIT with `pactum.finish`.
     pub(super) is_finished: bool,
+    /// Whether it has begun with `pactum.begin_local`, and has not called `pactum.enter` yet.
+    pub(super) is_local: bool,
 }
 
 /// The transaction block of a session.
@@ -113,7 +115,16 @@ impl Block {
 
     /// The new branch belongs to a client library, which sets the savepoints with this prefix in all databases.
     pub fn manage(&mut self, savepoint_prefix: String) {
-        self.managed = Some(Managed { savepoint_prefix, is_finished: false });
+        self.managed = Some(Managed { savepoint_prefix, is_finished: false, is_local: false });
+    }
+
+    pub(super) fn is_local(&self) -> bool {
+        self.managed.as_ref().is_some_and(|managed| managed.is_local)
+    }
+
+    /// Whether a statement of the client has run in it.
+    pub(crate) fn has_worked(&self) -> bool {
+        self.snapshot.has_statements
     }
 
     /// The client has worked elsewhere since its last statement in this branch.
@@ -196,8 +207,9 @@ impl Block {
         match (function, self.status, self.role) {
             (_, Status::Failed, _) => refuse("25P02", "cannot run in a failed transaction", "Roll it back."),
             (Function::Outcome | Function::CatchUp, ..)
-            | (Function::Snapshot, _, None)
+            | (Function::Snapshot | Function::BeginLocal, _, None)
             | (Function::Include, Status::Open, Some(Role::Root)) => None,
+            (Function::Enter, ..) if self.is_local() => None,
             (Function::Turn | Function::Finish, ..) if self.managed.is_some() => None,
             (Function::Commit, ..) if self.managed.as_ref().is_some_and(|managed| managed.is_finished) => {
                 None

@@ -383,6 +383,7 @@ impl Proxy {
             Function::Enter if !self.is_bound() => None,
             Function::Begin
             | Function::BeginSeparate
+            | Function::BeginLocal
             | Function::Join
             | Function::Include
             | Function::Snapshot => Some(

@@ -23,7 +23,7 @@ pub use self::own::Reply;
 use self::reading::LongQuery;
 use self::shortcuts::Begin;
 use self::statements::{Taken, begins_call};
-use super::block::{Block, End, Role};
+use super::block::{Block, End, Managed, Role};
 use super::common::{BUFFER_MAX, Buffers, CALL_MAX, LOOK_MAX, Protocol, Rest};
 use super::flow::{Flow, Owner};
 use super::helpers::Chore;
@@ -243,8 +243,9 @@ impl Proxy {
         }))
     }
 
+    /// Coordinators never hear of a local transaction's commit, so its failures alone would look as if nothing worked.
     fn note_server_failure(&mut self, owner: &Owner, body: &[u8]) {
-        if *owner == Owner::Client && self.block.role.is_some() {
+        if *owner == Owner::Client && self.block.role.is_some() && !self.block.is_local() {
             self.server_failure.get_or_insert_with(|| Report::read(body).without_values());
         }
     }
@@ -291,6 +292,13 @@ impl Proxy {
     pub fn joined(&mut self, role: Role) {
         self.block.joined(role);
         self.begin = Begin::MayBeDelayed;
+    }
+
+    /// The transaction has become a managed root that is still local. If none is open, the server gets its BEGIN with the next message.
+    pub(crate) fn began_local(&mut self, savepoint_prefix: String) {
+        self.begin = if self.is_in_transaction() { Begin::MayBeDelayed } else { Begin::IsDelayed };
+        self.block.joined(Role::Root);
+        self.block.managed = Some(Managed { savepoint_prefix, is_finished: false, is_local: true });
     }
 
     /// The gateway's query has taken the transaction's snapshot. `is_kept`: whether its level is above READ COMMITTED.
@@ -378,6 +386,7 @@ impl Protocol for Proxy {
                 break;
             }
             if self.block.must_be_cleared && !self.flow.is_deaf() {
+                self.send_delayed_begin();
                 self.block.must_be_cleared = !self.settle();
                 return Ok((!self.block.must_be_cleared).then_some(Event::Clear));
             }

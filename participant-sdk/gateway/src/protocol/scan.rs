@@ -13,6 +13,8 @@ pub enum Function {
     Begin,
     /// `pactum.begin_separate([seconds])`
     BeginSeparate,
+    /// `pactum.begin_local([options])`
+    BeginLocal,
     /// `pactum.join(context)`
     Join,
     /// `pactum.include(enlisted)`
@@ -36,9 +38,10 @@ pub enum Function {
 }
 
 impl Function {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Begin,
         Self::BeginSeparate,
+        Self::BeginLocal,
         Self::Join,
         Self::Include,
         Self::Outcome,
@@ -51,13 +54,13 @@ impl Function {
         Self::RollBack,
     ];
 
-    /// Whether it is one of the two forms of `begin`.
+    /// Whether it is `begin` or `begin_separate`.
     pub(crate) fn is_begin(self) -> bool {
         matches!(self, Self::Begin | Self::BeginSeparate)
     }
 
     pub(crate) fn opens_branch(self) -> bool {
-        self.is_begin() || matches!(self, Self::Join | Self::Enter)
+        self.is_begin() || matches!(self, Self::BeginLocal | Self::Join | Self::Enter)
     }
 
     /// Its name in SQL, without the schema.
@@ -65,6 +68,7 @@ impl Function {
         match self {
             Self::Begin => "begin",
             Self::BeginSeparate => "begin_separate",
+            Self::BeginLocal => "begin_local",
             Self::Join => "join",
             Self::Include => "include",
             Self::Outcome => "outcome",

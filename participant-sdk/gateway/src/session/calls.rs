@@ -6,17 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue};
+use pactum::application::Begin;
 use pactum::context::ENLISTED_HEADER;
 use pactum::resource::BranchError;
-use pactum::resource::lent::JoinError;
+use pactum::resource::lent::{JoinError, Joining};
 use pactum::{Branch, Context, Transaction};
 use pactum_proto::headers::{self, EnlistedHeader};
 
 use super::{Dialect, Open, Session, Step, origin};
 use crate::cancellable::cancellable;
 use crate::catch_up::catch_up;
+use crate::metrics::OpenBranch;
 use crate::outcome::{outcome, receipt, why_aborted};
 use crate::protocol::scan::Function;
 use crate::protocol::{Protocol as _, Report, Role};
@@ -69,7 +70,10 @@ impl<D: Dialect> Session<D> {
             Function::Outcome => {
                 cancellable(&self.signals.requested, outcome(&self.shared, argument)).await??
             }
-            _ => self.catch_up(self.wait(argument.map(str::to_owned))).await?,
+            _ => {
+                let (shared, served) = (Arc::clone(&self.shared), Arc::clone(&self.served));
+                self.catch_up(catch_up(&shared, &served, argument).boxed()).await?
+            }
         })
     }
 
@@ -98,22 +102,37 @@ impl<D: Dialect> Session<D> {
 
     pub(super) async fn open_root(&mut self, options: Root) -> Result<(), Failed> {
         self.admit().await?;
-        let mut begin = self.shared.pactum.begin().timeout(options.timeout);
-        if let Some(traceparent) = options.traceparent {
-            begin = begin.traceparent(&*traceparent);
-        }
-        if options.has_separate_branches {
-            begin = begin.separate_branches();
-        }
+        self.open_admitted_root(&options).await
+    }
+
+    pub(super) async fn open_admitted_root(&mut self, options: &Root) -> Result<(), Failed> {
+        let begin = self.begin_root(options);
         let mut root = begin.clone().await.map_err(|error| refusals::not_begun(&error))?;
-        let mut joined = self.lend(root.context()).await;
+        let mut joined = self.lend(root.context(), Joining::default()).await;
         // Its coordinator may have begun to stop after it was chosen.
         if let Err(JoinError::Branch(BranchError::NotEnlisted(_))) = joined
             && let Some(Ok(other)) = begin.into_future().now_or_never()
             && other.id().incarnation != root.id().incarnation
         {
-            (joined, root) = (self.lend(other.context()).await, other);
+            (joined, root) = (self.lend(other.context(), Joining::default()).await, other);
         }
+        self.opened_root(root, joined, options)
+    }
+
+    pub(super) fn begin_root(&self, options: &Root) -> Begin {
+        let mut begin = self.shared.pactum.begin().timeout(options.timeout);
+        if let Some(traceparent) = &options.traceparent {
+            begin = begin.traceparent(&**traceparent);
+        }
+        if options.has_separate_branches { begin.separate_branches() } else { begin }
+    }
+
+    pub(super) fn opened_root(
+        &mut self,
+        mut root: Transaction,
+        joined: Result<D::Branch, JoinError>,
+        options: &Root,
+    ) -> Result<(), Failed> {
         let context = root.context().clone();
         let branch = joined.map_err(|error| Failed::not_joined(self.served.name(), error))?;
         origin::describe(&mut root, D::names(&branch), &self.client.login, options.name.as_deref());
@@ -126,6 +145,7 @@ impl<D: Dialect> Session<D> {
         &mut self,
         context: Context,
         traceparent: Option<&str>,
+        looks_for_prepared: bool,
     ) -> Result<(), Failed> {
         let context = match traceparent {
             Some(_) => Context::with_traceparent(context.id(), context.time_left(), traceparent),
@@ -136,7 +156,7 @@ impl<D: Dialect> Session<D> {
         if neighbour.is_some_and(|neighbour| neighbour.is_gone()) {
             return Err(refusals::aborted_for("the gateway of its root has ended", true).into());
         }
-        let joined = self.lend(&context).await;
+        let joined = self.lend(&context, Joining { looks_for_prepared, ..Joining::default() }).await;
         let branch = joined.map_err(|error| Failed::not_joined(self.served.name(), error))?;
         self.opened(branch, context, None);
         Ok(())
@@ -144,12 +164,6 @@ impl<D: Dialect> Session<D> {
 
     pub(super) fn open_branch(&self) -> Result<&Open<D::Branch>, Report> {
         self.open.as_ref().ok_or_else(|| refusals::aborted_for("it is not open", false))
-    }
-
-    /// The wait of `pactum.catch_up`. It does not need the session.
-    pub(super) fn wait(&self, seen: Option<String>) -> BoxFuture<'static, Result<(), String>> {
-        let (shared, served) = (Arc::clone(&self.shared), Arc::clone(&self.served));
-        async move { catch_up(&shared, &served, seen.as_deref()).await }.boxed()
     }
 
     /// An error would end an open transaction. That may go on reading, so it gets the problem as the result.
@@ -183,7 +197,7 @@ impl<D: Dialect> Session<D> {
     }
 
     /// Gets the session ready to become a branch.
-    async fn admit(&mut self) -> Result<(), Report> {
+    pub(super) async fn admit(&mut self) -> Result<(), Report> {
         self.served
             .database
             .resource()
@@ -196,15 +210,20 @@ impl<D: Dialect> Session<D> {
         D::admit(&mut self.link).await
     }
 
-    async fn lend(&mut self, context: &Context) -> Result<D::Branch, JoinError> {
+    pub(super) async fn lend(&mut self, context: &Context, joining: Joining) -> Result<D::Branch, JoinError> {
         self.served.takers().insert(self.client.login.clone());
-        D::lend(self, context).await
+        let has_worked = self.link.proxy.block().has_worked();
+        D::lend(self, context, Joining { has_worked, ..joining }).await
+    }
+
+    /// Counts the session's transaction as open, so that a stop waits for it.
+    pub(super) fn count_open(&self) -> OpenBranch {
+        self.served.metrics.open((!self.shared.branches.is_closed()).then(|| self.shared.branches.token()))
     }
 
     fn opened(&mut self, branch: D::Branch, context: Context, root: Option<Transaction>) {
         D::opened(&mut self.link.proxy, &branch, if root.is_some() { Role::Root } else { Role::Joined });
-        let awaited = (!self.shared.branches.is_closed()).then(|| self.shared.branches.token());
-        let counted = self.served.metrics.open(awaited);
+        let counted = self.count_open();
         self.open =
             Some(Open { branch, context, root, managed: None, commits_with_root: false, _counted: counted });
     }

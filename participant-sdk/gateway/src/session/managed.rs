@@ -7,6 +7,7 @@
 //! branches. The other branches have *joined* the transaction.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -17,6 +18,8 @@ use pactum_proto::headers::{self, EnlistedHeader};
 
 use super::calls::{Failed, Root, parse_branches};
 use super::{Dialect, Session, or_never};
+use crate::catch_up::catch_up_in;
+use crate::metrics::Wait;
 use crate::protocol::scan::Function;
 use crate::protocol::{Protocol as _, Report};
 use crate::refusals;
@@ -36,23 +39,32 @@ impl<D: Dialect> Session<D> {
         let wait = context.as_ref().and_then(|context| self.wait_of(context, managed));
         let wait = wait.map(BoxFuture::shared);
         if let Some(context) = context {
-            // The wait has its own connection, so it runs while the branch is opened.
+            // If no branch is prepared here, the join's own query shows that no wait is needed. Otherwise the wait runs
+            // while the branch is opened, on a connection of its own.
+            let looks = wait.is_some() && self.dialect.expects_none_prepared();
             tokio::select! {
                 biased;
-                opened = self.open_joined(context, root.traceparent.as_deref()) => opened?,
-                () = or_never(wait.clone().map(|wait| wait.then(|_| pending()))) => {}
+                opened = self.open_joined(context, root.traceparent.as_deref(), looks) => opened?,
+                () = or_never(wait.clone().filter(|_| !looks).map(|wait| wait.then(|_| pending()))) => {}
             }
         } else {
             self.open_root(root).await?;
         }
+        self.manage(managed, commits_with_root, savepoint_prefix);
+        if D::found_none_prepared(&self.open_branch()?.branch) {
+            self.served.metrics.caught_up(Wait::None, Duration::ZERO);
+            self.link.proxy.block().caught_up();
+        } else if let Some(wait) = wait {
+            self.catch_up_or_fail(wait).await?;
+        }
+        Ok(self.open_branch()?.context_text())
+    }
+
+    pub(super) fn manage(&mut self, managed: Managed, commits_with_root: bool, savepoint_prefix: String) {
         self.link.proxy.block().manage(savepoint_prefix);
         if let Some(open) = &mut self.open {
             (open.managed, open.commits_with_root) = (Some(managed), commits_with_root);
         }
-        if let Some(wait) = wait {
-            self.catch_up_or_fail(wait).await?;
-        }
-        Ok(self.open_branch()?.context_text())
     }
 
     /// Waits until this database shows all commits that the transaction may have seen elsewhere. The client calls this
@@ -69,8 +81,8 @@ impl<D: Dialect> Session<D> {
 
     /// The wait for all commits that a transaction may have seen in any of its databases, unless it has declined that.
     fn wait_of(&self, context: &Context, managed: Managed) -> Option<BoxFuture<'static, Result<(), String>>> {
-        let its_databases = || format!("{}?", headers::format_context(&context.id(), context.time_left()));
-        managed.has_waiting_rule.then(|| self.wait(Some(its_databases())))
+        let (shared, served, id) = (Arc::clone(&self.shared), Arc::clone(&self.served), context.id());
+        managed.has_waiting_rule.then(|| async move { catch_up_in(&shared, &served, id).await }.boxed())
     }
 
     async fn catch_up_or_fail(
@@ -104,18 +116,18 @@ impl<D: Dialect> Session<D> {
     }
 }
 
-/// The argument of `pactum.enter`, which has the form of a URL's query.
-struct Options {
+/// The argument of `pactum.enter` and `pactum.begin_local`, which has the form of a URL's query.
+pub(super) struct Options {
     /// The transaction to join. Without one, the branch is the root of a new transaction.
-    context: Option<Context>,
-    root: Root,
-    managed: Managed,
+    pub(super) context: Option<Context>,
+    pub(super) root: Root,
+    pub(super) managed: Managed,
     commits_with_root: bool,
-    savepoint_prefix: String,
+    pub(super) savepoint_prefix: String,
 }
 
 impl Options {
-    fn parse(text: &str, timeout: Duration) -> Result<Self, Report> {
+    pub(super) fn parse(text: &str, timeout: Duration) -> Result<Self, Report> {
         let invalid = |problem: &str| {
             let hint = "The options are context, timeout_ms, name, traceparent, branches, savepoints, waiting_rule and commit, as in a URL's query.";
             refusals::invalid(&format!("pactum.enter needs {problem}"), hint)

@@ -8,7 +8,7 @@ use std::ops::ControlFlow::{Break, Continue};
 
 use futures::future::OptionFuture;
 use pactum::resource::MysqlResource;
-use pactum::resource::lent::{Enlistment, JoinError};
+use pactum::resource::lent::{Enlistment, JoinError, Joining};
 use pactum::resource::mysql::{ClientSession as _, Work, XaSession};
 use pactum::{AbortKind, AbortReason, Context};
 use pactum_timers::gateway::CLEAR_WITHIN;
@@ -71,7 +71,11 @@ impl Dialect for AtMysql {
         OptionFuture::from(self.xa.as_ref().map(XaSession::cancel)).await;
     }
 
-    async fn lend(session: &mut Session<Self>, context: &Context) -> Result<Enlistment, JoinError> {
+    async fn lend(
+        session: &mut Session<Self>,
+        context: &Context,
+        _: Joining,
+    ) -> Result<Enlistment, JoinError> {
         let (enlistment, xa) = session.dialect.resource.join(context, &mut session.link).await?;
         session.dialect.xa = Some(xa);
         Ok(enlistment)

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use pactum::application::Commit;
 use pactum::context::TIME_LEFT_MAX;
+use pactum::resource::lent::Joining;
 use pactum::resource::postgres::driver::Session as _;
 use pactum::resource::postgres::{JoinError, LentBranch, Position, Returned};
 use pactum::{AbortKind, AbortReason, CommitOrder, Context};
@@ -75,9 +76,13 @@ impl Dialect for AtPostgres {
         Ok(())
     }
 
-    async fn lend(session: &mut Session<Self>, context: &Context) -> Result<LentBranch, JoinError> {
+    async fn lend(
+        session: &mut Session<Self>,
+        context: &Context,
+        joining: Joining,
+    ) -> Result<LentBranch, JoinError> {
         let Session { link, dialect, served, client, .. } = session;
-        let branch = dialect.database.resource().join(context, link).await?;
+        let branch = dialect.database.resource().join(context, link, joining).await?;
 
         // A pooler can have another mode for each login, and the gateway cannot use a client's login for a check of its own.
         let process = branch.server_process();
@@ -92,6 +97,14 @@ impl Dialect for AtPostgres {
             format!("a pooler in front of {database} shares the sessions of login {login}: {POOLER_CURE}");
         tracing::warn!(problem, "a transaction cannot join");
         Err(JoinError::Elsewhere(problem))
+    }
+
+    fn expects_none_prepared(&self) -> bool {
+        self.database.resource().expects_none_prepared()
+    }
+
+    fn found_none_prepared(branch: &LentBranch) -> bool {
+        branch.found_none_prepared()
     }
 
     fn opened(proxy: &mut Proxy, branch: &LentBranch, role: Role) {
@@ -123,7 +136,12 @@ impl Session<AtPostgres> {
             Event::Call(function, argument) => {
                 return self.call(function, argument.as_deref().map(str::trim)).await;
             }
-            Event::Commit(flaw) => return self.commit(flaw).await,
+            Event::Commit(flaw) => {
+                return match self.local.take() {
+                    Some(local) => self.commit_local(local, flaw).await,
+                    None => self.commit(flaw).await,
+                };
+            }
             Event::LocalCommit => return self.commit_without_writes().await,
             Event::RolledBack => {
                 self.note_server_failure();
@@ -147,6 +165,7 @@ impl Session<AtPostgres> {
                     transaction,
                     "a client has committed its branch alone: the databases may disagree"
                 );
+                self.local = None;
                 if let Some(open) = self.open.take() {
                     self.served.escapes.note(open.context.id());
                 }
@@ -284,7 +303,7 @@ impl Session<AtPostgres> {
 
     /// The connection of a managed branch now returns to its pool, where the application cannot reach it. The application's own
     /// unlock may have failed with the transaction.
-    async fn free_session_locks(&mut self) {
+    pub(super) async fn free_session_locks(&mut self) {
         if std::mem::take(&mut self.link.proxy.settings.has_session_lock) {
             let unlocking = self.link.commands(&["SELECT pg_catalog.pg_advisory_unlock_all()"]);
             timeout(CLEAR_WITHIN.get(), unlocking).await.ok();
@@ -312,7 +331,7 @@ impl Session<AtPostgres> {
         self.fail_commit(error).await
     }
 
-    async fn fail_commit(&mut self, error: Report) -> Step {
+    pub(super) async fn fail_commit(&mut self, error: Report) -> Step {
         if self.link.proxy.is_in_transaction() {
             timeout(CLEAR_WITHIN.get(), self.link.commands(&["ROLLBACK"])).await.ok();
         }
@@ -338,6 +357,12 @@ impl Session<AtPostgres> {
     async fn call(&mut self, function: Function, argument: Option<&str>) -> Step {
         let result = match function {
             Function::Begin | Function::BeginSeparate => self.begin(function, argument).await,
+            Function::BeginLocal => self.begin_local(argument).await,
+            Function::Enter if let Some(local) = self.local.take() => self.enter_late(local, argument).await,
+            Function::Turn | Function::Include if self.local.is_some() => Err(refusals::still_local().into()),
+            Function::Finish if self.local.is_some() => {
+                self.finish_local(argument).await.map_err(Failed::from)
+            }
             Function::Join => self.join(argument).await,
             Function::Include => self.include(argument).await.map_err(Failed::from),
             Function::Snapshot => {
@@ -372,7 +397,7 @@ impl Session<AtPostgres> {
             refusals::invalid(&format!("pactum.join needs a context: {}", error.rule), hint)
         })?;
         let traceparent = self.link.proxy.traceparent.take();
-        self.open_joined(context, traceparent.as_deref()).await?;
+        self.open_joined(context, traceparent.as_deref(), false).await?;
         if let Some(open) = &mut self.open {
             let commit = self.link.proxy.held_query().and_then(|call| origin::in_comment(call, "commit"));
             open.commits_with_root = commit == Some("with_root");

@@ -114,7 +114,7 @@ async fn join(
     session: &mut dyn ClientSession,
 ) -> Result<(Enlistment, XaSession), JoinError> {
     let server = inner.server().await.map_err(|error| no_connection(&error))?;
-    let named = Named::new(&**inner, context).await?;
+    let named = Named::new(&**inner, context, false).await?;
     let (name, age) = (named.branch.name.clone(), inner.ages.begin(&named.branch.name));
     let enlistment = named.enlist(AnyLent(Arc::<Inner>::clone(inner)), age, context).await?;
 

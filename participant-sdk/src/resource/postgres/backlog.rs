@@ -20,6 +20,15 @@ use crate::session::resource::HookError;
 const PREPARED: &str = "SELECT gid FROM pg_catalog.pg_prepared_xact() \
     WHERE dbid = (SELECT oid FROM pg_catalog.pg_database WHERE datname = current_database())";
 
+/// An SQL condition that tells whether any branch is prepared in a database. The caller appends the database's OID and
+/// a closing parenthesis. The condition reads no table, because the prepared transaction would keep that table's lock.
+macro_rules! any_prepared {
+    () => {
+        "EXISTS (SELECT FROM pg_catalog.pg_prepared_xact() WHERE starts_with(gid, 'pactum:') AND dbid = "
+    };
+}
+pub(super) use any_prepared;
+
 impl Listing for Inner {
     fn resource(&self) -> &ResourceName {
         &self.name

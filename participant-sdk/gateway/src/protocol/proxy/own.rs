@@ -161,10 +161,12 @@ impl Proxy {
     }
 
     fn execute(&mut self, statement: &[u8], values: &[Option<&str>], owner: &Owner) {
-        let mut parameters = u16::try_from(values.len()).unwrap_or(u16::MAX).to_be_bytes().to_vec();
+        let bytes = values.iter().map(|value| 4 + value.map_or(0, str::len));
+        let mut parameters = Vec::with_capacity(2 + bytes.sum::<usize>());
+        parameters.extend(u16::try_from(values.len()).unwrap_or(u16::MAX).to_be_bytes());
         for value in values {
             parameters.extend(value.map_or(-1, |value| length(value.len())).to_be_bytes());
-            parameters.extend(value.unwrap_or_default().bytes());
+            parameters.extend_from_slice(value.unwrap_or_default().as_bytes());
         }
         // After an error the last one is still there.
         self.close(Object::Portal, NAME, owner);

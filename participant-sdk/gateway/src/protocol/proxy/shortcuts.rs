@@ -2,7 +2,8 @@
 //!
 //! * **A Sync** directly after a statement that the gateway has answered. The server has just answered the gateway's own Sync.
 //! * **The Bind of a prepared `turn` or `finish`,** if its Execute follows at once. The server would never run that portal.
-//! * **A plain BEGIN**, once the session has had a branch. The server gets it together with the next message.
+//! * **A plain BEGIN**, once the session has had a branch, and the BEGIN of `pactum.begin_local`. The server gets it together with
+//!   the next message.
 //!
 //! Even a BEGIN can fail, for example if it is cancelled. The client's next statements must not commit by themselves then. So the
 //! BEGIN is sent in the extended protocol, where an error makes the server skip everything up to the next Sync. Whatever follows

@@ -27,7 +27,7 @@ use crate::participant::StartError;
 use crate::resource::errors::BranchError;
 pub use crate::resource::lent::JoinError;
 use crate::resource::lent::early_votes::Early;
-use crate::resource::lent::{AnyLent, Enlistment, Lender, Named};
+use crate::resource::lent::{AnyLent, Enlistment, Joining, Lender, Named};
 use crate::resource::options::Isolation;
 use crate::resource::postgres::driver::{ServicePool, Session};
 use crate::resource::postgres::sessions::primary::tenant_pool;
@@ -105,8 +105,14 @@ impl LentResource {
         &'a self,
         context: &'a Context,
         session: &'a mut dyn Session,
+        joining: Joining,
     ) -> BoxFuture<'a, Result<LentBranch, JoinError>> {
-        Box::pin(join(&self.inner, context, session))
+        Box::pin(join(&self.inner, context, session, joining))
+    }
+
+    /// Whether a join that [looks for prepared branches](Joining::looks_for_prepared) will probably find none.
+    pub fn expects_none_prepared(&self) -> bool {
+        self.inner.backlog.was_empty()
     }
 
     /// Whether a branch has neither voted nor aborted. It would abort if its participant stopped.
@@ -129,9 +135,10 @@ async fn join(
     inner: &Arc<Inner>,
     context: &Context,
     session: &mut dyn Session,
+    joining: Joining,
 ) -> Result<LentBranch, JoinError> {
-    let named = Named::new(&**inner, context).await?;
-    let admitted = admit(inner, session, &named.branch, context.traceparent()).await?;
+    let named = Named::new(&**inner, context, joining.is_late_root).await?;
+    let admitted = admit(inner, session, &named.branch, context.traceparent(), joining).await?;
     let age = inner.ages.begin(&named.branch.name);
     let place = named.enlist(AnyLent(Arc::<Inner>::clone(inner)), age, context).await?;
     Ok(LentBranch { inner: Arc::clone(inner), place, admitted, checked: None })
@@ -189,6 +196,11 @@ impl LentBranch {
     /// What the session's setting `pactum.name` said when it joined. It is empty if that is not set.
     pub fn given_name(&self) -> &str {
         &self.admitted.name
+    }
+
+    /// Whether its join has [looked for prepared branches](Joining::looks_for_prepared), and found none.
+    pub fn found_none_prepared(&self) -> bool {
+        self.admitted.found_none_prepared
     }
 
     /// Whether all its statements see one snapshot, which the join has taken at the latest.
@@ -251,7 +263,7 @@ impl LentBranch {
             if !(may_fit && self.place.slot.hold().await) {
                 return false;
             }
-            let checked = voting::check_ahead(&self.inner, session, &self.place.branch).await;
+            let checked = voting::check_ahead(&self.inner, session, &self.place.branch, &self.admitted).await;
             self.checked.insert(checked).as_ref().is_ok_and(|probe| probe.may_be_last_in.is_some())
         })
     }

@@ -10,6 +10,7 @@ use sqlx::postgres::PgTransactionManager;
 use sqlx::{Connection as _, PgConnection};
 use sqlx_core::transaction::TransactionManager as _;
 
+use crate::resource::postgres::backlog::any_prepared;
 use crate::resource::postgres::branch::guard::Guard;
 use crate::resource::postgres::branch::marks::keys;
 use crate::resource::postgres::branch::probe::{durable_end, is_own_transaction};
@@ -46,11 +47,6 @@ const MARK: &str = " (int8, int8, int8, int8, text, text, bool) AS SELECT \
         set_config('pactum.branch', $5, true), set_config('idle_in_transaction_session_timeout', $6, true), \
         CASE WHEN $7 THEN set_config('default_transaction_read_only', 'on', false) \
         || set_config('transaction_read_only', set_config('default_transaction_read_only', NULL, true), true) END) IS NULL, ";
-
-/// An SQL condition that tells whether any branch is prepared in a database. The caller appends the database's OID and
-/// a closing parenthesis. The condition reads no table, because the prepared transaction would keep that table's lock.
-const ANY_PREPARED: &str =
-    "EXISTS (SELECT FROM pg_catalog.pg_prepared_xact() WHERE starts_with(gid, 'pactum:') AND dbid = ";
 
 /// An SQL condition that is true for a *usual* branch: one that is still in its own transaction, has written,
 /// and has not changed its role. Such a branch can be prepared without the extra steps of
@@ -92,8 +88,12 @@ pub(crate) async fn set_up(connection: &mut PgConnection) -> Result<Facts, sqlx:
     });
 
     let sql = sql.text("PREPARE pactum_begin").text(MARK).text("false");
-    let sql =
-        sql.text("; PREPARE pactum_begin_and_look").text(MARK).text(ANY_PREPARED).splice(&database).text(")");
+    let sql = sql
+        .text("; PREPARE pactum_begin_and_look")
+        .text(MARK)
+        .text(any_prepared!())
+        .splice(&database)
+        .text(")");
     let sql = sql
         .text("; PREPARE pactum_check (text, text) AS SELECT CASE WHEN ")
         .text(IS_USUAL)

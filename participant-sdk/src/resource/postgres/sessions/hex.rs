@@ -31,6 +31,8 @@ impl FromStr for Hex {
     type Err = ();
 
     fn from_str(digits: &str) -> Result<Self, ()> {
-        String::from_utf8(hex::decode(digits).or(Err(()))?).map(Self).or(Err(()))
+        let mut bytes = vec![0; digits.len() / 2];
+        hex::decode_to_slice(digits, &mut bytes).or(Err(()))?;
+        String::from_utf8(bytes).map(Self).or(Err(()))
     }
 }

@@ -6,9 +6,10 @@ use pactum_core::commit_order::CommitOrder;
 use pactum_timers::sdk::ABANDONED_GRACE;
 
 use crate::resource::errors::{BranchError, describe};
-use crate::resource::lent::{JoinError, SECOND_BRANCH};
+use crate::resource::lent::{JoinError, Joining, SECOND_BRANCH};
 use crate::resource::limits::limited;
 use crate::resource::options::Isolation;
+use crate::resource::postgres::backlog::any_prepared;
 use crate::resource::postgres::branch::marks::{idle_limit, keys};
 use crate::resource::postgres::branch::same_database;
 use crate::resource::postgres::driver::{Row, Session};
@@ -26,7 +27,7 @@ use crate::session::resource::{BranchContext, HookError};
 /// every gateway sees whether a transaction has work here. A READ ONLY branch takes no lock, because a branch with a lock must be
 /// prepared. `$9` is the `traceparent` that messages of the outbox carry.
 macro_rules! mark {
-    () => {
+    ($may_claim:expr) => {
         concat!(
             "SELECT ",
             to_hex!("quote_ident(session_user)"),
@@ -41,7 +42,7 @@ macro_rules! mark {
             ", (date_part('epoch', set_config('idle_in_transaction_session_timeout', least($3::text::int, nullif((date_part(\
                  'epoch', current_setting('idle_in_transaction_session_timeout')::interval) * 1000)::int, 0))::text, true)\
                  ::interval) * 1000)::int::text, ",
-            may_claim!(),
+            $may_claim,
             ", CASE WHEN $8::text IS NULL OR current_setting('transaction_read_only')::bool THEN 'true' \
                ELSE pg_try_advisory_xact_lock(hashtextextended($8, 0))::text END, \
              concat(set_config('pactum.branch', $2, true), \
@@ -62,11 +63,26 @@ macro_rules! may_claim {
     };
 }
 
-const MARK: &str = mark!();
+/// The server sets up each subquery in each run, even if it never evaluates it. So a join gets only those that it needs.
+fn mark_query(joining: Joining) -> &'static str {
+    if joining.has_worked {
+        mark!(may_claim!())
+    } else if joining.looks_for_prepared {
+        // The path of each file names its database. Reading `pg_database` would leave a lock in the prepared transaction.
+        concat!(
+            mark!("NULL"),
+            ", ",
+            any_prepared!(),
+            "split_part(pg_relation_filepath('pg_catalog.pg_class'), '/', -2)::oid)"
+        )
+    } else {
+        mark!("NULL")
+    }
+}
 
-/// The same for a branch that has lost its marks. If its `application_name` is still the stand-in `$10`, it gets `$11` back.
+/// The query for a branch that has lost its marks. If its `application_name` is still the stand-in `$10`, it gets `$11` back.
 const MARK_AGAIN: &str = concat!(
-    mark!(),
+    mark!("NULL"),
     ", CASE current_setting('application_name') WHEN $10 THEN set_config('application_name', $11, true) END"
 );
 
@@ -81,6 +97,7 @@ pub(super) struct Admitted {
     pub(super) is_read_only: bool,
     /// If it has already written to the outbox: whether it has the rights to claim these messages.
     pub(super) may_claim: Option<bool>,
+    pub(super) found_none_prepared: bool,
     pub(super) backend: Backend,
     /// Its `application_name`.
     pub(super) application: String,
@@ -117,8 +134,8 @@ async fn mark(
     let (owner, keys) =
         (owner.map(|name| Hex(name.to_owned()).to_string()), keys(&branch.name).map(|key| key.to_string()));
     let [a, b, c, d] = keys.each_ref().map(|key| Some(key.as_str()));
-    let mut values = vec![owner.as_deref(), Some(&name), Some(&idle), a, b, c, d, sole_lock, traceparent];
-    values.extend(more.iter().map(|value| Some(value.as_str())));
+    let values = [owner.as_deref(), Some(&name), Some(&idle), a, b, c, d, sole_lock, traceparent];
+    let values: Vec<_> = values.into_iter().chain(more.iter().map(|value| Some(value.as_str()))).collect();
     let row = one_row(session, query, &values).await?;
     Ok(row.is(11, "true").then_some(row))
 }
@@ -128,13 +145,15 @@ pub(super) async fn admit(
     session: &mut dyn Session,
     branch: &BranchContext,
     traceparent: Option<&str>,
+    joining: Joining,
 ) -> Result<Admitted, JoinError> {
     let phase_two = &inner.phase_two().connections;
     let no_connection = |error: HookError| BranchError::NoConnection { message: error.to_string().into() };
     let owner = phase_two.role().await.map_err(no_connection)?;
     let gid = branch.name.id.gid;
     let sole_lock = (!gid.has_separate_branches()).then(|| format!("pactum-branch:{gid}:{}", inner.name));
-    let marking = mark(session, MARK, branch, Some(owner.name()), [sole_lock.as_deref(), traceparent], &[]);
+    let optional = [sole_lock.as_deref(), traceparent];
+    let marking = mark(session, mark_query(joining), branch, Some(owner.name()), optional, &[]);
     let row = in_time(branch, marking).await?.ok_or(JoinError::SecondBranch)?;
     let asked = async {
         let level: String = row.get(4)?;
@@ -148,6 +167,7 @@ pub(super) async fn admit(
                 .unwrap_or(Isolation::ReadCommitted),
             is_read_only: row.is(5, "on"),
             may_claim: row.optional(10)?,
+            found_none_prepared: row.is(13, "f"),
             application: row.get(7)?,
             name: row.get::<Hex>(8)?.0,
             sole_lock,

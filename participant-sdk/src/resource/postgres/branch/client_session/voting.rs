@@ -57,13 +57,15 @@ async fn check(
     inner: &Inner,
     session: &mut dyn Session,
     branch: &BranchContext,
+    admitted: &Admitted,
     may_be_last: bool,
     is_alone: bool,
 ) -> Result<Probe, AbortReason> {
     let work = Work {
         name: &branch.name,
         is_read_only: false,
-        backend: None,
+        // A standby may have been promoted since the join.
+        backend: Some(&admitted.backend).filter(|backend| backend.server.is_some()),
         time_max: time_max(branch),
         may_be_last,
         may_stay_open: false,
@@ -82,8 +84,9 @@ pub(super) async fn check_ahead(
     inner: &Inner,
     session: &mut dyn Session,
     branch: &BranchContext,
+    admitted: &Admitted,
 ) -> Result<Probe, AbortReason> {
-    let mut probe = check(inner, session, branch, true, false).await?;
+    let mut probe = check(inner, session, branch, admitted, true, false).await?;
     if probe.may_be_last_in.is_some() {
         run_deferred(inner, session, branch, &probe).await?;
         probe.may_have_deferred = false;
@@ -116,7 +119,7 @@ pub(super) async fn vote(
     let mut probe = match checked {
         Some(checked) => checked?,
         None if is_alone || may_be_last || admitted.is_read_only => {
-            check(inner, session, branch, may_be_last, is_alone).await?
+            check(inner, session, branch, admitted, may_be_last, is_alone).await?
         }
         None => return prepare_at_once(inner, session, branch, admitted).await,
     };
