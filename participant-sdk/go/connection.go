@@ -8,6 +8,8 @@ import (
 	"net"
 	"reflect"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 )
 
 // cleanupTimeout is the time limit for steps that must run even after the application's context was cancelled, such as
@@ -40,6 +42,8 @@ type connection interface {
 	exec(ctx context.Context, query string) error
 	// text returns the query's only value, with "" for NULL.
 	text(ctx context.Context, query string, args ...any) (string, error)
+	// withPgx runs use with the driver's connection, if that driver is pgx.
+	withPgx(use func(*pgx.Conn))
 	status() byte
 	release()
 	// discard closes the connection instead of returning it to the pool, because a cancelled statement may still be

@@ -17,6 +17,7 @@ var (
 	ErrInvalidContext = errors.New("pactum: the header pactum-context is missing or invalid")
 
 	errNoPool     = errors.New("pactum: the database must be a handle from this client's SQL or Pool")
+	errNoReceipt  = errors.New("pactum: without a receipt nobody knows the outcome: look at the block's rows")
 	errAcquire    = errors.New("pactum: a connection from Acquire would commit alone: use the handle, or its Begin")
 	errNestedKey  = errors.New("pactum: only the outermost block can have an idempotency key")
 	errKeyInMySQL = errors.New("pactum: MySQL stores no idempotency keys: give the key a Database in PostgreSQL")
@@ -59,7 +60,8 @@ type AbortedError struct {
 func (e *AbortedError) Error() string { return fmt.Sprint("pactum: aborted: ", e.Cause) }
 func (e *AbortedError) Unwrap() error { return e.Cause }
 
-// OutcomeUnknownError means that the transaction may have committed. Pass Receipt to [Client.Outcome].
+// OutcomeUnknownError means that the transaction may have committed. Pass Receipt to [Client.Outcome]. It is empty
+// if the block has used only one database, and had neither [WithTimeout] nor an idempotency key.
 //
 // The error does not unwrap to Cause. Otherwise code that retries after connection errors would repeat work that may
 // have committed.
@@ -69,6 +71,9 @@ type OutcomeUnknownError struct {
 }
 
 func (e *OutcomeUnknownError) Error() string {
+	if e.Receipt == "" {
+		return fmt.Sprint("pactum: the transaction may have committed, so look at its rows: ", e.Cause)
+	}
 	return fmt.Sprintf("pactum: the transaction with the receipt %s may have committed: %v", e.Receipt, e.Cause)
 }
 

@@ -36,6 +36,7 @@ func RunWithKey[T any](
 		return zero, errNoPool
 	}
 
+	options = append(slices.Clip(options), func(s *settings) { s.needsReceipt = true })
 	var stored string
 	err := c.Run(ctx, func(ctx context.Context) (err error) {
 		if stored, err = key.claim(ctx, c.pools[index]); err != nil {

@@ -16,11 +16,14 @@ type settings struct {
 	name, traceparent string
 	declinesWait      bool
 	isSeparate        bool
+	needsReceipt      bool
 }
 
 // WithTimeout sets the time limit for each attempt to run the transaction. The default is set by the gateway, and is
-// usually 30 seconds.
-func WithTimeout(timeout time.Duration) Option { return func(s *settings) { s.timeout = timeout } }
+// usually 30 seconds. With this option, even a block in one database finds out its outcome after a lost answer.
+func WithTimeout(timeout time.Duration) Option {
+	return func(s *settings) { s.timeout, s.needsReceipt = timeout, timeout != 0 }
+}
 
 // WithName sets the name under which operators see the transaction, such as "checkout".
 func WithName(name string) Option { return func(s *settings) { s.name = name } }

@@ -22,6 +22,9 @@ func (o Outcome) isFinal() bool { return o != Pending && o != Unknown }
 // Outcome asks whether a transaction has committed, given the receipt of an [OutcomeUnknownError]. It tries each pool
 // at most once, and stops at the first final answer.
 func (c *Client) Outcome(ctx context.Context, receipt string) (Outcome, error) {
+	if receipt == "" {
+		return Unknown, errNoReceipt
+	}
 	outcome, failure := Unknown, errNoPool
 	for _, p := range c.pools {
 		if answer, err := ask(ctx, p, receipt); err == nil {
@@ -53,6 +56,9 @@ func ask(ctx context.Context, p pool, receipt string) (Outcome, error) {
 
 // resolve finds out whether the transaction has committed, after the answer to its COMMIT was lost.
 func (t *transaction) resolve(ctx context.Context) error {
+	if t.finished == "" {
+		return &OutcomeUnknownError{Cause: t.lostAnswer}
+	}
 	gatewayHasWaited := hasState(t.lostAnswer, "08007")
 	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
 		// The error can be ignored: it comes with the outcome Unknown, after which the loop asks again.

@@ -110,8 +110,9 @@ func (c pgxConnection) text(ctx context.Context, query string, args ...any) (str
 	return text.String, err
 }
 
-func (c pgxConnection) status() byte { return pgxStatus(c.conn) }
-func (c pgxConnection) release()     { c.pooled.Release() }
+func (c pgxConnection) withPgx(use func(*pgx.Conn)) { use(c.conn) }
+func (c pgxConnection) status() byte                { return pgxStatus(c.conn) }
+func (c pgxConnection) release()                    { c.pooled.Release() }
 
 // discard closes the socket directly. Another goroutine may still use the pgx.Conn, whose own methods are not safe for
 // concurrent use.

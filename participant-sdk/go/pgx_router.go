@@ -69,7 +69,7 @@ func (r *pgxRouter) Query(ctx context.Context, query string, args ...any) (pgx.R
 	if err != nil {
 		return rows, s.end(err)
 	}
-	return pgxRows{rows, s}, nil
+	return pgxRows{rows, s.opened()}, nil
 }
 
 // QueryRow runs a query. Inside a transaction, the next statement in this database waits until Scan is called on the
@@ -79,7 +79,7 @@ func (r *pgxRouter) QueryRow(ctx context.Context, query string, args ...any) pgx
 	if err != nil {
 		return refusedRows{err: err}
 	}
-	return pgxRow{target.QueryRow(ctx, query, args...), s}
+	return pgxRow{target.QueryRow(ctx, query, args...), s.opened()}
 }
 
 // SendBatch sends a batch. Inside a transaction, the next statement in this database waits until the batch's results
@@ -93,7 +93,7 @@ func (r *pgxRouter) SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchRe
 	if err != nil {
 		return refusedBatch{err: err}
 	}
-	return &pgxBatch{BatchResults: target.SendBatch(ctx, batch), statement: s}
+	return &pgxBatch{BatchResults: target.SendBatch(ctx, batch), statement: s.opened()}
 }
 
 // CopyFrom inserts rows with COPY.
@@ -104,6 +104,7 @@ func (r *pgxRouter) CopyFrom(
 	if err != nil {
 		return 0, err
 	}
+	s.opened()
 	count, err := target.CopyFrom(ctx, table, columns, rows)
 	return count, s.end(err)
 }
@@ -198,6 +199,8 @@ func (tx *pgxTx) Conn() *pgx.Conn {
 
 	t := tx.block.transaction
 	t.mu.Lock()
+	// A later pactum.enter could collide with the application's own statements on the connection.
+	t.share(t.ctx)
 	if holder := tx.branch.exposedBy; holder == nil || holder.hasEnded {
 		tx.branch.exposedBy = tx.block
 	}

@@ -110,6 +110,7 @@ func (s *statement) afterExec(query string, err error) error {
 	if s == nil || err != nil {
 		return s.end(err)
 	}
+	s.noteAnswer()
 	if found := savepointStatement.FindStringSubmatch(query); found != nil {
 		err = s.noteSavepoint(strings.ToLower(found[1]), strings.ToLower(found[2]))
 	}

@@ -56,6 +56,9 @@ func (b *block) startCall(ctx context.Context, request http.Header) (isPassedOn 
 	if t.id == "" {
 		return false, err
 	}
+	if err := t.share(ctx); err != nil {
+		return false, err
+	}
 	b.unfinished++
 	b.countStep()
 

@@ -149,6 +149,15 @@ func (c *sqlConnection) text(ctx context.Context, query string, args ...any) (_ 
 	return text.String, err
 }
 
+func (c *sqlConnection) withPgx(use func(*pgx.Conn)) {
+	c.conn.Raw(func(raw any) error {
+		if adapter, ok := raw.(interface{ Conn() *pgx.Conn }); ok {
+			use(adapter.Conn())
+		}
+		return nil
+	})
+}
+
 func (c *sqlConnection) status() byte {
 	status := byte(statusIdle)
 	c.conn.Raw(func(raw any) error {

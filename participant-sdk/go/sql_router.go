@@ -127,7 +127,7 @@ func (r *sqlRouter) QueryContext(ctx context.Context, query string, args []drive
 	if err != nil {
 		return nil, s.end(err)
 	}
-	rows.statement = s
+	rows.statement = s.opened()
 	return rows, nil
 }
 

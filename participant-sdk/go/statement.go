@@ -3,6 +3,7 @@ package pactum
 import (
 	"context"
 	"slices"
+	"sync"
 )
 
 // branch is a transaction's connection to one database.
@@ -28,6 +29,10 @@ type statement struct {
 	block  *block
 	branch *branch
 	ended  chan struct{}
+
+	// answered is closed once the statement no longer waits for the server, apart from further rows.
+	answered   chan struct{}
+	noteAnswer func()
 }
 
 // connect returns the transaction's branch in the pool's database, and opens it if necessary.
@@ -58,7 +63,8 @@ func (b *block) start(ctx context.Context, p pool, query string, on *session) (*
 	}
 
 	b.unfinished++
-	s := &statement{block: b, branch: br, ended: make(chan struct{})}
+	s := &statement{block: b, branch: br, ended: make(chan struct{}), answered: make(chan struct{})}
+	s.noteAnswer = sync.OnceFunc(func() { close(s.answered) })
 	s.ctx, s.cancel = t.bounded(ctx)
 	if err := s.prepare(query, on); err != nil {
 		s.cancel()
@@ -89,6 +95,9 @@ func (s *statement) prepare(query string, on *session) error {
 	}
 
 	if err := br.checkOpen(s.ctx); err != nil {
+		return err
+	}
+	if err := t.followShared(); err != nil {
 		return err
 	}
 
@@ -130,6 +139,7 @@ func (s *statement) end(err error) error {
 	if s == nil {
 		return err
 	}
+	s.noteAnswer()
 	t := s.block.transaction
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -148,8 +158,17 @@ func (s *statement) end(err error) error {
 		if isConflict(cause) {
 			t.fail(cause)
 		}
+		t.followShared()
 	}
 	return err
+}
+
+// opened says that the application now reads the statement's results, or supplies its rows. The statement may be nil.
+func (s *statement) opened() *statement {
+	if s != nil {
+		s.noteAnswer()
+	}
+	return s
 }
 
 func (t *transaction) requireTurns(except *branch) {

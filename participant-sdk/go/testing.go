@@ -6,6 +6,8 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+
+	"github.com/jackc/pgx/v5"
 )
 
 var (
@@ -47,6 +49,7 @@ func (f fixture) isFull() bool                                { return false }
 func (f fixture) newSpare() pool                              { return f }
 func (f fixture) close()                                      {}
 func (f fixture) status() byte                                { return statusUnknown }
+func (f fixture) withPgx(func(*pgx.Conn))                     {}
 func (f fixture) release()                                    {}
 func (f fixture) discard()                                    {}
 

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 )
 
 // firstWait is the time limit for statements in a transaction for which no timeout was set. It applies only until the
@@ -37,13 +39,15 @@ type transaction struct {
 	deadline    time.Time
 	outermost   *block
 	branches    []*branch // The first is the root, whose COMMIT commits all, unless the transaction is joined.
+	local       *branch   // The root, until it has called pactum.enter: see local.go.
+	isShared    bool      // Whether others may have joined the transaction's context.
 	hasBypassed bool
 	hooks       []hook
 	enlisted    []string
 	names       int
 	spares      []*spare
 	abortSent   string // The first pactum-aborted header that a called service has sent.
-	finished    string // The last answer of pactum.finish: the receipt, or the branches of a joined transaction.
+	finished    string // The last answer of pactum.finish: the receipt, if any, or the branches of a joined transaction.
 	lostAnswer  error
 }
 
@@ -129,6 +133,9 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 			return open, nil
 		}
 	}
+	if err := t.share(ctx); err != nil {
+		return nil, err
+	}
 	// Without a deadline yet, the transaction waits for the pool as long as it would without Pactum.
 	if !t.deadline.IsZero() {
 		var cancel context.CancelFunc
@@ -141,20 +148,15 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 	if len(t.branches) > 0 && t.id != "" && !isFixture {
 		source = t.later(p)
 	}
+	var isLocal bool
 	conn, err := connect(ctx, source, func(conn connection) (err error) {
 		ctx, cancel := t.bounded(ctx)
 		defer cancel()
 		if opened.isAtGateway, err = t.expectsGateway(ctx, p, conn); err != nil {
 			return err
 		}
-		if err := conn.begin(ctx, t.mode, opened.isAtGateway); err != nil || !opened.isAtGateway {
-			return err
-		}
-		text, err := conn.text(ctx, "SELECT pactum.enter($1)", t.enterOptions())
-		if err != nil || t.id != "" {
-			return err
-		}
-		return t.adopt(text)
+		isLocal, err = t.begin(ctx, conn, opened.isAtGateway)
+		return err
 	})
 	if hasState(err, "3F000", "42883") {
 		err = fmt.Errorf("the pool leads to PostgreSQL itself, and not to a gateway (tests can call WithoutGateway): %w", err)
@@ -167,10 +169,34 @@ func (t *transaction) branchIn(ctx context.Context, p pool) (*branch, error) {
 	}
 
 	opened.conn, t.branches = conn, append(t.branches, opened)
+	if isLocal {
+		t.local = opened
+	}
 	if t.hasBypassed = t.hasBypassed || !opened.isAtGateway && !isFixture; t.hasBypassed && t.id != "" {
 		return nil, t.fail(errMixed)
 	}
 	return opened, nil
+}
+
+// begin opens the transaction on one connection, and reports whether it is local there.
+func (t *transaction) begin(ctx context.Context, conn connection, isAtGateway bool) (isLocal bool, err error) {
+	var text string
+	if isAtGateway && t.mayBeLocal() {
+		conn.withPgx(func(conn *pgx.Conn) {
+			isLocal = true
+			text, err = beginLocal(ctx, conn, t.mode, t.enterOptions())
+		})
+	}
+	if !isLocal {
+		if err := conn.begin(ctx, t.mode, isAtGateway); err != nil || !isAtGateway {
+			return false, err
+		}
+		text, err = conn.text(ctx, "SELECT pactum.enter($1)", t.enterOptions())
+	}
+	if err == nil && t.id == "" {
+		err = t.adopt(text)
+	}
+	return isLocal, err
 }
 
 func (t *transaction) enterFirst(ctx context.Context) error {
@@ -189,6 +215,10 @@ func (t *transaction) commit(ctx context.Context) (err error) {
 	}
 	if slices.ContainsFunc(t.branches, func(br *branch) bool { return br.hasFailedAlone(ctx) }) {
 		return t.fail(errSwallowed)
+	}
+
+	if err := t.followShared(); err != nil {
+		return err
 	}
 
 	t.finished = strings.Join(t.enlisted, ",")
@@ -237,6 +267,6 @@ func (t *transaction) close() {
 			br.conn.discard()
 		}
 	}
-	t.branches = nil
+	t.branches, t.local = nil, nil
 	t.leavePools()
 }

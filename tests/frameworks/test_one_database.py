@@ -1,13 +1,17 @@
-"""Tests the blocks that use only one database. In Node.js, such a block begins as an ordinary transaction.
+"""Tests the blocks that use only one database. In Go and Node.js, such a block begins as a local transaction.
 
 The fixture `app` is a *driver*: a small web service that uses Pactum through one framework, and runs the *steps*
 (instructions, see steps.py) that a test sends it.
 """
 
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
 import pytest
 from clients import Driver
+from kit import until
 from kit.sql import value
-from steps import DATABASES, atomic, both_now, call, caught, fails, hook, insert, must, note, sql
+from steps import DATABASES, atomic, both_now, call, caught, fails, hook, insert, lock, must, note, sql, together, write
 
 pytestmark = [pytest.mark.only("go", "node"), pytest.mark.postgres("orders", "stock")]
 
@@ -31,6 +35,38 @@ def test_it_becomes_a_branch_only_when_it_needs_the_gateway(app, stage):
     stage.expect(range(1, 6))
 
 
+@pytest.mark.only("go:gorm", "go:sql", "go:pgx")
+def test_in_go_only_another_database_or_a_service_makes_it_a_branch(app, stage):
+    is_local, is_branch = must("orders", f"NOT ({IS_BRANCH})"), must("orders", IS_BRANCH)
+    service = caught(call(stage.serve(lambda _headers: (409, {}))))
+    for n, cause in enumerate([sql("stock", "SELECT 1"), service], 1):
+        app.run(atomic(atomic(write("orders", n), is_local, cause, is_branch), is_branch))
+    app.run(atomic(is_branch, timeout=60))
+    stage.expect([1, 2])
+
+
+def test_it_can_use_another_database_before_it_recovers_from_an_error(app, stage):
+    failed = atomic(caught(sql("orders", "SELECT 1 / 0")), sql("stock", "SELECT 1"))
+    app.run(atomic(insert("orders", 1), caught(failed), insert("stock", 1)))
+    stage.expect([1], [1])
+
+
+def test_first_statements_at_once_cause_no_unseen_deadlock(app, stage):
+    waiters = "SELECT count(*) FROM pg_locks WHERE NOT granted"
+    with closing(stage.connect("orders")) as root, closing(stage.connect("stock")) as joined:
+        branch = value(joined, "SELECT pactum.join(%s)", value(root, "SELECT pactum.begin(600)"))
+        root.execute(lock("orders")["text"])
+        with ThreadPoolExecutor() as threads:
+            selling = threads.submit(app.run, atomic(together(*map(lock, DATABASES)), *both_now(1), retries=10))
+            until("the block waits for a lock", lambda: value(stage.direct["orders"], waiters))
+            joined.execute(lock("stock")["text"])
+            joined.commit()
+            value(root, "SELECT pactum.include(%s)", branch)
+            root.commit()
+            selling.result()
+    stage.expect([1], [1])
+
+
 @pytest.mark.parametrize("text", ["COMMIT", "SELECT 1; COMMIT", "/* end */ END", "-- select\nCOMMIT"])
 def test_nothing_commits_by_hand(app, text):
     with fails():
@@ -49,13 +85,15 @@ def test_a_deferred_constraint_keeps_its_error(app):
     assert failure.value.notes == []
 
 
-@pytest.mark.only("node")
+@pytest.mark.only("go:gorm", "go:sql", "go:pgx", "node")
 def test_a_lost_answer_is_unknown_and_not_repeated(app, stage):
     stage.once_before("orders", "COMMIT", stage.balancer.cut)
     with fails("OutcomeUnknown") as failure:
         app.run(atomic(note("run"), insert("orders", 1), hook(note("hook")), retries=3))
     assert (failure.value.notes, failure.value.receipt) == (["run"], "")
     stage.expect([1])
+    with fails("without a receipt"):
+        app.run({"op": "outcome", "text": ""})
 
 
 def test_a_connection_that_is_lost_before_the_commit_aborts(app, stage):

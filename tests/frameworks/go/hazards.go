@@ -60,7 +60,15 @@ func (p program) goStep(ctx context.Context, s step) (err error) {
 		defer func() { p.note(fmt.Sprint(recover())) }()
 		return p.run(ctx, s.Steps)
 	case "leave_rows_open":
-		return p.databases[s.DB].leaveRowsOpen(ctx)
+		_, err := p.databases[s.DB].openRows(ctx)
+		return err
+	case "while_reading":
+		closeRows, err := p.databases[s.DB].openRows(ctx)
+		if err != nil {
+			return err
+		}
+		defer closeRows()
+		return p.run(ctx, s.Steps)
 	case "write_otherwise":
 		return p.databases[s.DB].writeOtherwise(ctx, s.N)
 	case "raw_connection":

@@ -192,6 +192,15 @@ def test_open_rows_and_panics_do_not_use_up_the_pool(app):
     assert app.run(repeat(9, op("recover", atomic(*both(1), op("panic"))))) == ["panicked"] * 9
 
 
+def test_other_databases_and_services_join_while_the_first_has_open_rows(app, stage):
+    for work, n in (insert("stock", 1), 1), (call(f"{app.url}/join", insert("stock", 2)), 2):
+        reading = op("while_reading", work, db="orders")
+        with fails("raised"):
+            app.run(atomic(insert("orders", n), reading, RAISE))
+        app.run(atomic(insert("orders", n), reading))
+    stage.expect([1, 2], [1, 2])
+
+
 def test_a_wait_behind_open_rows_ends_with_the_timeout(app):
     with fails("deadline"):
         app.run(atomic(op("leave_rows_open", db="stock"), insert("stock", 1), timeout=0.5))

@@ -33,7 +33,8 @@ type database interface {
 	write(ctx context.Context, n int) error
 	// writeOtherwise inserts n and n+1 with prepared statements, batches or COPY.
 	writeOtherwise(ctx context.Context, n int) error
-	leaveRowsOpen(context.Context) error
+	// openRows sends a query, and returns the function that closes its rows.
+	openRows(context.Context) (func(), error)
 }
 
 func open(variant, name string, size int) (handle, plain database) {
@@ -114,9 +115,9 @@ func (d withGorm) writeOtherwise(ctx context.Context, n int) error {
 	return prepared.CreateInBatches([]note{{N: n}, {N: n + 1}}, 1).Error
 }
 
-func (d withGorm) leaveRowsOpen(ctx context.Context) error {
-	_, err := d.db.WithContext(ctx).Raw("SELECT 1").Rows()
-	return err
+func (d withGorm) openRows(ctx context.Context) (func(), error) {
+	rows, err := d.db.WithContext(ctx).Raw("SELECT 1").Rows()
+	return func() { rows.Close() }, err
 }
 
 type withSQL struct {
@@ -171,9 +172,9 @@ func (d withSQL) writeOtherwise(ctx context.Context, n int) error {
 	return errors.Join(err, prepared.QueryRowContext(ctx, n+1).Scan(new(string)))
 }
 
-func (d withSQL) leaveRowsOpen(ctx context.Context) error {
-	_, err := d.db.QueryContext(ctx, "SELECT 1")
-	return err
+func (d withSQL) openRows(ctx context.Context) (func(), error) {
+	rows, err := d.db.QueryContext(ctx, "SELECT 1")
+	return func() { rows.Close() }, err
 }
 
 type withPgx struct {
@@ -218,7 +219,7 @@ func (d withPgx) writeOtherwise(ctx context.Context, n int) error {
 	return errors.Join(err, d.db.SendBatch(ctx, &batch).Close())
 }
 
-func (d withPgx) leaveRowsOpen(ctx context.Context) error {
-	_, err := d.db.Query(ctx, "SELECT 1")
-	return err
+func (d withPgx) openRows(ctx context.Context) (func(), error) {
+	rows, err := d.db.Query(ctx, "SELECT 1")
+	return rows.Close, err
 }
