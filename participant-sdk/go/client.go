@@ -76,7 +76,7 @@ type hook struct {
 
 	// step and goroutine say when and where it was added.
 	step      int
-	goroutine uint64
+	goroutine int64
 }
 
 // AfterCommit runs a function once the transaction in ctx has committed. The function runs outside of it, and its

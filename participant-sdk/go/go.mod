@@ -2,7 +2,10 @@ module pactum.invalid/pactum
 
 go 1.27
 
-require github.com/jackc/pgx/v5 v5.14.1
+require (
+	github.com/jackc/pgx/v5 v5.14.1
+	github.com/petermattis/goid v0.0.0-20261202000921-637b57f4e54c
+)
 
 require (
 	github.com/jackc/pgpassfile v1.0.0 // indirect

@@ -1,10 +1,14 @@
 package pactum
 
 import (
+	"bytes"
 	"fmt"
 	"runtime"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
+
+	"github.com/petermattis/goid"
 )
 
 // A context says where work belongs, but it cannot show that a block has passed the wrong one. So each block notes the
@@ -41,11 +45,12 @@ func transactionOfGoroutine() *transaction {
 	return t
 }
 
-// goroutineID reads the heading of a stack trace, since Go has no other way to tell goroutines apart.
-func goroutineID() (id uint64) {
-	heading := make([]byte, 32)
-	if _, err := fmt.Sscanf(string(heading[:runtime.Stack(heading, false)]), "goroutine %d", &id); err != nil {
-		panic("pactum: this module does not support " + runtime.Version() + ", whose stack traces name no goroutine")
+// goroutineID tells goroutines apart. Go itself shows this number only in a stack trace, which costs more than a query.
+func goroutineID() int64 { return goid.Get() }
+
+// A new version of Go may keep the number where goid does not look. Correct programs would then be refused.
+func init() {
+	if !bytes.HasPrefix(debug.Stack(), fmt.Appendf(nil, "goroutine %d ", goroutineID())) {
+		panic("pactum: update github.com/petermattis/goid, which does not support " + runtime.Version())
 	}
-	return id
 }

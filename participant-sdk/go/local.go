@@ -11,6 +11,9 @@ import (
 // A transaction in one database needs no coordinator. So it begins as a local one, and calls pactum.enter only when it
 // uses another database or a service. docs/reference/clients.md explains that, under "Blocks in one database".
 
+// localCommit commits a local transaction. The comment takes the place of pactum.finish.
+const localCommit = "COMMIT /* pactum.finish */"
+
 // mayBeLocal reports whether the branch that is opened next can begin as a local transaction.
 func (t *transaction) mayBeLocal() bool {
 	return !t.isJoined && !t.needsReceipt && len(t.branches) == 0

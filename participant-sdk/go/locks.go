@@ -12,7 +12,7 @@ var lockingStatement = regexp.MustCompile(
 // locker is a nested block that has taken locks, or has made settings for its session.
 type locker struct {
 	block     *block
-	goroutine uint64
+	goroutine int64
 }
 
 // waitForLockers lets such blocks of different goroutines take turns. They share one connection, on which no lock would

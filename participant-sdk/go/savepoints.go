@@ -100,7 +100,7 @@ var savepointStatement = regexp.MustCompile(
 // sqlSavepoint is a savepoint that the application has sent as SQL, as GORM does for a transaction inside another.
 type sqlSavepoint struct {
 	block     *block
-	goroutine uint64
+	goroutine int64
 	step      int  // The transaction's number of steps when it was set.
 	isShared  bool // Whether another block has used the branch since.
 }

@@ -220,11 +220,14 @@ func (t *transaction) commit(ctx context.Context) (err error) {
 	if err := t.followShared(); err != nil {
 		return err
 	}
+	if t.local != nil && ctx.Err() != nil {
+		return t.fail(ctx.Err())
+	}
 
 	t.finished = strings.Join(t.enlisted, ",")
 	root := slices.IndexFunc(t.branches, func(br *branch) bool { return br.isAtGateway })
 	for i, br := range slices.Backward(t.branches) {
-		if br.isAtGateway {
+		if br.isAtGateway && br != t.local {
 			if t.finished, err = br.conn.text(ctx, "SELECT pactum.finish($1)", t.finished); err != nil {
 				return t.fail(err)
 			}
@@ -250,7 +253,17 @@ func (t *transaction) commitRoot(ctx context.Context, conn connection) error {
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), t.deadline.Add(cleanupTimeout))
 	defer cancel()
 
-	err := conn.commit(ctx)
+	var err error
+	switch {
+	case t.local == nil:
+		err = conn.commit(ctx)
+	case conn.status() == statusIdle:
+		return errBranchEnded
+	case t.isShared || conn.status() == statusFailed:
+		return errSwallowed
+	default:
+		err = conn.exec(ctx, localCommit)
+	}
 	if isDisconnect(err) || hasState(err, "57", "HY") {
 		t.lostAnswer = err
 	}

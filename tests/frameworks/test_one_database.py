@@ -96,6 +96,7 @@ def test_a_lost_answer_is_unknown_and_not_repeated(app, stage):
         app.run({"op": "outcome", "text": ""})
 
 
+@pytest.mark.only("node")
 def test_a_connection_that_is_lost_before_the_commit_aborts(app, stage):
     # The second visit gives the driver time to notice.
     with fails() as failure:

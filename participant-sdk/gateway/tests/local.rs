@@ -8,6 +8,7 @@ use crate::last_branch::stand;
 use crate::stand::{NONE, Stand};
 
 const BEGIN: &str = "SELECT pactum.begin_local('timeout_ms=600000')";
+const COMMIT: &str = "COMMIT /* pactum.finish */";
 const IS_BRANCH: &str = "SELECT coalesce(current_setting('pactum.branch', true), '') <> ''";
 
 async fn commit(client: &mut Client, branches: &str) -> String {
@@ -42,7 +43,7 @@ async fn alone_it_commits_without_a_branch_or_a_decision() {
         assert_eq!(client.ask(BEGIN).await.last().unwrap(), "Z T");
         client.insert(item).await;
         assert_eq!(client.run(IS_BRANCH).await, "f");
-        assert_eq!(commit(&mut client, "").await, "");
+        assert_eq!(client.ask(COMMIT).await, ["C COMMIT", "Z I"]);
 
         client.run(BEGIN).await;
         client.insert(item + 10).await;
@@ -94,10 +95,14 @@ async fn it_cannot_commit_alone_beside_another_branch() {
 
 #[tokio::test]
 async fn only_its_client_commits_it() {
-    let (stand, mut client) = Stand::with_client("b").await;
-    client.run(BEGIN).await;
-    client.insert(1).await;
-    assert_eq!(client.ask("COMMIT").await, ["F 25000"]);
+    let stand = Stand::start().await;
+    for (before, commit) in [("SELECT 1", "COMMIT"), ("SELECT pactum.enter()", COMMIT)] {
+        let mut client = stand.client("b").await;
+        client.run(BEGIN).await;
+        client.insert(1).await;
+        client.run(before).await;
+        assert_eq!(client.ask(commit).await, ["F 25000"]);
+    }
     assert_eq!(stand.items().await, NONE);
 }
 
@@ -107,8 +112,17 @@ async fn a_deferred_constraint_keeps_its_error() {
     client.run("CREATE TEMPORARY TABLE pairs (n int UNIQUE DEFERRABLE INITIALLY DEFERRED)").await;
     client.run(BEGIN).await;
     client.run("INSERT INTO pairs VALUES (1), (1)").await;
-    client.run("SELECT pactum.finish()").await;
-    assert_eq!(client.ask("COMMIT").await, ["E 23505", "Z I"]);
+    assert_eq!(client.ask(COMMIT).await, ["E 23505", "Z I"]);
+}
+
+#[tokio::test]
+async fn after_an_error_its_commit_fails() {
+    let (stand, mut client) = Stand::with_client("b").await;
+    client.run(BEGIN).await;
+    client.insert(1).await;
+    client.ask("SELECT 1 / 0").await;
+    assert_eq!(client.ask(COMMIT).await, ["E 40000", "Z I"]);
+    assert_eq!(stand.items().await, NONE);
 }
 
 #[tokio::test]

@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use super::calls::Failed;
 use super::managed::Options;
 use super::postgres::AtPostgres;
-use super::{Dialect as _, Session, Step};
+use super::{Session, Step};
 use crate::metrics::{Ending, OpenBranch};
-use crate::protocol::{Protocol as _, Report};
+use crate::protocol::Protocol as _;
 use crate::refusals;
 
 /// Dropping it aborts the branches that have joined its context.
@@ -87,16 +87,6 @@ impl Session<AtPostgres> {
         }
         self.manage(options.managed, false, options.savepoint_prefix);
         Ok(self.open_branch()?.context_text())
-    }
-
-    /// Permits the COMMIT. The result is empty, because no coordinator could answer for a receipt.
-    pub(super) async fn finish_local(&mut self, others: Option<&str>) -> Result<String, Report> {
-        if !others.unwrap_or_default().is_empty() {
-            return Err(refusals::still_local());
-        }
-        AtPostgres::receive_pending_answers(&mut self.link).await?;
-        self.link.proxy.block().finished();
-        Ok(String::new())
     }
 
     /// `flaw`: why the transaction cannot commit.

@@ -359,9 +359,8 @@ impl Session<AtPostgres> {
             Function::Begin | Function::BeginSeparate => self.begin(function, argument).await,
             Function::BeginLocal => self.begin_local(argument).await,
             Function::Enter if let Some(local) = self.local.take() => self.enter_late(local, argument).await,
-            Function::Turn | Function::Include if self.local.is_some() => Err(refusals::still_local().into()),
-            Function::Finish if self.local.is_some() => {
-                self.finish_local(argument).await.map_err(Failed::from)
+            Function::Turn | Function::Finish | Function::Include if self.local.is_some() => {
+                Err(refusals::still_local().into())
             }
             Function::Join => self.join(argument).await,
             Function::Include => self.include(argument).await.map_err(Failed::from),

@@ -13,6 +13,9 @@ use crate::protocol::wire::{Reader, Report, put};
 /// What the server has instead of a call. It runs only if the gateway has missed the Execute, and then fails.
 const UNSEEN_CALL: &str = "pg_catalog.current_setting('pactum: the gateway did not see this call')";
 
+/// How a client library commits a local transaction. The comment stands for `pactum.finish`, and saves its round trip.
+const LOCAL_COMMIT: &[u8] = b"COMMIT /* pactum.finish */\0";
+
 /// A longer call is parsed only after all earlier messages are answered. Each unanswered Parse may keep an argument in memory.
 const PIPELINED_MAX: usize = 8192;
 
@@ -295,6 +298,9 @@ impl Proxy {
     fn event_of(&mut self, meaning: &Meaning) -> Option<Event> {
         match *meaning {
             Meaning::Commit if self.block.role.is_none() => return Some(Event::LocalCommit),
+            Meaning::Commit if self.block.is_local() && self.held_query() == Some(LOCAL_COMMIT) => {
+                return Some(Event::Commit(self.block.flaw()));
+            }
             Meaning::Commit if self.block.managed.as_ref().is_some_and(|managed| !managed.is_finished) => {
                 return Some(Event::ByHand("COMMIT"));
             }
