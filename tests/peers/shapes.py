@@ -37,9 +37,12 @@ GOALS = {
         for system, goal in (("pactum-readme", 0.55), ("pactum-readme-begin", 0.5))
     },
     ("ABx5", "pactum-gateway"): ("ratio_to_hand_written", 0.33),
-    ("order", "pactum-gateway"): ("ratio_to_narayana", 0.9),
+    ("AB", "pactum-readme"): ("ratio_to_narayana", 1.1),
+    ("AB", "pactum-gateway"): ("ratio_to_narayana", 0.75),
+    ("order", "pactum-readme"): ("ratio_to_narayana", 1.2),
+    ("order", "pactum-gateway"): ("ratio_to_narayana", 1.0),
     ("order-by-line", "pactum-readme"): ("ratio_to_narayana", 0.85),
     ("order-by-line", "pactum-readme-no-wait"): ("ratio_to_narayana", 1.05),
-    ("order-by-line", "pactum-gateway"): ("ratio_to_narayana", 0.55),
+    ("order-by-line", "pactum-gateway"): ("ratio_to_narayana", 0.7),
     ("order-by-line", "pactum-gateway-no-wait"): ("ratio_to_narayana", 0.9),
 }

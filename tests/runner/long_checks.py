@@ -86,11 +86,12 @@ WHOLE = {
     "mysql_clients": Layer("the packages with MySQL and MariaDB, and the example", "tests/checks/mysql_clients"),
     "released_clients": Layer("the programs in the READMEs of the last release", "tests/checks/released_clients"),
     "client_speed": Layer(
-        "each package beside the same calls by hand",
+        "each package beside the same calls by hand, and beside plain transactions",
         f"{RELEASE} WARM_UP=10 ROUNDS=21 tests/frameworks/run --speed",
     ),
     "gateway_django": Layer("a Django shop through restarts and kills of two gateways", "tests/checks/gateway_django"),
     "django_packages": Layer("Wagtail, allauth, tenants, queues and Django's tests", "tests/checks/django_packages"),
+    "feature_speed": Layer("each feature in Rust beside its plain counterpart", "tests/checks/feature_speed"),
     "waiting_speed": Layer("what the waiting rule costs in Rust, beside 0.3.0", "tests/checks/waiting_speed"),
     "django_speed": Layer("Django's views beside those of the last release", "tests/checks/django_speed"),
     "tenants": Layer("a gateway with 5, 50 and 500 databases of one server", "tests/checks/tenants"),

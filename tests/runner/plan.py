@@ -180,6 +180,7 @@ def checks(python: Path) -> list[Job]:
         Job("lints/mypy_incidents", [*mypy, "tests/incidents", "tests/image"]),
         Job("lints/mypy_serial", [*mypy, "tests/serial"]),
         Job("lints/mypy_proxies", [*mypy, "tests/checks/proxies_run.py"]),
+        Job("lints/mypy_features", [*mypy, "tests/checks/feature_speed.py"]),
         Job("lints/mypy_release", [*mypy, "coordinator/deploy", *map(str, Path("tests/checks").glob("release_*.py"))]),
         Job("lints/mypy_django", [*mypy, "--explicit-package-bases", "."], directory=Path("examples/gateway/django")),
         Job("lints/references", [*interpreter, "tests/runner/references.py"]),
