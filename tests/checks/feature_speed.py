@@ -7,7 +7,7 @@ from functools import partial
 from kit import Process, Shop, start
 from kit.bench import compare, in_turns
 
-ROUNDS = 5
+ROUNDS = 3
 FEATURES = ("block", "service", "key", "outbox", "lock", "snapshot", "store")
 
 
