@@ -92,10 +92,10 @@ def measure(app, stage, feature, databases, size):
 
 @pytest.mark.packages
 def test_each_feature_beside_its_plain_counterpart(variant, stage, port, capsys):
-    # Only these drivers take any list of pools. Django's keys belong to views.
+    # Only Go and Node.js take any list of pools. Django's keys belong to views, and its blocks have both databases.
     client = variant.partition(":")[0]
     lists = [DATABASES, EIGHT] if client in ("go", "node") else [DATABASES]
-    features = ["block", "service", "outbox", "lock", *["key"] * (client != "django")]
+    features = ["block", "outbox", "lock", *["service", "key"] * (client != "django")]
 
     pools = {name: (name, 8) for name in lists[-1]}
     with Driver(variant, stage, port, pools, BENCHMARK="1") as app, capsys.disabled():
