@@ -2,11 +2,12 @@
 //! Welcome.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use pactum_core::id::{Cluster, Gid, Incarnation};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
@@ -145,11 +146,6 @@ impl Lifecycle {
         }
     }
 
-    /// Each change leaves the data valid, so a lock poisoned by a panic can be used.
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Notes that a task has ended unexpectedly. Later ones are only consequences of the first.
     pub(crate) fn fail(&self, task: &'static str) {
         self.failure.send_modify(|failure| *failure = failure.or(Some(task)));
@@ -179,7 +175,7 @@ impl Lifecycle {
 
     /// Our incarnation has begun, and has read this view.
     pub(crate) fn begun(&self, incarnation: Incarnation, view: &LogView) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         (known.own, known.heartbeat) = (Some(incarnation), view.heartbeat);
         known.members = Member::all(view);
         if !self.has_begun.load(Ordering::Acquire) {
@@ -192,7 +188,7 @@ impl Lifecycle {
 
     /// Our incarnation was ended.
     pub(crate) fn ended(&self) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if let Some(own) = known.own.take() {
             known.endings.push(Instant::now());
             known.members.retain(|member| member.incarnation != own);
@@ -202,14 +198,14 @@ impl Lifecycle {
 
     /// How often our incarnation was ended lately. Earlier endings are forgotten.
     pub(crate) fn endings_within(&self, time: Duration) -> usize {
-        let endings = &mut self.known().endings;
+        let endings = &mut self.known.lock().endings;
         endings.retain(|at| at.elapsed() < time);
         endings.len()
     }
 
     /// A heartbeat has read this view. `members` are those in it that were not ended since.
     pub(crate) fn log_read(&self, members: Vec<Member>, view: &LogView) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         known.members = members;
         known.heartbeat = known.heartbeat.max(view.heartbeat);
         known.facts = LogFacts { doubted: view.doubted, replication: view.replication.clone() };
@@ -221,17 +217,17 @@ impl Lifecycle {
 
     /// Our incarnation in the log, even while draining.
     pub(crate) fn own(&self) -> Option<Incarnation> {
-        self.known().own
+        self.known.lock().own
     }
 
     /// The last durable heartbeat of our incarnation.
     pub(crate) fn heartbeat(&self) -> Option<u64> {
-        self.known().heartbeat
+        self.known.lock().heartbeat
     }
 
     /// Returns when the shards know whether this owner of a transaction is alive.
     pub(crate) async fn look_for(&self, owner: Incarnation) {
-        let is_member = self.known().members.iter().any(|member| member.incarnation == owner);
+        let is_member = self.known.lock().members.iter().any(|member| member.incarnation == owner);
         if !is_member {
             self.newcomers.look_for(owner).await;
         }
@@ -239,12 +235,12 @@ impl Lifecycle {
 
     /// All live coordinators including us, even while draining.
     pub(crate) fn members(&self) -> Vec<Member> {
-        self.known().members.clone()
+        self.known.lock().members.clone()
     }
 
     /// The state of the log at the last heartbeat.
     pub(crate) fn log_facts(&self) -> LogFacts {
-        self.known().facts.clone()
+        self.known.lock().facts.clone()
     }
 
     /// Publishes all changes at once. The caller holds the lock, so that the last state published is the latest.
@@ -290,7 +286,7 @@ impl Lifecycle {
     pub(crate) fn log_availability_changed(&self, problem: Option<&str>) -> bool {
         let available = problem.is_none();
         self.outages.log_answered(problem);
-        self.known().problem = problem.map(Arc::from);
+        self.known.lock().problem = problem.map(Arc::from);
         self.log_available.send_if_modified(|before| std::mem::replace(before, available) != available)
     }
 
@@ -305,7 +301,7 @@ impl Lifecycle {
 
     /// The error for which the log cannot be written; `None` if it can.
     pub(crate) fn log_problem(&self) -> Option<Arc<str>> {
-        self.known().problem.clone()
+        self.known.lock().problem.clone()
     }
 
     /// The progress of recovery.
@@ -330,7 +326,7 @@ impl Lifecycle {
     /// Starts no new transactions from now on.
     pub(crate) fn drain(&self) {
         self.draining.store(true, Ordering::Release);
-        self.tell(&self.known());
+        self.tell(&self.known.lock());
     }
 
     pub(crate) fn is_draining(&self) -> bool {

@@ -30,22 +30,22 @@ mod shards;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use pactum_core::outcome::{Decision, HeuristicOutcome};
-
-pub(crate) use failures::{Failures, Series};
-pub(crate) use health::{Recovery, not_ready};
-pub(crate) use history::History;
-pub(crate) use reloads::Reloads;
-pub(crate) use resources::{Call, ResourceMeter};
-pub(crate) use shards::{Ended, Phase, ShardMeter};
+use parking_lot::Mutex;
 
 use crate::decision_log::writer::Meter;
 use aborts::Aborts;
+pub(crate) use failures::{Failures, Series};
+pub(crate) use health::{Recovery, not_ready};
 use histogram::Histogram;
+pub(crate) use history::History;
+pub(crate) use reloads::Reloads;
 use resources::Resources;
+pub(crate) use resources::{Call, ResourceMeter};
+pub(crate) use shards::{Ended, Phase, ShardMeter};
 
 /// The metrics of one coordinator. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -172,8 +172,8 @@ impl Metrics {
         add(&self.0.snapshots[usize::from(is_taken)], 1);
     }
 
-    fn shards(&self) -> std::sync::MutexGuard<'_, Vec<Arc<ShardMeter>>> {
-        self.0.shards.lock().unwrap_or_else(PoisonError::into_inner)
+    fn shards(&self) -> parking_lot::MutexGuard<'_, Vec<Arc<ShardMeter>>> {
+        self.0.shards.lock()
     }
 
     /// The meter of a resource. Resources beyond the limit share one.
@@ -229,7 +229,7 @@ impl Metrics {
     /// An operator's act has finished. `act` is its name in the audit. `result` is `done`, `refused`, `failed`, or
     /// `changed` if the state differed from the plan's. Neither may hold text that an operator typed.
     pub(crate) fn act(&self, act: &'static str, result: &'static str) {
-        let mut acts = self.0.acts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut acts = self.0.acts.lock();
         *acts.entry((act, result)).or_insert(0) += 1;
     }
 

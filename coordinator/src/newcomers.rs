@@ -5,10 +5,10 @@
 //! about an unknown owner waits for one more heartbeat, which is sent at once.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::Incarnation;
 use pactum_timers::coordinator::NEWCOMER_WAIT;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 /// How many owners are remembered.
@@ -32,7 +32,7 @@ impl Newcomers {
     pub(crate) async fn look_for(&self, owner: Incarnation) {
         let (waiting, looked) = oneshot::channel();
         {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             if state.looked_for.contains(&owner) {
                 return;
             }
@@ -41,7 +41,7 @@ impl Newcomers {
         }
         self.asked.notify_one();
         tokio::time::timeout(NEWCOMER_WAIT.get(), looked).await.ok();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.looked_for.len() >= LOOKED_FOR_MAX {
             state.looked_for.clear();
         }
@@ -55,11 +55,6 @@ impl Newcomers {
 
     /// A heartbeat begins. Drop the result once the shards have its view.
     pub(crate) fn looking(&self) -> impl Sized + use<> {
-        std::mem::take(&mut self.lock().waiting)
-    }
-
-    /// No panic is possible while the lock is held.
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut self.state.lock().waiting)
     }
 }

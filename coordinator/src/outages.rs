@@ -5,13 +5,14 @@
 //! this process counts as only one tick, and is not mistaken for an outage.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use pactum_core::id::{InstanceId, ResourceName};
 use pactum_core::outage::Outages;
 use pactum_proto::headers::PATIENCE_HEADER;
 use pactum_timers::coordinator::{ABSENCE_KEPT, OUTAGE_REPORT_KEPT, PATIENCE_MIN};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tonic::Response;
@@ -84,7 +85,7 @@ impl OutageDetector {
 
     /// Notes that a heartbeat is being sent to the log. If the log does not answer, the patience counts from now.
     pub(crate) fn log_asked(&self) {
-        self.troubles().log.get_or_insert_with(|| Trouble::new("it does not answer"));
+        self.troubles.lock().log.get_or_insert_with(|| Trouble::new("it does not answer"));
     }
 
     /// Notes the result of a heartbeat. `problem` says why the log cannot be written, and is `None` if it can.
@@ -97,7 +98,7 @@ impl OutageDetector {
 
     /// For how long the log has not been usable.
     pub(crate) fn log_away_for(&self) -> Duration {
-        self.troubles().log.as_ref().map_or(Duration::ZERO, |trouble| trouble.age)
+        self.troubles.lock().log.as_ref().map_or(Duration::ZERO, |trouble| trouble.age)
     }
 
     pub(crate) fn patience(&self) -> Duration {
@@ -108,7 +109,7 @@ impl OutageDetector {
     /// reach the resource again.
     pub(crate) fn reported(&self, resource: ResourceName, instance: InstanceId, problem: Option<&str>) {
         let key = (resource, instance);
-        if let (Some(problem), Some(repeated)) = (problem, self.troubles().reports.get_mut(&key)) {
+        if let (Some(problem), Some(repeated)) = (problem, self.troubles.lock().reports.get_mut(&key)) {
             *repeated = Trouble { since: repeated.since, ..Trouble::new(problem) };
             return;
         }
@@ -125,7 +126,7 @@ impl OutageDetector {
     /// time of its first report.
     pub(crate) fn reports(&self) -> BTreeMap<ResourceName, Vec<(InstanceId, String, SystemTime)>> {
         let mut all = BTreeMap::<_, Vec<_>>::new();
-        for ((resource, instance), report) in &self.troubles().reports {
+        for ((resource, instance), report) in &self.troubles.lock().reports {
             all.entry(resource.clone()).or_default().push((*instance, report.problem.clone(), report.since));
         }
         all
@@ -134,7 +135,7 @@ impl OutageDetector {
     /// Records that a participant of the resource has left or cannot connect. The next tick checks whether the resource
     /// has another participant.
     pub(crate) fn may_be_absent(&self, resource: &ResourceName) {
-        let absences = &mut self.troubles().absences;
+        let absences = &mut self.troubles.lock().absences;
         if absences.len() < ENTRIES_MAX {
             absences.entry(resource.clone()).or_default();
         }
@@ -173,7 +174,7 @@ impl OutageDetector {
 
     /// Applies `change` to the troubles, and then publishes the outages that follow from them.
     fn change(&self, change: impl FnOnce(&mut Troubles)) {
-        let mut troubles = self.troubles();
+        let mut troubles = self.troubles.lock();
         change(&mut troubles);
 
         let mut outages = Outages::default();
@@ -194,11 +195,6 @@ impl OutageDetector {
             let before = std::mem::replace(declared, outages);
             before != *declared
         });
-    }
-
-    /// Locks the troubles and ignores poisoning. That is safe because every change leaves the data valid.
-    fn troubles(&self) -> MutexGuard<'_, Troubles> {
-        self.troubles.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

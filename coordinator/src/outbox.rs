@@ -6,15 +6,15 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::Stream;
 use futures::task::AtomicWaker;
+pub(crate) use pactum_proto::limits::BATCH_MESSAGES_MAX;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::error::ServiceError;
-
-pub(crate) use pactum_proto::limits::BATCH_MESSAGES_MAX;
 
 /// Size limit of a batch: the wire protocol's limit, less the framing (a tag and a length, at most 8 bytes for each
 /// message).
@@ -76,7 +76,7 @@ enum State {
 impl<M> Shared<M> {
     /// A poisoned lock is harmless: each statement leaves the queue valid.
     fn lock(&self) -> MutexGuard<'_, Queue<M>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }
 

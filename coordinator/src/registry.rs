@@ -7,11 +7,12 @@ mod lock_waits;
 mod reported;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use foldhash::fast::FixedState;
 use pactum_core::id::{Branch, InstanceId, ResourceName};
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::error::ServiceError;
 use crate::session::Session;
@@ -298,7 +299,7 @@ impl Registry {
 
     /// The attached sessions. Do not hold this over an await.
     pub(crate) fn sessions(&self) -> RwLockReadGuard<'_, Sessions> {
-        self.sessions.read().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.read()
     }
 
     /// Registers a session. An older session of the same instance is ended first: its last frame has been handled, and
@@ -309,7 +310,7 @@ impl Registry {
     pub(crate) async fn attach(&self, session: &Arc<Session>) -> Result<(), ServiceError> {
         loop {
             let older = {
-                let mut sessions = self.sessions.write().unwrap_or_else(PoisonError::into_inner);
+                let mut sessions = self.sessions.write();
                 // Otherwise one participant could take the place of another by its instance, which is no secret.
                 if let (Some(caller), Some(known)) =
                     (&session.caller, sessions.identities.get(&session.instance))
@@ -343,7 +344,7 @@ impl Registry {
 
     /// Removes a session, if it is still registered. Its instance is absent from then on.
     pub(crate) fn detach(&self, session: &Session) -> Option<Absence> {
-        let mut sessions = self.sessions.write().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.sessions.write();
         let is_it = |attached: &Arc<Session>| std::ptr::eq(Arc::as_ref(attached), session);
         let was_listed = sessions.by_instance.get(&session.instance).is_some_and(is_it);
         let absence = was_listed.then(|| {
@@ -371,7 +372,7 @@ impl Registry {
     /// Whether an instance has attached again since this absence began. Ask only once, since the absence is forgotten
     /// then.
     pub(crate) fn is_back(&self, instance: InstanceId, absence: Absence) -> bool {
-        let mut sessions = self.sessions.write().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.sessions.write();
         let is_away = sessions.absent.get(&instance) == Some(&absence);
         if is_away {
             sessions.absent.remove(&instance);

@@ -1,7 +1,8 @@
 //! Keeps strangers from filling the log: a kind of warning is written only a few times in each period.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The length of a period.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -27,7 +28,7 @@ impl Seldom {
     }
 
     fn at(&self, now: Instant) -> Option<u64> {
-        let mut counted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counted = self.0.lock();
         if counted.since.is_none_or(|since| now.duration_since(since) >= PERIOD) {
             (counted.since, counted.warnings) = (Some(now), 0);
         }

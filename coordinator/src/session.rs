@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Instant, SystemTime};
 
 use pactum_core::id::{InstanceId, ResourceName};
@@ -10,6 +9,7 @@ use pactum_proto::features;
 use pactum_proto::settings::{DATABASE_HOST, PROCESS};
 use pactum_proto::v1::{self, Feature};
 use pactum_timers::coordinator::FAILURES_SPAN;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::caller::Caller;
@@ -99,16 +99,14 @@ impl Session {
             database_host: registration.settings.get(DATABASE_HOST).map_or_default(|host| plain_name(host)),
             node: self.node(),
             // A process that stops drains too, but not for so long.
-            is_drained: self.is_draining()
-                && self.drained_at.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
-                    >= 3 * FAILURES_SPAN.get(),
+            is_drained: self.is_draining() && self.drained_at.lock().elapsed() >= 3 * FAILURES_SPAN.get(),
         })
     }
 
     /// Notes whether it takes no new branches. Returns whether that is news.
     pub(crate) fn set_draining(&self, draining: bool) -> bool {
         if draining && !self.is_draining() {
-            *self.drained_at.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+            *self.drained_at.lock() = Instant::now();
         }
         self.draining.swap(draining, Ordering::Relaxed) != draining
     }

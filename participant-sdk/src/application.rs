@@ -83,8 +83,8 @@ mod transaction;
 mod unfinished;
 
 use std::fmt;
-use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::panic::RefUnwindSafe;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use pactum_core::commit_order::CommitOrder;
@@ -93,6 +93,7 @@ pub use pactum_core::outcome::HeuristicOutcome;
 use pactum_core::rendezvous;
 pub use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
 use pactum_guards::panics::keep_running;
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::TaskTracker;
@@ -379,7 +380,7 @@ impl Builder {
             local: Mutex::new(local),
             running: TaskTracker::new(),
             faults: OnceLock::new(),
-            shutdown: AssertUnwindSafe(tokio::sync::Mutex::default()),
+            shutdown: tokio::sync::Mutex::default(),
         });
         if is_application {
             description::start(&shared);
@@ -413,8 +414,11 @@ pub(crate) struct Shared {
     /// Set only in a Pactum for tests.
     faults: OnceLock<Faults>,
     /// Held during a shutdown.
-    shutdown: AssertUnwindSafe<tokio::sync::Mutex<()>>,
+    shutdown: tokio::sync::Mutex<()>,
 }
+
+// Programs catch panics around calls of Pactum. Its state stays valid then, since no code of theirs runs under its locks.
+impl RefUnwindSafe for Shared {}
 
 impl Shared {
     /// Lets a new transaction begin. A shutdown waits until the token is dropped.
@@ -427,18 +431,17 @@ impl Shared {
         if self.running.is_closed() { Err(BeginError::ShuttingDown) } else { Ok(running) }
     }
 
-    /// No panic is possible while the lock is held.
     fn local(&self) -> MutexGuard<'_, Local> {
-        self.local.lock().unwrap_or_else(PoisonError::into_inner)
+        self.local.lock()
     }
 
     /// The coordinators that are known now. Do not hold the guard over an await.
     fn pipelines(&self) -> RwLockReadGuard<'_, Vec<Arc<Pipeline>>> {
-        self.pipelines.read().unwrap_or_else(PoisonError::into_inner)
+        self.pipelines.read()
     }
 
     fn write_pipelines(&self) -> RwLockWriteGuard<'_, Vec<Arc<Pipeline>>> {
-        self.pipelines.write().unwrap_or_else(PoisonError::into_inner)
+        self.pipelines.write()
     }
 
     /// Waits until `find` returns something, or until the deadline.

@@ -31,13 +31,17 @@ mod with;
 
 use std::fmt;
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
 use pactum_core::id::{Branch, BranchId, CALLS_MAX, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
+use pactum_proto::headers;
+pub(crate) use pactum_proto::headers::is_traceparent;
+pub use pactum_proto::headers::{BRANCHES_MAX, CONTEXT_HEADER, ENLISTED_HEADER, HeaderError, TIME_LEFT_MAX};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use self::answer::Answer;
@@ -53,9 +57,6 @@ use self::sightings::Sightings;
 use self::statements::Statements;
 pub(crate) use self::uses::{Held, note_use_on_thread};
 pub use self::with::{InTransaction, WithTransaction};
-use pactum_proto::headers;
-pub(crate) use pactum_proto::headers::is_traceparent;
-pub use pactum_proto::headers::{BRANCHES_MAX, CONTEXT_HEADER, ENLISTED_HEADER, HeaderError, TIME_LEFT_MAX};
 
 tokio::task_local! {
     static CURRENT: Context;
@@ -91,6 +92,9 @@ struct Inner {
     interruption: interruption::Interruption,
     handles: handles::Handles,
 }
+
+// Programs catch panics around calls of Pactum. Its state stays valid then, since no code of theirs runs under its locks.
+impl std::panic::RefUnwindSafe for Inner {}
 
 /// What waits until the application is done with its transaction.
 #[derive(Default)]
@@ -460,12 +464,11 @@ impl Context {
     }
 
     fn lock_end(&self) -> MutexGuard<'_, End> {
-        self.inner.end.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.end.lock()
     }
 
-    /// No panic is possible while the lock is held.
     fn lock(&self) -> MutexGuard<'_, Enlisted> {
-        self.inner.enlisted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.enlisted.lock()
     }
 }
 

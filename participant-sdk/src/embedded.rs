@@ -45,10 +45,12 @@
 use std::io;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::BoxFuture;
+pub use pactum_coordinator::Config;
+pub use pactum_coordinator::decision_log::postgres::Credentials;
 use pactum_coordinator::{
     Coordinator, InProcess, OpenLogError, ServeError, open_log_with, open_log_with_credentials,
 };
@@ -57,17 +59,14 @@ use pactum_guards::panics::caught;
 use pactum_proto::v1;
 use pactum_proto::values::{Batch, CoordinatorMessage, ParticipantMessage};
 use pactum_timers::sdk::{EMBEDDED_READY, EMBEDDED_RESTART};
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 
-pub use pactum_coordinator::Config;
-pub use pactum_coordinator::decision_log::postgres::Credentials;
-
-use crate::application::Pactum;
-use crate::application::{Builder, CommitOrder, Tls};
+use crate::application::{Builder, CommitOrder, Pactum, Tls};
 use crate::error::ConnectError;
 use crate::transport::here::{Answer, Calls, HERE, Opened, Services};
 
@@ -205,9 +204,12 @@ struct Running(Mutex<Option<InProcess>>);
 
 const STOPPED: &str = "the coordinator of this process has stopped";
 
+impl std::panic::UnwindSafe for Running {}
+impl std::panic::RefUnwindSafe for Running {}
+
 impl Running {
     fn with<T>(&self, call: impl FnOnce(&InProcess) -> T) -> Option<T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(call)
+        self.0.lock().as_ref().map(call)
     }
 }
 
@@ -268,7 +270,7 @@ impl Settings {
         running: Arc<Running>,
         mut stopping: oneshot::Receiver<()>,
     ) {
-        let serve = |services| *running.0.lock().unwrap_or_else(PoisonError::into_inner) = services;
+        let serve = |services| *running.0.lock() = services;
         let stopped = || {
             serve(None);
             self.last_branches.close();

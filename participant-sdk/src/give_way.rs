@@ -18,10 +18,10 @@
 //! participant can be started without a reference to its application.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pactum_core::deadlock::{LockHolder, LockWait, is_pool};
 use pactum_core::id::Gid;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Asks the coordinator to abort a run.
@@ -67,7 +67,7 @@ impl State {
 
 fn table() -> MutexGuard<'static, Table> {
     static TABLE: Mutex<Table> = Mutex::new(Table { waits: BTreeMap::new(), runs: BTreeMap::new() });
-    TABLE.lock().unwrap_or_else(PoisonError::into_inner)
+    TABLE.lock()
 }
 
 /// The lock waits at one resource. They stay in the table until they are replaced, or this guard is dropped.

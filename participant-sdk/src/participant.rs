@@ -28,12 +28,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use pactum_core::id::{Cluster, Incarnation, InstanceId, NameError, ResourceName};
 use pactum_core::participant as core;
 use pactum_timers::sdk::{DECISION_PATIENCE, OWNER_GRACE, QUARANTINE_INTERVAL, SCAN_INTERVAL, STOP_WAIT};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -59,8 +60,7 @@ pub use crate::session::turns::Turn;
 use crate::session::wire::Clock;
 use crate::session::{Input, Shared, check, forgetting, pings, scan, waits};
 use crate::transport::connector::Connector;
-use crate::transport::endpoint;
-use crate::transport::endpoint::Tls;
+use crate::transport::endpoint::{self, Tls};
 use crate::transport::here::Calls;
 
 /// The most resources of one participant. The protocol sets the limit.

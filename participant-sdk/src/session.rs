@@ -47,14 +47,15 @@ pub(crate) mod waits;
 pub(crate) mod wire;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use pactum_core::deadlock::LockWait;
 use pactum_core::id::{Branch, BranchId, Cluster, InstanceId, ResourceName, TransactionId};
 use pactum_core::outcome::HeuristicOutcome;
 use pactum_core::participant::{BranchKey, Event, SessionId};
 use pactum_proto::v1;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -183,8 +184,7 @@ impl Shared {
     }
 
     pub(crate) fn lock_registrations(&self) -> MutexGuard<'_, BTreeMap<ResourceName, Registration>> {
-        // No panic is possible while the lock is held.
-        self.registrations.lock().unwrap_or_else(PoisonError::into_inner)
+        self.registrations.lock()
     }
 
     /// Notes a transaction for which Commit arrived, so that the log contains its decision.
@@ -201,11 +201,10 @@ impl Shared {
     }
 
     pub(crate) fn lock_committed(&self) -> MutexGuard<'_, VecDeque<TransactionId>> {
-        // No panic is possible while the lock is held.
-        self.committed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.committed.lock()
     }
 
     pub(crate) fn lock_quarantined(&self) -> MutexGuard<'_, BTreeMap<BranchKey, Quarantined>> {
-        self.quarantined.lock().unwrap_or_else(PoisonError::into_inner)
+        self.quarantined.lock()
     }
 }

@@ -26,5 +26,6 @@ mod script;
 mod split;
 #[cfg(feature = "embedded")]
 mod store;
+mod unwind_safety;
 #[cfg(feature = "all-tests")]
 mod waiting;

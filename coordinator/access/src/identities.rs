@@ -27,9 +27,10 @@ pub mod name;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
@@ -186,18 +187,18 @@ impl Identities {
                 Some(problem)
             }
         };
-        *self.problem.write().unwrap_or_else(PoisonError::into_inner) = problem;
+        *self.problem.write() = problem;
     }
 
     /// Why the file as it is now cannot be used; `None` if it is in force.
     pub fn problem(&self) -> Option<String> {
-        self.problem.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.problem.read().clone()
     }
 
     fn set(&self, all: Arc<[Arc<Identity>]>) {
         let marks = all.iter().filter(|identity| identity.is_application).map(|identity| identity.mark);
-        self.marks.write().unwrap_or_else(PoisonError::into_inner).extend(marks);
-        *self.now.write().unwrap_or_else(PoisonError::into_inner) = all;
+        self.marks.write().extend(marks);
+        *self.now.write() = all;
     }
 
     /// Finds whose token this is. It compares all tokens, in constant time.
@@ -235,7 +236,7 @@ impl Identities {
 
     /// Whether the gids of an application end with this mark.
     pub fn is_mark(&self, mark: [u8; 3]) -> bool {
-        self.marks.read().unwrap_or_else(PoisonError::into_inner).contains(&mark)
+        self.marks.read().contains(&mark)
     }
 
     /// Whether someone who was recognised earlier still would be, with the same rights.
@@ -248,7 +249,7 @@ impl Identities {
     }
 
     fn current(&self) -> Arc<[Arc<Identity>]> {
-        Arc::clone(&self.now.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.now.read())
     }
 }
 

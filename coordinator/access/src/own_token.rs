@@ -10,7 +10,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 #[cfg(unix)]
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::sessions::Secret;
 
@@ -56,7 +57,7 @@ impl OwnToken {
         writeln!(file, "{}", self.reveal())?;
         file.lock_shared()?;
         fs::rename(new, path)?;
-        *self.locked.lock().unwrap_or_else(PoisonError::into_inner) = Some(file);
+        *self.locked.lock() = Some(file);
         Ok(())
     }
 }
@@ -146,7 +147,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let token = OwnToken::draw(address);
         token.store().unwrap();
-        token.locked.lock().unwrap().take();
+        token.locked.lock().take();
         assert_eq!(find("127.0.0.1", address.port()), None);
         token.store().unwrap();
         assert!(find("127.0.0.1", address.port()).is_some());

@@ -20,28 +20,13 @@ pub fn read_text(path: &Path) -> io::Result<String> {
 /// # Errors
 /// They are in another encoding.
 pub fn to_text(bytes: &[u8]) -> io::Result<String> {
-    let wrong = |problem: String| io::Error::new(io::ErrorKind::InvalidData, problem);
-    let of_pairs = |bytes: &[u8], read: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        let text = char::decode_utf16(pairs.iter().copied().map(read)).collect::<Result<String, _>>();
-        text.ok()
-            .filter(|_| rest.is_empty())
-            .ok_or_else(|| wrong("it is damaged UTF-16 text: save it as UTF-8".to_owned()))
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    // UTF-16 without a mark reads as UTF-8 with zeros.
+    let Some(wrong) = text.find(|letter| letter == '\0' || is_malformed && letter == '\u{fffd}') else {
+        return Ok(text.into_owned());
     };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => of_pairs(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => of_pairs(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
-            let text = std::str::from_utf8(rest).map_err(|error| {
-                let line = lines(&rest[..error.valid_up_to()]);
-                wrong(format!("line {line} is not UTF-8 text: save it as UTF-8"))
-            })?;
-            if text.contains('\0') {
-                return Err(wrong("it is not UTF-8 text, but perhaps UTF-16: save it as UTF-8".to_owned()));
-            }
-            Ok(text.to_owned())
-        }
-    }
+    let problem = format!("line {} is not UTF-8 text: save it as UTF-8", line_at(&text, wrong));
+    Err(io::Error::new(io::ErrorKind::InvalidData, problem))
 }
 
 /// Tells whether a file has changed since it was read: its content, owner or mode.
@@ -78,12 +63,7 @@ impl Stamp {
 
 /// The line number, from 1, of a position in a text.
 pub fn line_at(text: &str, position: usize) -> usize {
-    lines(text.as_bytes().get(..position).unwrap_or(text.as_bytes()))
-}
-
-/// The number of lines that these bytes touch.
-fn lines(bytes: &[u8]) -> usize {
-    bytes.split(|byte| *byte == b'\n').count()
+    text.as_bytes()[..position.min(text.len())].split(|byte| *byte == b'\n').count()
 }
 
 #[cfg(test)]
@@ -111,9 +91,9 @@ mod tests {
     fn another_encoding_is_refused_with_the_line_and_what_to_do() {
         for (bytes, said) in [
             (&b"a\nb = '\xfc'\n"[..], "line 2 is not UTF-8"),
-            (b"a\0=\0", "perhaps UTF-16"),
-            (b"\xff\xfea", "damaged UTF-16"),
-            (b"\xff\xfe\x00\xd8", "damaged UTF-16"),
+            (b"a\0=\0", "line 1 is not UTF-8"),
+            (b"\xff\xfea", "line 1 is not UTF-8"),
+            (b"\xff\xfe\x00\xd8", "line 1 is not UTF-8"),
         ] {
             let error = to_text(bytes).unwrap_err().to_string();
             assert!(error.contains(said) && error.contains("save it as UTF-8"), "{error}");

@@ -3,10 +3,10 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use super::identities::TokenHash;
@@ -61,7 +61,7 @@ impl Sessions {
     /// Opens a session for a token.
     pub(super) fn open(&self, token: TokenHash, now: Instant) -> Secret {
         let secret = Secret::draw();
-        let mut sessions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.0.lock();
         sessions.retain(|_, session| session.ends > now);
         if sessions.len() >= SESSIONS_MAX
             && let Some(first) = sessions.iter().min_by_key(|(_, session)| session.ends).map(|(key, _)| *key)
@@ -74,12 +74,12 @@ impl Sessions {
 
     /// The token that opened a session; `None` if the session has ended.
     pub(super) fn token(&self, secret: &Secret, now: Instant) -> Option<TokenHash> {
-        let sessions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let sessions = self.0.lock();
         sessions.get(&secret.key()).filter(|session| session.ends > now).map(|session| session.token)
     }
 
     pub(super) fn close(&self, secret: &Secret) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&secret.key());
+        self.0.lock().remove(&secret.key());
     }
 }
 
@@ -130,7 +130,7 @@ pub(super) struct Failures(Mutex<HashMap<IpAddr, (Instant, u32)>>);
 impl Failures {
     /// Whether that address may try to log in.
     pub(super) fn may_try(&self, peer: IpAddr, now: Instant) -> bool {
-        let failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let failures = self.0.lock();
         failures.get(&peer).is_none_or(|(since, count)| {
             *count < FAILURES_MAX || now.duration_since(*since) >= FAILURES_WINDOW
         })
@@ -138,7 +138,7 @@ impl Failures {
 
     /// Counts a failure. Returns whether it is the first of its window; only that one is logged.
     pub(super) fn failed(&self, peer: IpAddr, now: Instant) -> bool {
-        let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.0.lock();
         if failures.len() >= FAILURES_KEPT && !failures.contains_key(&peer) {
             failures.retain(|_, (since, _)| now.duration_since(*since) < FAILURES_WINDOW);
             if failures.len() >= FAILURES_KEPT
@@ -181,7 +181,7 @@ mod tests {
         for second in 1..=SESSIONS_MAX {
             last = sessions.open([1; 32], now + Duration::from_secs(second as u64));
         }
-        assert_eq!(sessions.0.lock().unwrap().len(), SESSIONS_MAX);
+        assert_eq!(sessions.0.lock().len(), SESSIONS_MAX);
         assert!(sessions.token(&first, now).is_none() && sessions.token(&last, now).is_some());
     }
 

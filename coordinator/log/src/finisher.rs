@@ -14,11 +14,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_guards::panics::keep_running;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 
 use super::{DecisionLog, DecisionLogError, FinishUpdate};
@@ -174,7 +175,7 @@ impl Finisher {
 
 impl Shared {
     fn books(&self) -> MutexGuard<'_, Books> {
-        self.books.lock().unwrap_or_else(PoisonError::into_inner)
+        self.books.lock()
     }
 
     /// Writes one update for each incarnation that has changes. After an error the changes are written the next time.

@@ -11,14 +11,15 @@ mod operators;
 mod past;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use pactum_core::id::{BranchId, Cluster, Gid, Incarnation};
 use pactum_core::outcome::{Decision, DecisionRecord, LookUpResult, ProposalResult};
 use pactum_core::proof::History;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -130,7 +131,7 @@ impl MemoryLog {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -33,7 +33,7 @@ mod writer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -41,6 +41,7 @@ use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, Gid, Incarnation, TransactionId};
 use pactum_core::outcome::LookUpResult;
 use pactum_core::proof::History;
+use parking_lot::Mutex;
 use sqlx::Connection as _;
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
 use uuid::Uuid;
@@ -273,7 +274,7 @@ impl DecisionLog for SqliteLog {
     async fn start_incarnation(&self, address: &str) -> Result<Incarnation, DecisionLogError> {
         let incarnation = Incarnation::from_uuid(Uuid::now_v7());
         let address = address.replace('\0', "");
-        self.inner.own.lock().unwrap_or_else(PoisonError::into_inner).insert(incarnation);
+        self.inner.own.lock().insert(incarnation);
         let start = sqlx::query(sql::START).bind(incarnation.to_string()).bind(address).bind(now());
         self.inner
             .execute(vec![start, sqlx::query(sql::BEAT).bind(incarnation.to_string()).bind(now())])

@@ -23,12 +23,13 @@ pub(crate) mod prepare_records;
 mod queue;
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::outcome::{Decision, ProposalResult};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -208,7 +209,7 @@ impl LogWriter {
 
     /// Why the log was last found unavailable, for people.
     pub fn last_error(&self) -> Option<String> {
-        self.handle.shared.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.handle.shared.last_error.lock().clone()
     }
 
     /// Whether the writer was shut down and accepts nothing.
@@ -231,7 +232,7 @@ impl LogWriter {
     pub async fn shut_down(&self, limit: Duration) {
         self.handle.shared.queue.close();
         self.handle.shared.prepare_records.close();
-        let tasks = std::mem::take(&mut *self.handle.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let tasks = std::mem::take(&mut *self.handle.tasks.lock());
         let ended = tokio::time::timeout(limit, futures::future::join_all(tasks)).await;
         if ended.is_err() {
             tracing::warn!(
@@ -276,6 +277,6 @@ impl Shared {
     }
 
     fn failed(&self, error: String) {
-        *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        *self.last_error.lock() = Some(error);
     }
 }

@@ -1,7 +1,9 @@
 //! Limits what one identity can use, so that others are served beside a faulty one.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::config::Config;
 use crate::error::ServiceError;
@@ -48,7 +50,7 @@ impl Usage {
             Kind::Stream => (self.streams_max, "this identity has too many streams"),
         };
         let of = (kind, name.to_owned());
-        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = self.used.lock();
         let count = used.entry(of.clone()).or_default();
         if *count >= limit {
             return Err(ServiceError::shed(what));
@@ -60,7 +62,7 @@ impl Usage {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut used = self.usage.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = self.usage.used.lock();
         if let Some(count) = used.get_mut(&self.of) {
             *count -= 1;
             if *count == 0 {
@@ -86,6 +88,6 @@ mod tests {
         usage.take("shop", Kind::Connection).unwrap();
         drop(one);
         usage.take("shop", Kind::Stream).unwrap();
-        assert_eq!(usage.used.lock().unwrap().len(), 1, "nothing is kept for those who left");
+        assert_eq!(usage.used.lock().len(), 1, "nothing is kept for those who left");
     }
 }

@@ -1,10 +1,11 @@
 //! Questions that wait for their answers.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::ResourceName;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::session::Session;
@@ -46,7 +47,7 @@ struct Waiting {
 impl Calls {
     /// A poisoned lock is harmless: each statement leaves the map valid.
     fn waiting(&self) -> MutexGuard<'_, HashMap<u64, Waiting>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     /// Registers a call before it is sent.

@@ -3,10 +3,10 @@
 //! An operator needs that most when the database cannot tell any more: it is down, or the branch was ended by hand.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::{BranchId, Gid};
 use pactum_proto::v1;
+use parking_lot::Mutex;
 
 /// A note has at most 512 bytes, so all take about 2 MB at most.
 const NOTES_MAX: usize = 4096;
@@ -23,7 +23,7 @@ pub(crate) struct LastSeen(Mutex<BTreeMap<(Gid, BranchId), Note>>);
 
 impl LastSeen {
     pub(super) fn keep(&self, findings: &[v1::BranchFinding]) {
-        let mut notes = self.notes();
+        let mut notes = self.0.lock();
         for finding in findings {
             if finding.presence() == v1::BranchPresence::Prepared
                 && !finding.note.is_empty()
@@ -47,7 +47,7 @@ impl LastSeen {
 
     /// Adds the last note to the report about a branch, unless that is still prepared.
     pub(crate) fn add_to(&self, report: &mut v1::BranchReport, gid: Gid, branch: BranchId) {
-        let notes = self.notes();
+        let notes = self.0.lock();
         let Some(note) = notes.get(&(gid, branch)) else { return };
         let text = match &mut report.finding {
             Some(finding) if finding.presence() == v1::BranchPresence::Prepared => return,
@@ -59,10 +59,5 @@ impl LastSeen {
         }
         text.push_str("when last seen prepared: ");
         text.push_str(&note.text);
-    }
-
-    /// No panic is possible while the lock is held.
-    fn notes(&self) -> MutexGuard<'_, BTreeMap<(Gid, BranchId), Note>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,12 +1,13 @@
 //! Counts recent aborts by reason.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use pactum_core::vote::AbortReason;
 use pactum_proto::failure::sqlstate;
 use pactum_proto::v1;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::resources::ResourceMeter;
@@ -38,7 +39,7 @@ struct Group {
 
 /// Locks a mutex and ignores poisoning. That is safe because every change leaves the data valid.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl Aborts {

@@ -5,13 +5,14 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use pactum_core::vote::{AbortCause, AbortKind, AbortReason};
 use pactum_proto::failure;
 use pactum_proto::v1::FailureKind;
 use pactum_timers::coordinator::{FAILURES_KEPT, FAILURES_SPAN};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::aborts::lock;

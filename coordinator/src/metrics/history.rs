@@ -3,11 +3,12 @@
 //! Every ten seconds the counters are compared with those of ten seconds ago. A ring keeps the differences.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_proto::v1;
 use pactum_timers::coordinator::SAMPLE_PERIOD;
+use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::histogram::{Counts, Histogram};
@@ -88,29 +89,23 @@ impl History {
         let is_slow = |sample: &&v1::HistorySample| {
             sample.log_p99.and_then(|p99| Duration::try_from(p99).ok()) > Some(limit)
         };
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().rev().take_while(is_slow).count()
-            >= periods
+        self.0.lock().iter().rev().take_while(is_slow).count() >= periods
     }
 
     /// For the admin service.
     pub(crate) fn response(&self) -> v1::GetHistoryResponse {
         v1::GetHistoryResponse {
             period: SAMPLE_PERIOD.get().try_into().ok(),
-            samples: self.samples().iter().copied().collect(),
+            samples: self.0.lock().iter().copied().collect(),
         }
     }
 
     fn add(&self, sample: v1::HistorySample) {
-        let mut samples = self.samples();
+        let mut samples = self.0.lock();
         if samples.len() == SAMPLES_MAX {
             samples.pop_front();
         }
         samples.push_back(sample);
-    }
-
-    /// No panic is possible while the lock is held.
-    fn samples(&self) -> MutexGuard<'_, VecDeque<v1::HistorySample>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,9 +1,10 @@
 //! Whether the files that a coordinator reads again are in force. If a changed file cannot be used, its previous content
 //! stays: who was removed from it keeps access, and the next start fails. So operators must learn of it.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use pactum_access::identities::Identities;
+use parking_lot::Mutex;
 
 /// The state of these files.
 #[derive(Debug, Default)]
@@ -20,14 +21,14 @@ impl Reloads {
 
     /// Sets why the TLS files cannot be used, or that they can.
     pub(crate) fn tls_read(&self, problem: Option<String>) {
-        *self.tls.lock().unwrap_or_else(PoisonError::into_inner) = problem;
+        *self.tls.lock() = problem;
     }
 
     /// Each kind of file, and why it is not in force.
     pub(crate) fn problems(&self) -> [(&'static str, Option<String>); 2] {
         [
             ("identities", self.identities.get().and_then(|identities| identities.problem())),
-            ("tls", self.tls.lock().unwrap_or_else(PoisonError::into_inner).clone()),
+            ("tls", self.tls.lock().clone()),
         ]
     }
 }

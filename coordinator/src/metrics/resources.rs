@@ -1,10 +1,11 @@
 //! Metrics of each resource, and the limit on their number.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
+use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
 use super::aborts::lock;
@@ -144,16 +145,16 @@ pub(super) struct Resources(RwLock<BTreeMap<Arc<str>, Arc<ResourceMeter>>>);
 impl Resources {
     /// The meter of a resource. It takes a lock, so callers keep the result.
     pub(super) fn meter(&self, name: &str) -> Arc<ResourceMeter> {
-        if let Some(known) = self.0.read().unwrap_or_else(PoisonError::into_inner).get(name) {
+        if let Some(known) = self.0.read().get(name) {
             return Arc::clone(known);
         }
-        let mut meters = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut meters = self.0.write();
         let name = if meters.len() < RESOURCES_MAX || meters.contains_key(name) { name } else { OTHER };
         Arc::clone(meters.entry(name.into()).or_insert_with_key(ResourceMeter::new))
     }
 
     pub(super) fn all(&self) -> BTreeMap<Arc<str>, Arc<ResourceMeter>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.read().clone()
     }
 }
 

@@ -363,7 +363,7 @@ impl Monitoring {
                 ([("kind", "rollback")], load(&counted.overruled[1])),
             ],
         )?;
-        let acts = counted.acts.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
+        let acts = counted.acts.lock().clone();
         page.counters(
             "pactum_acts",
             "Operators' acts, by result.",

@@ -2,12 +2,12 @@
 //! they have been written to the log as vanished processes.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use pactum_core::id::{InstanceId, ResourceName};
 use pactum_guards::restore::DEMO_PREFIX;
 use pactum_proto::settings::{GATEWAY, PROCESS};
+use parking_lot::Mutex;
 
 use crate::admin::health::note::Vanished;
 use crate::session::Session;
@@ -44,23 +44,19 @@ impl Departures {
             participants: session.resources.keys().map(copies).collect(),
             database_hosts: session.attached().map(|it| (it.resource, it.database_host)).collect(),
         };
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         if all.len() < DEPARTURES_MAX {
             all.insert(session.instance, vanished);
         }
     }
 
     pub(crate) fn unnoted(&self) -> BTreeMap<InstanceId, Vanished> {
-        self.lock().clone()
+        self.0.lock().clone()
     }
 
     /// Removes the departures that have been written to the log. If the same participant has departed again since, the
     /// new entry stays.
     pub(crate) fn noted(&self, noted: &BTreeMap<InstanceId, Vanished>) {
-        self.lock().retain(|instance, vanished| noted.get(instance) != Some(vanished));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<InstanceId, Vanished>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().retain(|instance, vanished| noted.get(instance) != Some(vanished));
     }
 }

@@ -2,10 +2,10 @@
 //! dismisses it.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::{Gid, ResourceName, TransactionId};
 use pactum_proto::v1;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::admin::health::kind::ROWS_SUSPECT;
@@ -42,7 +42,7 @@ impl Incidents {
             transactions: vec![v1::AffectedTransaction { id: incident.id.clone(), ..Default::default() }],
             ..ROWS_SUSPECT.at(resource.as_str(), &incident.text)
         };
-        let mut unmarked = self.lock();
+        let mut unmarked = self.unmarked.lock();
         if unmarked.len() < INCIDENTS_MAX {
             unmarked.insert(format!("{MARK}{}/{gid}", mark.id), mark);
         }
@@ -50,15 +50,11 @@ impl Incidents {
     }
 
     pub(crate) fn unmarked(&self) -> BTreeMap<String, v1::Problem> {
-        self.lock().clone()
+        self.unmarked.lock().clone()
     }
 
     /// These are in the log now.
     pub(crate) fn marked(&self, marked: &BTreeMap<String, v1::Problem>) {
-        self.lock().retain(|name, _| !marked.contains_key(name));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, v1::Problem>> {
-        self.unmarked.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unmarked.lock().retain(|name, _| !marked.contains_key(name));
     }
 }

@@ -2,10 +2,10 @@
 //! inquires; until it is back only this coordinator knows of them, and a restart forgets them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use pactum_core::id::{BranchId, Gid, ResourceName};
+use parking_lot::Mutex;
 
 /// More resources are in no cluster that a person could look after; beyond it the oldest is not told any more.
 const RESOURCES_MAX: usize = 1024;
@@ -30,14 +30,10 @@ pub(crate) struct Left {
 }
 
 impl LeftPrepared {
-    fn resources(&self) -> MutexGuard<'_, BTreeMap<ResourceName, Left>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// One more branch is left there.
     pub(crate) fn note(&self, resource: &ResourceName, branch: (Gid, BranchId)) {
         let now = Instant::now();
-        let mut resources = self.resources();
+        let mut resources = self.0.lock();
         let left = resources.entry(resource.clone()).or_insert(Left {
             count: 0,
             since: now,
@@ -58,7 +54,7 @@ impl LeftPrepared {
     /// Whatever was left there before that moment is known otherwise: a participant has attached, which inquires,
     /// or the database was seen to hold nothing.
     pub(crate) fn forget(&self, resource: &ResourceName, before: Instant) {
-        let mut resources = self.resources();
+        let mut resources = self.0.lock();
         if resources.get(resource).is_some_and(|left| left.last <= before) {
             resources.remove(resource);
         }
@@ -66,7 +62,7 @@ impl LeftPrepared {
 
     /// These branches are known to be rolled back.
     pub(crate) fn remove(&self, ended: &BTreeSet<(Gid, BranchId)>) {
-        self.resources().retain(|_, left| {
+        self.0.lock().retain(|_, left| {
             left.count -= left.branches.extract_if(.., |branch| ended.contains(branch)).count() as u64;
             left.count > 0
         });
@@ -74,7 +70,7 @@ impl LeftPrepared {
 
     /// Each resource, and what is left there.
     pub(crate) fn all(&self) -> BTreeMap<ResourceName, Left> {
-        self.resources().clone()
+        self.0.lock().clone()
     }
 }
 

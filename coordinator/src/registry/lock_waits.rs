@@ -1,11 +1,11 @@
 //! The lock waits that attached participants have reported, for finding deadlocks and for operators.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use pactum_core::deadlock::{self, Deadlock, LockHolder, LockWait, is_pool};
 use pactum_core::id::{Gid, InstanceId, ResourceName};
 use pactum_core::time::Timestamp;
+use parking_lot::Mutex;
 
 #[derive(Debug)]
 pub(crate) struct LockWaits {
@@ -31,11 +31,6 @@ impl Default for LockWaits {
 }
 
 impl LockWaits {
-    /// No panic is possible while the lock is held.
-    fn waits(&self) -> MutexGuard<'_, deadlock::LockWaits> {
-        self.waits.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn now(&self) -> Timestamp {
         Timestamp::from_origin(self.origin.elapsed())
     }
@@ -48,18 +43,18 @@ impl LockWaits {
         waits: Vec<LockWait>,
     ) -> Vec<Deadlock> {
         let now = self.now();
-        self.waits().report(from, resource, waits, now)
+        self.waits.lock().report(from, resource, waits, now)
     }
 
     /// Drops the reports of a participant that has left.
     pub(super) fn forget(&self, from: InstanceId) {
-        self.waits().forget(from);
+        self.waits.lock().forget(from);
     }
 
     /// What a transaction waits for now, and who waits for it.
     pub(crate) fn of(&self, gid: Gid) -> Vec<LockWaited> {
         let now = self.now();
-        let waits = self.waits();
+        let waits = self.waits.lock();
         let waited = |(resource, wait, first): (&ResourceName, &LockWait, Timestamp)| LockWaited {
             resource: resource.clone(),
             waiting: wait.gid,

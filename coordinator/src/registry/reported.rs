@@ -1,12 +1,12 @@
 //! The problems that participants have reported of their databases.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use pactum_core::id::{InstanceId, ResourceName};
 use pactum_proto::v1;
 use pactum_timers::coordinator::REPORT_KEPT;
+use parking_lot::Mutex;
 
 const REPORTS_MAX: usize = 1024;
 
@@ -29,7 +29,7 @@ impl Reported {
         is_attached: bool,
         problems: Vec<v1::Waiting>,
     ) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|_, report| report.at.elapsed() < REPORT_KEPT.get());
         if all.len() < REPORTS_MAX {
             all.insert((resource, is_attached), Report { instance, at: Instant::now(), problems });
@@ -42,7 +42,7 @@ impl Reported {
         asked_at: Instant,
         is_attached: impl Fn(InstanceId, &ResourceName) -> bool,
     ) -> Vec<v1::Waiting> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         let current = all.iter().filter(|((resource, was_attached), report)| {
             if *was_attached {
                 report.at >= asked_at

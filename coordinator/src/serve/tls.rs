@@ -8,12 +8,13 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use pactum_access::saved_text::Stamp;
 use pactum_timers::coordinator::{TLS_ALERT, TLS_FILES_PERIOD};
+use parking_lot::RwLock;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, TrustAnchor};
 use rustls::server::WebPkiClientVerifier;
@@ -96,7 +97,7 @@ impl Current {
     }
 
     fn now(&self) -> Arc<Files> {
-        Arc::clone(&self.now.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.now.read())
     }
 
     /// The authorities for connections to other coordinators, as the files say at that time.
@@ -125,7 +126,7 @@ impl Current {
             } else {
                 match Files::of(&self.files, self.tokens) {
                     Ok(files) => {
-                        *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(files);
+                        *self.now.write() = Arc::new(files);
                         tracing::info!("the TLS files were read again");
                         (seen, failures, looks) = (stamps, 0, WARN_AGAIN);
                         metrics.reloads().tls_read(None);

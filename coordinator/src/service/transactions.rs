@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -13,6 +13,7 @@ use pactum_proto::frames::Frame;
 use pactum_proto::frames::transactions_service_server::TransactionsService;
 use pactum_proto::v1;
 use pactum_proto::values::Batch;
+use parking_lot::Mutex;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::pipeline::PipelineContext;
@@ -204,7 +205,7 @@ impl Begins {
     /// The id that this `request_id` got before, or a fresh one. An id of an earlier incarnation is replaced: its
     /// transaction has ended.
     fn name(&self, request_id: &str, fresh: impl FnOnce() -> TransactionId) -> TransactionId {
-        let mut remembered = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut remembered = self.0.lock();
         let fresh = fresh();
         match remembered.names.get_mut(request_id) {
             Some(known) if known.incarnation == fresh.incarnation => return *known,
@@ -253,7 +254,7 @@ mod tests {
             begins
                 .name(&number.to_string(), || TransactionId { incarnation: Incarnation::NIL, gid: Gid::NIL });
         }
-        let remembered = begins.0.lock().unwrap();
+        let remembered = begins.0.lock();
         assert_eq!(
             (remembered.names.len(), remembered.order.len()),
             (REMEMBERED_BEGINS_MAX, REMEMBERED_BEGINS_MAX)

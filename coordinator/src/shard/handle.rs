@@ -1,12 +1,13 @@
 //! Access to the shards. The gid of a transaction determines its shard.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use pactum_core::coordinator::{Event, RequestId};
 use pactum_core::id::{BranchId, Gid, InstanceId, TransactionId};
 use pactum_core::outcome::{DecisionRecord, Details};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -97,7 +98,7 @@ impl Gauge {
 
     pub(super) fn publish(&self, open: usize, start_floor: Gid) {
         self.open.store(open, Ordering::Relaxed);
-        *self.start_floor.lock().unwrap_or_else(PoisonError::into_inner) = Some(start_floor);
+        *self.start_floor.lock() = Some(start_floor);
     }
 
     /// A recovered commit has finished, or was known already.
@@ -338,9 +339,7 @@ impl Shards {
 
     /// The highest start floor of all shards.
     pub(crate) fn start_floor(&self) -> Gid {
-        let floors = self.gauges.iter().map(|gauge| {
-            gauge.start_floor.lock().unwrap_or_else(PoisonError::into_inner).unwrap_or(Gid::NIL)
-        });
+        let floors = self.gauges.iter().map(|gauge| gauge.start_floor.lock().unwrap_or(Gid::NIL));
         floors.max().unwrap_or(Gid::NIL)
     }
 }

@@ -136,7 +136,7 @@ impl Shared {
             watch: Watch::default(),
             escapes: Escapes::default(),
             exporters: Exporters::default(),
-            takers: std::sync::Mutex::default(),
+            takers: parking_lot::Mutex::default(),
         });
         self.neighbours.introduce(participant, |participant| {
             self.members()

@@ -9,10 +9,10 @@
 use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pactum::{Cluster, Connector, Incarnation, Pactum, Participant};
 use pactum_timers::gateway::NEIGHBOUR_ANSWER;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::{UnixListener, UnixStream};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::UnixListenerStream;
@@ -139,7 +139,7 @@ impl Neighbours {
 
     /// Also lets go of those that have ended. No panic is possible while the lock is held.
     fn known(&self) -> MutexGuard<'_, Known> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let Known { running, gone, .. } = &mut *known;
         for (ended, ..) in running.extract_if(.., |(way, _)| way.gone.is_cancelled()) {
             gone.push_front(ended.owner);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use pactum::observe::Observer;
@@ -11,6 +11,7 @@ use pactum::resource::postgres::Servers;
 use pactum::{Pactum, Participant, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_proto::v1::FailureKind;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -89,7 +90,7 @@ pub(crate) struct Served {
 
 impl Served {
     pub(crate) fn takers(&self) -> MutexGuard<'_, BTreeSet<Box<str>>> {
-        self.takers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.takers.lock()
     }
 
     /// Tells the coordinators of an error that `client` has got. They hear its code only for a login that has had a branch
@@ -194,13 +195,11 @@ impl Shared {
         databases.map(|it| (it.server().address(), it)).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// No panic is possible while the lock is held.
     pub(crate) fn members(&self) -> MutexGuard<'_, BTreeMap<String, Member>> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+        self.members.lock()
     }
 
-    /// No panic is possible while the lock is held.
     pub(crate) fn keys(&self) -> MutexGuard<'_, HashMap<Vec<u8>, Cancel>> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keys.lock()
     }
 }

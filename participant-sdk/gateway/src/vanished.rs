@@ -3,7 +3,6 @@
 //! If a machine dies while bytes are under way, the system repeats them at ever longer intervals. It can take two minutes to learn
 //! that another machine has the address. A time limit would also cut living sessions, so the gateway asks the server after an outage.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
@@ -31,7 +30,7 @@ pub(crate) struct Processes {
     /// How often that was looked up. A session may end before its process is found, so one attempt is not enough.
     looks: AtomicU8,
     /// Sessions ask one at a time, so that they do not flood a server that has just started.
-    asking: AssertUnwindSafe<Mutex<()>>,
+    asking: Mutex<()>,
 }
 
 impl Processes {

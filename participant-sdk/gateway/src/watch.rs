@@ -1,12 +1,12 @@
 //! Whether the gateway's own login reaches a database. Clients have other connections, so they could prepare branches that
 //! the gateway cannot end.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pactum::resource::OtherCluster;
 use pactum::{Cluster, Resource as _};
 use pactum_timers::gateway::{LOOK_EVERY, LOOK_WITHIN};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::database::Database;
@@ -32,7 +32,7 @@ fn cannot_use(name: &str, why: &str) -> String {
 impl Watch {
     /// Why the last look has failed.
     pub(crate) fn problem(&self) -> Option<String> {
-        self.found().failure.as_ref().map(|(_, problem)| problem.clone())
+        self.0.lock().failure.as_ref().map(|(_, problem)| problem.clone())
     }
 
     /// Why the gateway could not end a branch that began now. An earlier failure is checked again.
@@ -44,14 +44,14 @@ impl Watch {
             return Some(cannot_use(database.name(), &error.to_string()));
         }
 
-        let (cluster, _) = self.found().failure.clone()?;
+        let (cluster, _) = self.0.lock().failure.clone()?;
         self.look(database, &cluster).await;
         self.problem()
     }
 
     /// Notes whether a client's login has found the server away. If so, returns for how long all logins have.
     pub(crate) fn note_login(&self, is_away: bool) -> Option<Duration> {
-        let since = &mut self.found().away_since;
+        let since = &mut self.0.lock().away_since;
         *since = is_away.then(|| since.unwrap_or_else(Instant::now));
         since.map(|since| since.elapsed())
     }
@@ -64,13 +64,13 @@ impl Watch {
             Err(_) => String::from("it does not answer"),
         };
         let problem = cannot_use(name, &why);
-        if self.found().failure.replace((cluster.clone(), problem.clone())).is_none() {
+        if self.0.lock().failure.replace((cluster.clone(), problem.clone())).is_none() {
             tracing::warn!(problem, "no transaction can join");
         }
     }
 
     fn reached(&self, database: &str, mut others: Vec<OtherCluster>) {
-        let mut found = self.found();
+        let mut found = self.0.lock();
         if found.failure.take().is_some() {
             tracing::info!(database, "the gateway's own login works again");
         }
@@ -84,10 +84,5 @@ impl Watch {
             );
         }
         found.others = others.into_iter().map(|other| other.cluster).collect();
-    }
-
-    /// No panic is possible while the lock is held.
-    fn found(&self) -> MutexGuard<'_, Found> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -11,7 +11,7 @@
 use std::collections::hash_map::Entry;
 use std::fmt;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Arc, Once};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use foldhash::HashMap;
 use pactum_core::id::{BranchId, TransactionId};
 use pactum_core::vote::AbortReason;
 use pactum_timers::sdk::{TASKS_PATIENCE, TURN_MARGIN, UNPOLLED_AFTER};
+use parking_lot::Mutex;
 use tokio::task;
 use tokio::time::{Instant, timeout};
 
@@ -70,7 +71,7 @@ impl Asker<Caller> {
 impl<L> Registry<L> {
     /// Adds a branch that has no work yet. Call this before the coordinator knows of the branch, since a hook may then come at once.
     pub(crate) fn begin(self: &Arc<Self>, id: TransactionId, branch: BranchId, role: Role) -> InUse<L> {
-        self.lock().by_transaction.entry(id).or_default().access.begin(branch, role);
+        self.0.lock().by_transaction.entry(id).or_default().access.begin(branch, role);
         InUse { registry: Arc::clone(self), id, branch, is_returned: false }
     }
 
@@ -127,7 +128,7 @@ impl<L> Registry<L> {
     /// Asks for the turn of a transaction at this resource. The request keeps its place in the queue until it is dropped. It is
     /// within the savepoint of this resource that is around the calling code, if there is one.
     pub(crate) fn ask(self: &Arc<Self>, id: TransactionId, mut asker: Asker<Caller>) -> Request<L> {
-        let mut records = self.lock();
+        let mut records = self.0.lock();
         records.last_request += 1;
         let request = RequestId(records.last_request);
         let record = records.by_transaction.entry(id).or_default();
@@ -144,7 +145,7 @@ impl<L> Registry<L> {
     /// Runs `act` on the record of a transaction, and removes the record if that leaves it empty. Without a record, the result is
     /// what an empty machine would answer.
     fn with<T>(&self, id: TransactionId, act: impl FnOnce(&mut Record<L>) -> T) -> T {
-        match self.lock().by_transaction.entry(id) {
+        match self.0.lock().by_transaction.entry(id) {
             Entry::Vacant(_) => act(&mut Record::default()),
             Entry::Occupied(mut entry) => {
                 let result = act(entry.get_mut());
@@ -154,12 +155,6 @@ impl<L> Registry<L> {
                 result
             }
         }
-    }
-
-    /// Locks the records and ignores poisoning. That is safe because each step of the machine leaves it in a valid
-    /// state.
-    fn lock(&self) -> MutexGuard<'_, Records<L>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -389,7 +384,7 @@ impl<L> Default for Record<L> {
 
 impl<L> fmt::Debug for Registry<L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Registry").field("transactions", &self.lock().by_transaction.len()).finish()
+        f.debug_struct("Registry").field("transactions", &self.0.lock().by_transaction.len()).finish()
     }
 }
 

@@ -1,7 +1,9 @@
 //! The faults that a test has ordered for the next commits.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// What happens to a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,25 +24,23 @@ pub struct Faults {
     pub(crate) waiting: Arc<Mutex<VecDeque<Fault>>>,
 }
 
+impl std::panic::UnwindSafe for Faults {}
+impl std::panic::RefUnwindSafe for Faults {}
+
 impl Faults {
     /// Applies the fault to the next commit or submit. Several faults apply in their order, to one commit each.
     ///
     /// A transaction does not use up a fault if it has no branch, or aborts before its commit.
     pub fn next_commit(&self, fault: Fault) {
-        self.lock().push_back(fault);
+        self.waiting.lock().push_back(fault);
     }
 
     /// How many faults have not been applied yet.
     pub fn unused(&self) -> usize {
-        self.lock().len()
+        self.waiting.lock().len()
     }
 
     pub(crate) fn take(&self) -> Option<Fault> {
-        self.lock().pop_front()
-    }
-
-    /// No panic is possible while the lock is held.
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Fault>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock().pop_front()
     }
 }

@@ -5,10 +5,10 @@
 //! sends. Until it has, this machine's clock is used. The time is never
 //! behind the floor or an earlier gid.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use pactum_core::id::Gid;
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 /// The last bytes of the gids of one application. A coordinator that tells applications apart refuses others.
@@ -65,7 +65,7 @@ impl GidMaker {
     /// Resets the time of the last gid if this machine's clock had put it too far into the future. The next
     /// gids would be refused otherwise.
     fn let_go_of_the_future(&self, now: u64) {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         if last.0 > now.saturating_add(AHEAD_MILLIS_MAX) {
             *last = (0, 0);
         }
@@ -78,7 +78,7 @@ impl GidMaker {
         // Later than the floor in the first 48 bits, so that the other bits do not matter.
         let earliest = if floor.is_nil() { 0 } else { floor_millis + 1 };
         let now = now.max(earliest);
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let next = match *last {
             (millis, counter) if now <= millis && counter < COUNTER_MAX => (millis, counter + 1),
             // The random start is in the lower half, so that the counter has room.

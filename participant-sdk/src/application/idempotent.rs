@@ -3,10 +3,11 @@
 mod failure;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pactum_core::id::{Cluster, TransactionId};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -71,7 +72,7 @@ impl Begin {
             if let Some(result) = stored {
                 return replay::<T>(result).map_err(Failure::<E>::Key);
             }
-            *worked_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(tx.deadline());
+            *worked_until.lock() = Some(tx.deadline());
             let value = work(tx.clone()).await.map_err(Failure::Work)?;
             // The work commits as it would without a key, also if no repetition can get its result.
             let result = serde_json::to_string(&value).unwrap_or_default();
@@ -85,7 +86,7 @@ impl Begin {
             Ok(value) => return Ok(value),
             Err(failure) => failure,
         };
-        let deadline = *worked_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let deadline = *worked_until.lock();
         let Some(deadline) = deadline.filter(|_| failure.is_abort()) else {
             return Err(failure.into_error());
         };

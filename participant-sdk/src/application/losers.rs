@@ -3,7 +3,6 @@
 //! The more transactions wait for the same rows, the more of them are in a circle, until hardly any commits. A call that waits
 //! here holds no lock and no connection. Calls that have met no deadlock never wait here.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use tokio_util::task::TaskTracker;
 #[derive(Debug, Default)]
 pub(super) struct Losers {
     /// Closes when the latest turn ends. The mutex is fair, so its waiters are the queue.
-    latest: AssertUnwindSafe<Mutex<Option<oneshot::Receiver<()>>>>,
+    latest: Mutex<Option<oneshot::Receiver<()>>>,
     waiting: TaskTracker,
     has_warned: AtomicBool,
 }

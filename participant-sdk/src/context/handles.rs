@@ -1,10 +1,10 @@
 //! What the handles of a transaction share: the errors of their statements, and the order of their savepoints.
 
-use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use pactum_core::id::ResourceName;
 use pactum_timers::sdk::UNPOLLED_AFTER;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -14,8 +14,7 @@ use super::savepoint::Savepoint;
 #[derive(Default)]
 pub(crate) struct Handles {
     state: Mutex<State>,
-    /// It guards no data, so a panic cannot leave any broken.
-    savepoint_ended: AssertUnwindSafe<Notify>,
+    savepoint_ended: Notify,
 }
 
 #[derive(Default)]
@@ -75,7 +74,7 @@ impl Handles {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::Waker;
 
 use pactum_timers::sdk::UNPOLLED_AFTER;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 tokio::task_local! {
@@ -127,6 +128,6 @@ impl Savepoint {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

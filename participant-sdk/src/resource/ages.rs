@@ -4,11 +4,12 @@
 //! the waits that no database knows of: those for a connection of the service's pool.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use pactum_core::deadlock::LockWait;
 use pactum_core::id::PreparedName;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use super::full_pool::FullPool;
@@ -81,7 +82,7 @@ impl Ages {
     pub(super) fn of_pool(address: Option<usize>) -> Arc<Self> {
         static POOLS: Mutex<BTreeMap<usize, Weak<Ages>>> = Mutex::new(BTreeMap::new());
         let Some(address) = address else { return Arc::default() };
-        let mut pools = POOLS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pools = POOLS.lock();
         pools.retain(|_, ages| ages.strong_count() > 0);
 
         let ages = pools.get(&address).and_then(Weak::upgrade).unwrap_or_default();
@@ -146,9 +147,8 @@ impl Ages {
         Age { ages: Arc::clone(self), number }
     }
 
-    /// No panic is possible while the lock is held.
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

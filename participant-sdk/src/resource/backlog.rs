@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::BoxFuture;
 use pactum_core::id::{Branch, PreparedName, ResourceName, TransactionId};
 use pactum_core::outcome::BranchOutcome;
 use pactum_timers::sdk::CATCH_UP_LINGERS;
+use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
@@ -129,7 +130,7 @@ impl Backlog {
     {
         let (listing, ask) = (&listing, &ask);
         let look = |callers: Vec<()>| async move {
-            let last = Arc::clone(&self.last.lock().unwrap_or_else(PoisonError::into_inner));
+            let last = Arc::clone(&self.last.lock());
             let prepared = listing().await?;
             self.had_prepared.store(!prepared.is_empty(), Ordering::Relaxed);
             let (ids, with_branches) = questions(&prepared, &last);
@@ -142,7 +143,7 @@ impl Backlog {
                 renewed(last.get(&name), answer).map(|entry| (name, entry))
             };
             let entries = Entries::new(prepared.into_iter().filter_map(entry).collect());
-            *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&entries);
+            *self.last.lock() = Arc::clone(&entries);
             Ok(vec![entries; callers.len()])
         };
         self.looks.ask(&(), look).await

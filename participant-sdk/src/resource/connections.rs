@@ -20,7 +20,7 @@ mod ping;
 
 use std::fmt;
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
@@ -29,6 +29,7 @@ use pactum_timers::sdk::{
     ACQUIRE_TIME_MAX, ASK_WHY_AFTER, CONNECT_USUAL_MAX, IDLE_ANSWER_TIME_MAX, SURPLUS_IDLE_MAX,
     TIDY_PERIOD_MAX, TRUSTED_IDLE_MAX,
 };
+use parking_lot::{Mutex, MutexGuard};
 use sqlx::pool::PoolOptions;
 use sqlx::{ConnectOptions as _, Connection as _, Database, Pool};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -479,7 +480,7 @@ impl<P: Purpose> Shared<P> {
     }
 
     fn lock(&self) -> MutexGuard<'_, IdleOnes<P>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock()
     }
 }
 

@@ -13,11 +13,12 @@ mod statement;
 mod stream;
 
 use std::any::Any;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::{fmt, io};
 
 use futures::future::BoxFuture;
 use pactum_core::vote::AbortKind;
+use parking_lot::Mutex;
 
 pub use self::connection::HandleConnection;
 use self::lending::{Lender, Lent};
@@ -97,7 +98,7 @@ impl<DB: sqlx::Database> Handle<DB> {
 
     /// Gives back the connection that `Acquire::begin` has kept. The compiler ensures that its transaction has ended.
     fn release(&self) {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let kept = self.kept.lock().take();
         drop(kept);
     }
 

@@ -5,8 +5,8 @@
 //! is never older than its question, because a query starts only after all its callers have asked.
 
 use std::future::Future;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::{Mutex as Turn, oneshot};
 
 use crate::session::resource::HookError;
@@ -40,7 +40,7 @@ impl<Q: Clone, A> LookUps<Q, A> {
     {
         loop {
             let (answer, mut answered) = oneshot::channel();
-            self.waiting.lock().unwrap_or_else(PoisonError::into_inner).push((question.clone(), answer));
+            self.waiting.lock().push((question.clone(), answer));
             tokio::select! {
                 biased;
                 // An error means that the caller that ran our query was dropped. Ask again.
@@ -65,7 +65,7 @@ impl<Q: Clone, A> LookUps<Q, A> {
         F: Future<Output = Answer<Vec<A>>>,
     {
         let (questions, callers): (Vec<Q>, Vec<_>) = {
-            let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiting = self.waiting.lock();
             let count = waiting.len().min(QUESTIONS_MAX);
             waiting.drain(..count).unzip()
         };

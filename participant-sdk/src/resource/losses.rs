@@ -1,9 +1,8 @@
 //! The committed branches that a database has lost in a failover or a restore (D19), until coordinators have been told.
 
-use std::sync::{Mutex, PoisonError};
-
 use pactum_core::id::{PreparedName, ResourceName};
 use pactum_core::outcome::HeuristicOutcome;
+use parking_lot::Mutex;
 
 use crate::participant::Enlister;
 
@@ -23,7 +22,7 @@ impl Losses {
                  Only the latest commits were checked"
             );
         }
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.extend(lost.into_iter().map(|(name, outcome)| (name, outcome, REPORTS)));
     }
 
@@ -31,7 +30,7 @@ impl Losses {
     pub(crate) async fn report(&self, resource: &ResourceName, enlister: Option<Enlister>) {
         let Some(enlister) = enlister.filter(Enlister::is_attached) else { return };
         let mut reports = Vec::new();
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain_mut(|(name, outcome, left)| {
+        self.0.lock().retain_mut(|(name, outcome, left)| {
             reports.push((name.clone(), *outcome));
             *left -= 1;
             *left > 0

@@ -58,10 +58,11 @@ mod waits;
 mod write_counts;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use pactum_core::id::{Gid, NameError, PreparedName, ResourceName};
+use parking_lot::Mutex;
 use sqlx::{MySqlConnection, MySqlPool};
 use tokio::sync::Semaphore;
 

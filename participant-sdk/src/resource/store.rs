@@ -12,9 +12,10 @@ pub(crate) mod ids;
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use pactum_core::id::{BranchId, NameError, ResourceName, TransactionId};
+use parking_lot::{Mutex, MutexGuard};
 
 use self::ids::Contents;
 use super::backlog::Backlog;
@@ -160,7 +161,7 @@ impl<S: Store> StoreResource<S> {
 
 impl<S: Store> Inner<S> {
     fn state(&self) -> MutexGuard<'_, State<S::Change>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -1,10 +1,11 @@
 //! Tells requests whether their resource is down, so that they can fail instead of waiting. `pings.rs` sets that state.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::ResourceName;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 use super::failures::Failures;
@@ -21,7 +22,7 @@ pub(crate) struct Availabilities {
 
 impl Availabilities {
     pub(crate) fn of(&self, resource: &ResourceName) -> Arc<Availability> {
-        let mut resources = self.resources.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut resources = self.resources.lock();
         Arc::clone(resources.entry(resource.clone()).or_default())
     }
 }
@@ -112,7 +113,7 @@ impl Availability {
 
     /// Locks the map of users and ignores poisoning, since no code that holds the lock can panic.
     fn users(&self) -> MutexGuard<'_, BTreeMap<u64, Context>> {
-        self.users.lock().unwrap_or_else(PoisonError::into_inner)
+        self.users.lock()
     }
 }
 

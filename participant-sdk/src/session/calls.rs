@@ -2,10 +2,11 @@
 //! abort the transaction (`context/running.rs`).
 
 use std::collections::hash_map::Entry;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use foldhash::HashMap;
 use pactum_core::id::{BranchId, TransactionId};
+use parking_lot::Mutex;
 
 use super::turns::OwnResources;
 use crate::context::Context;
@@ -30,7 +31,7 @@ impl CallContexts {
         if !context.is_own() {
             context.add_voter();
             let call = Call { context: context.clone(), is_empty: false };
-            self.lock().entry((context.id(), branch)).or_insert(call);
+            self.calls.lock().entry((context.id(), branch)).or_insert(call);
         }
     }
 
@@ -38,7 +39,7 @@ impl CallContexts {
     pub(crate) fn add_empty(&self, context: &Context) -> BranchId {
         loop {
             let branch = BranchId::for_call(rand::random());
-            if let Entry::Vacant(free) = self.lock().entry((context.id(), branch)) {
+            if let Entry::Vacant(free) = self.calls.lock().entry((context.id(), branch)) {
                 free.insert(Call { context: context.clone(), is_empty: true });
                 return branch;
             }
@@ -46,10 +47,6 @@ impl CallContexts {
     }
 
     pub(crate) fn take(&self, id: TransactionId, branch: BranchId) -> Option<Call> {
-        self.lock().remove(&(id, branch))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<(TransactionId, BranchId), Call>> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+        self.calls.lock().remove(&(id, branch))
     }
 }

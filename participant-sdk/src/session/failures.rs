@@ -1,11 +1,10 @@
 //! Keeps failures of work at one resource until the next report. The coordinators count them.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use pactum_core::id::ResourceName;
 use pactum_core::vote::AbortReason;
 use pactum_proto::failure::is_urgent;
 use pactum_proto::v1::{self, FailureKind};
+use parking_lot::Mutex;
 
 type Kept = [Option<(FailureKind, AbortReason)>; 2];
 
@@ -15,7 +14,7 @@ pub(crate) struct Failures(Mutex<Kept>);
 
 impl Failures {
     pub(crate) fn add(&self, kind: FailureKind, reason: &AbortReason) {
-        self.kept()[usize::from(is_urgent(kind, reason))].get_or_insert_with(|| (kind, reason.clone()));
+        self.0.lock()[usize::from(is_urgent(kind, reason))].get_or_insert_with(|| (kind, reason.clone()));
     }
 
     /// Returns the reports of the failures since the last call.
@@ -26,11 +25,6 @@ impl Failures {
             text: reason.message.to_string(),
             ..v1::Waiting::default()
         };
-        std::mem::take(&mut *self.kept()).into_iter().flatten().map(report).collect()
-    }
-
-    /// Poisoning is ignored, because no code can panic while it holds this lock.
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut *self.0.lock()).into_iter().flatten().map(report).collect()
     }
 }

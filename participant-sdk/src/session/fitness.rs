@@ -3,9 +3,8 @@
 //! A resource is fit only with a fresh *proof*: a *probe* (the hook `why_unfit`) must have passed lately. Probes run on a
 //! timer once somebody has asked, so a process that nobody monitors has none. Only the first question waits for one.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use pactum_timers::sdk::{CHECK_TIMEOUT, FITNESS_TRUSTED, RECHECK_INTERVAL};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -42,14 +41,14 @@ impl Fitness {
 
     /// Why the resource cannot take part in transactions.
     pub(crate) fn problem(&self) -> Option<String> {
-        let found = self.found();
+        let found = self.found.lock();
         let has_proof = found.passed.is_some_and(|at| at.elapsed() < 2 * FITNESS_TRUSTED.get());
         found.refusal.clone().or_else(|| found.error.clone().filter(|_| !has_proof))
     }
 
     /// Begins anew, as if a probe had just passed.
     pub(super) fn trust(&self) {
-        *self.found() = Found { passed: Some(Instant::now()), ..Found::default() };
+        *self.found.lock() = Found { passed: Some(Instant::now()), ..Found::default() };
     }
 
     /// Never returns. A probe returns the rule that the resource breaks, or an error if it cannot tell.
@@ -66,17 +65,13 @@ impl Fitness {
                 self.trust();
                 FITNESS_TRUSTED.get().max(RECHECK_INTERVAL.get())
             } else {
-                let passed = self.found().passed;
-                *self.found() = Found { refusal: result.clone().ok().flatten(), error: result.err(), passed };
+                let passed = self.found.lock().passed;
+                *self.found.lock() =
+                    Found { refusal: result.clone().ok().flatten(), error: result.err(), passed };
                 RECHECK_INTERVAL.get()
             };
             self.has_probed.send_replace(true);
             sleep(pause).await;
         }
-    }
-
-    /// Poisoning is ignored, because no code can panic while it holds this lock.
-    fn found(&self) -> MutexGuard<'_, Found> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -4,10 +4,10 @@
 //! a waiter at one resource, and as a holder at another.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pactum_core::deadlock::{LockHolder, LockWait};
 use pactum_core::id::{Gid, ResourceName};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// For each resource, the transactions that wait for each other in its last report.
@@ -23,12 +23,12 @@ impl Reported {
             LockHolder::Transaction(holder) => Some([wait.gid, holder]),
             LockHolder::Session(_) => None,
         };
-        self.lock().insert(resource.clone(), waits.iter().filter_map(both).flatten().collect());
+        self.transactions.lock().insert(resource.clone(), waits.iter().filter_map(both).flatten().collect());
     }
 
     /// Call this for each Abort.
     pub(super) fn aborted(&self, resource: &ResourceName, gid: Gid) {
-        if self.lock().get_mut(resource).is_some_and(|reported| reported.remove(&gid)) {
+        if self.transactions.lock().get_mut(resource).is_some_and(|reported| reported.remove(&gid)) {
             crate::give_way::note_abort(gid);
             self.deadlocks.send_replace(());
         }
@@ -37,11 +37,6 @@ impl Reported {
     /// Changes with each abort that may have ended a deadlock.
     pub(super) fn deadlocks(&self) -> watch::Receiver<()> {
         self.deadlocks.subscribe()
-    }
-
-    /// No panic is possible while the lock is held.
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ResourceName, BTreeSet<Gid>>> {
-        self.transactions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,7 +1,6 @@
 //! Tells coordinators of problems that operators should see, and hears whether they take transactions.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pactum_core::id::{InstanceId, ResourceName, TransactionId};
@@ -10,6 +9,7 @@ use pactum_proto::limits::MESSAGE_BYTES_MAX;
 use pactum_proto::v1;
 use pactum_proto::v1::reports_service_client::ReportsServiceClient;
 use pactum_timers::sdk::REPORT_ANSWER;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
 use crate::transport::here::Connection;
@@ -20,7 +20,7 @@ pub(crate) struct Connections(Mutex<BTreeMap<SessionId, Connection>>);
 
 impl Connections {
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<SessionId, Connection>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn all(&self) -> Vec<Connection> {

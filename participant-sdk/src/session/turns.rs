@@ -5,9 +5,10 @@
 //! transaction, it holds `()` here.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use pactum_core::id::{BranchId, PreparedName, ResourceName};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::enlister::{EnlistError, Enlister};
 use crate::access::registry::{Caller, InUse, Registry, Request};
@@ -35,7 +36,7 @@ impl OwnResources {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ResourceName, Arc<Registry<()>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -10,12 +10,13 @@
 //!   transactions wait for the snapshot, while those that have a connection finish.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{AnyView, Precedence, SnapshotError, Source};
@@ -55,7 +56,7 @@ impl Line {
     fn of(sources: &[&dyn Source]) -> Arc<Self> {
         let mut addresses: Vec<usize> = sources.iter().map(|source| source.address()).collect();
         addresses.sort_unstable();
-        let mut lines = LINES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = LINES.lock();
         lines.retain(|_, line| line.strong_count() > 0);
         if let Some(line) = lines.get(&addresses).and_then(Weak::upgrade) {
             return line;
@@ -65,15 +66,11 @@ impl Line {
         line
     }
 
-    fn moved(&self) -> MutexGuard<'_, Instant> {
-        self.moved.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn stands_still(&self) {
         let mut since = Instant::now();
         while since.elapsed() < STANDSTILL_MAX {
             sleep_until(since + STANDSTILL_MAX).await;
-            since = since.max(*self.moved());
+            since = since.max(*self.moved.lock());
         }
     }
 
@@ -90,7 +87,7 @@ impl Line {
             let Some((place, view)) = asked.next().await else { return Ok(Vec::new()) };
             let mut views = BTreeMap::from([(place, view?)]);
             for place in returned {
-                *self.moved() = Instant::now();
+                *self.moved.lock() = Instant::now();
                 asked.push(ask(place, sources[place]));
             }
             let until = Instant::now() + Duration::from_millis(patience);
@@ -98,7 +95,7 @@ impl Line {
                 views.insert(place, view?);
             }
             if asked.is_empty() {
-                *self.moved() = Instant::now();
+                *self.moved.lock() = Instant::now();
                 return Ok(views.into_values().collect());
             }
             if round > 0 {

@@ -5,11 +5,12 @@
 
 use std::fmt::{self, Debug};
 use std::pin::pin;
-use std::sync::{Arc, Barrier, Mutex, PoisonError};
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use futures::future::join_all;
 use pactum_core::id::Cluster;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
@@ -79,7 +80,7 @@ pub async fn check_store<S: Store, V: PartialEq + Debug>(
     if result.is_err()
         && let Ok(store) = test.open().await
     {
-        for id in test.ids.into_inner().unwrap_or_else(PoisonError::into_inner) {
+        for id in test.ids.into_inner() {
             call("`abort`", MUST_WORK, store.abort(&id)).await.ok();
         }
     }
@@ -307,7 +308,7 @@ where
 
     async fn prepare(&self, store: &S, keys: &[String; 2], numbers: &[u32]) -> Checked<Branch> {
         let id = new_id();
-        self.ids.lock().unwrap_or_else(PoisonError::into_inner).push(id.clone());
+        self.ids.lock().push(id.clone());
         let changes: Vec<_> =
             numbers.iter().flat_map(|number| keys.iter().map(|key| (self.change)(key, *number))).collect();
         let what = format!("`prepare` with {} changes", changes.len());

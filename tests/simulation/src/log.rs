@@ -18,7 +18,7 @@ mod model;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -31,6 +31,7 @@ use pactum_coordinator::decision_log::{
 use pactum_core::id::{Cluster, Gid, Incarnation};
 use pactum_core::outcome::{LookUpResult, ProposalResult};
 use pactum_core::proof::History;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::sleep;
 
 pub use self::model::LogCounts;
@@ -147,7 +148,7 @@ impl SimulatedLog {
     }
 
     fn model(&self) -> MutexGuard<'_, Model> {
-        self.model.lock().unwrap_or_else(PoisonError::into_inner)
+        self.model.lock()
     }
 
     /// Sends a statement. Returns the number of crashes before its arrival, to compare it later.

@@ -1,11 +1,12 @@
 //! One run: starts the hosts, injects faults, ends them, and asks for all outcomes.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use pactum::{Pactum, Standing};
 use pactum_core::outcome::LookUpResult;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use turmoil::{Builder, Sim};
 

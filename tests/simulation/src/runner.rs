@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use clap::ValueEnum as _;
+use parking_lot::Mutex;
 
 use crate::plan::Flaw;
 use crate::world::lock;
@@ -107,7 +107,7 @@ pub fn run(seeds: &Seeds) -> io::Result<Totals> {
     });
     match lock(&problem).take() {
         Some(error) => Err(error),
-        None => Ok(totals.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner)),
+        None => Ok(totals.into_inner()),
     }
 }
 

@@ -5,10 +5,11 @@
 
 use std::fmt::{self, Debug, Write as _};
 use std::io::Write as _;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::Interest;
@@ -64,22 +65,18 @@ impl Trace {
 
     /// Sets the simulated time.
     pub fn set_now(&self, now: Duration) {
-        self.noted().now = now;
+        self.shared.noted.lock().now = now;
     }
 
     /// The digest of all lines so far, and their number.
     pub fn digest(&self) -> (u64, u64) {
-        let noted = self.noted();
+        let noted = self.shared.noted.lock();
         (noted.digest.0, noted.lines)
     }
 
     /// Pactum's errors so far.
     pub fn errors(&self) -> Vec<String> {
-        self.noted().errors.clone()
-    }
-
-    fn noted(&self) -> MutexGuard<'_, Noted> {
-        self.shared.noted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.noted.lock().errors.clone()
     }
 }
 
@@ -107,7 +104,7 @@ impl Subscriber for Trace {
         if attributes.metadata().name() == "node" {
             let mut host = Host(String::new());
             attributes.record(&mut host);
-            self.noted().hosts.push((id, host.0));
+            self.shared.noted.lock().hosts.push((id, host.0));
         }
         Id::from_u64(id)
     }
@@ -118,7 +115,7 @@ impl Subscriber for Trace {
 
     fn event(&self, event: &Event<'_>) {
         let metadata = event.metadata();
-        let mut noted = self.noted();
+        let mut noted = self.shared.noted.lock();
         let mut line = std::mem::take(&mut noted.line);
         line.clear();
         let host = noted.entered.iter().rev().find_map(|span| {
@@ -150,18 +147,18 @@ impl Subscriber for Trace {
     }
 
     fn enter(&self, span: &Id) {
-        self.noted().entered.push(span.into_u64());
+        self.shared.noted.lock().entered.push(span.into_u64());
     }
 
     fn exit(&self, span: &Id) {
-        let mut noted = self.noted();
+        let mut noted = self.shared.noted.lock();
         if let Some(place) = noted.entered.iter().rposition(|entered| *entered == span.into_u64()) {
             noted.entered.remove(place);
         }
     }
 
     fn try_close(&self, span: Id) -> bool {
-        self.noted().hosts.retain(|(id, _)| *id != span.into_u64());
+        self.shared.noted.lock().hosts.retain(|(id, _)| *id != span.into_u64());
         true
     }
 }

@@ -1,10 +1,11 @@
 //! State that outlives the hosts: the banks' stores, all transfers, and the last report of each process.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pactum::{Branch, TransactionId};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::bank::{Change, Store};
 use crate::plan::Plan;
@@ -99,7 +100,7 @@ struct Inner {
 
 /// Locks a mutex, also after another thread has panicked. The run has failed then anyway.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl World {

@@ -1,12 +1,13 @@
 //! A payment service on a bad day. It does not refuse cancelled keys, so only a repeated cancel ends a late hold.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::post;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -59,7 +60,7 @@ impl Provider {
 
 impl Books {
     fn lock(&self) -> MutexGuard<'_, (BTreeMap<String, Payment>, Dice)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

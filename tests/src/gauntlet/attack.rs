@@ -10,10 +10,12 @@
 mod addresses;
 mod log_servers;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use pactum_test_kit::proxy::Weather;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -22,7 +24,6 @@ use super::guard::Guard;
 use super::link::Link;
 use super::stage::{PROCESSES_PER_BANK, Server, Stage};
 use crate::dice::Dice;
-use pactum_test_kit::proxy::Weather;
 
 /// Crash points of a running coordinator, each named after the step before it.
 pub(crate) const COORDINATOR_POINTS: &[&str] = &[
@@ -185,8 +186,8 @@ impl Attack {
         false
     }
 
-    fn guard(&self) -> std::sync::MutexGuard<'_, Guard> {
-        self.guard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn guard(&self) -> parking_lot::MutexGuard<'_, Guard> {
+        self.guard.lock()
     }
 
     /// SIGKILLs of processes, at crash points and at random.

@@ -17,10 +17,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use pactum::{Branch, TransactionId};
+use parking_lot::Mutex;
 
 use super::ledger::Leg;
 use super::work::Flaw;
@@ -125,7 +125,7 @@ impl Journal {
     }
 
     fn write(&self, line: &str) {
-        let mut file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = self.0.lock();
         file.write_all(format!("{line}\n").as_bytes())
             .expect("the journal can be written: is the disk full?");
     }

@@ -1,7 +1,9 @@
 //! Outages of databases and links. Recovery can be expected only when all of them work.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Counts the current outages, and remembers the end of the last.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +36,7 @@ impl Outages {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

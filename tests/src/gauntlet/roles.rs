@@ -22,11 +22,12 @@ use std::fmt::Display;
 use std::io::{BufRead, Write};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use pactum_process::{Signal, go_on, halt};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::arguments::RoleArguments;
@@ -55,17 +56,17 @@ struct Trap {
 impl Shared {
     fn arm(&self, step: &str, signal: Signal, patience: Duration) {
         let trap = Trap { step: step.to_owned(), signal, takes_any: Instant::now() + patience };
-        *self.trap.lock().unwrap_or_else(PoisonError::into_inner) = Some(trap);
+        *self.trap.lock() = Some(trap);
     }
 
     fn disarm(&self) {
-        *self.trap.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.trap.lock() = None;
     }
 
     /// Must be called at each step, after the reporter was updated. Does not return if the process kills itself here.
     fn passed(&self, step: &str) {
         let signal = {
-            let mut trap = self.trap.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut trap = self.trap.lock();
             let due = trap.as_ref().is_some_and(|trap| {
                 trap.step == step && (self.reporter.in_flight() > 0 || Instant::now() >= trap.takes_any)
             });

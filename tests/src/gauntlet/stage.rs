@@ -16,11 +16,12 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use pactum_postgres_server::{MysqlKind, MysqlServer, PostgresServer, ServerError};
+use parking_lot::{Mutex, MutexGuard};
 use tempfile::TempDir;
 
 use super::arguments::Hosted;
@@ -406,7 +407,7 @@ impl Stage {
     }
 
     pub(crate) fn lost_rows(&self) -> MutexGuard<'_, Vec<Row>> {
-        self.lost_rows.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lost_rows.lock()
     }
 
     /// Copies the servers' logs into the directory of the run.

@@ -7,10 +7,10 @@ use std::collections::HashMap;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use pactum::Gid;
+use parking_lot::Mutex;
 
 /// The file's name, inside the process's directory.
 const NAME: &str = "status";
@@ -79,7 +79,7 @@ impl Reporter {
 
     /// A branch of the transaction was sent Prepare, or was found unfinished.
     pub(crate) fn began(&self, gid: Gid) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let new = || InFlight { since: Instant::now(), branches: 0, promised: false };
         state.in_flight.entry(gid).or_insert_with(new).branches += 1;
         self.refresh(&mut state);
@@ -87,7 +87,7 @@ impl Reporter {
 
     /// One of the transaction's branches has ended.
     pub(crate) fn branch_ended(&self, gid: Gid) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(known) = state.in_flight.get_mut(&gid) {
             known.branches = known.branches.saturating_sub(1);
             if known.branches == 0 {
@@ -99,14 +99,14 @@ impl Reporter {
 
     /// A branch of the transaction is prepared here.
     pub(crate) fn promised(&self, gid: Gid) {
-        if let Some(known) = self.lock().in_flight.get_mut(&gid) {
+        if let Some(known) = self.state.lock().in_flight.get_mut(&gid) {
             known.promised = true;
         }
     }
 
     /// The branch has voted. If it is not prepared, it has ended.
     pub(crate) fn ended_unless_promised(&self, gid: Gid) {
-        let promised = self.lock().in_flight.get(&gid).is_some_and(|known| known.promised);
+        let promised = self.state.lock().in_flight.get(&gid).is_some_and(|known| known.promised);
         if !promised {
             self.ended(gid);
         }
@@ -114,34 +114,30 @@ impl Reporter {
 
     /// Sets how many transactions recovery has found.
     pub(crate) fn found(&self, count: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.found = count;
         self.refresh(&mut state);
     }
 
     /// The transaction has ended.
     pub(crate) fn ended(&self, gid: Gid) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.in_flight.remove(&gid);
         self.refresh(&mut state);
     }
 
     /// Changes the other numbers.
     pub(crate) fn update(&self, change: impl FnOnce(&mut Status)) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         change(&mut state.status);
         self.refresh(&mut state);
     }
 
     /// How many transactions are in flight.
     pub(crate) fn in_flight(&self) -> u64 {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         self.refresh(&mut state);
         state.status.in_flight
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn refresh(&self, state: &mut State) {

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use pactum::Incarnation;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::journal::now;
 use super::targets::Counters;
@@ -116,7 +116,7 @@ impl Tally {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Counts> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock()
     }
 
     /// Lists a fault.
@@ -124,7 +124,7 @@ impl Tally {
         let day = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() % 86_400_000;
         let (seconds, milliseconds) = (day / 1000, day % 1000);
         let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-        if let Some(file) = self.list.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
+        if let Some(file) = self.list.lock().as_mut() {
             // The list is only for people, so failures are ignored.
             drop(writeln!(file, "{hour:02}:{minute:02}:{second:02}.{milliseconds:03} {text}"));
         }

@@ -1,6 +1,6 @@
 //! The databases of the driver in Rust, each with the pool of its way.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::bail;
 use deadpool_postgres::{ConfigConnectImpl, Connect, Manager};
@@ -11,6 +11,7 @@ use pactum::application::Begin;
 use pactum::idempotency::Key;
 use pactum::resource::{BeginOptions, MysqlBranch, MysqlResource};
 use pactum::{Context, Pactum, PostgresBranch, PostgresResource, Statement};
+use parking_lot::Mutex;
 use sea_orm::DatabaseConnection;
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 use sqlx::{MySqlPool, PgPool};
@@ -61,8 +62,8 @@ impl Branch {
 pub(super) struct Address(Arc<Mutex<String>>);
 
 impl Address {
-    fn url(&self) -> std::sync::MutexGuard<'_, String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn url(&self) -> parking_lot::MutexGuard<'_, String> {
+        self.0.lock()
     }
 }
 

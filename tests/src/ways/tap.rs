@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use pactum_process::{Forwarder, host_and_port};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -182,7 +183,7 @@ impl Tap {
     }
 
     fn routes_of(&self, link: Link) -> impl Iterator<Item = Arc<Route>> {
-        let routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let routes = self.routes.lock().clone();
         routes.into_iter().filter_map(|route| route.upgrade()).filter(move |route| route.link == link)
     }
 
@@ -190,7 +191,7 @@ impl Tap {
     pub(super) async fn forwarder(&self, link: Link, url: &str) -> Forwarder {
         let route = Arc::new(Route {
             tap: self.clone(),
-            place: self.routes.lock().unwrap_or_else(PoisonError::into_inner).len(),
+            place: self.routes.lock().len(),
             link,
             server: host_and_port(url).to_owned(),
             away_until: watch::Sender::new(Instant::now()),
@@ -199,7 +200,7 @@ impl Tap {
             commits: watch::Sender::new(Commits::Pass),
             connections: AtomicUsize::new(0),
         });
-        self.routes.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&route));
+        self.routes.lock().push(Arc::downgrade(&route));
         Forwarder::start(move |client| Arc::clone(&route).serve(client))
             .await
             .expect("a loopback port can be had")
@@ -231,7 +232,7 @@ impl Tap {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -1,11 +1,11 @@
 //! Logs a warning when spans cannot be sent to the trace collector, at most once a minute.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SpanData, SpanExporter};
+use parking_lot::Mutex;
 
 const WARN_EVERY: Duration = Duration::from_mins(1);
 
@@ -31,7 +31,7 @@ impl<E: SpanExporter> SpanExporter for Logged<E> {
         let (spans, collector) = (batch.len(), &self.collector);
         let result = self.exporter.export(batch).await;
 
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.lock();
         if let Err(error) = &result {
             if let Some(dropped) = failures.failed(spans, Instant::now()) {
                 tracing::warn!(collector, dropped, %error, "spans could not be sent to the collector");

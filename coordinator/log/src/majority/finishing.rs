@@ -4,9 +4,10 @@
 //! missed a list must not get the next mark without it. What it misses is added up, and sent when it answers again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use pactum_core::id::{Gid, Incarnation, TransactionId};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::server::{Server, Servers};
 use crate::postgres::PostgresLog;
@@ -89,7 +90,7 @@ pub(super) fn catch_up(servers: &Servers) {
 
 impl Backlog {
     fn missed(&self) -> MutexGuard<'_, Missed> {
-        self.missed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.missed.lock()
     }
 
     /// Sends everything that the server has missed.

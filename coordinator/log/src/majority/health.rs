@@ -1,9 +1,9 @@
 //! What this process knows of one server: whether it answers, whether it takes writes, and on what it has no vote.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use pactum_timers::majority::FULL_FOR;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::ServerState;
@@ -56,7 +56,7 @@ impl Health {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// For how long it has not answered, if its last question failed.

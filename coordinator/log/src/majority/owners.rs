@@ -4,11 +4,12 @@
 //! after it has lost it would vote on transactions that it may have voted on before.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_core::id::Incarnation;
 use pactum_timers::majority::{LATE_START, START_ARRIVES_WITHIN};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -43,10 +44,6 @@ pub(super) struct Owners {
 }
 
 impl Owners {
-    fn own(&self) -> MutexGuard<'_, BTreeMap<Incarnation, Owner>> {
-        self.own.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts an incarnation on a majority of the servers or more.
     pub(super) async fn start(
         &self,
@@ -55,7 +52,7 @@ impl Owners {
     ) -> Result<Incarnation, DecisionLogError> {
         let incarnation = Incarnation::from_uuid(Uuid::now_v7());
         let starts = vec![Start::Waits; servers.count()];
-        self.own().insert(incarnation, Owner { address: address.to_owned(), starts });
+        self.own.lock().insert(incarnation, Owner { address: address.to_owned(), starts });
         let started = self.send(servers, incarnation, LATE_START.get()).await;
         if started < servers.majority() {
             // Others would end it on all servers. Most of them lack its start, and would then report that as a loss.
@@ -74,7 +71,7 @@ impl Owners {
     /// Sends the starts of all incarnations to the servers that were away before.
     pub(super) async fn introduce(&self, servers: &Servers) {
         let waiting: Vec<Incarnation> = {
-            let own = self.own();
+            let own = self.own.lock();
             let waits = own.iter().filter(|(_, owner)| owner.starts.contains(&Start::Waits));
             waits.map(|(incarnation, _)| *incarnation).collect()
         };
@@ -94,7 +91,7 @@ impl Owners {
         // Too few answers show in the count.
         let all = servers.count();
         drop(servers.ask_until(ask, move |told| told.len() >= all, patience).await);
-        let own = self.own();
+        let own = self.own.lock();
         let starts = own.get(&incarnation).map_or(&[][..], |owner| &owner.starts);
         starts.iter().filter(|start| **start == Start::Votes).count()
     }
@@ -108,13 +105,13 @@ impl Owners {
         let waits = |own: &BTreeMap<Incarnation, Owner>| {
             own.get(&incarnation).is_some_and(|owner| owner.starts[server.place()] == Start::Waits)
         };
-        if !waits(&self.own()) {
+        if !waits(&self.own.lock()) {
             return Ok(());
         }
         // Connecting first, so that a server which cannot be reached gets the start later.
         log.membership().await?;
         let address = {
-            let mut own = self.own();
+            let mut own = self.own.lock();
             if !waits(&own) {
                 return Ok(());
             }
@@ -129,7 +126,7 @@ impl Owners {
             Err(error) if was_refused(error) => Start::Waits,
             Err(_lost) => return started.map(drop),
         };
-        if let Some(owner) = self.own().get_mut(&incarnation) {
+        if let Some(owner) = self.own.lock().get_mut(&incarnation) {
             owner.starts[server.place()] = now;
         }
         if started? { Ok(()) } else { Err(founding::not_admitted()) }
@@ -146,7 +143,7 @@ impl Owners {
     }
 
     fn places(&self, incarnation: Incarnation, is: impl Fn(Start) -> bool) -> Vec<usize> {
-        let own = self.own();
+        let own = self.own.lock();
         let starts = own.get(&incarnation).map_or(&[][..], |owner| &owner.starts);
         (0..starts.len()).filter(|place| is(starts[*place])).collect()
     }
@@ -159,7 +156,7 @@ impl Owners {
         voters: &[usize],
         live: &[(usize, Live)],
     ) -> bool {
-        let mut own = self.own();
+        let mut own = self.own.lock();
         let Some(owner) = own.get_mut(&incarnation) else { return false };
         let mut lost = false;
         for (place, live) in live {
@@ -175,6 +172,6 @@ impl Owners {
     }
 
     pub(super) fn forget(&self, incarnation: Incarnation) {
-        self.own().remove(&incarnation);
+        self.own.lock().remove(&incarnation);
     }
 }

@@ -5,8 +5,8 @@
 
 use std::fmt;
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -17,6 +17,7 @@ use pactum_core::majority::majority;
 use pactum_timers::majority::{
     HANGS_AFTER, LATE_ANSWER, LATE_OPENING, NEEDED_ANSWER, PROBE_WAIT, REOPEN_PAUSE,
 };
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -440,7 +441,7 @@ impl Server {
             Ok::<_, DecisionLogError>(())
         };
         let problem = admit.boxed().await.err().map(|error| crate::causes::chain(&error));
-        let before = std::mem::replace(&mut *self.not_admitted(), problem.clone());
+        let before = std::mem::replace(&mut *self.not_admitted.lock(), problem.clone());
         match problem {
             None => tracing::warn!(
                 server = %self,
@@ -488,10 +489,6 @@ impl Server {
         self.health.down_for().is_none()
     }
 
-    fn not_admitted(&self) -> MutexGuard<'_, Option<String>> {
-        self.not_admitted.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Remembers whether the server answers, and the latest reason why it does not.
     pub(super) fn note(&self, error: Option<&DecisionLogError>) {
         let Some(error) = error else {
@@ -528,7 +525,7 @@ impl Server {
                 // The remedy for missing tables is meant for a log on one server.
                 let text =
                     if *setting == NO_SCHEMA { format!("{setting} is {found}") } else { error.to_string() };
-                self.not_admitted().clone().unwrap_or(text)
+                self.not_admitted.lock().clone().unwrap_or(text)
             }
             DecisionLogError::Refused { .. }
             | DecisionLogError::SchemaNotReady { .. }

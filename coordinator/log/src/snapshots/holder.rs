@@ -1,11 +1,12 @@
 //! Readers that come together share one hold. A task owns it, so that no reader can prolong it or leave it behind.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_core::id::TransactionId;
 use pactum_core::snapshot::Standing;
 use pactum_guards::panics::caught;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout_at};
 
@@ -43,7 +44,7 @@ impl Holder {
     pub(super) async fn share(self: &Arc<Self>) -> Result<Share, SnapshotError> {
         let (reply, answer) = oneshot::channel();
         {
-            let mut waiting = self.waiting();
+            let mut waiting = self.waiting.lock();
             if waiting.is_empty() {
                 tokio::spawn(Arc::clone(self).hold());
             }
@@ -57,10 +58,6 @@ impl Holder {
         drop(self.turn.lock().await);
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Vec<Reply<Share>>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn hold(self: Arc<Self>) {
         let _turn = self.turn.lock().await;
         let asked = tokio::time::Instant::now();
@@ -70,7 +67,7 @@ impl Holder {
             Err(_panic) => Err(SnapshotError::Lapsed),
         };
         let (share, requests) = mpsc::channel(1);
-        for reader in std::mem::take(&mut *self.waiting()) {
+        for reader in std::mem::take(&mut *self.waiting.lock()) {
             reader.send(attempt.as_ref().map(|_| Share(share.clone())).map_err(Clone::clone)).ok();
         }
         drop(share);

@@ -1,7 +1,7 @@
 //! One heartbeat: stores the time, advances the log's generation now and then, and reads the state of the log.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use pactum_core::id::{Gid, Incarnation};
@@ -45,7 +45,7 @@ pub(super) async fn beat(
     if log.generation_is_due() {
         generation::advance(connection, &log.path).await?;
     }
-    if log.own.lock().unwrap_or_else(PoisonError::into_inner).contains(&incarnation) {
+    if log.own.lock().contains(&incarnation) {
         doubt::vouch(connection, incarnation).await?;
         let beat = sqlx::query(sql::BEAT).bind(incarnation.to_string()).bind(now());
         beat.execute(&mut *connection).await.map_err(database)?;
@@ -75,7 +75,7 @@ pub(super) async fn beat(
 impl Inner {
     /// Whether to advance the generation now. Says so once in each period.
     fn generation_is_due(&self) -> bool {
-        let mut advanced = self.generation_advanced.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut advanced = self.generation_advanced.lock();
         let is_due = advanced.elapsed() >= GENERATION_PERIOD.get();
         if is_due {
             *advanced = Instant::now();

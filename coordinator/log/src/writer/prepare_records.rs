@@ -7,12 +7,13 @@
 //! A record that is removed before it was written costs the log nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pactum_core::id::Gid;
 use pactum_guards::panics::keep_running;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Shared;
@@ -50,12 +51,8 @@ impl PrepareRecords {
         Self { state, changed, closed: AtomicBool::new(false), capacity, always }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn keep(&self, record: UndecidedRecord) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.written.len() + state.add.len() < self.capacity {
             state.remove.remove(&record.id.gid);
             state.add.insert(record.id.gid, record);
@@ -65,7 +62,7 @@ impl PrepareRecords {
     }
 
     pub(super) fn forget(&self, gid: Gid) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.add.remove(&gid);
         if state.written.remove(&gid) {
             state.remove.insert(gid);
@@ -81,7 +78,7 @@ impl PrepareRecords {
 
     /// Takes up to `rows` changes. Deletions go first, since they free memory.
     fn take(&self, rows: usize) -> (Vec<UndecidedRecord>, Vec<Gid>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let remove: Vec<Gid> = state.remove.iter().take(rows).copied().collect();
         for gid in &remove {
             state.remove.remove(gid);
@@ -97,7 +94,7 @@ impl PrepareRecords {
 
     /// Puts back changes that could not be written, except for records that were removed meanwhile.
     fn put_back(&self, add: Vec<UndecidedRecord>, remove: Vec<Gid>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.remove.extend(remove);
         for record in add {
             if state.written.contains(&record.id.gid) {
@@ -107,7 +104,7 @@ impl PrepareRecords {
     }
 
     fn has_work(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         !(state.add.is_empty() && state.remove.is_empty())
     }
 }

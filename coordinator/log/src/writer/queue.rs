@@ -3,10 +3,10 @@
 //! Each submission is answered exactly once: by [`Batch::answer`], or with unknown when it is dropped.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pactum_core::id::Incarnation;
 use pactum_core::outcome::ProposalResult;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{Answer, Reply};
@@ -60,13 +60,9 @@ impl Queue {
         Self { state: Mutex::default(), capacity: capacity.max(1), work: Notify::new(), room: Notify::new() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Accepts as many as fit, and returns the rest.
     pub(super) fn push(&self, mut submissions: impl Iterator<Item = Submission>) -> Vec<Submission> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.closed {
             let room = self.capacity.saturating_sub(state.waiting.len());
             state.waiting.extend(submissions.by_ref().take(room));
@@ -79,11 +75,11 @@ impl Queue {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.state().waiting.len()
+        self.state.lock().waiting.len()
     }
 
     pub(super) fn has_room(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         !state.closed && state.waiting.len() < self.capacity
     }
 
@@ -101,12 +97,12 @@ impl Queue {
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.state().closed
+        self.state.lock().closed
     }
 
     /// Accepts nothing more. Lanes end when the queue is empty.
     pub(super) fn close(&self) {
-        self.state().closed = true;
+        self.state.lock().closed = true;
         self.work.notify_waiters();
         self.work.notify_one();
         self.room.notify_waiters();
@@ -129,7 +125,7 @@ impl Queue {
             let mut notified = std::pin::pin!(self.work.notified());
             notified.as_mut().enable();
             {
-                let mut state = self.state();
+                let mut state = self.state.lock();
                 if let Some(batch) = state.take(rows.max(1), bytes) {
                     let more = !state.waiting.is_empty();
                     drop(state);
@@ -151,7 +147,7 @@ impl Queue {
 
     /// Takes everything that waits.
     pub(super) fn take_all(&self) -> Batch {
-        let submissions = std::mem::take(&mut self.state().waiting);
+        let submissions = std::mem::take(&mut self.state.lock().waiting);
         self.room.notify_waiters();
         Batch { incarnation: Incarnation::NIL, submissions: submissions.into(), proposals: Vec::new() }
     }

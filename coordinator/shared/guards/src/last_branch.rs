@@ -8,12 +8,13 @@
 //! A branch is taken once, so it either gets the record or is rolled back.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use foldhash::HashMap;
 use futures::future::BoxFuture;
 use pactum_core::id::{BranchId, Incarnation, TransactionId};
+use parking_lot::{Mutex, MutexGuard};
 
 /// A column that names the running server and the database. A copy of a server has the same system identifier, but not the
 /// same time of its start.
@@ -213,9 +214,8 @@ impl LastBranches {
         Some(state.offers.remove(&id)??.branch)
     }
 
-    /// No panic is possible while the lock is held.
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -4,7 +4,8 @@
 //! So unknown parameters are removed before sqlx sees them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::tls;
 
@@ -95,7 +96,7 @@ pub(crate) fn ignored(address: &str) -> Vec<String> {
 pub(crate) fn warn_once(ignored: &[String]) {
     static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     for parameter in ignored {
-        if WARNED.lock().unwrap_or_else(PoisonError::into_inner).insert(parameter.clone()) {
+        if WARNED.lock().insert(parameter.clone()) {
             tracing::warn!(
                 parameter,
                 "a parameter of a database's address is ignored: it has not the meaning that libpq gives it"

@@ -3,11 +3,12 @@
 //! A pool has one host, and no hook that runs before it connects. So a task writes the host that the [`Survey`] has chosen into
 //! the pool's options. All other options stay the pool's, so a new password holds for the survey too.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use pactum_timers::guards::AFTER_MOVE;
+use parking_lot::Mutex;
 use sqlx::PgPool;
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use tokio::task::AbortHandle;
@@ -160,7 +161,7 @@ pub async fn locate_with_rivals(url: &str) -> Result<(PgConnectOptions, Option<S
 /// Closes the connections to a former host when they return.
 fn closing_strays(pool: PgPoolOptions, moved: Moved) -> PgPoolOptions {
     pool.after_release(move |connection, known| {
-        let moved = moved.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let moved = moved.lock().clone();
         Box::pin(async move {
             let Some((since, Some(survey))) = moved.map(|(at, survey)| (at.elapsed(), survey.upgrade()))
             else {
@@ -190,7 +191,7 @@ impl Following {
 
     /// Leads new connections to the chosen host, and closes the idle ones to another.
     fn lead(&self) {
-        let (pool, mut moved) = (&self.pool, self.moved.lock().unwrap_or_else(PoisonError::into_inner));
+        let (pool, mut moved) = (&self.pool, self.moved.lock());
         let options = pool.connect_options();
         let Some(host) = self.survey.chosen().filter(|host| !host.is_in(&options)) else { return };
         tracing::info!(host = host.name, port = host.port, "the primary of the database is at this host");

@@ -6,11 +6,11 @@
 //! standby. A caller that wants a limit sets its own afterwards.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use futures::future::BoxFuture;
 use pactum_timers::guards::POOLER_TRUSTED;
+use parking_lot::{Mutex, MutexGuard};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use sqlx::{ConnectOptions as _, Connection as _, Executor as _, PgConnection, PgPool};
 
@@ -214,5 +214,5 @@ impl Place {
 
 fn passed() -> MutexGuard<'static, BTreeMap<Place, Instant>> {
     static PASSED: Mutex<BTreeMap<Place, Instant>> = Mutex::new(BTreeMap::new());
-    PASSED.lock().unwrap_or_else(PoisonError::into_inner)
+    PASSED.lock()
 }

@@ -6,11 +6,12 @@
 mod shared;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pactum_timers::guards::{HOST_ANSWER, HOST_CONNECT};
+use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, Executor as _, PgConnection, Row as _};
 use tokio::sync::watch;
@@ -154,7 +155,7 @@ impl Survey {
         });
         let survey =
             Arc::new(Self { _tasks: tasks.collect(), hosts: hosts.to_vec(), view, started: Instant::now() });
-        let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = ALL.lock();
         all.retain(|survey| survey.strong_count() > 0);
         all.push(Arc::downgrade(&survey));
         survey
@@ -233,7 +234,7 @@ impl Survey {
 
     /// The surveys that have the host of these options.
     fn all_of(options: &PgConnectOptions) -> impl Iterator<Item = Arc<Self>> {
-        let all = ALL.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let all = ALL.lock().clone();
         let running = all.into_iter().filter_map(|survey| survey.upgrade());
         running.filter(|survey| survey.hosts.iter().any(|host| host.is_in(options)))
     }

@@ -3,9 +3,10 @@
 //! Tests run side by side in one process, each in a tokio runtime of its own. So a choice holds for one runtime, as
 //! `tokio::time::pause` does.
 
-use std::sync::{LazyLock, PoisonError, RwLock};
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use tokio::runtime::{Handle, Id};
 
 use crate::{Timer, command, coordinator, gateway, guards, log, majority, relay, sdk};
@@ -43,7 +44,7 @@ impl Timer {
     /// Outside of a runtime.
     pub fn set(self, length: Duration) {
         let runtime = Handle::current().id();
-        FOR_RUNTIMES.write().unwrap_or_else(PoisonError::into_inner).push((runtime, (self, length)));
+        FOR_RUNTIMES.write().push((runtime, (self, length)));
     }
 
     fn name(self) -> &'static str {
@@ -61,7 +62,7 @@ pub fn variable(choices: &[(Timer, Duration)]) -> (&'static str, String) {
 /// The latest choice for the current runtime, or else for the process.
 pub(crate) fn length(timer: Timer) -> Option<Duration> {
     let current = Handle::try_current().ok().map(|runtime| runtime.id());
-    let for_runtimes = FOR_RUNTIMES.read().unwrap_or_else(PoisonError::into_inner);
+    let for_runtimes = FOR_RUNTIMES.read();
     let for_current =
         for_runtimes.iter().filter(|(runtime, _)| Some(*runtime) == current).map(|(_, choice)| choice);
     FOR_PROCESS.iter().chain(for_current).rfind(|(chosen, _)| *chosen == timer).map(|(_, length)| *length)

@@ -7,10 +7,11 @@
 //! the first one counts.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_timers::coordinator::ACT_END;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::decision_log::causes::chain;
 use crate::decision_log::{AuditDraft, AuditEntry, AuditKind, AuditPage, DecisionLog, DecisionLogError};
@@ -50,7 +51,7 @@ impl Trail {
     }
 
     fn under_way(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.under_way.lock().unwrap_or_else(PoisonError::into_inner)
+        self.under_way.lock()
     }
 
     /// Whether this process is performing the act with that beginning.

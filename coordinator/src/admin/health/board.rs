@@ -1,9 +1,10 @@
 //! Reads and writes the notes in the log, through which coordinators share what they see. The notes are cached, so that
 //! operators still see them while the log is down.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::note::NODE;
@@ -94,7 +95,7 @@ impl Board {
 
     /// Locks the cached notes, and brings their ages up to date.
     fn known(&self) -> MutexGuard<'_, Known> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         let now = Instant::now();
         let passed = now - std::mem::replace(&mut known.aged_at, now);
         for note in known.notes.values_mut() {

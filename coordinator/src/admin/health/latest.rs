@@ -3,11 +3,12 @@
 //! requests share.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use pactum_proto::v1;
 use pactum_timers::coordinator::WAITING_VALID;
+use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -33,7 +34,7 @@ struct Inside {
     looking: Mutex<()>,
     last: RwLock<Option<Kept>>,
     /// Since when looks have found these servers of the log without a vote, by address.
-    without_votes: std::sync::Mutex<BTreeMap<String, Instant>>,
+    without_votes: parking_lot::Mutex<BTreeMap<String, Instant>>,
 }
 
 #[derive(Clone, Debug)]
@@ -81,7 +82,7 @@ impl Latest {
         servers: Vec<v1::LogServer>,
         now: Instant,
     ) -> Vec<(v1::LogServer, Duration)> {
-        let mut since = self.0.without_votes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = self.0.without_votes.lock();
         since.retain(|address, _| servers.iter().any(|one| one.address == *address && one.without_vote > 0));
         let length = |server: v1::LogServer| {
             let length = if server.without_vote > 0 {
@@ -106,13 +107,13 @@ impl Latest {
 
     /// The next request gets a new look, since an act has changed the state.
     pub(in crate::admin) fn expire(&self) {
-        if let Some(kept) = self.0.last.write().unwrap_or_else(PoisonError::into_inner).as_mut() {
+        if let Some(kept) = self.0.last.write().as_mut() {
             kept.good_until = kept.begun;
         }
     }
 
     fn kept(&self) -> Option<Kept> {
-        self.0.last.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.last.read().clone()
     }
 
     fn put(
@@ -123,7 +124,7 @@ impl Latest {
     ) -> Arc<v1::GetOverviewResponse> {
         let answer = Arc::new(answer);
         let kept = Kept { begun, good_until: Instant::now() + good_for, answer: Arc::clone(&answer) };
-        *self.0.last.write().unwrap_or_else(PoisonError::into_inner) = Some(kept);
+        *self.0.last.write() = Some(kept);
         answer
     }
 }

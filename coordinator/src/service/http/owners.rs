@@ -9,7 +9,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -19,11 +19,11 @@ use pactum_core::coordinator::Refusal;
 use pactum_core::id::{Gid, Incarnation, TransactionId};
 use pactum_core::outcome::LookUpResult;
 use pactum_proto::error::{ErrorCode, ErrorFacts, status};
-use pactum_proto::v1;
-use pactum_proto::v1::OutcomeState;
 use pactum_proto::v1::pipeline_answer::Answer;
 use pactum_proto::v1::pipeline_call::Call;
 use pactum_proto::v1::transactions_service_client::TransactionsServiceClient;
+use pactum_proto::v1::{self, OutcomeState};
+use parking_lot::Mutex;
 use rustls::pki_types::TrustAnchor;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
@@ -221,12 +221,8 @@ impl Owners {
         drop(ended.await);
     }
 
-    fn channels(&self) -> MutexGuard<'_, HashMap<Incarnation, Channel>> {
-        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn channel(&self, owner: Incarnation, url: &str) -> Result<Channel, tonic::transport::Error> {
-        if let Some(channel) = self.channels().get(&owner) {
+        if let Some(channel) = self.channels.lock().get(&owner) {
             return Ok(channel.clone());
         }
         let mut endpoint = Endpoint::from_shared(url.to_owned())?
@@ -238,14 +234,14 @@ impl Owners {
                 .tls_config(ClientTlsConfig::new().trust_anchors(authorities()).timeout(self.patience))?;
         }
         let members = self.here.lifecycle.members();
-        let mut channels = self.channels();
+        let mut channels = self.channels.lock();
         channels.retain(|known, _| members.iter().any(|member| member.incarnation == *known));
         Ok(channels.entry(owner).or_insert_with(|| endpoint.connect_lazy()).clone())
     }
 
     /// The next attempt gets a new connection, with the TLS files as they are then.
     fn failed(&self, owner: Incarnation, url: &str, error: &Status) {
-        self.channels().remove(&owner);
+        self.channels.lock().remove(&owner);
         if let Some(left_out) = self.warnings.next() {
             tracing::warn!(%owner, url, error = %chain(error), left_out, "a call could not be passed on to its owner");
         }

@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use pactum_core::id::{Branch, Gid, Incarnation};
 use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as ToParticipant;
 use pactum_proto::v1::inquiry_answer::Answer;
 use pactum_proto::v1::participants_service_server::ParticipantsServiceServer;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -157,7 +158,7 @@ fn drawn() -> Incarnation {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn incarnation(&self, site: Site) -> Incarnation {

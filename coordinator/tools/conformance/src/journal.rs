@@ -2,11 +2,11 @@
 //! messages here, and the report shows the part that belongs to a broken rule.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pactum_core::id::Gid;
 use pactum_proto::v1::participant_message::Message;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -59,13 +59,9 @@ impl Journal {
         Self { entries: Mutex::default(), length: watch::Sender::new(0) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn add(&self, gid: Option<Gid>, event: Event) {
         let length = {
-            let mut entries = self.lock();
+            let mut entries = self.entries.lock();
             entries.push(Entry { gid, event });
             entries.len()
         };
@@ -78,7 +74,7 @@ impl Journal {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.lock().len()
+        self.entries.lock().len()
     }
 
     /// Waits for the first entry from `from` on for which `pick` returns something. Returns it with the number of the
@@ -93,7 +89,7 @@ impl Journal {
         let found = async {
             loop {
                 length.borrow_and_update();
-                let new: Vec<Entry> = self.lock().iter().skip(from).cloned().collect();
+                let new: Vec<Entry> = self.entries.lock().iter().skip(from).cloned().collect();
                 for entry in &new {
                     from += 1;
                     if let Some(found) = pick(entry) {
@@ -108,7 +104,7 @@ impl Journal {
 
     /// All that `pick` finds from `from` on.
     pub(crate) fn all<T>(&self, from: usize, pick: impl FnMut(&Entry) -> Option<T>) -> Vec<T> {
-        self.lock().iter().skip(from).filter_map(pick).collect()
+        self.entries.lock().iter().skip(from).filter_map(pick).collect()
     }
 
     /// The broken rules from `from` on.

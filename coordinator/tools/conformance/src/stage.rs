@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use pactum_core::id::Gid;
@@ -10,6 +9,7 @@ use pactum_proto::v1;
 use pactum_proto::v1::coordinator_message::Message as ToParticipant;
 use pactum_proto::v1::inquiry_answer::Answer;
 use pactum_terminal::{Exit, Failure};
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -269,13 +269,13 @@ impl Stage {
     // ---- the state between two rules -----------------------------------------------------------
 
     pub(crate) fn opened(&self, id: &v1::TransactionId, branch: Option<&v1::Branch>) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         open.push((id.clone(), branch.cloned()));
     }
 
     /// The branch of this transaction has ended.
     pub(crate) fn closed(&self, gid: Gid) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         for (_, branch) in open.iter_mut().filter(|(id, _)| id.gid[..] == gid.as_uuid().as_bytes()[..]) {
             *branch = None;
         }
@@ -283,13 +283,13 @@ impl Stage {
 
     /// The transactions that were begun since the last [`Self::clean`].
     pub(crate) fn gids(&self) -> BTreeSet<Gid> {
-        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = self.open.lock();
         open.iter().filter_map(|(id, _)| Gid::from_slice(&id.gid).ok()).collect()
     }
 
     /// Ends what a rule has left: first by the participant, and then in the database.
     pub(crate) async fn clean(&self) {
-        let open = std::mem::take(&mut *self.open.lock().unwrap_or_else(PoisonError::into_inner));
+        let open = std::mem::take(&mut *self.open.lock());
         let from = self.journal().len();
         let mut asked = Vec::new();
         for (id, branch) in open {

@@ -2,11 +2,12 @@
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use pactum_core::id::{BranchId, Gid};
 use pactum_process::{Signal, halt, report};
 use pactum_terminal::Failure;
+use parking_lot::Mutex;
 
 use super::wire::{Gid16, KillAt, Report, Reporting, StepReport, micros};
 
@@ -37,7 +38,7 @@ impl Reporter {
     /// Reports a step. Call this directly after the step and on the same task: if the process is killed here,
     /// nothing that follows the step has happened.
     pub(super) fn step(&self, step: &str, gid: Option<Gid>, branch: Option<BranchId>) {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         let fatal = state.is_fatal(step, gid);
         if fatal || state.is_told(gid) {
             let branch = branch.map(BranchId::number);
@@ -58,13 +59,13 @@ impl Reporter {
 
     /// Reports that this process is ready.
     pub(super) fn ready(&self, public: SocketAddr, admin: Option<SocketAddr>) {
-        let _one_line_at_a_time = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_line_at_a_time = self.0.lock();
         report(&Report::Ready { public, admin });
     }
 
     /// Reports that this process cannot continue.
     pub(super) fn failed(&self, failure: &Failure) {
-        let _one_line_at_a_time = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_line_at_a_time = self.0.lock();
         report(&Report::Failed { error: failure.to_string() });
     }
 }

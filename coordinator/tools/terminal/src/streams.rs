@@ -8,8 +8,9 @@
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
 
 /// The most that waits for a slow reader: some 20 000 lines.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
@@ -85,7 +86,7 @@ impl Stream {
     }
 
     fn push(&'static self, line: &[u8]) {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         if !queue.has_thread {
             let thread = std::thread::Builder::new().name(String::from("pactum-output"));
             queue.has_thread = thread.spawn(|| self.keep_writing()).is_ok();
@@ -101,12 +102,12 @@ impl Stream {
 
     fn flush(&self) {
         let is_writing = |queue: &mut Queue| queue.bytes > 0 && !queue.is_stalled;
+        let mut queue = self.queue.lock();
         if IS_SERVICE.load(Ordering::Relaxed) {
-            let waited = self.changed.wait_timeout_while(self.queue(), PATIENCE, is_writing);
-            let (mut queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait_while_for(&mut queue, is_writing, PATIENCE);
             queue.is_stalled = queue.bytes > 0;
         } else {
-            drop(self.changed.wait_while(self.queue(), is_writing));
+            self.changed.wait_while(&mut queue, is_writing);
         }
     }
 
@@ -114,7 +115,7 @@ impl Stream {
         loop {
             let line = self.next_line();
             let is_written = (self.write)(&line).is_ok();
-            let mut queue = self.queue();
+            let mut queue = self.queue.lock();
             queue.bytes -= line.len();
             queue.dropped += u64::from(!is_written);
             if queue.bytes > 0 {
@@ -132,11 +133,8 @@ impl Stream {
     }
 
     fn next_line(&self) -> Vec<u8> {
-        let waited = self.changed.wait_while(self.queue(), |queue| queue.lines.is_empty());
-        waited.unwrap_or_else(PoisonError::into_inner).lines.pop_front().unwrap_or_default()
-    }
-
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        let mut queue = self.queue.lock();
+        self.changed.wait_while(&mut queue, |queue| queue.lines.is_empty());
+        queue.lines.pop_front().unwrap_or_default()
     }
 }

@@ -3,9 +3,10 @@
 mod connection_errors;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use rdkafka::ClientConfig;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, OwnedHeaders};
@@ -58,7 +59,7 @@ impl Kafka {
     }
 
     fn enqueue(&self, message: &Outgoing, is_alone: bool) -> Result<DeliveryFuture, KafkaError> {
-        let slot = &mut self.producers.lock().unwrap_or_else(PoisonError::into_inner)[usize::from(is_alone)];
+        let slot = &mut self.producers.lock()[usize::from(is_alone)];
         let create = |config: &ClientConfig| config.create_with_context(self.errors.clone());
         let producer = match slot {
             Some(producer) => producer,

@@ -7,7 +7,7 @@
 
 use std::collections::HashSet;
 use std::error::Error as _;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::connection::State;
@@ -16,6 +16,7 @@ use async_nats::jetstream::context::{PublishAckFuture, PublishError, PublishErro
 use async_nats::jetstream::{self, ErrorCode};
 use async_nats::{HeaderMap, HeaderName};
 use futures::future::join_all;
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::sink::{Delivery, Limits, Outgoing, Sink};
@@ -81,7 +82,7 @@ impl Nats {
     async fn deliver(&self, message: &Outgoing) -> Delivery {
         // This future is large and ends at once. In a box, it takes no memory while the answer is awaited.
         let sent = Box::pin(self.publish(message, message.id)).await;
-        let was_refused = self.refused().remove(&message.id);
+        let was_refused = self.refused.lock().remove(&message.id);
         let mut answer = Answer::to(sent).await;
         if was_refused && matches!(answer, Answer::IdBlocked) {
             answer = Answer::to(Box::pin(self.publish(message, Uuid::new_v4())).await).await;
@@ -93,7 +94,7 @@ impl Nats {
                     .into(),
             ),
             Answer::Refused(delivery) => {
-                let mut refused = self.refused();
+                let mut refused = self.refused.lock();
                 if refused.len() >= REFUSED_MAX {
                     refused.clear();
                 }
@@ -102,10 +103,6 @@ impl Nats {
             }
             Answer::Missing(delivery) => delivery,
         }
-    }
-
-    fn refused(&self) -> MutexGuard<'_, HashSet<Uuid>> {
-        self.refused.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,10 +4,11 @@
 //! The last one of a database with branches is spared, since a client could take its place at the server.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use pactum_timers::sdk::ACQUIRE_TIME_MAX;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{timeout, timeout_at};
 
@@ -53,7 +54,7 @@ impl<P: Purpose> Budget<P> {
     }
 
     fn members(&self) -> MutexGuard<'_, Vec<Weak<Shared<P>>>> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+        self.members.lock()
     }
 
     /// Reduces its share for a server that allows fewer connections than PostgreSQL's default of 100.
@@ -62,13 +63,13 @@ impl<P: Purpose> Budget<P> {
     }
 
     pub(in crate::resource) fn note_full(&self) {
-        *self.was_full.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.was_full.lock() = Some(Instant::now());
     }
 
     /// At a full server, waits while a database is making its first session. A new client would take the place that was freed
     /// for it, and might then wait for the locks of a branch that nobody can end.
     pub(in crate::resource) async fn give_way(&self) {
-        let was_full = *self.was_full.lock().unwrap_or_else(PoisonError::into_inner);
+        let was_full = *self.was_full.lock();
         if was_full.is_some_and(|at| at.elapsed() < 2 * ACQUIRE_TIME_MAX.get()) {
             timeout(ACQUIRE_TIME_MAX.get(), self.first_logins.closed()).await.ok();
         }
@@ -124,13 +125,13 @@ impl<P: Purpose> Shared<P> {
 
 impl<P: Purpose> Connections<P> {
     pub(super) fn budget(&self) -> Option<Arc<Budget<P>>> {
-        self.shared.budget.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared.budget.lock().clone()
     }
 
     /// Makes them count against this budget, and no longer against another.
     pub(in crate::resource) fn count_against(&self, budget: &Arc<Budget<P>>) {
         let own = Arc::downgrade(&self.shared);
-        let mut current = self.shared.budget.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.shared.budget.lock();
         if let Some(former) = current.replace(Arc::clone(budget)) {
             former.members().retain(|member| !member.ptr_eq(&own));
         }

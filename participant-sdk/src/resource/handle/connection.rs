@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
-use std::sync::PoisonError;
 
 use futures::future::BoxFuture;
 use sqlx::{Acquire, Connection as _, Database, Error, Transaction};
@@ -56,7 +55,7 @@ impl<'c, DB: Database> Acquire<'c> for &'c mut Handle<DB> {
     fn begin(self) -> BoxFuture<'c, Result<Transaction<'c, DB>, Error>> {
         Box::pin(async {
             let connection = Handle::acquire(self).await?;
-            let kept = self.kept.get_mut().unwrap_or_else(PoisonError::into_inner);
+            let kept = self.kept.get_mut();
             kept.insert(connection).begin().await
         })
     }

@@ -1,13 +1,14 @@
 //! Carries out the rules: writes each fact to the journal, and makes the call that the entry then owes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use pactum_core::id::{BranchId, PreparedName};
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_timers::sdk::CLAIM_MARGIN;
+use parking_lot::{Mutex, MutexGuard};
 use tracing::Instrument as _;
 use uuid::Uuid;
 
@@ -230,9 +231,8 @@ impl Journal {
             .ok_or_else(|| HookError::new("the entry has left the journal"))
     }
 
-    /// No panic is possible while the lock is held.
     pub(super) fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+        self.memory.lock()
     }
 }
 

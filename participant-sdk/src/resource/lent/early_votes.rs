@@ -7,10 +7,11 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use pactum_core::id::{PreparedName, ResourceName};
 use pactum_core::vote::{AbortKind, AbortReason};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;
@@ -77,9 +78,8 @@ impl Early {
         Some(entry.vote().await.unwrap_or_else(|| Err(not_committed(resource))))
     }
 
-    /// No panic is possible while the lock is held.
     fn lock(&self) -> MutexGuard<'_, BTreeMap<PreparedName, Arc<Entry>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -4,7 +4,6 @@
 //! the markers of the log's latest commits.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 
 use pactum_core::id::PreparedName;
 use pactum_core::outcome::HeuristicOutcome;
@@ -28,7 +27,7 @@ pub(super) async fn look(inner: &Inner) {
 }
 
 async fn find(inner: &Inner) -> Result<(), HookError> {
-    let compared_at = || inner.compared_at.lock().unwrap_or_else(PoisonError::into_inner);
+    let compared_at = || inner.compared_at.lock();
     let (server, mut control) = (inner.server().await?, inner.control().await?);
     let now = bounded(anchor(control.session(), &server)).await;
     let now = control.conclude(now, "looking for lost commits")?;

@@ -10,16 +10,17 @@
 //! the decision takes longer than [`HELD_TIME_MAX`], the session is closed, and others may end the branch.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use pactum_core::coordinator::RegisterAnswer;
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason, Evidence};
+use parking_lot::{Mutex, MutexGuard};
 use sqlx::MySql;
+use sqlx::pool::PoolConnection;
 
-use super::begin::let_go;
-use super::begin::{restore, settings_kept};
+use super::begin::{let_go, restore, settings_kept};
 use super::marker::{self, Anchor, evidence};
 use super::names::Xid;
 use super::server::Kind;
@@ -34,7 +35,6 @@ use crate::resource::pool::Doubtful;
 use crate::resource::register::Register as _;
 use crate::resource::waits::Cancelling;
 use crate::session::resource::{BranchContext, HookError, Prepared};
-use sqlx::pool::PoolConnection;
 
 /// How long the session of a prepared branch may wait for the decision. Longer, and an outage of the coordinators would
 /// use up the service's pool. A session whose process has vanished without a word, as after a power cut, keeps others from
@@ -86,7 +86,7 @@ impl HeldBranches {
     }
 
     fn lock(&self) -> MutexGuard<'_, All> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -95,7 +95,7 @@ async fn tidy(all: Weak<Mutex<All>>) {
     loop {
         tokio::time::sleep(HELD_TIME_MAX / 10).await;
         let Some(all) = all.upgrade() else { return };
-        let mut all = all.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = all.lock();
         all.held.retain(|_, held| held.since.elapsed() < HELD_TIME_MAX);
         all.tidied = !all.held.is_empty();
         if !all.tidied {

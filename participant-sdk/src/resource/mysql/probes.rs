@@ -4,8 +4,9 @@
 //! branch's name in its text. The next look at the waits then shows the number of the transaction that it waits for.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rand::seq::SliceRandom as _;
 use sqlx::MySqlConnection;
 use tokio::sync::Semaphore;
@@ -57,7 +58,7 @@ impl Identified {
         let mut prepared = list(session, server, |_| true).await?;
         prepared.shuffle(&mut rand::rng());
 
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         known.extend(found);
         known.retain(|_, named| prepared.iter().any(|(name, _)| SessionName::new(name).0 == *named));
         for (name, listed) in &prepared {

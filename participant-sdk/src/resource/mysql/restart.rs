@@ -7,11 +7,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use pactum_core::id::PreparedName;
 use pactum_core::vote::AbortReason;
+use parking_lot::Mutex;
 
 use super::sessions::list;
 use super::sql::{OUT_OF_RANGE, Sql, count, number, send};
@@ -57,14 +57,11 @@ impl Restarts {
     }
 
     pub(super) fn add_unvoted(&self, name: &PreparedName, run: u64) {
-        self.unvoted
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(name.clone(), (Instant::now(), run));
+        self.unvoted.lock().insert(name.clone(), (Instant::now(), run));
     }
 
     pub(super) fn take_unvoted(&self, name: &PreparedName) -> Option<(Instant, u64)> {
-        self.unvoted.lock().unwrap_or_else(PoisonError::into_inner).remove(name)
+        self.unvoted.lock().remove(name)
     }
 }
 

@@ -1,10 +1,10 @@
 //! Which branches are prepared, and whether their own sessions still hold them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use pactum_core::id::{Cluster, PreparedName};
+use parking_lot::Mutex;
 use sqlx::MySqlConnection;
 
 use super::marker::{self, Anchor, Key, evidence};
@@ -67,13 +67,13 @@ pub(super) struct Detached(Mutex<BTreeSet<PreparedName>>);
 impl Detached {
     pub(super) fn add(&self, name: &PreparedName, kind: Kind) {
         if kind == Kind::MariaDb {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone());
+            self.0.lock().insert(name.clone());
         }
     }
 
     /// Forgets the branch, and returns whether it was one of them.
     pub(super) fn take(&self, name: &PreparedName) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(name)
+        self.0.lock().remove(name)
     }
 }
 

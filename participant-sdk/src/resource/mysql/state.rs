@@ -1,9 +1,10 @@
 //! What all clones of a resource share.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use pactum_core::id::{ResourceName, TransactionId};
+use parking_lot::Mutex;
 use sqlx::{MySqlConnection, MySqlPool};
 use tokio::sync::Semaphore;
 
@@ -115,8 +116,8 @@ impl Inner {
         Ok(Arc::clone(self.server.get_or_init(|| server)))
     }
 
-    pub(super) fn settings(&self) -> std::sync::MutexGuard<'_, Settings> {
-        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn settings(&self) -> parking_lot::MutexGuard<'_, Settings> {
+        self.settings.lock()
     }
 
     /// Whether this database has replaced that one.

@@ -16,12 +16,13 @@ pub(super) mod value;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::{BoxFuture, Shared};
 use pactum_core::id::{BranchId, PreparedName, TransactionId};
 use pactum_core::vote::{AbortKind, AbortReason};
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use self::pool_hooks::Hooked;
@@ -181,9 +182,8 @@ impl Declared {
         statements
     }
 
-    /// No panic is possible while the lock is held.
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, Work>> {
-        self.work.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<Key, Work>> {
+        self.work.lock()
     }
 }
 

@@ -1,11 +1,12 @@
 //! What all clones of a resource share.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use pactum_core::id::ResourceName;
 use pactum_guards::last_branch::LastBranches;
 use pactum_guards::primary::Follower;
+use parking_lot::Mutex;
 use sqlx::PgPool;
 
 use super::branch::deciders::Deciders;
@@ -15,7 +16,9 @@ use super::branch::settings;
 use super::declared::{Declared, Translate};
 use super::driver::{Pooled, ServicePool};
 #[cfg(feature = "outbox")]
-use super::idempotency::{locks::Locks, preferred::PreferredOptions};
+use super::idempotency::locks::Locks;
+#[cfg(feature = "outbox")]
+use super::idempotency::preferred::PreferredOptions;
 use super::owned::separate_checks::SeparateChecks;
 use super::recovery::lookup;
 use super::recovery::lost_commits::Commits;
@@ -231,8 +234,8 @@ impl Inner {
         self.phase_two().acquire().await
     }
 
-    pub(super) fn settings(&self) -> std::sync::MutexGuard<'_, Settings> {
-        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn settings(&self) -> parking_lot::MutexGuard<'_, Settings> {
+        self.settings.lock()
     }
 
     /// Whether this database has replaced one on the server with this system identifier.

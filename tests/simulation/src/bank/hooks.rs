@@ -1,6 +1,6 @@
 //! The bank as a resource, with the delays and failures of a database.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use pactum::participant::{EnlistError, Enlister};
@@ -9,6 +9,7 @@ use pactum::resource::{
     Registration, Resource,
 };
 use pactum::{AbortKind, AbortReason, BranchId, Cluster, Context, ResourceName};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::store::{Change, Store};
@@ -72,7 +73,7 @@ impl Bank {
     /// # Panics
     /// The name is not valid.
     pub fn connect(name: &str, store: &Arc<Mutex<Store>>, plan: &Plan, purpose: u64) -> Self {
-        let session = store.lock().unwrap_or_else(PoisonError::into_inner).connect();
+        let session = store.lock().connect();
         let troubles = Troubles {
             dice: Dice::new(plan.seed, purpose),
             refused: plan.refused,
@@ -97,7 +98,7 @@ impl Bank {
 
     /// Ends all failures.
     pub fn heal(&self) {
-        let mut troubles = self.troubles();
+        let mut troubles = self.inner.troubles.lock();
         (troubles.refused, troubles.failures) = (0, 0);
     }
 
@@ -108,42 +109,34 @@ impl Bank {
     pub async fn work(&self, context: &Context, change: Change) -> Result<(), WorkError> {
         self.pause().await;
         let enlister = self.inner.enlister.get().ok_or(WorkError::NotStarted)?;
-        let branch = BranchId::new(self.troubles().dice.draw());
+        let branch = BranchId::new(self.inner.troubles.lock().dice.draw());
         let key = (context.id(), branch);
         // Before the branch is enlisted, since a Prepare or an Abort may follow at once.
-        self.store().open(self.inner.session, key, change).map_err(WorkError::Refused)?;
+        self.inner.store.lock().open(self.inner.session, key, change).map_err(WorkError::Refused)?;
         match enlister.enlist(context, &self.inner.name, branch).await {
             Ok(_branch) => Ok(()),
             Err(error) => {
-                self.store().close(self.inner.session, key);
+                self.inner.store.lock().close(self.inner.session, key);
                 Err(WorkError::NotEnlisted(error))
             }
         }
     }
 
-    fn store(&self) -> MutexGuard<'_, Store> {
-        self.inner.store.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn troubles(&self) -> MutexGuard<'_, Troubles> {
-        self.inner.troubles.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits for the time of one step.
     async fn pause(&self) {
-        let time = self.troubles().dice.time(Duration::ZERO, self.inner.time_max);
+        let time = self.inner.troubles.lock().dice.time(Duration::ZERO, self.inner.time_max);
         sleep(time).await;
     }
 
     /// Fails as often as the plan says.
     fn fails(&self) -> Result<(), HookError> {
-        let mut troubles = self.troubles();
+        let mut troubles = self.inner.troubles.lock();
         let failures = troubles.failures;
         if troubles.dice.chance(failures) { Err(HookError::new("the bank did not answer")) } else { Ok(()) }
     }
 
     fn is_refused(&self) -> bool {
-        let mut troubles = self.troubles();
+        let mut troubles = self.inner.troubles.lock();
         let refused = troubles.refused;
         troubles.dice.chance(refused)
     }
@@ -158,7 +151,7 @@ impl Bank {
             None => {
                 let key = (branch.name.id, branch.name.branch);
                 let gone = || AbortReason::new(AbortKind::LocalFailure, "the branch's work has ended");
-                self.store().close(self.inner.session, key).ok_or_else(gone)
+                self.inner.store.lock().close(self.inner.session, key).ok_or_else(gone)
             }
             Some(operation) => {
                 let text = std::str::from_utf8(&operation.payload).unwrap_or_default();
@@ -189,7 +182,7 @@ impl Resource for Bank {
         operation: Option<&Operation>,
     ) -> Result<Prepared, AbortReason> {
         self.pause().await;
-        if let Some(execution) = self.store().prepared_execution(&branch.name) {
+        if let Some(execution) = self.inner.store.lock().prepared_execution(&branch.name) {
             // The answer to an earlier call was lost.
             return Ok(Prepared::Yes(self.evidence(execution)));
         }
@@ -197,7 +190,7 @@ impl Resource for Bank {
         if self.is_refused() {
             return Err(AbortReason::new(AbortKind::VotedNo, "the bank refuses"));
         }
-        let prepared = self.store().prepare(&branch.name, change);
+        let prepared = self.inner.store.lock().prepare(&branch.name, change);
         let execution = prepared.map_err(|why| AbortReason::new(AbortKind::VotedNo, &why))?;
         self.pause().await;
         Ok(Prepared::Yes(self.evidence(&execution)))
@@ -211,7 +204,7 @@ impl Resource for Bank {
     ) -> Result<BranchOutcome, HookError> {
         self.pause().await;
         self.fails()?;
-        let outcome = self.store().commit(&branch.name, &decided.execution);
+        let outcome = self.inner.store.lock().commit(&branch.name, &decided.execution);
         self.pause().await;
         self.fails()?;
         Ok(outcome)
@@ -225,7 +218,7 @@ impl Resource for Bank {
         self.pause().await;
         self.fails()?;
         let outcome = {
-            let mut store = self.store();
+            let mut store = self.inner.store.lock();
             let closed = store.close(self.inner.session, (branch.name.id, branch.name.branch));
             match closed {
                 Some(_) => BranchOutcome::Aborted,
@@ -240,7 +233,7 @@ impl Resource for Bank {
     async fn recover(&self, cluster: &Cluster) -> Result<Vec<PreparedBranch>, HookError> {
         self.pause().await;
         self.fails()?;
-        let mut prepared = self.store().prepared_branches();
+        let mut prepared = self.inner.store.lock().prepared_branches();
         prepared.retain(|(name, _)| name.cluster == *cluster);
         let found = prepared.into_iter().map(|(name, execution)| {
             let evidence = self.evidence(&execution);
@@ -250,7 +243,7 @@ impl Resource for Bank {
     }
 
     async fn forget(&self, branch: &BranchContext) {
-        self.store().forget(&branch.name);
+        self.inner.store.lock().forget(&branch.name);
     }
 
     async fn commit_one_phase(
@@ -264,7 +257,7 @@ impl Resource for Bank {
             if self.is_refused() {
                 wanted = Err(AbortReason::new(AbortKind::VotedNo, "the bank refuses"));
             }
-            let mut store = self.store();
+            let mut store = self.inner.store.lock();
             let no = |why: &str| AbortReason::new(AbortKind::VotedNo, why);
             let ended = match (store.marker(&branch.name), wanted) {
                 (Some(_), _) => Err(no("it was aborted before")),
@@ -284,7 +277,7 @@ impl Resource for Bank {
     async fn settle(&self, branch: &BranchContext) -> RegisterAnswer {
         self.pause().await;
         let committed = {
-            let mut store = self.store();
+            let mut store = self.inner.store.lock();
             store.close(self.inner.session, (branch.name.id, branch.name.branch));
             store.settle(&branch.name)
         };

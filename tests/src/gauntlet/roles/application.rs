@@ -2,13 +2,14 @@
 //! same with databases of its own.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use pactum::application::Standing;
 use pactum::error::Certainty;
 use pactum::{Branch, CommitError, Context, Outcome, Pactum, TransactionId};
 use pactum_proto::headers::{EnlistedHeader, format_enlisted, parse_enlisted};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use super::client::Pool;
@@ -150,7 +151,7 @@ impl Application {
 
     /// A later question must have the same answer.
     async fn ask_again(&self) {
-        let asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let asked = self.asked.lock().take();
         if let Some((key, id, branches)) = asked
             && let Ok(Standing::Decided(outcome)) = self.pactum.outcome(id, branches).await
         {
@@ -217,7 +218,7 @@ impl Application {
             }
             answer @ (Ok(_) | Err(_)) => self.answered(order, Some(id), answer),
         };
-        *self.asked.lock().unwrap_or_else(PoisonError::into_inner) = Some((key.clone(), id, branches));
+        *self.asked.lock() = Some((key.clone(), id, branches));
         told
     }
 
@@ -247,8 +248,7 @@ impl Application {
         self.shared.reporter.began(id.gid);
         let answer = root.commit().await;
         self.shared.reporter.ended(id.gid);
-        *self.asked.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((order.transfer.key.clone(), id, branches));
+        *self.asked.lock() = Some((order.transfer.key.clone(), id, branches));
         match answer {
             Ok(()) => self.note(order, Told::Committed, Some(id), ""),
             Err(error) if is_unknown(&error) => self.note(order, Told::Unknown, Some(id), &error.to_string()),

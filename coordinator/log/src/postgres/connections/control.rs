@@ -11,12 +11,13 @@
 //!
 //! While the server gives no new connection, callers queue for the open ones. So a full server stops no commit.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use pactum_timers::log::{CONNECT_AGAIN, IDLE_ANSWER, TRUSTED_IDLE_MAX, TURN_WAIT_MAX, UNUSED_MAX};
+use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 use sqlx::{Connection as _, Postgres};
 use tokio::sync::{MutexGuard, Notify, Semaphore, watch};
@@ -122,11 +123,11 @@ impl Control {
     pub(crate) async fn take(self: &Arc<Self>) -> Result<Session, DecisionLogError> {
         let began = Instant::now();
         loop {
-            let must_share = self.refused().is_some_and(|at| at.elapsed() < CONNECT_AGAIN.get());
+            let must_share = self.refused.lock().is_some_and(|at| at.elapsed() < CONNECT_AGAIN.get());
             let idle = if must_share {
                 timeout(CONNECT_AGAIN.get(), self.next_returned()).await.ok().flatten()
             } else {
-                self.idle().pop()
+                self.idle.lock().pop()
             };
             if let Some(session) = self.tested(idle).await {
                 return Ok(session);
@@ -153,7 +154,7 @@ impl Control {
                 tokio::spawn(async move { connecting.await.map(|session| pool.keep(session)) });
             }
 
-            *self.refused() = Some(Instant::now());
+            *self.refused.lock() = Some(Instant::now());
             if let Some(session) = self.tested(returned).await {
                 return Ok(session);
             }
@@ -171,7 +172,7 @@ impl Control {
     async fn next_returned(&self) -> Option<(Session, Instant)> {
         let _first_in_queue = self.queue.lock().await;
         loop {
-            if let Some(idle) = self.idle().pop() {
+            if let Some(idle) = self.idle.lock().pop() {
                 return Some(idle);
             }
             tokio::select! {
@@ -183,18 +184,18 @@ impl Control {
 
     /// Call this after a connection has failed. The idle ones are probably broken too, as after a restart of the server.
     pub(crate) fn close_idle(&self) {
-        self.idle().clear();
+        self.idle.lock().clear();
     }
 
     /// Keeps a connection whose last statement has succeeded, and which has no open transaction.
     pub(crate) fn keep(&self, session: Session) {
-        self.idle().push((session, Instant::now()));
+        self.idle.lock().push((session, Instant::now()));
         self.returned.notify_one();
     }
 
     /// Closes the connections that were not used for [`UNUSED_MAX`], except for the `kept` most recent ones.
     pub(crate) fn close_unused(&self, kept: usize) {
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         let unused = idle.partition_point(|(_, used_at)| used_at.elapsed() >= UNUSED_MAX.get());
         let count = unused.min(idle.len().saturating_sub(kept));
         for (session, _) in idle.drain(..count) {
@@ -209,7 +210,7 @@ impl Control {
             let answered = timeout(IDLE_ANSWER.get(), session.connection.ping()).await;
             if !matches!(answered, Ok(Ok(()))) {
                 // The others have been idle for longer.
-                self.idle().clear();
+                self.idle.lock().clear();
                 return None;
             }
         }
@@ -218,13 +219,5 @@ impl Control {
 
     pub(crate) fn is_current(&self, session: &Session) -> bool {
         session.era.is_some_and(|era| self.server.ledger.is_current(era))
-    }
-
-    fn refused(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
-        self.refused.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn idle(&self) -> std::sync::MutexGuard<'_, Vec<(Session, Instant)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use pactum_timers::log::CREDENTIALS_WAIT;
+use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
 
 use super::hosts::{options_of_each, place};
@@ -52,7 +53,7 @@ impl Credentials {
         let current = Arc::new(move |options: PgConnectOptions| {
             let url = read();
             let urls = url.iter().flat_map(|url| url.reveal().split_whitespace());
-            let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut last = last.lock();
             last.extend(urls.flat_map(options_of_each).map(|found| (key(&found), found)));
             last.get(&key(&options)).cloned().unwrap_or(options)
         });
@@ -86,7 +87,7 @@ mod tests {
         let text = Arc::new(Mutex::new(None));
         let credentials = Credentials::from_url({
             let text = Arc::clone(&text);
-            move || text.lock().unwrap().map(LogUrl::new)
+            move || text.lock().map(LogUrl::new)
         });
         for (now, user) in [
             (None, "first"),
@@ -97,7 +98,7 @@ mod tests {
             (Some("postgres://plain@b/log?connect_timeout=5?sslmode=require"), "second"),
             (Some("postgres://third@b/log"), "third"),
         ] {
-            *text.lock().unwrap() = now;
+            *text.lock() = now;
             let options =
                 credentials.current(connect_options("postgres://first@b/log").unwrap()).await.unwrap();
             assert_eq!((options.get_username(), options.get_host()), (user, "b"), "{now:?}");

@@ -20,10 +20,11 @@
 //! as acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use pactum_core::id::{Gid, Incarnation};
 use pactum_guards::survey::Survey;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::moving::Place;
 use crate::postgres::member::seat::Seat;
@@ -146,7 +147,7 @@ impl Ledger {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The current era and position. Call this before asking a connection for its position.

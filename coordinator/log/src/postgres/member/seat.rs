@@ -11,10 +11,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use pactum_core::id::Cluster;
 use pactum_proto::audit::CHAIN_STEP;
+use parking_lot::Mutex;
 
 use crate::DecisionLogError;
 use crate::postgres::connections::answer::watch;
@@ -93,7 +94,7 @@ impl Seat {
 
     /// Whether another address leads to another database of the same running server.
     pub(crate) fn shares_its_server(&self) -> bool {
-        let instances = self.all.instances.lock().unwrap_or_else(PoisonError::into_inner);
+        let instances = self.all.instances.lock();
         let own = instances.get(&self.place);
         instances.iter().any(|(place, instance)| *place != self.place && Some(instance) == own)
     }
@@ -112,12 +113,12 @@ impl Seat {
         checked?;
         self.saw_audit(get::<Option<i64>>(&row, "audit_from")?.unwrap_or(0).unsigned_abs());
         let instance = get(&row, "instance")?;
-        self.all.instances.lock().unwrap_or_else(PoisonError::into_inner).insert(self.place, instance);
+        self.all.instances.lock().insert(self.place, instance);
         Ok(())
     }
 
     fn take(&self, names: Vec<String>) -> Result<(), DecisionLogError> {
-        let mut places = self.all.places.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut places = self.all.places.lock();
         if let Some(other) =
             names.iter().filter_map(|name| places.get(name)).find(|place| **place != self.place)
         {

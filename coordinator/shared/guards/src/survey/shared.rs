@@ -4,9 +4,10 @@
 //! until that one sees a change or ends, and then ask again, a few at a time. So none takes over an answer of another.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use pactum_timers::guards::HOST_ANSWER;
+use parking_lot::Mutex;
 use sqlx::{Connection as _, Executor as _, PgConnection, Row as _};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
@@ -40,7 +41,7 @@ impl AtHost {
             asking_again: Semaphore::new(ASKING_MAX),
             watchers: Mutex::default(),
         };
-        let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = ALL.lock();
         all.retain(|_, known| Arc::strong_count(known) > 1);
         Arc::clone(all.entry(host.to_string()).or_insert_with(|| Arc::new(new())))
     }
@@ -89,7 +90,7 @@ impl AtHost {
 
     /// Fails with the channel of the watcher, if the server has one.
     fn become_watcher(&self, run: String) -> Result<watch::Sender<()>, watch::Receiver<()>> {
-        let mut watchers = self.watchers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watchers = self.watchers.lock();
         watchers.retain(|_, watcher| watcher.has_changed().is_ok());
         if let Some(watcher) = watchers.get(&run) {
             return Err(watcher.clone());

@@ -4,12 +4,13 @@
 //! The load runs twice: once with deadlock detection, and once with timeouts alone. For the second run each session
 //! hides which branch it belongs to, so that no deadlock can be detected.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pactum::resource::PostgresResource;
 use pactum::{Context, Outcome, Pactum};
 use pactum_terminal::{Context as _, Failure, Output};
+use parking_lot::Mutex;
 use serde::Serialize;
 use sqlx::error::DatabaseError;
 use tokio::task::JoinSet;
@@ -106,8 +107,7 @@ async fn measure(
     while let Some(done) = clients.join_next().await {
         done.context("a client panicked")?;
     }
-    let (mut total, latencies) =
-        std::mem::take(&mut *client.tally.lock().unwrap_or_else(PoisonError::into_inner));
+    let (mut total, latencies) = std::mem::take(&mut *client.tally.lock());
     total.per_second = total.committed as f64 / began.elapsed().as_secs_f64();
     (total.p50_ms, total.p99_ms) = (latencies.quantile_ms(0.5), latencies.quantile_ms(0.99));
     drop(client);
@@ -150,7 +150,7 @@ impl Client {
 
     /// Counts an attempt of the transfer that began at `began`. Returns whether the attempt has committed.
     fn count(&self, attempt: Attempt, began: Instant) -> bool {
-        let (row, latencies) = &mut *self.tally.lock().unwrap_or_else(PoisonError::into_inner);
+        let (row, latencies) = &mut *self.tally.lock();
         match attempt {
             Attempt::Committed => {
                 row.committed += 1;

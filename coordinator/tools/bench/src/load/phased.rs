@@ -1,13 +1,14 @@
 //! Generates load without a pause while participants are made absent. Transactions are counted by the phase in which
 //! they began: before, during or after the absence.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use pactum::Outcome;
 use pactum_process::{Parent, report};
 use pactum_terminal::{Context as _, Failure};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -69,8 +70,8 @@ struct Shared {
 }
 
 impl Shared {
-    fn tally(&self, phase: usize) -> std::sync::MutexGuard<'_, Tally> {
-        self.phases[phase].lock().unwrap_or_else(PoisonError::into_inner)
+    fn tally(&self, phase: usize) -> parking_lot::MutexGuard<'_, Tally> {
+        self.phases[phase].lock()
     }
 }
 

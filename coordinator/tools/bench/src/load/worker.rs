@@ -1,12 +1,13 @@
 //! Workers that each repeat a piece of work, and the latencies of that.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use pactum::BoxError;
 use pactum_process::report;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -115,9 +116,9 @@ pub(crate) async fn drive<W: Worker>(workers: Vec<W>, length: Length) -> Measure
 
     let mut all = Latencies::default();
     for part in &tally.latencies {
-        all.add(&part.lock().unwrap_or_else(PoisonError::into_inner));
+        all.add(&part.lock());
     }
-    let first_error = tally.first_error.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let first_error = tally.first_error.lock().take();
     Measured {
         period: Some(began_at..began_at + lasted),
         seconds: lasted.as_secs_f64(),
@@ -145,16 +146,12 @@ async fn work<W: Worker>(mut worker: W, transfers: Transfers, place: usize, tall
                 if tally.phase.load(Ordering::Relaxed) == MEASURING {
                     tally.done.fetch_add(units, Ordering::Relaxed);
                     let latencies = &tally.latencies[place];
-                    latencies.lock().unwrap_or_else(PoisonError::into_inner).record(took);
+                    latencies.lock().record(took);
                 }
             }
             Err(error) => {
                 tally.errors.fetch_add(1, Ordering::Relaxed);
-                tally
-                    .first_error
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .get_or_insert_with(|| error.to_string());
+                tally.first_error.lock().get_or_insert_with(|| error.to_string());
                 // Errors may come at once. Without a pause this loop would take all processor time.
                 sleep(Duration::from_millis(10)).await;
             }

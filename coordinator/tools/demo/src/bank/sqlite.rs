@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use pactum::participant::Enlister;
 use pactum::resource::{BranchContext, HookError, Prepared, PreparedBranch, Registration, Resource};
@@ -15,6 +15,7 @@ use pactum_core::coordinator::Operation;
 use pactum_core::outcome::{BranchOutcome, HeuristicOutcome};
 use pactum_core::vote::Evidence;
 use pactum_terminal::{Context as _, Failure};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::ChangeError;
 use super::store::{Asked, CommitAnswer, HoldAnswer, Store};
@@ -66,7 +67,7 @@ impl SqliteBank {
 
     fn asked(&self) -> MutexGuard<'_, HashMap<(TransactionId, BranchId), Asked>> {
         // No panic can leave the map in an inconsistent state.
-        self.inner.asked.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.asked.lock()
     }
 
     fn take(&self, branch: &BranchContext) -> Option<Asked> {

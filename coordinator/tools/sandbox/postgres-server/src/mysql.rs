@@ -6,8 +6,8 @@ use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::Signal;
 
 use crate::daemon::{BOUND, Daemon, Launch, command, failure, random_password};
@@ -15,7 +15,6 @@ use crate::error::ServerError;
 use crate::process::{signal, stopped, wait_until};
 use crate::settings::Settings;
 use crate::template::{Origin, copy_or_make};
-
 pub use program::MysqlKind;
 
 /// The only account that can log in, unless the caller makes one.
@@ -193,7 +192,7 @@ impl MysqlServer {
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
         // A panic elsewhere leaves the fields whole: each is assigned in one step.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Copies or makes the data. Some settings shape it, so each set of settings has its own template.

@@ -7,9 +7,9 @@ mod replication;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::Signal;
 
 use crate::account::Account;
@@ -19,7 +19,6 @@ use crate::error::ServerError;
 use crate::process::{children, gone, signal, stopped, wait_until};
 use crate::settings::{DEFAULTS, RELOAD_MARK, Settings};
 use crate::template::Origin;
-
 pub use copy::{DataCopy, Restored};
 
 /// The superuser; there is no other role unless the caller makes one.
@@ -247,7 +246,7 @@ impl PostgresServer {
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
         // A panic elsewhere leaves the fields whole: each is assigned in one step.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     fn kill_locked(&self, inner: &mut Inner) -> Result<(), ServerError> {
@@ -318,7 +317,7 @@ impl PostgresServer {
 
 impl Drop for PostgresServer {
     fn drop(&mut self) {
-        let inner = self.inner.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.inner.get_mut();
         // Immediate shutdown, for all of its processes: the data will not be read again.
         drop(inner.daemon.stop(Signal::QUIT, Duration::from_secs(10)));
     }

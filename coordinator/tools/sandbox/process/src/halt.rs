@@ -1,7 +1,6 @@
 //! Lets a process kill or stop itself at an exact step.
 
-use std::sync::{Condvar, Mutex, PoisonError};
-
+use parking_lot::{Condvar, Mutex};
 use rustix::process::{Signal, getpid, kill_process};
 
 /// Counts the calls of [`go_on`].
@@ -13,14 +12,13 @@ static GONE_ON: (Mutex<u64>, Condvar) = (Mutex::new(0), Condvar::new());
 /// # Panics
 /// Never: a process may signal itself.
 pub fn halt(signal: Signal) {
-    let lock = || GONE_ON.0.lock().unwrap_or_else(PoisonError::into_inner);
-    let before = *lock();
+    let before = *GONE_ON.0.lock();
     kill_process(getpid(), signal).expect("a process may signal itself");
-    drop(GONE_ON.1.wait_while(lock(), |times| *times == before).unwrap_or_else(PoisonError::into_inner));
+    GONE_ON.1.wait_while(&mut GONE_ON.0.lock(), |times| *times == before);
 }
 
 /// Lets the threads continue that wait in [`halt`].
 pub fn go_on() {
-    *GONE_ON.0.lock().unwrap_or_else(PoisonError::into_inner) += 1;
+    *GONE_ON.0.lock() += 1;
     GONE_ON.1.notify_all();
 }

@@ -3,8 +3,9 @@
 //! librdkafka reports a refused login or certificate at each attempt to connect, but of a waiting message it only says that it
 //! has timed out. So the last such error is kept for that message, and repetitions stay out of the log.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rdkafka::client::{ClientContext, DefaultClientContext};
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
@@ -22,18 +23,14 @@ struct Seen {
 impl ConnectionErrors {
     /// Adds the last error to the reason of a failed delivery.
     pub(super) fn explain(&self, reason: String) -> String {
-        match &self.seen().last {
+        match &self.0.lock().last {
             Some(last) => format!("{reason}; the last connection error was: {last}"),
             None => reason,
         }
     }
 
     pub(super) fn clear(&self) {
-        *self.seen() = Seen::default();
-    }
-
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock() = Seen::default();
     }
 }
 
@@ -49,7 +46,7 @@ impl ClientContext for ConnectionErrors {
 
     fn error(&self, error: KafkaError, reason: &str) {
         let code = error.rdkafka_error_code();
-        let mut seen = self.seen();
+        let mut seen = self.0.lock();
         // This one follows the errors of the single brokers, which say more.
         if code != Some(RDKafkaErrorCode::AllBrokersDown) || seen.last.is_none() {
             seen.last = Some(reason.to_owned());

@@ -8,12 +8,13 @@
 //! the savepoint `pactum_part`. A *reader* is a part that was begun read-only. The *guard cursor* makes a COMMIT by the
 //! service fail, as `guard.rs` explains.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_timers::sdk::ABANDONED_GRACE;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::guard::{CURSOR, Cursor, Guard, send_ahead};
@@ -140,14 +141,10 @@ impl LocalTransaction {
         Ok(())
     }
 
-    fn ahead(&self) -> MutexGuard<'_, Ahead> {
-        self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Changes the state of the guard cursor from `from` to `to`. If the state is not `from`, changes nothing and
     /// returns false.
     fn move_cursor(&self, from: Cursor, to: Cursor) -> bool {
-        let cursor = &mut self.ahead().cursor;
+        let cursor = &mut self.ahead.lock().cursor;
         let is_there = *cursor == from;
         if is_there {
             *cursor = to;
@@ -185,12 +182,12 @@ impl LocalTransaction {
     /// The SQL that closes the guard cursor. The message that prepares or commits the transaction must start with it.
     pub(in crate::resource) fn unguarded(&self) -> Sql {
         // Closing the cursor by name would fail if the service has already run `CLOSE ALL`.
-        Sql::default().text(if self.ahead().cursor == Cursor::Due { "" } else { "CLOSE ALL; " })
+        Sql::default().text(if self.ahead.lock().cursor == Cursor::Due { "" } else { "CLOSE ALL; " })
     }
 
     /// Whether the snapshot was taken by the guard cursor, and not by a query of the program.
     pub(crate) fn is_cursor_first(&self) -> bool {
-        self.ahead().is_cursor_first && !self.is_read_only()
+        self.ahead.lock().is_cursor_first && !self.is_read_only()
     }
 
     /// What the resource has recorded about the session, if the resource has opened that session itself. `None` if it
@@ -328,7 +325,7 @@ impl Local for LocalTransaction {
         }
         // Check that the reader has not written, unless it has run no statement. In that case the check's query would
         // take the transaction's snapshot too early.
-        if self.is_unchecked_reader && self.ahead().was_used {
+        if self.is_unchecked_reader && self.ahead.lock().was_used {
             Box::pin(self.check_reader()).await?;
         }
         // Work that has only read keeps its savepoint, and with it the read-only setting, until the vote.
@@ -360,16 +357,16 @@ impl Local for LocalTransaction {
     }
 
     fn has_early_snapshot(&self) -> bool {
-        self.ahead().cursor != Cursor::Due
+        self.ahead.lock().cursor != Cursor::Due
     }
 
     fn guards_first_statement(&self) -> bool {
-        self.keeps_snapshot && self.needs_cursor() && !self.ahead().was_used
+        self.keeps_snapshot && self.needs_cursor() && !self.ahead.lock().was_used
     }
 
     fn connection(&mut self) -> &mut Box<dyn Pooled> {
         {
-            let mut ahead = self.ahead();
+            let mut ahead = self.ahead.lock();
             ahead.is_cursor_first |= !ahead.was_used;
         }
         self.send_guard();
@@ -377,14 +374,14 @@ impl Local for LocalTransaction {
     }
 
     fn connection_for_seen(&mut self) -> &mut Box<dyn Pooled> {
-        self.ahead().was_used = true;
+        self.ahead.lock().was_used = true;
         self.session.connection()
     }
 
     fn connection_ref(&self) -> &Box<dyn Pooled> {
         let connection = self.session.connection_ref();
         // Hold the lock until the guard cursor is sent, so that no other thread's statement can run before it.
-        let mut ahead = self.ahead();
+        let mut ahead = self.ahead.lock();
         ahead.is_cursor_first |= !ahead.was_used;
         ahead.was_used = true;
         if self.is_guard_due(&ahead)

@@ -7,12 +7,13 @@
 //! replaced unless it has inserted a record in this session. The gateway parses its check anew once the program frees a statement of
 //! Pactum, which makes that a new session here.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use foldhash::HashMap;
 use pactum_guards::{knows_insert, may_write_log};
 use pactum_timers::sdk::SETTINGS_TRUSTED;
+use parking_lot::Mutex;
 
 use crate::resource::postgres::driver::Session;
 use crate::resource::postgres::sessions::sql::{Sql, run};
@@ -60,7 +61,7 @@ impl Deciders {
         decider: &Decider,
         session: &mut dyn Session,
     ) -> Result<Ability, sqlx::Error> {
-        let remembered = self.lock().get(decider).copied();
+        let remembered = self.0.lock().get(decider).copied();
         // No failure shows that a right was granted, so a lack of rights expires.
         if let Some((ability, seen)) = remembered
             && (ability == Ability::KnowsInsert || seen.elapsed() < SETTINGS_TRUSTED.get())
@@ -78,7 +79,7 @@ impl Deciders {
 
     /// Whether the session has inserted a record.
     pub(crate) fn has_inserted(&self, decider: &Decider) -> bool {
-        self.lock().get(decider).is_some_and(|(ability, _)| *ability == Ability::KnowsInsert)
+        self.0.lock().get(decider).is_some_and(|(ability, _)| *ability == Ability::KnowsInsert)
     }
 
     /// Notes the result of a commit with a record.
@@ -86,20 +87,15 @@ impl Deciders {
         if has_committed {
             self.remember(decider, Ability::KnowsInsert);
         } else {
-            self.lock().clear();
+            self.0.lock().clear();
         }
     }
 
     fn remember(&self, decider: Decider, ability: Ability) {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         if all.len() >= REMEMBERED_MAX {
             all.clear();
         }
         all.insert(decider, (ability, Instant::now()));
-    }
-
-    /// No panic is possible while the lock is held.
-    fn lock(&self) -> MutexGuard<'_, HashMap<Decider, (Ability, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,11 +5,12 @@
 //! session returns only after a commit, and is closed otherwise.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use pactum_core::id::PreparedName;
 use pactum_timers::sdk::{ROLLBACK_TIME_MAX, SESSION_HOLD_MAX};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 
 use crate::resource::pool::Doubtful;
@@ -58,7 +59,7 @@ struct State {
 }
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
+    state.lock()
 }
 
 impl Held {

@@ -3,11 +3,11 @@
 //! They are read before a branch begins, until two connections in a row have the same. If a hook of the pool sets something
 //! for each user, they are read every time.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use pactum_guards::statistics::Tracking;
 use pactum_timers::sdk::SETTINGS_TRUSTED;
+use parking_lot::Mutex;
 
 use super::guard::writes_by_default;
 use crate::resource::options::Isolation;
@@ -117,11 +117,11 @@ impl Usual {
     }
 
     pub(crate) fn tracking(&self) -> Option<Tracking> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).tracking
+        self.0.lock().tracking
     }
 
     pub(crate) fn set_tracking(&self, tracking: Option<Tracking>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).tracking = tracking;
+        self.0.lock().tracking = tracking;
     }
 
     /// Keeps the rest of a transaction out of `pg_stat_statements`, if its present role may. This returns no row.
@@ -134,14 +134,14 @@ impl Usual {
 
     /// How a connection is before its branch. `None` if that must be read.
     pub(crate) fn known(&self) -> Option<Before> {
-        let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.0.lock();
         let (before, read) = state.last?;
         (state.settled && !state.limits_vary && read.elapsed() < SETTINGS_TRUSTED.get()).then_some(before)
     }
 
     /// Notes the settings of a connection before its branch.
     pub(crate) fn seen(&self, now: Before) {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         let last = state.last.replace((now, Instant::now()));
         state.settled = last.is_some_and(|(last, _)| last == now);
         state.limits_vary |= last.is_some_and(|(last, _)| last.limits != now.limits);
@@ -149,7 +149,7 @@ impl Usual {
 
     /// Call this if a session had other settings than expected. They are then read again.
     pub(crate) fn doubt(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).settled = false;
+        self.0.lock().settled = false;
     }
 }
 

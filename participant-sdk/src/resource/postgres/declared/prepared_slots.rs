@@ -10,13 +10,13 @@
 //!   It can then end, which frees a turn at the other resource.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use foldhash::HashMap;
 use pactum_core::id::PreparedName;
 use pactum_core::vote::{AbortKind, AbortReason};
 use pactum_timers::sdk::SLOTS_STANDSTILL;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -82,9 +82,8 @@ impl Turns {
         state.ended = 0;
     }
 
-    /// No panic is possible while the lock is held.
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use pactum_timers::sdk::{ABANDONED_GRACE, ACQUIRE_TIME_MAX, IDLE_ANSWER_TIME_MAX, LOOKING_IDLE_MAX};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -74,7 +74,7 @@ impl Locks {
 
     /// Starts the task at the first use, and again if it has ended.
     fn keeper(&self, connections: &Connections) -> mpsc::UnboundedSender<Order> {
-        let mut keeper = self.keeper.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keeper = self.keeper.lock();
         keeper.take_if(|keeper| keeper.is_closed());
         let start = || {
             let (sender, orders) = mpsc::unbounded_channel();

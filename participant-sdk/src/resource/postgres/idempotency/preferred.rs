@@ -4,9 +4,10 @@
 //! when that work begins.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use pactum_core::id::TransactionId;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::context::Context;
 use crate::resource::options::BeginOptions;
@@ -34,6 +35,6 @@ impl PreferredOptions {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TransactionId, BeginOptions>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

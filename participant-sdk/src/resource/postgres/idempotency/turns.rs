@@ -2,7 +2,9 @@
 //! first one needs. This decides nothing: the key's row does.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// The address of a resource, a scope and a key.
 type Name = (usize, String, String);
@@ -20,7 +22,7 @@ pub(super) struct Ticket {
 
 impl Ticket {
     pub(super) fn new(name: Name) -> Self {
-        let mut queues = QUEUES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = QUEUES.lock();
         let (queue, tickets) = queues.entry(name.clone()).or_default();
         *tickets += 1;
         Self { name, queue: Arc::clone(queue) }
@@ -33,7 +35,7 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let mut queues = QUEUES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = QUEUES.lock();
         match queues.get_mut(&self.name) {
             Some((_, tickets)) if *tickets > 1 => *tickets -= 1,
             Some(_) | None => drop(queues.remove(&self.name)),

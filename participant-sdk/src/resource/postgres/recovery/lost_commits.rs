@@ -8,11 +8,12 @@
 //! before that position. With synchronous replication this cannot be.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use pactum_core::id::PreparedName;
 use pactum_core::outcome::HeuristicOutcome;
 use pactum_core::vote::Evidence;
+use parking_lot::{Mutex, MutexGuard};
 use sqlx::PgConnection;
 
 use super::evidence::{self, Anchor};
@@ -51,7 +52,7 @@ struct State {
 
 impl Commits {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Notes that a session at `place` has committed this execution.

@@ -1,11 +1,12 @@
 //! What PostgreSQL sessions are used for, and how they are set up.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use pactum_guards::{no_time_limits, place, session};
 use pactum_timers::sdk::LOOKING_IDLE_MAX;
+use parking_lot::{Mutex, MutexGuard};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{PgConnection, Postgres, Row as _};
 
@@ -14,7 +15,8 @@ use super::sql::{Identifier, Sql, code, column, is_lost, leads_astray, run, simp
 use crate::resource::connections;
 use crate::resource::errors::describe;
 use crate::resource::postgres::declared::session_state;
-use crate::resource::postgres::owned::{self, statements::Facts};
+use crate::resource::postgres::owned;
+use crate::resource::postgres::owned::statements::Facts;
 use crate::session::resource::HookError;
 
 pub(crate) type Connections = connections::Connections<Purpose>;
@@ -69,7 +71,7 @@ impl Purpose {
     }
 
     pub(crate) fn place(&self) -> MutexGuard<'_, Arc<str>> {
-        self.place.lock().unwrap_or_else(PoisonError::into_inner)
+        self.place.lock()
     }
 }
 

@@ -6,12 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use futures::future::{BoxFuture, join_all};
 use pactum_core::id::{Cluster, PreparedName};
 use pactum_guards::hosting::WANTED;
 use pactum_timers::sdk::{OVERVIEW_GAP, READ_TIME_MAX, TIDY_PERIOD_MAX};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -86,7 +87,7 @@ struct Reading {
 
 impl Servers {
     pub(super) fn get(&self, key: Key) -> Arc<Server> {
-        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all.lock();
         if let Some(server) = all.get(&key).and_then(Weak::upgrade) {
             return server;
         }
@@ -111,7 +112,7 @@ impl Servers {
     }
 
     fn all(&self) -> Vec<Arc<Server>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner).values().filter_map(Weak::upgrade).collect()
+        self.all.lock().values().filter_map(Weak::upgrade).collect()
     }
 
     /// Starts a task for each server that closes idle sessions which are surplus or which block a DROP DATABASE. The
@@ -165,11 +166,11 @@ impl fmt::Debug for Servers {
 
 impl Server {
     pub(super) fn members(&self) -> MutexGuard<'_, Vec<Weak<Tenant>>> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+        self.members.lock()
     }
 
     pub(super) fn pings(&self, address: (String, u16)) -> Arc<Pings> {
-        Arc::clone(self.pings.lock().unwrap_or_else(PoisonError::into_inner).entry(address).or_default())
+        Arc::clone(self.pings.lock().entry(address).or_default())
     }
 
     pub(super) fn tenants(&self) -> Vec<Arc<Tenant>> {

@@ -1,13 +1,14 @@
 //! What is known of one database between its visits, and its turn for the next.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pactum_core::id::PreparedName;
 use pactum_proto::v1;
 use pactum_timers::sdk::{OUTBOX_SETTLED, VISIT_FAILED_PAUSE, VISIT_QUEUE_MAX};
+use parking_lot::{Mutex, MutexGuard};
 use sqlx::postgres::PgConnectOptions;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
@@ -122,16 +123,16 @@ impl Tenant {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn server(&self) -> Arc<Server> {
-        Arc::clone(&self.server.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.server.lock())
     }
 
     fn move_to(self: &Arc<Self>, server: &Arc<Server>) {
         let own = Arc::downgrade(self);
-        let mut current = self.server.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.server.lock();
         current.members().retain(|member| !member.ptr_eq(&own));
         *current = Arc::clone(server);
         server.members().push(own);
